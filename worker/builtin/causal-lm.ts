@@ -107,7 +107,10 @@ function promptOf(document: Document): string {
   }
 }
 
-/** The first three of the first source that are of one kind, since all prompts get the chat template or none. */
+/**
+ * The first three validation documents of the first source. They are all of one kind, because the chat template is
+ * applied to all prompts or to none.
+ */
 async function validationDocuments(parameters: Parameters): Promise<Document[]> {
   const [source] = parameters.validationData ?? parameters.data;
   const { format = parameters.format, columns, maxRows = Infinity } = source!;

@@ -13,7 +13,7 @@ const schema = textParameters.extend({
 });
 type Parameters = z.output<typeof schema>;
 
-/** `weights` is β for the tokens of the chosen answer, −β for those of the rejected one, and else 0. */
+/** `weights` is β for the tokens of the chosen answer, −β for the tokens of the rejected answer, and 0 elsewhere. */
 type Targets = Record<'labels' | 'weights', Tensor>;
 type Logits = [reference: Tensor, policy: Tensor];
 
@@ -32,7 +32,7 @@ export default defineTraining<Parameters, Targets, Logits>({
   model: async (tf, parameters) => {
     const { build, isAdapter } = await openLanguageModel(parameters);
     const options = { ...(await data.describe(parameters)).shape, packed: true, ...buildOptions(parameters) };
-    // An adapter that is continued stays unmerged in the reference too, so that both models share the frozen weights.
+    // The reference model also keeps a continued adapter unmerged, so that both models share the frozen weights.
     const referenceLora = isAdapter && options.lora ? { ...options.lora, dropout: 0 } : undefined;
     const reference = build(tf, { ...options, lora: referenceLora });
     const policy = build(tf, options);
@@ -72,7 +72,7 @@ function rewardMargins(tf: Tf, { labels, weights }: Targets, logits: Logits): Te
   return tf.sum(tf.mul(weights, tf.sub(policy!, reference!)), -1);
 }
 
-/** Dropout would make the two models differ even when their weights are equal. */
+/** Turns dropout off, because it would make the policy and the reference differ even when their weights are equal. */
 function withoutDropout(model: LayersModel): LayersModel {
   for (const layer of model.layers) if (layer.getClassName() === 'Dropout') Object.assign(layer, { rate: 0 });
   return model;

@@ -59,7 +59,7 @@ export const buildOptions = ({
 
 export const maxSkippedSamples = (parameters: Parameters) => parameters.maxSkippedSamples;
 
-/** The defaults of the transformers Trainer. LoRA needs about ten times its learning rate. */
+/** Uses the defaults of the transformers Trainer, except that LoRA gets ten times the learning rate. */
 export function optimizer(parameters: Parameters): OptimizerOptions {
   const { lora, learningRate, lrSchedulerType, warmupSteps, warmupRatio, weightDecay, gradientAccumulationSteps } =
     parameters;
@@ -110,7 +110,7 @@ export function splitOf(index: number, blockSize = 10): Split {
   return index === chosen ? 'validation' : 'training';
 }
 
-/** The split of each of the `total` rows or images of `data`. Throws ProgramError if none would be trained. */
+/** Assigns each of the `total` rows or images of `data` to a split. Throws ProgramError if none is left to train. */
 export function splitterOf(
   { validationData, validationSplit = 0.1 }: Parameters,
   total: number,

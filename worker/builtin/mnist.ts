@@ -72,7 +72,7 @@ function* trainingBatches({
 
 let known: Digits | undefined;
 
-/** Cached per thread. */
+/** Reads the digits once per thread. */
 function allDigits(): Digits {
   known ??= readDigits();
   return known;

@@ -41,7 +41,7 @@ export default defineTraining({
 });
 
 function parts(tf: Tf) {
-  /** Convolution and batch normalization. The latter makes a bias redundant. */
+  /** A convolution followed by batch normalization, which makes a bias redundant. */
   const convolution = (x: Node, window: { filters: number; kernelSize: number; strides: number }): Node => {
     const settings = { padding: 'same', useBias: false, kernelInitializer: 'heUniform' } as const;
     const convolved = tf.layers.conv2d({ ...window, ...settings }).apply(x);

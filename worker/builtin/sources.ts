@@ -27,7 +27,7 @@ const source = z.strictObject(
 );
 export type Source = z.output<typeof source> & { format?: (typeof textFormats)[number] | undefined };
 
-/** `data` and `validationData`, each a location, a source or a list of them. */
+/** The schemas of `data` and `validationData`. Each takes a location, a source, or a list of locations and sources. */
 export function sourceParameters<Format extends z.ZodType<Source['format']>>(format: Format) {
   const list = z
     .array(source.extend({ format: format.optional() }))
@@ -44,8 +44,8 @@ export function sourceParameters<Format extends z.ZodType<Source['format']>>(for
 }
 
 /**
- * The files of a source. The Hub converts datasets to Parquet, with a folder for each subset and split.
- * @throws ProgramError for a dataset's name alone, which may as well be a folder that is missing
+ * The location of a source's files. The Hub converts datasets to Parquet, with a folder for each subset and split.
+ * @throws ProgramError for `owner/name` without a subset or split, which could also be a missing folder
  */
 export function locationOf({ path, subset, split }: Source): string {
   const onHub = `hf://datasets/${path}@refs/convert/parquet/${subset ?? 'default'}/${split ?? 'train'}/*.parquet`;
@@ -79,12 +79,12 @@ export function numberRows(sources: readonly Float64Array[]): Uint32Array {
   return numbers;
 }
 
-/** The order of an epoch takes four bytes per sample. */
+/** This limit bounds memory: the shuffled order of an epoch takes four bytes per sample. */
 const maxSamples = 2 ** 28;
 
 /**
- * One epoch of several datasets. With weights, each has that share of the samples. Nothing is left out: the epoch is as
- * long as it takes to read all of each, like `all_exhausted` of `interleave_datasets`, and the others repeat evenly.
+ * Mixes datasets into one epoch, in which a dataset's weight is its share of the samples. Like `all_exhausted` of
+ * `interleave_datasets`, the epoch lasts until every dataset has been read in full, and datasets that run out repeat.
  */
 export function mixture(
   name: string,

@@ -21,7 +21,7 @@ const schema = textParameters.extend({
 });
 type Parameters = z.output<typeof schema>;
 
-/** GLUE, SNLI and IMDB give this label to rows without a class. Other data has the classes -1, 0 and 1. */
+/** GLUE, SNLI and IMDB give this label to rows without a class. In other data, -1 is a real class, next to 0 and 1. */
 const noLabel = '-1';
 
 const data = textData<Parameters>({
@@ -47,7 +47,7 @@ const data = textData<Parameters>({
     const values = labelled.every((label) => names.includes(label)) ? names : indicesOf(classes);
     const classOf = corpus.labels.map((label) => {
       if (values.includes(label)) return values.indexOf(label);
-      // If a class has no rows, -1 probably stands for it.
+      // The label -1 means "no class" only if all classes have rows. Otherwise it probably is the missing class.
       if (label === noLabel && labelled.length === classes.length) return -1;
       const problem = `column ${parameters.labelColumn} of the ${options.name} has ${textOf(label)}, and not ${textOf(values)}`;
       throw new ProgramError('badBatch', `${problem}; correct it, or list all classes in classes`);
@@ -83,7 +83,8 @@ const indicesOf = (classes: readonly string[]) => classes.map((_, index) => Stri
 const areIndices = (labels: readonly string[]) => indicesOf(labels).every((index) => labels.includes(index));
 
 /**
- * If the data has the classes of the pretrained head, by name or index, they keep their labels and so the head.
+ * The class names by label. If the data has the classes of the pretrained head, by name or by index, they keep the
+ * head's order, so that the head is kept.
  * @param labels the distinct labels of the training data
  */
 async function classesOf(parameters: Parameters, labels: readonly string[]): Promise<string[]> {

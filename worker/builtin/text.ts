@@ -39,24 +39,24 @@ interface TextTask<P> {
   ) => IndexedDataset | Promise<IndexedDataset>;
 }
 
-/** Limits of the default length. Plain text loses nothing by being split. */
+/** Upper bounds of the default `sequenceLength`. Plain text has the lower one, as it loses nothing by being split. */
 const maxTextLength = 1024;
 const maxRowLength = 4096;
 
-/** What a model takes from its data. */
+/** The facts about the data that are needed to build the model. */
 interface DataDescription {
   shape: SampleShape;
-  /** Those of the training data. Missing if it cannot be read, as is the next. */
+  /** The distinct labels of the training data. `labels` and `splitAt` are missing if the data cannot be read. */
   labels?: readonly string[];
   /** The split of a row of `data`, counted across its sources. */
   splitAt?: (row: number) => Split;
-  /** Of the first source that is validated. */
+  /** Whether the first source of validation rows has chats. */
   hasChats?: boolean;
 }
 
 /** The datasets of a program that reads text, and the shape of their samples. */
 export function textData<P extends Parameters>(task: TextTask<P>) {
-  /** Splits by row before packing, so that no document is in both parts. Each source is packed alone. */
+  /** Splits by row before packing, so that no document is in both splits. Each source is packed separately. */
   async function open(parameters: P) {
     const common = await task.corpusOptions(parameters);
     const openAll = (sources: readonly Source[]) =>
@@ -115,18 +115,18 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
     return { description: { shape, labels, splitAt, hasChats }, samples };
   }
 
-  /** The model is traced several times. */
+  /** Caches the descriptions, because the model is traced several times. */
   const descriptions = new WeakMap<P, Promise<DataDescription>>();
 
   async function describe(parameters: P): Promise<DataDescription> {
     const withoutData = async (error: unknown) => {
-      // A job for a cluster must also be validated on a machine that lacks its data, and `data` reports its own errors.
-      // A worker has read the data before. After an outage it must restart, or its model would differ from its peers'.
+      // Errors are ignored: a job must also be validated on a machine without its data, and `data` reports them. But
+      // after an outage a worker must restart, or its model would differ from the models of its peers.
       if (error instanceof DataUnavailableError && configVariable in dataScope().host.env) throw error;
       const sequenceLength = parameters.sequenceLength ?? (await withinContext(maxTextLength, parameters));
       return { shape: { sequenceLength } };
     };
-    // The model is built outside of `data`, which logs the rows that are skipped.
+    // Skipped rows are not logged here, because the program's `data` logs them when it opens the same files.
     const scope = { ...dataScope(), skip: new SkipBudget(parameters.maxSkippedSamples, () => {}).skip };
     if (!descriptions.has(parameters))
       descriptions.set(
@@ -145,13 +145,13 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
 
 /**
  * Holds out rows of `data` such that equal rows are in the same split. Rows are counted across all corpora.
- * @param dataRows how many rows are of `data`. The others are of `validationData`.
+ * @param dataRows how many rows come from `data`. The other rows come from `validationData`.
  */
 function splitRows(parameters: Parameters, corpora: readonly Corpus[], dataRows: number) {
   const key = JSON.stringify(['row numbers', corpora.map(({ checksum, numRows }) => [checksum, numRows])]);
   const numbers = sharedAcrossThreads(key, () => numberRows(corpora.map(({ rowHashes }) => rowHashes)));
   const distinct = numbers.subarray(0, dataRows).reduce((count, number) => Math.max(count, number + 1), 0);
-  // Copies of a single row can only be split by position. The summary then says that they are trained.
+  // If all rows are equal, they can only be split by position. The summary then says that validation rows are trained.
   const isByPosition = distinct === 1;
   const splitOfNumber = splitterOf(parameters, isByPosition ? dataRows : distinct);
   return {
@@ -161,7 +161,10 @@ function splitRows(parameters: Parameters, corpora: readonly Corpus[], dataRows:
   };
 }
 
-/** The largest source chooses the length. The limit on documents suits all, and must hold every preference pair. */
+/**
+ * Takes `sequenceLength` from the dataset with the most tokens. `maxDocuments` must fit every training dataset, and for
+ * preference pairs also every validation dataset.
+ */
 function commonShape(
   partsOf: (split: Split, shape: SampleShape) => { corpus: Corpus; options: SampleOptions }[],
   padded: SampleShape,

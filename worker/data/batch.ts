@@ -85,7 +85,7 @@ export function feedsOf(specs: readonly FeedSpec[], batch: Batch, which: string)
   return feeds;
 }
 
-/** Reports several inputs or outputs that do not match the model's, and sample weights that the first batch lacked. */
+/** Reports inputs or targets whose structure differs from the model's, and sample weights the first batch lacked. */
 function* problemsOfParts(feeds: readonly FeedSpec[], batch: Batch): Iterable<string> {
   for (const part of ['x', 'y'] as const) {
     const own = feeds.filter((feed) => feed.part === part);
@@ -130,7 +130,7 @@ function problemsOf(feed: FeedSpec, data: unknown): string[] {
     const wrong = `${name} has ${data.length} values, but shape [${shape.join(', ')}] needs ${elements}`;
     return [wrong + adviceOn(feed, data.length / elements)];
   }
-  // Scaled values may exceed the range a little. The labels of other classes make the loss unbounded.
+  // Scaled labels may exceed [0, 1] a little and are accepted. A class such as 2 or -1 would make the loss unbounded.
   const outside = feed.isProbability && data.find((label) => label <= -1 || label >= 2);
   if (outside !== undefined) {
     const advice = 'number two classes 0 and 1, or for more, write sparseSoftmaxCrossEntropy';

@@ -33,7 +33,7 @@ export class DataThread implements DataSource {
   readonly #opened = Promise.withResolvers<this>();
   readonly #fingerprint = Promise.withResolvers<DataFingerprint>();
   readonly #queues = new Set<BatchQueue>();
-  /** One for each pending read. */
+  /** For each pending read, a function that restarts its timeout. */
   readonly #restarts = new Set<() => void>();
   #hasExited = false;
   /** Buffer of a drained queue, reused for the next validation pass. */

@@ -3,7 +3,7 @@ import { z } from 'zod';
 import { ProgramError } from '../errors/program-error.ts';
 import type { Dataset, DatasetInfo } from '../program/define.ts';
 
-/** Every checkpoint has the metadata in its header. */
+/** The metadata is limited because every checkpoint has it in its header. */
 const maxMetadataBytes = 4 << 20;
 
 export function infoOf(data: Dataset): DatasetInfo {
@@ -11,7 +11,7 @@ export function infoOf(data: Dataset): DatasetInfo {
   return { ...(classes && { classes }), ...(metadata && { metadata }) };
 }
 
-/** Throws {@link ProgramError} if saving would change the metadata, as it does a Map or NaN. */
+/** Throws {@link ProgramError} if saving as JSON would change the metadata, for example a Map or NaN in it. */
 export function checkMetadata(metadata: unknown = {}): void {
   const [issue] = z.record(z.string(), z.json()).safeParse(metadata).error?.issues ?? [];
   if (issue !== undefined) {

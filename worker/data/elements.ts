@@ -33,7 +33,7 @@ function batchOf(element: unknown): Batch {
   };
 }
 
-/** The targets of several outputs. A list of numbers, nested or not, is one target. */
+/** Whether `y` lists the targets of several outputs. A list of numbers, nested or not, is a single target. */
 const isListOfArrays = (y: unknown): y is unknown[] =>
   Array.isArray(y) && y.length > 0 && y.every((each) => isTensor(each) || ArrayBuffer.isView(each));
 

@@ -33,13 +33,13 @@ export interface DataFingerprint {
   randomnessProblem: string | undefined;
   /** Set if the program's own iterator has to allow for padding. */
   paddingProblem?: string | undefined;
-  /** Of the text datasets. They are reported, and not compared. */
+  /** The summaries of the text datasets. They are reported, but not compared. */
   summaries: readonly DataSummary[];
 }
 
 export const unknownSamples: SampleDigests = { inputs: '', targets: '' };
 
-/** Each may cost an image decode or a request, twice. */
+/** Few samples are probed, because each is read twice and may cost an image decode or a request. */
 const probedSamples = 16;
 
 export function digestBatches(batches: readonly (Batch | undefined)[]): SampleDigests {
@@ -89,7 +89,7 @@ async function firstBatchOf(dataset: IterableDataset | TfDataset): Promise<Batch
   return value ?? undefined;
 }
 
-/** Fewer values may be equal by chance. */
+/** Shorter inputs are not compared, because they may be equal by chance. */
 const minComparedValues = 16;
 
 /** Whether two datasets begin with the same inputs. False if one is unreadable, which training reports. */
@@ -114,7 +114,7 @@ async function leadingInputs(dataset: Dataset): Promise<number[]> {
 }
 
 async function readSamples(dataset: IndexedDataset): Promise<(Batch | undefined)[]> {
-  // Random access to shards reads a whole block per sample.
+  // A sharded dataset is probed only at its start, because random access reads a whole block per sample.
   const length = dataset instanceof ShardedDataset ? Math.min(dataset.numSamples, probedSamples) : dataset.numSamples;
   return await Promise.all(spread(length, probedSamples).map((index) => peekSample(dataset, index)));
 }

@@ -7,10 +7,10 @@ import { crc32 } from 'node:zlib';
  * its module loads. They therefore register what they open with the thread, for the fingerprint of its data.
  */
 
-/** The built-in text programs also register the `rows` of each split. */
+/** Dataset functions register `files` and `tokenizer`. The built-in text programs also register each split's `rows`. */
 type Kind = 'files' | 'tokenizer' | 'rows';
 
-/** Undefined on threads that take no fingerprint. */
+/** The inputs that this thread has opened. Undefined on threads that compute no fingerprint. */
 let opened: { kind: Kind; describe: () => unknown }[] | undefined;
 
 /** @param describe returns JSON that changes with the input, but not with its location. It is called at most once. */
@@ -45,7 +45,7 @@ export function digestOf(value: unknown): string {
     .slice(0, 12);
 }
 
-/** A file's name without its directory, or a URL's without its query, which may hold a signature that expires. */
+/** The last part of a path or URL. A URL's query is dropped, because it may hold a signature that expires. */
 export const nameOf = (location: string): string => basename(location.split('?')[0]!);
 
 /** At most `count` evenly spaced indices below `length`, with the first and the last. */

@@ -102,7 +102,7 @@ export class ProgramData implements DataSource {
     const opened = { data, scope, pool: new LoaderPool(scope, options.pool) };
     if (isTfDataset(data)) {
       const elements = batchesOf('data', data);
-      // Ranks compare this element. Training reads it again.
+      // This element is read for the fingerprint that the ranks compare. Training reads it again.
       const { value: first, isRandom: isReadRandom } = await withMathRandom(0, 'probe', () => elements.next());
       await elements.return();
       const example = first.done === true ? undefined : { ...first.value, isElement: true };
@@ -122,7 +122,7 @@ export class ProgramData implements DataSource {
     return this.#dataset instanceof ShardedDataset;
   }
 
-  /** Of the first text datasets that have been opened. A job's status has room for a line per source and split. */
+  /** The summaries of the text datasets opened so far, limited to what fits into a job's status. */
   get summaries(): DataSummary[] {
     const all = [...this.#scope.summaries.values()];
     return all.filter(({ warning }, at) => at <= 2 * maxSources || warning !== undefined).slice(0, 3 * maxSources);
@@ -150,7 +150,7 @@ export class ProgramData implements DataSource {
       const { worldSize, batchSize, globalBatchSize = worldSize * batchSize } = this.#context;
       const isPadded = globalBatchSize < worldSize * batchSize;
       return {
-        // Each rank may open other files for its stream.
+        // A stream's files are not compared, because each rank may open different ones.
         training: {
           inputs: samples.inputs,
           targets: samples.targets,
@@ -168,11 +168,11 @@ export class ProgramData implements DataSource {
     });
   }
 
-  /** Describes the first value that is NaN or infinite. Of a generator, it reads only the first batch. */
+  /** Describes the first value that is NaN or infinite. If the data is a generator, only its first batch is read. */
   findNonFinite(specs: readonly FeedSpec[], clock: () => number): Promise<string | undefined> {
     return withScope(this.#scope, async () => {
       const { example } = this;
-      // Images and tokens are integers, and their datasets are slow to open and to read.
+      // Data without floats, such as images and tokens, cannot have NaN. It is skipped, as it is slow to open and read.
       if (example === undefined || !specs.some((spec) => dataOf(example, spec) instanceof Float32Array)) return;
       const dataset = isMapStyle(this.#dataset) || isTfDataset(this.#dataset) ? this.#dataset : [example];
       const found = await findNonFinite('data', dataset, specs, clock);
@@ -182,7 +182,7 @@ export class ProgramData implements DataSource {
     });
   }
 
-  /** Both functions get the same random numbers, so two that generate their samples generate the same ones. */
+  /** Whether training and validation data begin alike, as when both generate samples from the same random numbers. */
   async #beginsLikeValidation(): Promise<boolean> {
     const first = this.#opened?.first ?? this.example;
     const training = isMapStyle(this.#dataset) ? this.#dataset : first && [first];

@@ -5,7 +5,7 @@ import { infoOf } from './dataset-info.ts';
 import { checkMapStyle, gather, isMapStyle } from './samples.ts';
 import { ShardedDataset } from './shards/sharded-dataset.ts';
 
-/** By the `getItem` of a subset, so that errors can name a sample as the program numbers it. */
+/** Maps a subset's `getItem` to its indices in the whole dataset, so that errors use the program's own numbering. */
 export const originalIndices = new WeakMap<IndexedDataset['getItem'], Uint32Array>();
 
 /**

@@ -100,7 +100,7 @@ const maxReplacements = 100;
 
 /** A dataset whose random access is expensive can choose the replacements of its corrupt samples. */
 export interface SampleSource extends IndexedDataset {
-  /** The indices to sample from. It must be a pure function. Default: all. */
+  /** The range of indices from which a corrupt sample's replacement is drawn. Must be pure. Default: all indices. */
   replacementRange?: (
     index: number,
     context: { seed: number; epoch: number; attempt: number },
@@ -142,7 +142,7 @@ export async function loadSample(
   );
 }
 
-/** Reads a sample outside of training. Undefined if it is corrupt, which training reports. */
+/** Reads a sample outside of training. Returns undefined for a corrupt sample, which training reports later. */
 export async function peekSample(data: IndexedDataset, index: number): Promise<Batch | undefined> {
   try {
     return await data.getItem(index, generator(0, index));

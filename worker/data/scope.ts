@@ -13,10 +13,10 @@ export interface DataSummary {
   sample: string | undefined;
 }
 
-/** Of a built-in program's `data`. */
+/** The most sources that a built-in program's `data` may list. */
 export const maxSources = 32;
 
-/** What reading data takes from the process. */
+/** The properties of the process that reading data depends on. */
 export interface Host {
   env: Readonly<Record<string, string | undefined>>;
   /** Milliseconds since 1970, comparable with the times of files. */
@@ -27,20 +27,20 @@ export interface Host {
 }
 
 /**
- * A number counts the rows that have been tokenized, and `reading` stands for any other progress. `waiting` is no
- * progress: the data waits for something that has its own timeout.
+ * A number counts the rows that have been tokenized, and `reading` stands for any other progress. `waiting` means that
+ * the data makes no progress, but waits for something that has its own timeout.
  */
 export type DataProgress = number | 'reading' | 'waiting';
 
 /** What the loader offers to dataset functions such as `imageFolder`, which programs call without a context. */
 export interface DataScope {
   host: Host;
-  /** For streams and index scans. An indexed dataset throws a SampleError from `getItem` instead. */
+  /** Skips a corrupt sample of a stream or an index scan. An indexed dataset's `getItem` throws SampleError instead. */
   skip: SkipBudget['skip'];
   /** Logs a warning once per rank. */
   warn: (message: string) => void;
   progress: (progress: DataProgress) => void;
-  /** One for each text dataset, however often it is opened. */
+  /** One summary for each text dataset, however often the dataset is opened. */
   summaries: Map<string, DataSummary>;
   /** See {@link sharedAcrossThreads}. */
   shared: Map<string, unknown>;
@@ -93,7 +93,7 @@ export function sharedAcrossThreads<T>(key: string, create: () => T): T | Awaite
   if (!shared.has(key)) {
     const value = withoutSeed(create);
     shared.set(key, value);
-    // The program may catch the error, so it must not reach the loader threads.
+    // A failed value is forgotten: the program may catch the error, which then must not reach the loader threads.
     if (value instanceof Promise) value.catch(() => shared.delete(key));
   }
   return shared.get(key) as T;

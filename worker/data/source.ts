@@ -6,7 +6,7 @@ import type { PreparedBatch } from './queue.ts';
 
 /** Identifies a rank's shard of the data. */
 export interface DataShard extends Pick<DataContext<unknown>, 'rank' | 'worldSize' | 'batchSize' | 'seed'> {
-  /** Defaults to `worldSize` × `batchSize`. If it is less, the last places of a step repeat one of its samples. */
+  /** Defaults to `worldSize` × `batchSize`. If it is smaller, each step is padded by repeating one of its samples. */
   globalBatchSize?: number;
   /** See `Counters.dataStreams`. */
   dataStreams?: number | undefined;

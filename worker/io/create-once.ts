@@ -6,14 +6,14 @@ import { setTimeout as sleep } from 'node:timers/promises';
 /** A lock that has not been renewed for this long belongs to a process that was killed. */
 const staleLockMs = 30_000;
 
-/** 0 if the file does not exist. */
+/** The time since the file was last modified, or 0 if the file does not exist. */
 const ageMs = (path: string, nowMs: number) => nowMs - (statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? nowMs);
 
 export function touch(path: string, nowMs: number): void {
   try {
     utimesSync(path, new Date(nowMs), new Date(nowMs));
   } catch {
-    // Another process has removed it, or another user owns it.
+    // Another process has removed the file, or another user owns it.
   }
 }
 

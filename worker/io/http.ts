@@ -10,13 +10,13 @@ export type Headers = Readonly<Record<string, string>>;
 export interface HttpResponse {
   status: number;
   headers: IncomingHttpHeaders;
-  /** Without its content encoding. Read it to the end, or abort the request. */
+  /** The body, already decompressed. Read it to the end, or abort the request. */
   body: AsyncIterable<Uint8Array>;
   /** Set if the response comes from another origin. */
   redirect: Redirect | undefined;
 }
 
-/** Where redirects have led, and the address ranges that the place must not be in. */
+/** The URL that redirects have led to, and the address ranges that its server must not be in. */
 export interface Redirect {
   url: URL;
   forbidden: readonly string[];
@@ -67,7 +67,7 @@ export async function httpGet(
     const next = URL.parse(received.location!, nameOf(current));
     if (next === null || !/^https?:$/.test(next.protocol)) throw new RequestError('it redirects to an invalid URL');
     if (next.origin !== url.origin) own = undefined;
-    // This also applies to the same origin, whose name may resolve to another address the next time.
+    // The forbidden ranges also apply to the same origin, whose name may resolve to another address the next time.
     if (redirects === 0)
       forbidden = [metadataRanges, loopbackRanges].filter((each) => !isInRanges(address, each)).flat();
     current = next;
@@ -79,13 +79,13 @@ function basicAuthorization({ username, password }: URL): string {
   return `Basic ${Buffer.from(unescape(`${username}:${password}`), 'latin1').toString('base64')}`;
 }
 
-/** `address` is that of the server. Behind a proxy, only the proxy resolves names, so it is the host of the URL. */
+/** Also returns the server's `address`. Behind a proxy, that is the URL's host, as only the proxy resolves names. */
 async function send(
   url: URL,
   given: Headers,
   signal: AbortSignal,
 ): Promise<{ response: IncomingMessage; address: string }> {
-  // The values of a program are not type-checked.
+  // Header values may come from a program, which is not type-checked.
   const all: Record<string, unknown> = { 'user-agent': 'hayate', 'accept-encoding': 'identity', ...given };
   const headers = Object.entries(all).map(([name, value]) => [name, String(value).trim()] as const);
   if (headers.some(([name, value]) => !/^[\w!#$%&'*+.^`|~-]+$/.test(name) || /[^\t\x20-\x7e]/.test(value)))
@@ -97,7 +97,8 @@ async function send(
   });
   const { promise, resolve, reject } = Promise.withResolvers<IncomingMessage>();
   let response: IncomingMessage | undefined;
-  // With the signal option, an abort during the proxy's handshake is not reported, and one after the end is uncaught.
+  // Node's signal option is not used: it misses an abort during the proxy's handshake, and an abort after the response
+  // has ended becomes an uncaught error.
   const abort = () => {
     reject(signal.reason);
     (response ?? request).destroy();
@@ -106,7 +107,7 @@ async function send(
   request.on('close', () => signal.removeEventListener('abort', abort));
   request.on('response', resolve).on('error', reject);
   try {
-    // A body may fail before it is read.
+    // The listener keeps an error from being uncaught if the body fails before it is read.
     response = (await promise).on('error', () => {});
   } catch (error) {
     // The server closed an idle connection just as it was reused.
@@ -122,7 +123,7 @@ async function send(
   return { response, address: (isDirect ? response.socket?.remoteAddress : undefined) ?? host };
 }
 
-/** An object store sends a file with the encoding that it was uploaded with, whatever the request accepts. */
+/** Decompresses the body. An object store sends a file as it was uploaded, whatever encoding the request accepts. */
 function decoded(response: IncomingMessage): Readable {
   const encoding = response.headers['content-encoding']?.toLowerCase() ?? '';
   if (!/^((x-)?gzip|deflate|br)$/.test(encoding)) return response;

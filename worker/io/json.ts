@@ -1,11 +1,11 @@
 /** Enough for a safetensors header with 50,000 tensors. */
 const defaultMaxValues = 500_000;
-/** Deeper values overflow the stack of whatever visits them. */
+/** More deeply nested values would overflow the stack of any recursive code that visits them. */
 const maxDepth = 256;
 
 /**
- * `JSON.parse` for a file from a stranger. A limit on bytes is not enough: the three bytes `{},` become an object of 64
- * bytes, and then an issue of a schema that is larger still.
+ * `JSON.parse` for an untrusted file. A limit on bytes is not enough: the three bytes `{},` become an object of 64
+ * bytes, and a schema's error about that object is larger still.
  * @throws RangeError if the text has more than `maxValues` values or is nested too deeply, and else SyntaxError
  */
 export function parseBoundedJson(text: string, maxValues = defaultMaxValues): unknown {

@@ -13,7 +13,7 @@ export class RequestError extends Error {
   readonly retryable = false;
 }
 
-/** As in curl and Python, the lowercase variable takes precedence. */
+/** Reads an environment variable. As in curl and Python, its lowercase form takes precedence. */
 const variable = (env: Env, name: string) => (env[name.toLowerCase()] || env[name] || '').trim();
 
 /**
@@ -35,7 +35,7 @@ function proxyIn(name: string, env: Env): URL | undefined {
   throw new RequestError(`${name} is invalid; write http://HOST:PORT, and percent-encode a user name and password`);
 }
 
-/** An IPv6 address has brackets in a URL. */
+/** The host of a URL, without a trailing dot or the brackets around an IPv6 address. */
 export const hostOf = ({ hostname }: URL): string => hostname.replace(/^\[|\]$|\.$/g, '');
 
 const familyOf = (address: string) => (isIP(address) === 6 ? 'ipv6' : 'ipv4');
@@ -53,7 +53,7 @@ export function isInRanges(address: string, ranges: readonly string[]): boolean 
   return isIP(address) !== 0 && list.check(address, familyOf(address));
 }
 
-/** Node's own matching lacks CIDR ranges, which clusters list in NO_PROXY, and the subdomains of a bare domain. */
+/** Matches one entry of NO_PROXY. Node's own matching lacks CIDR ranges, which clusters use, and subdomains. */
 function matches(entry: string, url: URL): boolean {
   if (entry === '*') return true;
   const [, bracketed, plain, port] = /^(?:\[(.+)\]|([^:]+))(?::(\d+))?$/.exec(entry) ?? [];
@@ -64,7 +64,7 @@ function matches(entry: string, url: URL): boolean {
   return `.${host}`.endsWith(`.${pattern.replace(/^\*?\.|\.$/g, '')}`);
 }
 
-/** Those of the AWS SDKs, OpenSSL, Python's requests and curl. Node itself reads NODE_EXTRA_CA_CERTS. */
+/** The variables for CA bundles of the AWS SDKs, OpenSSL, requests and curl. Node itself reads NODE_EXTRA_CA_CERTS. */
 const bundleVariables = ['AWS_CA_BUNDLE', 'SSL_CERT_FILE', 'REQUESTS_CA_BUNDLE', 'CURL_CA_BUNDLE'];
 const trusted = new Set<string>();
 
@@ -111,11 +111,11 @@ export function settingsAdvice(error: unknown): string | undefined {
   return undefined;
 }
 
-/** Through a proxy, the AWS SDK would get the credentials of the proxy's host. */
+/** These addresses always bypass the proxy. Otherwise the AWS SDK would get the credentials of the proxy's host. */
 const metadataServices = '169.254.169.254,[fd00:ec2::254]';
 
 /**
- * Makes the `fetch` and `node:https` of this thread follow the same settings, as a Python program's requests do. An
+ * Makes `fetch` and `node:https` on this thread follow the proxy and CA variables, as Python's requests does. An
  * invalid setting is only a warning here, because most programs send no request.
  */
 export function applyNetworkSettings(env: Env, warn: (message: string) => void): void {

@@ -4,9 +4,9 @@ import { Redactor } from '@hayate/crds/redact.ts';
 const retryMs = 10;
 
 /**
- * Makes this thread write its stdout and stderr directly to the process's. Node passes a thread's output to its parent,
- * and keeps further lines until that has taken the first. A program that then blocks or fails would lose exactly the
- * lines that were meant to explain why.
+ * Makes this thread write its stdout and stderr directly to the process's file descriptors. By default, Node passes a
+ * thread's output to the parent thread, and buffers further lines until the parent has taken the first. A program that
+ * then blocks or fails would lose exactly the lines that were meant to explain why.
  */
 export function writeOutputDirectly(env: NodeJS.ProcessEnv): void {
   const redactor = new Redactor(env);
@@ -19,7 +19,10 @@ export function writeOutputDirectly(env: NodeJS.ProcessEnv): void {
   }
 }
 
-/** The main thread makes a pipe non-blocking. If nothing reads it any more, the output is dropped, as by `console`. */
+/**
+ * Waits while a pipe is full, because the main thread makes pipes non-blocking. If the reader is gone, the output is
+ * dropped, as `console` does.
+ */
 export function writeAll(fd: number, bytes: Buffer): void {
   for (let written = 0; written < bytes.length; ) {
     try {

@@ -1,14 +1,14 @@
 /** The metrics of one training step or one validation. */
 export interface MetricsReport {
-  /** Which of the two. */
+  /** Whether the report describes a training step or a validation. */
   kind: 'step' | 'validation';
-  /** Completed steps. After a restart, those since the last checkpoint are reported again. */
+  /** The number of completed steps. After a restart, the steps since the last checkpoint are reported again. */
   step: number;
-  /** When it ended, in milliseconds since 1970. */
+  /** When the step or the validation ended, in milliseconds since 1970. */
   timeMs: number;
   /**
-   * Of a step: `loss` of the global batch, `learningRate`, `samplesPerSecond` and, if it is computed, `gradientNorm`.
-   * Of a validation: `loss` and the program's metrics, over all ranks. A value may be NaN.
+   * A step has `loss` of the global batch, `learningRate`, `samplesPerSecond` and, if it is computed, `gradientNorm`. A
+   * validation has `loss` and the program's metrics, over all ranks. A value may be NaN.
    */
   metrics: Readonly<Record<string, number>>;
 }

@@ -11,13 +11,13 @@ import type { Tokenizer } from './tokenizer.ts';
 export interface CompletionOptions {
   /** Builds the program's causal language model for fewer tokens. Its weights must have the same names and shapes. */
   model: (tf: Tf, sequenceLength: number) => LayersModel | Promise<LayersModel>;
-  /** A completion ends at its `eosTokenId` or `stopTokenIds`. */
+  /** A completion ends at the tokenizer's `eosTokenId` or at one of its `stopTokenIds`. */
   tokenizer: Tokenizer;
-  /** Only the last tokens of a prompt count if it is longer than a training sequence. */
+  /** The texts to complete. A prompt that is longer than a training sequence loses its first tokens. */
   prompts: readonly string[];
   /**
-   * Per prompt. Rank 0 decodes all prompts together with a key-value cache. If the model has a custom, recurrent or
-   * convolutional layer, each token of each prompt takes a whole forward pass instead.
+   * The most tokens to generate per prompt. Rank 0 decodes all prompts together with a key-value cache. If the model
+   * has a custom, recurrent or convolutional layer, each token of each prompt takes a whole forward pass instead.
    */
   maxNewTokens: number;
 }

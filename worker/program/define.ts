@@ -280,7 +280,7 @@ export interface ValidationOptions<P = unknown, Y = Tensor, Prediction = Tensor>
   metrics?: Metrics<Y, Prediction> | Readonly<Record<string, Metrics>>;
   /** The metric that selects the best model, which is saved. Default: `loss`. */
   monitor?: string;
-  /** Whether lower or higher is better. Required if `monitor` is a custom metric. */
+  /** Whether a lower or a higher value of `monitor` is better. Required if `monitor` is a custom metric. */
   mode?: 'min' | 'max';
   /** Stops training after this many validations without improvement. Requires an interval. Default: never. */
   patience?: number;
@@ -309,15 +309,15 @@ export interface DataContext<P> {
   /** Samples per rank and step: `globalBatchSize` / `worldSize`, rounded up. */
   batchSize: number;
   /**
-   * Samples per step over all ranks, and so the distance between a rank's batches. If the ranks do not divide it, the
-   * places from `globalBatchSize` on, counted from rank 0, are padding: fill them with any valid samples.
+   * Samples per step over all ranks, and so the distance between a rank's batches. If `worldSize` does not divide it,
+   * the ranks' batches together have extra slots at the end. These are padding: fill them with any valid samples.
    */
   globalBatchSize: number;
   /** `training.seed`; the same on all ranks. */
   seed: number;
   /** The first step to yield a batch for: 0, or the step of the restored checkpoint or in-memory snapshot. */
   startStep: number;
-  /** Samples that all ranks together consumed before `startStep`. Resume from it: the batch size may have changed. */
+  /** Samples that all ranks consumed before `startStep`. Resume from this count, as the batch size may have changed. */
   startSample: number;
 }
 
@@ -337,15 +337,16 @@ export interface TrainingProgram<P = unknown, Y = Tensor, Prediction = Tensor> {
    * `hayate validate` lists the weights that do not match. Default: the initializers of the layers.
    */
   initialWeights?: string | ((parameters: P) => string | undefined);
-  /** The penalties of the layers' regularizers are added to it. */
+  /** What training minimizes. The penalties of the layers' regularizers are added to this loss. */
   loss: Loss<Y, Prediction>;
   /** One optimizer for all trainable weights. Must be synchronous. */
   optimizer: (parameters: P) => OptimizerOptions;
   /** Returns the training data. Runs on its own thread, so it shares no variables with `model`. */
   data: (context: DataContext<P>) => Dataset | Promise<Dataset>;
   /**
-   * The targets of a batch, with any values. A loss function takes their types and shapes from the first batch, and
-   * `hayate validate` and `hayate plan` from this on a machine without the data. Default: `y` is like the prediction.
+   * Returns the targets of a batch, with any values. A loss function normally gets their types and shapes from the
+   * first batch. On a machine without the data, `hayate validate` and `hayate plan` call this function instead.
+   * Default: `y` has the type and shape of the prediction.
    */
   exampleTargets?: (
     context: Pick<DataContext<P>, 'parameters' | 'batchSize'>,

@@ -48,7 +48,7 @@ function isProgramFile(file: string): boolean {
   return !file.includes('/node_modules/') && !hayateDirectories.some((folder) => file.startsWith(folder));
 }
 
-/** Node reports the missing module and its importer, but not the line. */
+/** Finds the line of a failed import. Node reports the missing module and its importer, but not the line. */
 function importLocation({ message }: Error): string | undefined {
   const [, specifier = '', importer = ''] = /^Cannot find \w+ '([^']+)' imported from (\/.+)$/m.exec(message) ?? [];
   const name = path.basename(specifier).replace(/[^\w-]/g, '\\$&');

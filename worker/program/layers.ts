@@ -353,7 +353,7 @@ export function trainableTokensEmbedding(settings: TrainableTokensEmbeddingOptio
   });
 }
 
-/** @internal The same for an output head that is not tied. */
+/** @internal A frozen, untied output head with trained rows, for `addedTokens` with LoRA. */
 export function trainableTokensHead(settings: TrainableTokensHeadOptions): Layer {
   return create('trainableTokensHead', settings, { ...trainableTokens, vocabSize: integer(1) });
 }

@@ -31,7 +31,7 @@ export function moduleFile(source: ProgramSource, workingDirectory: string): str
 
 /**
  * Loads a training program. Throws a {@link ProgramError} that lists all its problems.
- * @param seed of Math.random while its module runs
+ * @param seed seeds Math.random while the program's module runs
  */
 export async function loadProgram(source: ProgramSource, workingDirectory: string, seed = 0): Promise<TrainingProgram> {
   const file = moduleFile(source, workingDirectory);
@@ -61,7 +61,7 @@ export async function loadProgram(source: ProgramSource, workingDirectory: strin
   return program as TrainingProgram;
 }
 
-/** Built-in programs use the public API, which is above this layer, so they are loaded by location like a user's. */
+/** Built-in programs are loaded by URL, like a user's program, because this layer must not import the public API. */
 const builtins = {
   mnist: new URL('../builtin/mnist.ts', import.meta.url),
   alexnet: new URL('../builtin/alexnet.ts', import.meta.url),
@@ -134,7 +134,7 @@ function problemsOf(program: unknown): string[] {
 
 const programSchema = options(
   {
-    // Not instanceof: a program may bring its own copy of zod.
+    // The check avoids instanceof, because a program may bring its own copy of zod.
     parameters: matching((value) => isObject(value) && 'safeParse' in value, 'must be a zod schema').optional(),
     model: callable('must be a function: (tf) => tf.sequential(…)'),
     optimizer: callable("must be a function: () => ({ kind: 'adam', learningRate: 0.001 })"),

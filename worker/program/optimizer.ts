@@ -5,9 +5,9 @@ export type LearningRate = number | ((step: number) => number) | LearningRateSch
 export interface LearningRateSchedule {
   /** The rate at the end of the warmup, or at step 0 without one. */
   peak: number;
-  /** In optimizer updates. Default: 0. */
+  /** The length of the warmup in optimizer updates. Default: 0. */
   warmupSteps?: number;
-  /** Instead of `warmupSteps`, a share of `totalSteps`, which is rounded up. Default: none. */
+  /** The warmup as a fraction of `totalSteps`, rounded up. An alternative to `warmupSteps`. Default: none. */
   warmupRatio?: number;
   /** Decays to `end`, or by the factor `gamma` at each update in `milestones` as `MultiStepLR`. Default: constant. */
   decay?: 'cosine' | 'linear' | { milestones: readonly number[]; gamma: number };

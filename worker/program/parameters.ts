@@ -22,7 +22,7 @@ export function parseParameters(program: TrainingProgram, given: Readonly<Record
   return parsed.data;
 }
 
-/** The program with the result of its `validation.schedule` in place of that function. */
+/** Calls the program's `validation.schedule`, and returns the program with the resulting interval filled in. */
 export function withValidationSchedule(program: TrainingProgram, parameters: unknown): TrainingProgram {
   const { validation, ...withoutValidation } = program;
   if (validation?.schedule === undefined) return program;
@@ -50,7 +50,7 @@ interface Schema {
   def?: { catchall?: unknown; innerType?: Schema; element?: Schema; in?: Schema };
 }
 
-/** The parameters of the built-in programs by their names in PEFT, TRL and Axolotl, in lower case without `_`. */
+/** Maps parameter names of PEFT, TRL and Axolotl, in lower case without `_`, to the built-in programs' names. */
 const otherNames = new Map([
   ['r', 'rank'],
   ['loraalpha', 'alpha'],

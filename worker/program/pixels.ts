@@ -17,7 +17,7 @@ export type Pair = readonly [number, number];
 export interface Preprocessing {
   /** Height, width and channels. */
   shape: readonly [number, number, number];
-  /** Excludes `normalize`. */
+  /** All transforms except `normalize`. */
   transforms: readonly Transform[];
   /** The means of `normalize`. */
   mean: readonly number[];

@@ -7,7 +7,7 @@ export type Dtype = (typeof dtypes)[number];
 
 /**
  * Where the initial values of a weight come from: unchanged from the files of the `base` model, changed or provided by
- * the `adapter` that training starts from, or from neither, as for a `new` head. Resizing a table does not change it.
+ * the `adapter` that training starts from, or from neither, as for a `new` head. A resized embedding keeps its origin.
  */
 export type Origin = 'base' | 'adapter' | 'new';
 
@@ -17,13 +17,11 @@ export interface WeightMapping {
   name: string;
   /** Several keys are concatenated along the output axis, as for a fused query, key and value projection. */
   keys: readonly string[];
-  /**
-   * Other `keys` that a file may have instead. In these, `*` stands for each index of the first axis, as for experts.
-   */
+  /** Alternatives to `keys` that a file may use. A `*` stands for each index of the first axis, such as each expert. */
   otherKeys?: readonly (readonly string[])[];
   /** The names of the PyTorch parameters, which an adapter's file uses. Default: `keys`. */
   adapterKeys?: readonly string[];
-  /** For a stack of experts that is merged, the keys of the matrices A and B in the adapter's file. */
+  /** The keys of LoRA's matrices A and B in the adapter's file, if they are merged into this stack of experts. */
   updateKeys?: readonly string[];
   /** The size of the output axis for each key, if there are several. */
   units?: readonly number[];
@@ -34,8 +32,8 @@ export interface WeightMapping {
    */
   layout: 'same' | 'transposed' | 'batched' | 'stackedRows' | 'interleaved' | 'transposedStack';
   /**
-   * A `head` may be absent from the pretrained weights. A `newHead` predicts other labels than theirs, and an `adapter`
-   * is never in them. LoRA freezes the `backbone`, and trains the modules that are `saved` in full.
+   * A `head` may be absent from the pretrained weights. A `newHead` predicts other labels than the pretrained head, and
+   * an `adapter` is never among the pretrained weights. LoRA freezes the `backbone`, and fully trains `saved` modules.
    */
   role: 'backbone' | 'saved' | 'head' | 'newHead' | 'adapter';
   /** Read it with {@link originOf}. */
@@ -44,11 +42,11 @@ export interface WeightMapping {
   adapts?: string;
   /** For a low-rank matrix, its alpha / rank if that differs from the adapter's default. */
   scale?: number;
-  /** For the adapter of trainable tokens, the rows of that weight which it replaces. */
+  /** For the adapter of trainable tokens, the rows that it replaces in the adapted weight. */
   tokenIds?: readonly number[];
   /** Set if the weight starts with the update of the source's adapter added to it. */
   isMerged?: boolean;
-  /** Set if that adapter was trained on this weight in NF4. */
+  /** Set if the source's adapter was trained while this weight was quantized to NF4. */
   wasQuantized?: boolean;
   /** The key to load instead, for an output head that is tied in the pretrained model but not in this one. */
   tiedTo?: string;
@@ -56,13 +54,11 @@ export interface WeightMapping {
   tiedKey?: string;
   /** Set for the weights of a frozen second copy of the model, which are loaded but not exported. */
   isReference?: boolean;
-  /**
-   * Set for a frozen matrix that the state holds in NF4: its shape, `[inputs, outputs]`, or that of a stack of experts.
-   */
+  /** The shape of a frozen weight that is held in NF4: `[inputs, outputs]`, or the shape of a stack of experts. */
   quantized?: readonly number[];
 }
 
-/** Without a listing of the files, as in a checkpoint of 0.5 or a plan from config.json alone, the role tells. */
+/** Infers a missing `origin` from the role. Checkpoints of 0.5 and plans made from config.json alone lack it. */
 export function originOf({ origin, role, isMerged }: WeightMapping): Origin {
   if (origin !== undefined) return origin;
   if (isMerged) return 'adapter';
@@ -73,9 +69,9 @@ export function originOf({ origin, role, isMerged }: WeightMapping): Origin {
 export interface ModelLocation {
   /** `owner/name` on the Hub, the absolute path of a folder, or an `s3://` URL. */
   name: string;
-  /** Set for the Hub. */
+  /** Set only for a model or an adapter on the Hub. */
   commit?: string | undefined;
-  /** Set if the folder is the export of this job, and was named as `job:NAME`. */
+  /** The name of the job that exported the folder, if the user wrote `job:NAME`. */
   job?: string | undefined;
 }
 
@@ -86,15 +82,15 @@ export interface InitialAdapter {
   dropout: number;
   /** Rank-stabilized LoRA (Kalajdzievski, 2023) scales by alpha / √rank. */
   isRankStabilized: boolean;
-  /** Other ranks and alphas, by a regular expression for the end of a name. The first that matches applies. */
+  /** Overrides of rank and alpha. A key is a regular expression for the end of a name, and the first match applies. */
   rankPattern: Readonly<Record<string, number>>;
   alphaPattern: Readonly<Record<string, number>>;
   /** A string other than `all-linear` is a regular expression for the whole name of a module. */
   targetModules: string | string[] | undefined;
   excludeModules: string | string[];
-  /** Limits a list of `targetModules`, unless it is empty. */
+  /** The indices of the layers to adapt, if `targetModules` is a list. Empty means all layers. */
   layers: number[];
-  /** The stacks of experts and the routers. Unlike in `lora`, `targetModules` does not select stacks. */
+  /** The stacks of experts and the routers to adapt. Unlike in the `lora` option, `targetModules` selects no stacks. */
   targetParameters: string[];
   modulesToSave: string[];
   /** Whether a tied output head shares what the adapter trains of the embedding. */
@@ -125,7 +121,7 @@ export interface Lineage {
   otherDtypes?: StoredDtypes['others'] | undefined;
   /** Set in an adapter that was trained with QLoRA. */
   quantization?: 'nf4' | undefined;
-  /** Set in an adapter whose base model is a folder, which unlike a commit can change: its files of weights. */
+  /** For an adapter whose base model is a folder, the digests of the base weights, because a folder can change. */
   baseFiles?: readonly { name: string; sha256: string }[] | undefined;
 }
 
@@ -149,11 +145,11 @@ export const lineageOf = (config: Readonly<Record<string, unknown>>): Lineage =>
 export interface StoredDtypes {
   /** The dtype of most values. */
   usual: Dtype;
-  /** By the name of the weight or copied tensor. For example, Qwen3.5 keeps `A_log` in float32. */
+  /** The exceptions to `usual`, by the name of the tensor. For example, Qwen3.5 keeps `A_log` in float32. */
   others: Readonly<Record<string, Dtype>>;
 }
 
-/** Whether the default export is a LoRA adapter. It is merged if the frozen weights come from no base model. */
+/** Whether the default export is a LoRA adapter. If a frozen weight has no base model, the export is merged instead. */
 export function exportsAdapter({ adapterConfig, weights }: PretrainedInfo): boolean {
   return adapterConfig !== undefined && weights.every((each) => each.role !== 'backbone' || originOf(each) !== 'new');
 }

@@ -9,7 +9,7 @@ import { resolveAsNode, typeScriptSource } from './resolution.ts';
 
 /** A source file of a training program, with the imports and data files that it references. */
 export interface ProgramFile {
-  /** Real path. */
+  /** The path, with symbolic links resolved. */
   file: string;
   text: Buffer;
   /** Imports of local files, with `.ts` where `.js` stands for it. `target` is undefined if the file does not exist. */
@@ -57,7 +57,7 @@ export function programFiles(entry: string): ProgramFile[] {
 
 const fileOf = (target: string | undefined) => (target === undefined ? undefined : realPathOf(target));
 
-/** Undefined for anything but a regular file. Reading a FIFO, for example, would block. */
+/** Resolves links. Undefined for anything but a regular file, because reading a FIFO, for example, would block. */
 function realPathOf(file: string): string | undefined {
   try {
     const real = realpathSync(file);

@@ -11,7 +11,7 @@ export interface References {
   files: string[];
 }
 
-/** Data files are a heuristic: any string with one of these extensions, unless it is on a comment line. */
+/** A heuristic for data files: any string that ends with one of these extensions, unless it is on a comment line. */
 const data = /['"]([\w@.][\w@./-]*\.(?:wasm|proto|py|cc))['"]/g;
 const commentLine = /^\s*(?:\/\/|\/?\*[\s*]).*$/gm;
 

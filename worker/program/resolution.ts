@@ -12,7 +12,6 @@ let isRegistered = false;
 /** TypeScript lets `./features.js` stand for `./features.ts`, and Node does not. Other specifiers are unchanged. */
 export const typeScriptSource = (specifier: string): string => specifier.replace(/^(\.\.?\/.*\.[cm]?)js$/, '$1ts');
 
-/** Uses Node's own resolver. */
 export function resolveAsNode(reference: Reference, specifier: string, from: string): string | undefined {
   try {
     const found =

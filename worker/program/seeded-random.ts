@@ -37,12 +37,15 @@ export async function withMathRandom<T>(
     const value = await storage.run(store, body);
     return { value, isRandom };
   } finally {
-    // Timers and sockets that `body` has started keep its context.
+    // Timers and sockets that `body` has started keep this store, and must not go on drawing seeded numbers.
     store.random = original;
   }
 }
 
-/** For work that happens in only some calls of `data`, such as loading a library, and must not shift the numbers. */
+/**
+ * Runs `body` with the original Math.random. Work that only some calls of `data` do, such as loading a library, must
+ * not consume seeded numbers.
+ */
 export function withoutSeed<T>(body: () => T): T {
   return storage.exit(body);
 }

@@ -1,5 +1,5 @@
 export interface Tokenizer {
-  /** The path or URL of its tokenizer.json. */
+  /** The path or URL of tokenizer.json. */
   location: string;
   /** The largest token id plus one: the `inputDim` of an embedding. */
   vocabSize: number;

@@ -19,7 +19,7 @@ import {
   widthOf,
 } from './encoding.ts';
 
-/** The columns of {@link csvDataset}, by their names in the header. Others are not used. */
+/** The columns of {@link csvDataset}, by their names in the header. Other columns are not used. */
 export interface CsvOptions {
   /** Features that are standardized to the mean 0 and the standard deviation 1. Default: none. */
   numeric?: readonly string[];
@@ -29,7 +29,7 @@ export interface CsvOptions {
   target: string;
   /**
    * Whether `y` is the number, the standardized number or a class index. Losses and metrics are in the units of `y`,
-   * and `predict` of `loadModel` in those of the file. Default: `number`.
+   * while `predict` of `loadModel` returns the units of the file. Default: `number`.
    */
   targetType?: 'number' | 'standardized' | 'class';
   /** Whether an empty cell of a numeric feature is an error, or counts as the column's mean. Default: `error`. */
@@ -60,7 +60,7 @@ type MapRows = <T>(read: (row: Cells) => T) => T[];
 /**
  * Reads CSV files with a header into memory, like pandas's `read_csv` followed by scikit-learn's `StandardScaler` and
  * `OneHotEncoder`. `x` is `[numFeatures]`, and `y` one number.
- * @param columns or the `metadata.csv` of the training data, to encode a validation file in the same way
+ * @param columns the columns to use, or the training data's `metadata.csv` to encode a validation file in the same way
  * @throws ProgramError with the file, line and column of an invalid cell. No row is skipped.
  * @example
  * const data = () => csvDataset('/data/houses.csv', { numeric: ['area'], categorical: ['city'], target: 'price' });

@@ -4,11 +4,11 @@ import { normalizedLabel } from '../text/documents.ts';
 
 /** A numeric column becomes the feature (value − mean) / std. */
 export interface NumericColumn {
-  /** As in the header. */
+  /** The column's name in the header. */
   name: string;
-  /** Of the cells that are not empty. */
+  /** The mean of the cells that are not empty. */
   mean: number;
-  /** Their population standard deviation, or 1 if they are all equal. */
+  /** The population standard deviation of the cells that are not empty, or 1 if they are all equal. */
   std: number;
   /** Whether an empty cell counts as the mean. */
   fillsMissing: boolean;
@@ -16,15 +16,15 @@ export interface NumericColumn {
 
 /** A categorical column becomes one feature per category, or a class index if it is the target. */
 export interface CategoricalColumn {
-  /** As in the header. */
+  /** The column's name in the header. */
   name: string;
-  /** Sorted. */
+  /** The distinct values, sorted. */
   categories: readonly string[];
 }
 
 /** How the rows of a table become samples. */
 export interface CsvEncoding {
-  /** In the order of the model's input. */
+  /** The feature columns, in the order of the model's input. */
   features: readonly (NumericColumn | CategoricalColumn)[];
   /** A target that is not standardized has the mean 0 and the std 1. */
   target: NumericColumn | CategoricalColumn;
@@ -69,7 +69,7 @@ export function encodeCell(row: Cells, column: Column): number {
   throw new TypeError(`column ${name} is empty; remove the row, or for a feature, train with missing: 'mean'`);
 }
 
-/** The model's input for a row. Training and prediction share it. @throws TypeError */
+/** The model's input for a row, in both training and prediction. @throws TypeError */
 export function encodeFeatures(row: Cells, { features }: CsvEncoding): number[] {
   return features.flatMap((column) => {
     const value = encodeCell(row, column);

@@ -6,18 +6,18 @@ import type { Bitmap } from './bitmap.ts';
  * Stalls in DNN Training").
  */
 export interface ImageCache {
-  /** Entries of a header and the pixels. The operating system commits pages when they are first written. */
+  /** Each entry is a header followed by pixels. The operating system commits pages when they are first written. */
   memory: SharedArrayBuffer;
   /** One element: the bytes requested so far, which may exceed the capacity. */
   allocated: BigInt64Array;
-  /** By sample: the offset of its pixels, `absent` or `claimed`. */
+  /** For each sample, the offset of its pixels in `memory`, or else `absent` or `claimed`. */
   offsets: BigInt64Array;
 }
 
 const absent = 0n;
 /** The image is being written, or did not fit. */
 const claimed = -1n;
-/** Height, width and channels. */
+/** A header holds the height, the width and the number of channels. */
 const headerBytes = 12;
 
 export function createCache(samples: number, maxBytes: number): ImageCache {

@@ -3,9 +3,9 @@ import { type Bitmap, maxPixels, toRgb } from './bitmap.ts';
 import type { Size } from './geometry.ts';
 import { imageRs, libvips } from './libraries.ts';
 
-/** This decoder makes several copies of the pixels. */
+/** {@link decodePlain} takes only images up to this size, because its library makes several copies of the pixels. */
 const maxPlainPixels = 2 ** 24;
-/** The limit of JPEG. Decoders and filters keep many rows, and tables for each row and column. */
+/** The longest side that JPEG allows. It applies to all formats, because decoders keep tables per row and column. */
 const maxSide = 65_535;
 
 /** Decodes an ordinary JPEG or PNG file to RGB on this thread. Undefined if it needs {@link decodeAny}. */
@@ -27,7 +27,7 @@ export function decodePlain(bytes: Uint8Array): Bitmap | undefined {
 /** Like Pillow, ignores ICC profiles and the decoder warnings that many valid photographs cause. */
 const options: SharpOptions = { autoOrient: true, ignoreIcc: true, failOn: 'error', limitInputPixels: maxPixels };
 
-/** JPEG, PNG, WebP, TIFF and GIF. libvips would also render SVG, whose size does not bound the work. */
+/** The magic numbers of JPEG, PNG, WebP, TIFF and GIF. libvips would also render SVG, which can take unbounded work. */
 const signatures = /^(ffd8ff|89504e47|52494646.{8}57454250|49492[ab]00|4d4d002[ab]|47494638)/;
 
 /** Decodes to upright RGB on libuv's pool. Rejects if the file is corrupt or too large. */
@@ -47,7 +47,7 @@ export async function decodeAny(bytes: Uint8Array): Promise<Bitmap> {
   return toRgb({ data, height: info.height, width: info.width, channels: info.channels as Bitmap['channels'] });
 }
 
-/** Enough to keep libuv's pool busy. */
+/** There are as many decoder slots as libuv's pool has threads, which keeps the pool busy. */
 let freeSlots = Number(process.env['UV_THREADPOOL_SIZE']) || 4;
 const waiting: (() => void)[] = [];
 
@@ -73,10 +73,10 @@ function plainHeader(file: Buffer): Size | undefined {
   return { width: file.readUInt32BE(16), height: file.readUInt32BE(20) };
 }
 
-/** ITU-T T.81, table B.1. */
+/** The JPEG markers of ITU-T T.81, table B.1. */
 const markers = { baseline: 0xc0, progressive: 0xc2, startOfScan: 0xda, app1: 0xe1 };
 
-/** A decoder might take the size from another kind of frame, or skip a marker that has no length. */
+/** Whether a marker could make a decoder see another size: it starts another kind of frame, or has no length field. */
 const isOtherFrame = (marker: number) => ![0xc0, 0xc2, 0xc4, 0xdb, 0xdd, 0xfe].includes(marker) && marker >> 4 !== 0xe;
 
 function jpegHeader(file: Buffer): Size | undefined {

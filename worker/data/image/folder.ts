@@ -20,7 +20,7 @@ export interface ImageFolderOptions {
   transforms?: readonly Transform[];
   /** Class names by label; other subdirectories are ignored. Default: those of the program's first folder, sorted. */
   classes?: readonly string[];
-  /** Memory per rank for images as they are before the first random transform. Default: 0, no cache. */
+  /** Memory per rank for caching images, which are stored before the first random transform. Default: 0, no cache. */
   cacheBytes?: number;
 }
 
@@ -80,7 +80,7 @@ export function imageFolder(folder: string | URL, options: ImageFolderOptions = 
   return { numSamples, getItem, classes };
 }
 
-/** Each takes a system call, which is slow on a network file system. */
+/** How many file sizes go into the fingerprint. Each takes a system call, which is slow on a network file system. */
 const sizedFiles = 1024;
 
 function describeListing(root: string, listing: Listing) {

@@ -56,7 +56,7 @@ export function pathAt({ paths, offsets }: Listing, index: number): string {
   return Buffer.from(paths).toString('utf8', offsets[index], offsets[index + 1]);
 }
 
-/** If each of n nested directories has two links to the next, the last one is listed 2^n times. */
+/** Limits visits per directory: if each of n nested directories has two links to the next, the last gets 2^n visits. */
 const maxVisits = 16;
 
 /** Yields each directory with its files. Follows symbolic links, except those that form a cycle. */
@@ -83,7 +83,7 @@ function isDirectory(entry: Dirent): boolean {
   return statSync(path.join(entry.parentPath, entry.name), { throwIfNoEntry: false })?.isDirectory() === true;
 }
 
-/** By code point, as in Python. JavaScript's faster order by UTF-16 code unit differs only for surrogate pairs. */
+/** Sorts by code point, as Python does. JavaScript's faster sort by UTF-16 unit differs only for surrogate pairs. */
 function sorted(names: string[]): string[] {
   if (!names.some((name) => /[\ud800-\udfff]/.test(name))) return names.sort();
   return names.sort((a, b) => Buffer.compare(Buffer.from(a), Buffer.from(b)));

@@ -81,7 +81,7 @@ export function toPixels({ data, height, width, channels }: Bitmap, transforms: 
     mean: perChannel(mean),
     std: perChannel(std),
   };
-  // Programs may edit the result, which must not change the cache.
+  // Pixels from the cache are copied, because programs may edit the result.
   const view = new Uint8Array(data.buffer, data.byteOffset, data.length);
   return Object.assign(data.buffer instanceof SharedArrayBuffer ? view.slice() : view, { preprocessing });
 }

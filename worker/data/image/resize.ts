@@ -5,9 +5,9 @@ import { imageRs } from './libraries.ts';
 
 /** FastResizeFilter.Bilinear and ResizeFit.Fill, which are const enums. */
 const bilinearFill = { filter: 1, fit: 1 } as unknown as Pick<FastResizeOptions, 'filter' | 'fit'>;
-/** The library makes several copies of its input, one of them with four channels. */
+/** Larger regions are resized in strips, because the library makes several copies of its input. */
 const maxWholePixels = 2 ** 24;
-/** Reused for regions that fit, since fresh pages are slow to touch. */
+/** This buffer is reused for all regions that fit, because the first write to a fresh page is slow. */
 let scratch: Buffer | undefined;
 
 /** Resizes a region within the image: bilinear with antialiasing, like Pillow. */
@@ -47,7 +47,7 @@ function narrowed(image: Bitmap, width: number, region: Region): Bitmap {
 function dropChannels(rgba: Uint8Array, channels: number): Uint8Array {
   const { length } = rgba;
   const view = new DataView(rgba.buffer, rgba.byteOffset, length);
-  // Each write of four bytes ends before the next read begins, and the next write replaces its excess.
+  // Each four-byte write ends before the next read begins, and the next write overwrites its extra bytes.
   for (let from = 0, to = 0; from < length; from += 4, to += channels)
     view.setInt32(to, view.getInt32(from, true), true);
   return rgba.subarray(0, (length / 4) * channels);

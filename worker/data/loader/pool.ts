@@ -136,7 +136,10 @@ export class LoaderPool {
     else this.#disable(error);
   }
 
-  /** Whether threads are started depends on timing, so a program that cannot run on them must not fail. */
+  /**
+   * Falls back to the calling thread with a warning. Loader threads start depending on timing, so a program that cannot
+   * run on them must not fail.
+   */
   #disable(reason: string): void {
     if (this.#options === undefined) return;
     this.#options = undefined;
@@ -157,7 +160,7 @@ export interface LoaderResponse {
   error?: string;
 }
 
-/** The data thread's handle of one loader thread, which ends with it. */
+/** The data thread's handle of one loader thread. The loader thread ends when the data thread does. */
 class LoaderThread extends Thread<LoaderRequest, LoaderResponse> {
   readonly parts = new Map<DataPart, 'opening' | 'open'>();
 

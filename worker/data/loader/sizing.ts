@@ -2,7 +2,7 @@ import { localRankCount } from '../../engine/threads.ts';
 
 type Variables = Record<string, string | undefined>;
 
-/** Set by a rank that binds itself to a NUMA node, after which it sees only part of the cores that it shares. */
+/** The container's core count. A rank sets it before binding to a NUMA node, after which it sees only some cores. */
 export const containerCoresVariable = 'HAYATE_CONTAINER_CORES';
 
 export interface LoaderLimits {
@@ -43,7 +43,7 @@ export interface LoaderLoad {
   availableBytes: number;
 }
 
-/** Faster samples cost more to pass between threads than to load. */
+/** Samples that load faster than this cost more to pass between threads than to load. */
 const minMsPerSample = 0.02;
 
 /** Doubles the pool if training waits for data and JavaScript is the bottleneck, within half of the free memory. */

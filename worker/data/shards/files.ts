@@ -35,7 +35,7 @@ export const isRemote = (location: string | URL): boolean => /^(https?|s3|hf):\/
 
 const locationOf = (file: string | URL) => (String(file).startsWith('file:') ? fileURLToPath(file) : String(file));
 
-/** @param folder which the links of a local file must not leave; by default the folder of the file */
+/** @param folder the folder that a local file's symbolic links must stay in; by default the file's own folder */
 export function openFile(file: string | URL, { headers }: FileOptions = {}, folder?: string): DataFile {
   if (isS3(String(file))) return new S3File(String(file), defaultStorage);
   if (/^hf:/i.test(String(file))) return openDatasetFile(String(file), dataScope().host.env, dataScope().warn);
@@ -100,7 +100,7 @@ export async function openFiles(files: DataFiles, extensions: RegExp, options: F
 const originOf = (location: string | URL) =>
   /^https?:/i.test(String(location)) ? URL.parse(String(location))?.origin : undefined;
 
-/** The options for an index or a tokenizer. The headers may hold credentials, which are not for another origin. */
+/** The options for reading an index or a tokenizer. Headers may hold credentials, so another origin gets none. */
 export function optionsFor(location: string | URL, files: readonly DataFile[], options: FileOptions): FileOptions {
   return files.some(({ name }) => originOf(name) === originOf(location)) ? options : {};
 }
@@ -135,7 +135,7 @@ function matches(pattern: string, extensions: RegExp): Match[] {
   try {
     statSync(folder);
   } catch (cause) {
-    // From the cause, `hayate validate` knows that the files may be on a volume that only the workers have.
+    // The cause tells `hayate validate` that the folder is missing, and may be on a volume that only the workers have.
     throw new ProgramError('badBatch', problem, { cause });
   }
   throw new ProgramError('badBatch', problem);

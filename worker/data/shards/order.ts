@@ -49,7 +49,7 @@ interface Rank {
 const minStreams = 8;
 
 /**
- * The number of streams of a job: that of its state, or else enough for each of its ranks to have one of its own.
+ * The number of streams. A resumed job keeps the number in its state, and a new job gets at least one per rank.
  * @param worldSize the job's full size, also if it starts with fewer ranks
  */
 export function streamCount(state: { dataStreams?: number | undefined }, worldSize: number): number {
@@ -81,7 +81,7 @@ export function* trainingOrder(
     const layout = new BlockLayout(Array.from(blocks, (block) => counts[block] as number));
     return { epoch, blocks, layout, current: new Map<number, { block: number; offsets: Uint32Array }>() };
   };
-  // An aligned rank gets other streams in each epoch. They reuse its readers, which would otherwise keep their blocks.
+  // An aligned rank gets different streams in each epoch. New streams reuse the old readers, which frees their blocks.
   const readerOf = (stream: number) => (isAligned(shard, streams) ? Math.floor(stream / shard.worldSize) : stream);
   let shuffled: ReturnType<typeof shuffle> | undefined;
   for (const position of positionsOf(shard, streams, streamOf)) {
@@ -103,7 +103,7 @@ export function* trainingOrder(
   }
 }
 
-/** Whether the ranks divide both the streams and the batch, so that each stream has one reader. */
+/** Whether the world size divides both the stream count and the global batch size, so each stream has one reader. */
 function isAligned({ worldSize, globalBatchSize = worldSize }: TrainingShard, streams: number): boolean {
   return streams % worldSize === 0 && globalBatchSize % worldSize === 0;
 }

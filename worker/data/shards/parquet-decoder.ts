@@ -24,16 +24,16 @@ export interface FooterTask {
 export interface RowGroupTask extends Footer {
   /** `metadata` has exactly one row group. */
   kind: 'rowGroup';
-  /** Its column chunks. */
+  /** The bytes of the row group's column chunks. */
   ranges: { start: number; bytes: Uint8Array }[];
 }
 
 export interface DecodeLimits {
-  /** Growth of the resident memory. */
+  /** How much the decoder's resident memory may grow. */
   memoryBytes: number;
-  /** CPU time, so that a busy host does not make valid data corrupt. */
+  /** The limit is on CPU time, so that a busy host does not make valid data look corrupt. */
   cpuMs: number;
-  /** Size of the result, which a dictionary can make much larger than the memory that it took. */
+  /** The largest result. Dictionary encoding can make a result much larger than the memory that decoding it took. */
   resultBytes: number;
 }
 
@@ -106,7 +106,7 @@ async function decode(request: DecodeRequest): Promise<unknown[]> {
   child.on('message', onMessage).on('error', onError).on('close', onClose).stderr?.on('data', onStderr);
   setActive(child, true);
   try {
-    // If this fails, the process has ended, which onClose explains.
+    // A failure to send is ignored: it means that the process has ended, and onClose reports why.
     child.send(request, ignore);
     return await promise;
   } finally {

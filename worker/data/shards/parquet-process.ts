@@ -88,5 +88,5 @@ process.on('message', (request: DecodeRequest) => {
 process.on('disconnect', () => process.exit());
 // hyparquet decodes columns concurrently, and reports only the first error.
 process.on('unhandledRejection', () => {});
-// These reach the whole process group, but the worker needs data until it has stopped.
+// These signals are ignored: they reach the whole process group, but the worker needs data until it has stopped.
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => {});

@@ -1,4 +1,4 @@
-// A thread of the decoder's process, whose main thread is blocked while it decodes.
+// This thread enforces the limits of the decoder's process, whose main thread is blocked while it decodes.
 import { writeSync } from 'node:fs';
 import { parentPort } from 'node:worker_threads';
 import { formatBytes } from '../../format.ts';

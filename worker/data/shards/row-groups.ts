@@ -9,7 +9,7 @@ import { type DecodeLimits, decodeParquet, type Footer, type RowGroupTask } from
 const MiB = 1 << 20;
 const maxRowGroupBytes = 512 * MiB;
 const maxFooterBytes = 32 * MiB;
-/** A run of equal values takes a few bytes in the file, but each becomes an element of several arrays. */
+/** The estimated memory of a decoded value. A run of equal values is tiny in the file, but not once it is decoded. */
 const bytesPerValue = 32;
 
 /** Returns undefined if the file is corrupt and may be skipped. */
@@ -94,7 +94,7 @@ export function* rowGroups(file: DataFile, footer: Footer | undefined): Generato
   }
 }
 
-/** Generous for valid data. `decodedBytes` is only what the file declares, so its share of the memory is capped. */
+/** The limits are generous for valid data. `decodedBytes` is only the file's own claim, so its effect is capped. */
 function limitsOf(storedBytes: number, decodedBytes: number): DecodeLimits {
   return {
     memoryBytes: 256 * MiB + 4 * storedBytes + Math.min(4 * decodedBytes, 1024 * MiB),
@@ -116,7 +116,7 @@ function rangesOf({ columns }: RowGroup): { start: number; end: number }[] {
   return ranges;
 }
 
-/** Copies bytes out of their message, which would be cloned with them, and converts int64 if that is exact. */
+/** Copies byte arrays, since posting a view would clone its whole buffer. An int64 becomes a number if it fits. */
 function copyOf(value: unknown): unknown {
   if (typeof value === 'bigint') return Number.isSafeInteger(Number(value)) ? Number(value) : value;
   if (typeof value !== 'object' || value === null || value instanceof Date) return value;

@@ -3,7 +3,7 @@ import { ProgramError, textOf } from '../../errors/program-error.ts';
 import { S3Error } from '../../io/storage/s3-client.ts';
 import type { Storage } from '../../io/storage/storage.ts';
 
-/** Ranges grow, because a stream may be opened only to read a header. */
+/** Ranges start small and grow, because a stream may be opened only to read a header. */
 const firstRangeBytes = 1 << 20;
 const maxRangeBytes = 8 << 20;
 
@@ -43,7 +43,7 @@ export class S3File {
     const message = `cannot read ${this.name}: ${typeof cause === 'string' ? cause : textOf(cause)}`;
     if (cause instanceof S3Error && cause.isTransient)
       throw new DataUnavailableError(message, { cause, isOutage: true });
-    // A restart picks up rotated credentials.
+    // An S3 error gets a code that allows a restart, because a restart picks up rotated credentials.
     throw new ProgramError(cause instanceof S3Error ? 'dataThrew' : 'badBatch', message, { cause });
   };
 }

@@ -8,7 +8,7 @@ import type { DataShard } from '../source.ts';
 import { type Block, BlockReader, type RawSample } from './block-reader.ts';
 import { BlockLayout, type SampleAddress, trainingOrder, validationOrder } from './order.ts';
 
-/** Converts a stored sample to a batch of one. If it throws, the sample is corrupt. `random` is that of `getItem`. */
+/** Converts a stored sample to a batch of one, with `random` as in `getItem`. If it throws, the sample is corrupt. */
 export type MapFunction<T> = (sample: T, random: () => number) => Batch | Promise<Batch>;
 
 export function checkMap(caller: string, options: { map?: unknown } | undefined): void {

@@ -10,10 +10,10 @@ import { recordBytes, tarSamples } from './tar.ts';
 
 const count = z.int().nonnegative();
 const shardIndex = z.object({
-  /** Without the directory, so that the dataset can be moved. */
+  /** The shard's file name without its directory, so that the dataset can be moved. */
   name: z.string(),
   sizeBytes: count,
-  /** Start offset, end offset and number of samples. */
+  /** For each block, its start offset, end offset and number of samples. */
   blocks: z.array(z.tuple([count, count, count])),
   corrupt: z.array(z.object({ position: z.string(), reason: z.string() })),
   ignored: z.object({ count, example: z.string() }),
@@ -21,7 +21,7 @@ const shardIndex = z.object({
 export type ShardIndex = z.infer<typeof shardIndex>;
 
 const maxBlockBytes = 4 << 20;
-/** Lets the ranks divide small datasets, too. */
+/** Each shard is cut into at least this many blocks, so that the ranks can divide a small dataset too. */
 const minBlocksPerShard = 16;
 const maxSampleBytes = 256 << 20;
 
@@ -58,7 +58,7 @@ export async function loadIndex(
 }
 
 async function readIndex(file: DataFile, shards: readonly DataFile[]): Promise<ShardIndex[]> {
-  // Enough for shards of 100 GiB in a small dataset, and of 4 GiB in any.
+  // The limit allows shards of 100 GiB in a dataset with few shards, and shards of 4 GiB in any dataset.
   const maxValues = 500_000 + 4096 * shards.length;
   const document = await readAtMost(file.stream(), 16 * maxValues)
     .then((bytes) => parseBoundedJson(bytes.toString(), maxValues))
@@ -71,7 +71,7 @@ async function readIndex(file: DataFile, shards: readonly DataFile[]): Promise<S
   throw new ProgramError('badBatch', `${file.name} is not an index of these shards; delete it or choose another path`);
 }
 
-/** Whether a scan can give these blocks. Their sizes and counts determine what is allocated. */
+/** Whether a scan could have produced these blocks. This matters because their sizes determine what is allocated. */
 function isPossible({ blocks, sizeBytes }: ShardIndex): boolean {
   return blocks.every(([start, end, numSamples], at) => {
     const isInOrder = start >= (blocks[at - 1]?.[1] ?? 0) && end <= sizeBytes;

@@ -12,7 +12,7 @@ export interface TarSample {
 }
 
 export const recordBytes = 512;
-/** PATH_MAX of Linux. An extended header can hold a name of 4 MiB. */
+/** Names are limited to Linux's PATH_MAX, because an extended header can hold a name of 4 MiB. */
 const maxNameLength = 4096;
 
 /**

@@ -16,9 +16,9 @@ export interface WebDatasetSample {
   __key__: string;
   /** The class index. */
   cls: number;
-  /** Decoded as UTF-8. */
+  /** The text, decoded as UTF-8. */
   txt: string;
-  /** Parsed. */
+  /** The parsed JSON. */
   json: unknown;
   /** The bytes of the file, for `decodeImage`. */
   jpg: Uint8Array;
@@ -87,7 +87,7 @@ function* blocksOf(file: DataFile, { blocks, sizeBytes }: ShardIndex): Generator
       if (samples.length !== numSamples) throw new Error(`bytes ${start} to ${end} do not match the index`);
       return (offset) => {
         const { key, fields, start: at } = samples[offset] as TarSample;
-        // Copies, because posting a view to a thread would clone the whole block.
+        // The fields are copied, because posting a view to a thread would clone the whole block.
         const value: Encoded = { key, fields: Array.from(fields, ([name, range]) => [name, bytes.slice(...range)]) };
         return { file: file.name, position: `${key} at byte ${start + at}`, value };
       };
@@ -105,7 +105,7 @@ function decode({ key, fields }: Encoded): object {
     ...Object.fromEntries(fields.map(([name, bytes]) => [name, decodeField(name, bytes)])),
   };
   if ('cls' in sample) return sample;
-  // Int32Array.of(undefined) would silently be class 0.
+  // Reading a missing label throws, because Int32Array.of(undefined) would silently be class 0.
   return Object.defineProperty(sample, 'cls', {
     get() {
       throw new Error(`${key}.cls is missing; the files of a sample must be adjacent in the shard`);

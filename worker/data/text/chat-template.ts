@@ -41,7 +41,7 @@ interface ChatInDialect extends Pick<Chat, 'turns' | 'variables'> {
 
 interface Generation {
   prompt: string;
-  /** Ends with a stop token, and perhaps white space. */
+  /** The completion ends with a stop token, which white space may follow. */
   completion: string;
   /** What the template writes after a whole chat, such as the EOS of Phi. */
   suffix: string;
@@ -49,7 +49,7 @@ interface Generation {
 
 /** How a template writes the assistant's turns, as short probe chats show. */
 interface Dialect {
-  /** After the content, such as `<|im_end|>\n`. */
+  /** What the template writes after a turn's content, such as `<|im_end|>\n`. */
   terminator: string;
   suffix: string;
   /** The terminator's last token, if that is a special one. */
@@ -58,7 +58,7 @@ interface Dialect {
   callEndId: number | undefined;
   /** The texts of all tokens at which generation stops. */
   stops: string[];
-  /** The fields of a message with reasoning. Undefined if the template expects it in the content. */
+  /** Builds the fields of a message with reasoning. Undefined if the template expects reasoning inside the content. */
   withReasoning: ReasoningForm | undefined;
   /** Whether the template expects the arguments of a tool call as JSON text, and not as an object. */
   hasTextArguments: boolean;
@@ -77,9 +77,9 @@ const hiddenThinkEnd = '\ufdd1';
 /** A word that no template contains. Unlike the sentinel, it is never escaped. */
 const probeWord = 'qzprobezq';
 const thinkingOn = { enable_thinking: true, thinking: true };
-/** Each trained turn renders all messages before it, and so may any message whose text is repeated. */
+/** Bounds the quadratic cost of a chat: each trained turn, and each repeated text, renders all messages before it. */
 const maxRenderedMessages = 1_000_000;
-/** Of all sequences of one chat, in characters. */
+/** The most characters that all sequences of one chat may have together. */
 const maxTotalLength = 4 * maxRowBytes;
 const advice = 'change the messages or set chatTemplate';
 
@@ -125,7 +125,7 @@ export class ChatTemplate {
     return [endId, callEndId].filter((id) => id !== undefined);
   }
 
-  /** The variables of a chat, and the keys of its messages, on which its text does not depend. */
+  /** The variables of a chat and the keys of its messages that have no effect on the rendered text. */
   unusedKeys({ turns, variables }: Chat): string[] {
     const keys = new Map<string, { role: string; key: string }>();
     for (const { message } of turns)
@@ -240,9 +240,9 @@ export class ChatTemplate {
     const thoughts = [original.reasoning_content ?? '', reasoning];
     const hasReasoning = thoughts.join('') !== '';
     const attempts = [() => this.#renderTurn(messages, at, variables, hasReasoning)];
-    // Only a model that was asked to think writes reasoning.
+    // Retry with thinking turned on, because some templates write reasoning only if the model was asked to think.
     if (hasReasoning) attempts.push(() => this.#renderTurn(messages, at, { ...thinkingOn, ...variables }, true));
-    // DeepSeek-R1's template removes the reasoning even from the last turn, unless it does not recognize its end.
+    // DeepSeek-R1's template removes the reasoning even from the last turn. Hiding `</think>` from it prevents that.
     if (hasReasoning && this.#dialect!.withReasoning === undefined)
       attempts.push(() => {
         const content = messages[at]!.content.replaceAll('</think>', hiddenThinkEnd);
@@ -267,7 +267,7 @@ export class ChatTemplate {
   #renderTurn(messages: readonly Message[], at: number, variables: Variables, hasReasoning: boolean) {
     const renderBoth = (all: readonly Message[]) =>
       [this.render(all.slice(0, at), variables, true), this.render(all.slice(0, at + 1), variables)] as const;
-    // A greeting has no prompt, and many templates raise an error until the user has written.
+    // An answer before any user message needs its own rendering, because many templates raise an error for its prompt.
     const isGreeting = !messages.slice(0, at).some(({ role }) => role === 'user');
     if (isGreeting && typeof messages[at]!.content === 'string') {
       const text = this.render(messages.with(at, { role: 'assistant', content: sentinel }), variables);
@@ -276,8 +276,8 @@ export class ChatTemplate {
     }
     const [prompt, whole] = renderBoth(messages);
     if (beginsWith(whole, prompt)) return { prompt, completion: whole.slice(prompt.length) };
-    // The texts may differ much earlier: Mistral 7B has the system prompt only in a last message. So they are compared
-    // from the previous message on.
+    // The two renderings may differ much earlier: Mistral 7B writes the system prompt only into the last message. They
+    // are therefore compared from the previous message on.
     const [promptTail, wholeTail] = renderBoth(withSentinel(messages, at - 1)).map((text) =>
       text.slice(text.lastIndexOf(sentinel) + 1),
     );
@@ -336,7 +336,7 @@ export class ChatTemplate {
     const stopIds = [eosTokenId, endId, callEndId, ...stopTokenIds].filter((id) => id !== undefined);
     const isRendered = (fields: object) => {
       const text = this.#tryRender([user, { ...assistant, ...fields }], variables) ?? '';
-      // A template that does not know a part prints the whole of it.
+      // A template that does not understand a content part prints the whole object, including its key `thinking`.
       return text.includes(probeWord) && !/["']thinking["']/.test(text);
     };
     const calling = (values: unknown) => ({
@@ -354,7 +354,7 @@ export class ChatTemplate {
   }
 }
 
-/** An empty block replaces each tag, and keeps its control of white space. */
+/** Replaces the `generation` tags of transformers with empty blocks that control white space in the same way. */
 export const withoutGenerationTags = (source: string) =>
   source.replaceAll(/\{%(-?)\s*(?:end)?generation\s*(-?)%\}/g, '{%$1 if true %}{% endif $2%}');
 
@@ -365,14 +365,14 @@ export const beginsWith = (text: string, part: string, at = 0) => text.slice(at,
 
 const spaces = new RegExp(`[\\s${whiteSpace}]`, 'g');
 
-/** Templates trim texts, and some normalize their line breaks. */
+/** Whether `text` includes `part`, ignoring white space: templates trim texts, and some normalize line breaks. */
 function includesText(text: string, part: string): boolean {
   return text.includes(strip(part)) || text.replaceAll(spaces, '').includes(part.replaceAll(spaces, ''));
 }
 
 const isAnswer = ({ message }: Turn) => message.role === 'assistant';
 
-/** The sequence with the rest of `text`. It stays as it is if the template has rewritten its part of `text`. */
+/** Extends the sequence to all of `text`, unless the template has rewritten it, so that `text` begins differently. */
 function extendedTo(text: string, sequence: LabelledText, isRestTrained: boolean): LabelledText {
   if (!beginsWith(text, sequence.text)) return sequence;
   const rest: Span = [sequence.text.length, text.length];
@@ -395,7 +395,7 @@ function firstLeadingMessage(turns: readonly Turn[], answer: number): number {
 
 /** What any rendering of a message's tool calls must contain: their names, and the first words of each argument. */
 function toolCallWords(message: Message): string[] {
-  // A template may escape a value, but not its words.
+  // Only words are compared, because a template may escape a value's other characters.
   const wordsOf = (value: unknown) => (typeof value === 'string' ? (value.slice(0, 64).match(/\w+/g) ?? []) : []);
   return (message.tool_calls ?? []).flatMap(({ function: called }) => {
     const keysAndValues = entriesOf(called.arguments ?? {}).flat();
@@ -403,7 +403,7 @@ function toolCallWords(message: Message): string[] {
   });
 }
 
-/** With the sentinel at the start of one message. */
+/** Puts the sentinel at the start of message `index`. */
 function withSentinel(messages: readonly Message[], index: number): Message[] {
   return messages.map((each, at) => (at === index ? { ...each, content: sentinel + each.content } : each));
 }

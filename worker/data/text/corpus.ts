@@ -45,11 +45,11 @@ import {
 import { sourceOf } from './tokenizer.ts';
 
 interface Description {
-  /** Each file has one. */
+  /** The distinct formats of the files. Each file has one format. */
   formats: TextFormat[];
   /** See {@link RowFormat.hasChats}. */
   hasChats: boolean;
-  /** Without the corrupt ones. */
+  /** The number of rows, not counting corrupt rows. */
   numRows: number;
   /** The columns and keys that have no effect. */
   unused: string[];
@@ -63,9 +63,9 @@ interface Description {
 
 /** The tokenized rows of some files, at their full length. Threads can share it. */
 export interface Corpus extends CorpusIndex, Description {
-  /** Ids with `labelBit`, or the path of a file with them. */
+  /** The token ids, marked with `labelBit`, or the path of a file that holds them. */
   tokens: Uint32Array | string;
-  /** For each row, 53 bits of a hash of its tokens and labels. 0 if it has none. */
+  /** For each row, 53 bits of a hash of its tokens and labels, or 0 if the row has no tokens. */
   rowHashes: Float64Array;
 }
 
@@ -79,16 +79,16 @@ export interface CorpusRequest {
 /** Increases whenever the same rows and settings may give other tokens or labels. */
 export const encodingVersion = 4;
 
-/** Smaller files are tokenized faster than a thread starts. */
+/** Less data than this is not cached, because it is tokenized faster than a thread starts. */
 const minCachedBytes = 256 << 10;
 const maxTokensInMemory = 2 ** 28;
 const rowsPerRequest = 128;
-/** More suggest that the column holds something else, such as an id. */
+/** More distinct labels than this suggest that the column holds something else, such as an id. */
 const maxClasses = 10_000;
 const progressIntervalMs = 2000;
 const waitingIntervalMs = 250;
 const maxUnusedNames = 64;
-/** Of a sequence in the index: its length, first label, row and kind, and the two halves of its row's hash. */
+/** The index has six numbers per sequence: its length, first label, row and kind, and both halves of its row's hash. */
 const indexFields = 6;
 
 /**
@@ -112,7 +112,7 @@ export async function loadCorpus(request: CorpusRequest): Promise<Corpus> {
     });
   }
   const { id } = JSON.parse(readFileSync(join(folder, manifestName), 'utf8')) as TokenManifest;
-  // A survivor gets its answer only in the next attempt.
+  // The offer is not awaited, because a worker that has survived a failure gets the answer only in the next attempt.
   void askRank0('offerTokens', id, folder);
   const description = JSON.parse(readFileSync(join(folder, 'corpus.json'), 'utf8')) as Description;
   for (const row of description.skipped) dataScope().skip(row);
@@ -121,9 +121,9 @@ export async function loadCorpus(request: CorpusRequest): Promise<Corpus> {
 }
 
 /**
- * Returns the folder of the files' entry in the token cache. The entry's key has the times of local files, which are
- * cheap to check at every start. Those times differ between the copies of two pods, so the id under which a job shares
- * the entry has the content instead.
+ * Returns the folder of the files' entry in the token cache. The entry's key depends on the timestamps of local files,
+ * which are cheap to check at every start. Timestamps differ between the copies of two pods, so the id under which a
+ * job shares the entry depends on the files' content instead.
  */
 async function openEntry(request: CorpusRequest, setup: EncoderSetup, bytes: number): Promise<string> {
   const { files, columns } = request;
@@ -155,7 +155,7 @@ async function openEntry(request: CorpusRequest, setup: EncoderSetup, bytes: num
       await tokenizeInto(folder, request, setup, bytes);
       await writeManifest(folder, id, onRead);
     }
-    // Times also change without the content, e.g. when another pod mounts the volume with an fsGroup.
+    // A new timestamp does not prove new content: it also changes when another pod mounts the volume with an fsGroup.
     const isTouched = await mapFiles(localFiles, async (file) => (await versionOf(file)) !== versions.get(file));
     const touched = localFiles[isTouched.indexOf(true)];
     if (touched !== undefined && (await identify()) !== id)
@@ -190,7 +190,7 @@ async function tokenizeInto(folder: string, request: CorpusRequest, setup: Encod
   }
 }
 
-/** Suspends the timeout of the data while the main thread answers, which has its own timeouts. */
+/** Suspends the data's timeout while waiting for the main thread, which has its own timeouts. */
 async function whileWaiting<T>(answer: Promise<T>): Promise<T> {
   const { progress } = dataScope();
   const timer = setInterval(() => progress('waiting'), waitingIntervalMs);
@@ -211,7 +211,7 @@ function throttledProgress(): DataScope['progress'] {
   };
 }
 
-/** 0 if a server sends no size. Its other errors recur when the file is read. */
+/** The file's size, or 0 if its server sends none. Most errors of a server are left for reading the file to report. */
 async function sizeOf(file: DataFile): Promise<number> {
   try {
     return await file.size();
@@ -221,7 +221,7 @@ async function sizeOf(file: DataFile): Promise<number> {
   }
 }
 
-/** Changes with the file's content. A file without a version, as from a server without strong ETags, is read. */
+/** A string that changes with the file's content. A file without a version, such as a strong ETag, is hashed. */
 async function versionOf(file: DataFile, onRead?: () => void): Promise<string> {
   return [file.name, (await file.version?.()) ?? (await hashFile(file, onRead))].join();
 }
@@ -293,7 +293,7 @@ async function tokenize(
     scope.skip({ file, position, message });
     skipped.push({ file, position, message });
   };
-  // A row that cannot be read is charged after those before it have been encoded, so that errors come in file order.
+  // An unreadable row counts against the skip budget only after the rows before it, so that errors come in file order.
   const unreadable: SkippedSample[] = [];
   const skipLater = (row: SkippedSample) => {
     unreadable.push(row);
@@ -409,7 +409,7 @@ async function tokenize(
 
 const mayBeChat = (format: TextFormat) => format === 'prompt-completion' || format === 'preference';
 
-/** Whether any row of a format that may be plain text is a chat. This reads ahead, as it decides all such rows. */
+/** Whether any prompt-completion or preference row is a chat. This reads ahead, as one chat makes all rows chats. */
 async function findChat(files: readonly DataFile[], columns: RowFormat): Promise<boolean> {
   // Corrupt rows are reported when they are tokenized.
   const options = { columns: columnsOf(columns), sampleBy: 'line', skip: () => {} } as const;

@@ -6,7 +6,7 @@ import { entriesOf, isDict, toJson, unboxed } from './python-values.ts';
 import { maxRowBytes } from './rows.ts';
 
 export const textFormats = ['messages', 'prompt-completion', 'text', 'alpaca'] as const;
-/** The last two are not for next-token prediction, and only built-in programs read them. */
+/** Only built-in programs read `preference` and `classification`, which are not for next-token prediction. */
 export type TextFormat = (typeof textFormats)[number] | 'preference' | 'classification';
 
 export interface DocumentOptions {
@@ -22,9 +22,9 @@ export interface DocumentOptions {
 
 export interface RowFormat extends Omit<DocumentOptions, 'format'> {
   format?: TextFormat | undefined;
-  /** The file's name for each of {@link standardColumns} that has another one. Null ignores the column. */
+  /** Maps names in {@link standardColumns} to the names that the file uses instead. Null ignores the column. */
   columns?: Readonly<Partial<Record<string, string | null>>> | undefined;
-  /** Only the first rows are read. Default: all. */
+  /** Reads only this many rows from the start. Default: all rows. */
   maxRows?: number | undefined;
   /** Whether prompts and answers that are plain text get the chat template, because other rows need it. */
   hasChats?: boolean | undefined;
@@ -35,7 +35,7 @@ export interface RowFormat extends Omit<DocumentOptions, 'format'> {
 export interface Chat {
   kind: 'chat';
   turns: readonly Turn[];
-  /** For the template, such as `tools`. */
+  /** Extra variables for the chat template, such as `tools`. */
   variables: Readonly<Record<string, unknown>>;
 }
 
@@ -47,7 +47,7 @@ export type Example =
   | { kind: 'classified'; text: string }
   | { kind: 'untrained' };
 
-/** Only some rows of a file may have these. */
+/** The columns that may be missing from some rows of a file. */
 export const optionalColumns = ['system', 'tools', 'chat_template_kwargs', 'input', 'history'];
 export const standardColumns = [
   'messages',
@@ -70,7 +70,7 @@ export function columnsOf({ format, column, promptColumn, labels, columns = {} }
   return [...new Set(needed.flatMap((name) => (name in columns ? (columns[name] ?? []) : name)))];
 }
 
-/** A row under the standard names of its columns. It remembers which were used. */
+/** A row whose cells are read by the standard names of their columns. It records which columns were used. */
 export class Cells {
   readonly #row: Readonly<Record<string, unknown>>;
   readonly #columns: NonNullable<RowFormat['columns']>;
@@ -83,13 +83,13 @@ export class Cells {
     this.#columns = columns;
   }
 
-  /** The file's name. A column that is mapped to another standard name does not also have its own meaning. */
+  /** The file's name for a standard column. A column that is mapped to another standard name loses its own meaning. */
   #nameOf(column: string): string | undefined {
     if (Object.hasOwn(this.#columns, column)) return this.#columns[column] ?? undefined;
     return Object.values(this.#columns).includes(column) ? undefined : column;
   }
 
-  /** Does not count as a use. Undefined for null. */
+  /** Reads a cell without marking its column as used. A null cell gives undefined. */
   peek(column: string): unknown {
     const name = this.#nameOf(column);
     return name === undefined ? undefined : unboxed(this.#row[name] ?? undefined);
@@ -97,7 +97,7 @@ export class Cells {
 
   has = (column: string): boolean => this.peek(column) !== undefined;
 
-  /** Even if this row has null there. */
+  /** Whether the row has the column, even with a null cell. */
   exists = (column: string): boolean => this.names.includes(this.#nameOf(column)!);
 
   isMapped = (column: string): boolean => typeof this.#columns[column] === 'string';
@@ -140,7 +140,7 @@ export function detectFormat(row: unknown, options: RowFormat): TextFormat {
   const cells = new Cells(row, options);
   if (column !== undefined) return Array.isArray(cells.peek(column)) ? 'messages' : 'text';
   const formatWith = (has: (column: string) => boolean) => {
-    // Beside ShareGPT's answers, the messages are only the prompt.
+    // If the row also has ShareGPT's `chosen` answer, its messages are only the prompt of a preference pair.
     if ((has('messages') || has('conversations')) && !isObject(cells.peek('chosen'))) return 'messages';
     if (has('prompt') && cells.has('completion')) return 'prompt-completion';
     if (has('instruction') && cells.has('output')) return 'alpaca';
@@ -186,7 +186,7 @@ export function exampleOf(cells: Cells, format: TextFormat, options: RowFormat):
 const messagesColumn = (cells: Cells) =>
   cells.has('conversations') && !cells.isMapped('messages') ? 'conversations' : 'messages';
 
-/** Only a chat can have a system prompt. */
+/** A prompt with its completion. A row with a `system` column becomes a chat, as plain text has no system prompt. */
 function completionOf(cells: Cells, prompt: string, completion: string, hasChats: boolean): Document {
   if (hasChats || isChat(cells.peek(prompt)) || isChat(cells.peek(completion)) || cells.exists('system'))
     return chatOf(cells, turnsOf(cells, prompt, 'user'), turnsOf(cells, completion, 'assistant'));
@@ -201,7 +201,7 @@ function alpacaPrompt(cells: Cells): Turn[] {
   );
 }
 
-/** pandas writes `1.0` for 1 if a column has an empty cell. */
+/** Trims a label and turns `1.0` into `1`. pandas writes integers as floats if their column has an empty cell. */
 export const normalizedLabel = (label: string) => label.trim().replace(/^(-?\d+)\.0+$/, '$1');
 
 /** The normalized class of a row. Throws if it has none that is allowed. */
@@ -214,7 +214,10 @@ export function labelOf(cells: Cells, { column, allowed }: NonNullable<RowFormat
   return label;
 }
 
-/** As in TRL, answers that begin alike have their prompt in that beginning, unless a column of their type has it. */
+/**
+ * Reads a preference pair. As in TRL, the prompt is the common beginning of both answers, unless a prompt column has
+ * the same type (text or messages) as the answers.
+ */
 function preferenceOf(cells: Cells, hasChats: boolean): Example {
   if (isDeepStrictEqual(cells.peek('chosen'), cells.peek('rejected')))
     throw cells.error('chosen', 'is missing, or equals the column rejected');
@@ -239,20 +242,20 @@ function preferenceOf(cells: Cells, hasChats: boolean): Example {
   return pair((name) => ({ kind: 'completion', prompt, text: cells.text(name).slice(prompt.length) }));
 }
 
-/** How many elements both begin with. */
+/** The length of the common prefix of `a` and `b`. */
 export function commonLength<T>(a: ArrayLike<T>, b: ArrayLike<T>): number {
   let length = 0;
   while (length < a.length && a[length] === b[length]) length++;
   return length;
 }
 
-/** For a column that has either text or messages. A CSV file has only their JSON. */
+/** Whether a cell holds messages rather than text. In a CSV file, messages are a string of JSON. */
 const isChat = (cell: unknown) =>
   typeof cell === 'string'
     ? /^\[\s*\{.*["'](role|from)["']: ?["'](user|assistant|human|gpt)["']/s.test(cell)
     : Array.isArray(cell) || isObject(cell);
 
-/** @param role that of a cell which is only text. Default: such a cell is invalid. */
+/** @param role the role to give a cell that is plain text. Without a role, such a cell is invalid. */
 function turnsOf(cells: Cells, column: string, role?: 'user' | 'assistant'): Turn[] {
   const isText = role !== undefined && !isChat(cells.peek(column));
   const messages = isText ? { role, content: cells.text(column) } : jsonOf(cells.get(column));
@@ -283,7 +286,7 @@ function chatOf(cells: Cells, prompt: Turn[], completion: Turn[]): Chat {
   };
 }
 
-/** A tokenizer needs hundreds of bytes for each character of the word that it is merging. */
+/** Words are limited, because a tokenizer needs hundreds of bytes for each character of the word that it merges. */
 const maxWordLength = 1 << 20;
 
 /** Throws if a text is too large to tokenize. */

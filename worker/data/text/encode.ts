@@ -27,7 +27,7 @@ export interface EncodeSettings extends TemplateTokens {
 export interface EncodedRow {
   /** Token ids with {@link labelBit}. There are none if nothing of the row is to be trained. */
   sequences: Uint32Array[];
-  /** How many of them, at the end, are the rejected answer of a preference pair. */
+  /** How many sequences at the end of `sequences` belong to the rejected answer of a preference pair. */
   rejected: number;
   /** The columns and keys that have no effect. */
   unused: string[];
@@ -49,10 +49,10 @@ export class Encoder {
   /** The first token that the post-processor adds. */
   readonly #addedId: number | undefined;
   #template: ChatTemplate | undefined;
-  /** Headers, system prompts and tools recur in all chats, and earlier turns in all sequences of one. */
+  /** Caches tokenized pieces. Headers, system prompts and tools recur in all chats, and turns recur within a chat. */
   readonly #pieces = new Map<string, number[]>();
   #cachedLength = 0;
-  /** The pieces of the previous sequence, with which the next one of its chat begins. */
+  /** The pieces of the previous sequence. The next sequence of the same chat begins with them. */
   #previous: Piece[] = [];
 
   constructor(tokenizer: Tokenizer, settings: EncodeSettings) {
@@ -63,7 +63,7 @@ export class Encoder {
 
   /**
    * The tokens of a classified text are followed by a place for its label.
-   * @throws ProgramError if the chat template is missing or unusable, and Error if the row is
+   * @throws ProgramError if the chat template is missing or unusable, and Error if the row is invalid
    */
   encodeRow(row: unknown, format: TextFormat, columns: RowFormat): EncodedRow {
     const cells = new Cells(row, columns);
@@ -81,7 +81,7 @@ export class Encoder {
     for (const each of documents) if (each.kind === 'chat') unused.push(...new Set(this.#template!.unusedKeys(each)));
     if (example.kind !== 'preference') return { sequences: chosen, rejected: 0, unused };
     if (chosen.length === 0 || rejected.length === 0) return { sequences: [], rejected: 0, unused };
-    // A token may span the end of the prompt in only one answer. Both are then compared from that token on.
+    // A token may span the end of the prompt in only one answer. Both answers are then labelled from that token on.
     const pair = [chosen[0]!, rejected[0]!];
     const first = Math.min(...pair.map(firstLabelOf));
     const [chosenStart, rejectedStart] = documents.map(promptLengthOf);
@@ -103,7 +103,7 @@ export class Encoder {
     throw new Error(`the model has no embedding for the token ${this.#tokenizer.decode([unknown])}`);
   }
 
-  /** A token may span the boundary, so the texts are tokenized together. Labels start where the prompt's ids end. */
+  /** Tokenizes prompt and text together, as a token may span their boundary. Labels start after the prompt's ids. */
   #plain(document: Exclude<Document, Chat>): Uint32Array {
     if (document.kind === 'text')
       return labelled(document.text === '' ? [] : this.#withEos(this.#withBos(document.text)), 0);
@@ -149,7 +149,7 @@ export class Encoder {
       offset += piece.text.length;
       kept.push(piece);
     }
-    // The last one may be longer in this text.
+    // The last matching piece is tokenized again, because it may be longer in this text.
     const rest = text.slice(offset - (kept.pop()?.text.length ?? 0));
     const boundary = sourceOf(this.#tokenizer)?.boundary;
     return kept.concat(
@@ -170,7 +170,7 @@ export class Encoder {
     return ids;
   }
 
-  /** The token at an offset. The tokenizer gives no offsets, so the text before it is tokenized again. */
+  /** Finds the token at a character offset by tokenizing the text before it, as the tokenizer gives no offsets. */
   #locate(piece: string, offset: number): { index: number; isInside: boolean } {
     const ids = this.#idsOf(piece);
     const prefix = this.#idsOf(piece.slice(0, Math.max(0, offset)));
@@ -190,7 +190,7 @@ export class Encoder {
   #withEos(ids: number[]): number[] {
     const { eosTokenId: eosId } = this.#settings;
     if (eosId === undefined) return ids;
-    // The last one may be the post-processor's.
+    // A final EOS is set aside, because the post-processor may have added it after the text's own EOS.
     const text = ids.at(-1) === eosId ? ids.slice(0, -1) : ids;
     const tail = text.slice(-4);
     const at = tail.lastIndexOf(eosId);
@@ -209,7 +209,7 @@ export function firstLabelOf(tokens: Uint32Array): number {
 const labelled = (ids: readonly number[], first: number) =>
   Uint32Array.from(ids).map((id, at) => (at < first ? id : id | labelBit));
 
-/** The messages before the first trained answer. */
+/** The number of messages before the first trained answer. */
 function promptLengthOf(document: Document): number {
   if (document.kind !== 'chat') return 0;
   return document.turns.findIndex(({ message, isTrained }) => isTrained && message.role === 'assistant');

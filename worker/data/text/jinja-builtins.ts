@@ -368,7 +368,7 @@ const filters = table<Method<unknown>>({
   },
 });
 
-/** With the real date, the tokens would differ between ranks and attempts. Llama 3 has the same default. */
+/** Templates get a fixed date, Llama 3's default, so that the tokens are the same on all ranks and attempts. */
 const fixedDate: Record<string, string> = { Y: '2024', m: '07', d: '26', b: 'Jul', B: 'July', H: '00', M: '00' };
 
 const entriesFrom = ([given = {}]: readonly unknown[], keywords: Keywords) => [

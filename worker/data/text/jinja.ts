@@ -107,7 +107,7 @@ for (const [name, value] of [...globals, ...Object.entries(constants)]) globalSc
 
 export type Render = (variables: Readonly<Record<string, unknown>>) => string;
 
-/** Parses a template with the settings and globals of transformers. Both it and its result throw on errors. */
+/** Parses a template with the settings and globals of transformers. Both parsing and rendering throw on errors. */
 export function compileJinja(source: string): Render {
   const { body } = parse(tokensOf(source.replaceAll(/\r\n?/g, '\n')));
   return (variables) => {

@@ -2,12 +2,12 @@ import { isObject } from '@hayate/crds/object-meta.ts';
 import { textOf } from '../../errors/program-error.ts';
 import { type Dict, fromJson, isDict, unboxed } from './python-values.ts';
 
-/** In the form of transformers, whichever form the data has. */
+/** A tool call in the form that transformers uses, whichever form the data has. */
 export interface ToolCall {
   readonly function: { readonly name: string; readonly arguments?: Dict };
 }
 
-/** In the form of transformers, whichever form the data has. Other keys are passed on to the template. */
+/** A message in the form that transformers uses. Other keys of the data are passed on to the template. */
 export interface Message {
   readonly [key: string]: unknown;
   readonly role: string;
@@ -29,15 +29,15 @@ const shareGptRoles = new Map<unknown, string>([
   ['human', 'user'],
   ['gpt', 'assistant'],
   ['function_call', 'assistant'],
-  // The last three are from OpenAI's older format, Llama 3 and Glaive.
+  // `function` is from OpenAI's older format, `ipython` from Llama 3, and `function_response` from Glaive.
   ...['observation', 'function', 'ipython', 'function_response'].map((role) => [role, 'tool'] as const),
 ]);
 
-/** As in Axolotl, ms-swift, OpenAI's format and LLaMA-Factory. */
+/** The keys with which Axolotl, ms-swift, OpenAI and LLaMA-Factory mark a message or a row as trained or not. */
 export const trainingFlags = ['train', 'training', 'loss', 'weight', 'loss_weight'];
 export const reasoningKeys = ['reasoning_content', 'reasoning', 'thinking'];
 
-/** Undefined for any other value, such as a weight of 0.5. A CSV cell is text. */
+/** Reads a boolean, 0 or 1, also from the text of a CSV cell. Any other value, such as 0.5, gives undefined. */
 export const flagOf = (value: unknown): boolean | undefined =>
   flags.get(typeof value === 'string' ? value.toLowerCase() : unboxed(value));
 
@@ -79,7 +79,7 @@ export function turnOf(given: unknown, name: string): Turn {
     if (flag === undefined)
       throw new Error(`the ${key} of ${name} is ${textOf(fields[key])}, and not 0, 1 or a boolean`);
     isTrained &&= flag;
-    // A flag cannot make another role's message trained. It stays, and is reported as unused.
+    // A flag cannot turn on training for a role other than assistant. Such a flag is kept, and reported as unused.
     if (role === 'assistant' || !flag) take(key);
   }
 
@@ -114,7 +114,7 @@ function contentOf(content: unknown = '', name: string): { text: string; thought
   const result = { text: '', thought: '', calls: [] as unknown[] };
   for (const part of [content].flat()) {
     const { type = 'text', text, thinking, value } = isObject(part) ? part : ({ text: part } as Fields);
-    // Such as the result of a tool, of which only one field would remain.
+    // An object without a type, such as the result of a tool, is refused, because only one of its fields would remain.
     if (isObject(part) && !('type' in part) && Object.keys(part).join() !== 'text')
       throw new Error(`the content of ${name} has an object without a type; write it as a string of JSON`);
     const body = text ?? thinking ?? value;
@@ -130,7 +130,7 @@ function contentOf(content: unknown = '', name: string): { text: string; thought
   return result;
 }
 
-/** Templates expect the arguments as an object, and would encode OpenAI's string of JSON a second time. */
+/** Normalizes a tool call. Its arguments become an object, since templates would encode OpenAI's JSON string again. */
 function callOf(given: unknown, name: string): ToolCall {
   const call = isObject(given) && 'function' in given ? given : { type: 'function', function: given };
   // Llama 3, LangChain and Anthropic have other names for the arguments.

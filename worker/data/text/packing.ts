@@ -1,4 +1,4 @@
-/** Where the sequences of a corpus are among its tokens. */
+/** Where each sequence lies among the tokens of a corpus. */
 export interface SequenceIndex {
   /** The offset after each sequence's last token. */
   ends: Float64Array;
@@ -9,7 +9,7 @@ export interface SequenceIndex {
 /** Plain text may continue in another sample. `rejected` is the second answer of a preference pair. */
 export const sequenceKinds = { text: 0, answers: 1, rejected: 2 };
 
-/** A row is usually one sequence. A chat may be several, and a row that is not trained is none. */
+/** A row is usually one sequence. A chat may become several sequences, and a row that is not trained has none. */
 export interface CorpusIndex extends SequenceIndex {
   /** The row of each sequence, in ascending order. */
   rows: Uint32Array;
@@ -19,7 +19,7 @@ export interface CorpusIndex extends SequenceIndex {
 
 export interface PackingRequest {
   sequenceLength: number;
-  /** The most sequences, or parts of them, in a sample. 1 pads each. Default: no limit. */
+  /** The most sequences, or parts of sequences, in a sample. 1 turns packing off. Default: no limit. */
   maxDocuments?: number | undefined;
   /** Whether a sequence that is too long continues in other samples, or else is cut. */
   splits: (sequence: number) => boolean;
@@ -28,11 +28,11 @@ export interface PackingRequest {
 }
 
 export interface SequenceCounts {
-  /** Whole, though perhaps in several samples. */
+  /** Sequences that keep all their tokens. Long plain text counts too, although it continues in other samples. */
   kept: number;
-  /** Without their end. */
+  /** Sequences that lose their end. */
   cut: number;
-  /** Without any label that fits. */
+  /** Sequences that are left out, because none of their labels fits into a sample. */
   dropped: number;
   /** The sequence length at which no row is cut. */
   longest: number;
@@ -72,14 +72,14 @@ export function planPacking(rows: SequenceIndex, request: PackingRequest): Packi
   return plan;
 }
 
-/** Beyond this, the workspace of cuDNN's packed attention costs more than a mask. */
+/** Above this `maxDocuments`, the workspace of cuDNN's packed attention costs more than a mask. */
 const maxUsefulLimit = 16;
 /** The share of padding that is not worth avoiding. */
 const maxPadding = 0.03;
-/** With fewer, padding costs only seconds, and longer samples would leave too few steps. */
+/** A length must leave this many samples. With fewer, padding costs only seconds, and there would be too few steps. */
 const minSamples = 100;
 
-/** The shortest of one to four times the request's length that leaves little padding, or else the one with least. */
+/** The shortest of 1 to 4 times the requested length that leaves little padding, or else the length that pads least. */
 export function chooseSequenceLength(rows: SequenceIndex, request: PackingRequest, maxLength: number): number {
   let best = { sequenceLength: request.sequenceLength, padding: 1 };
   for (const factor of [1, 2, 3, 4]) {
@@ -95,8 +95,8 @@ export function chooseSequenceLength(rows: SequenceIndex, request: PackingReques
 }
 
 /**
- * The smallest `maxDocuments` that leaves little padding or adds none, or undefined if the rows are too short for one.
- * The time and memory of packed attention on a GPU grow with it.
+ * The smallest `maxDocuments` that leaves little padding or adds none, or undefined if the rows are too short for a
+ * useful limit. A small limit matters, because the time and memory of packed attention on a GPU grow with it.
  */
 export function chooseMaxDocuments(rows: SequenceIndex, request: PackingRequest): number | undefined {
   const { counts, lengths } = piecesOf(rows, request);
@@ -204,7 +204,7 @@ const binCount = (binOf: Uint32Array) => binOf.reduce((most, bin) => Math.max(mo
 function fillBins(lengths: Uint32Array, capacity: number, maxItems: number): Uint32Array {
   const binOf = new Uint32Array(lengths.length);
   const order = sortedBy(lengths, capacity + 1);
-  /** By length: how many items are left, and where they end in `order`. */
+  /** For each length, how many items are left, and where those items end in `order`. */
   const left = new Uint32Array(capacity + 1);
   const ends = new Uint32Array(capacity + 1);
   order.forEach((item, at) => {

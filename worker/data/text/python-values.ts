@@ -19,7 +19,7 @@ export type Dict = Readonly<Record<string, unknown>> | Map<unknown, unknown>;
 
 const isBoxed = (value: unknown) => typeof value === 'object' && types.isNumberObject(value);
 export const float = (value: number): unknown => (Number.isSafeInteger(value) ? Object(value) : value);
-/** A float as an ordinary number, and any other value as it is. */
+/** Converts a boxed float to an ordinary number, and returns any other value unchanged. */
 export const unboxed = (value: unknown): unknown => (isBoxed(value) ? Number(value) : value);
 
 export function typeOf(value: unknown) {
@@ -66,7 +66,7 @@ export function countStep(steps = 1): void {
   if (stepsLeft < 0) throw new RangeError(`it takes more than ${maxSteps} steps`);
 }
 
-/** Counts the steps of one pass over a text or a list, and returns it. */
+/** Charges one pass over a text or a list to the step limit, and returns the value. */
 export function scanned<Value>(value: Value): Value {
   if (typeof value === 'string' || Array.isArray(value)) countStep(value.length / elementsPerStep);
   return value;
@@ -77,7 +77,7 @@ export function checkLength(length: number, kind: 'str' | 'list'): void {
     throw new RangeError('it builds a value that is too large');
 }
 
-/** Checks the length as it grows, because a short list can hold the same long text many times. */
+/** Joins the items and checks the length after each one, because a short list can hold one long text many times. */
 export function join<Item>(items: readonly Item[], separator: string, textOf: (item: Item) => string): string {
   let text = '';
   for (const [at, item] of items.entries()) {
@@ -208,7 +208,7 @@ function quoted(text: string): string {
 
 export interface JsonOptions {
   ensureAscii?: boolean;
-  /** Of one level. Default: everything is on one line. */
+  /** The indentation of one level. Default: everything is on one line. */
   indent?: string | undefined;
   separators?: readonly [item: string, key: string] | undefined;
   sortKeys?: boolean;
@@ -236,9 +236,9 @@ export function toJson(root: unknown, { ensureAscii, indent, separators, sortKey
   return dump(root, indent === undefined ? '' : '\n');
 }
 
-/** Matches at least every text in which `JSON.parse` loses something. */
+/** Matches every text in which `JSON.parse` loses something, and some harmless texts too. */
 const mayLose = /\.0+(?!\d)|\d[eE]|\d{16}|"\d+"\s*:|\\u003\d/;
-/** The limit of Python's `int`. */
+/** The most digits that Python's `int` parses. */
 const maxDigits = 4300;
 
 /** Like `json.loads`. Throws the errors of {@link parseBoundedJson}. */

@@ -11,10 +11,10 @@ import { float, fromJson } from './python-values.ts';
 export const textExtensions = /\.(?:(txt|jsonl|json|csv)(\.gz)?|(parquet))$/;
 export const maxRowBytes = 16 << 20;
 
-/** A record of a file. That of a `.txt` file is a string. */
+/** One record of a file. For a `.txt` file, `value` is a string. */
 export interface Row {
   file: string;
-  /** Such as `line 12`. */
+  /** The row's place in its file, such as `line 12`. */
   position: string;
   value: unknown;
   /** The stored size. 0 for Parquet, whose row groups are limited as a whole. */
@@ -31,7 +31,7 @@ export interface RowOptions {
 
 type Chunks = AsyncIterable<Uint8Array>;
 
-/** The bytes are undefined if there are too many. */
+/** A row before parsing. `bytes` is undefined if the row is too large. */
 interface RawRow {
   line: number;
   bytes: Uint8Array | undefined;
@@ -70,7 +70,7 @@ export async function* readRows(file: DataFile, options: RowOptions): AsyncGener
         const text = utf8.decode(bytes).replace(/\r$/, '');
         if (text.trim() === '') continue;
         const value = format === 'txt' ? text : fromJson(text, maxSampleValues);
-        // The order of columns has no meaning.
+        // A row that was parsed as a Map becomes an object, because the order of its columns has no meaning.
         yield {
           file: name,
           position,
@@ -94,9 +94,9 @@ async function* parquetRows(file: DataFile, { columns, skip }: RowOptions): Asyn
   const present = footer.allColumns;
   const schema = (await import('hyparquet')).parquetSchema(footer.metadata);
   const selected = columns.filter((column) => present.includes(column));
-  // The others are not read, but the summary lists them.
+  // Columns that are not read still appear in each row, so that the summary can list them as unused.
   const unread = Object.fromEntries(present.map((column) => [column, undefined]));
-  // Without any of the columns, this fails and names those of the file.
+  // If the file has none of the columns, this fails with a message that lists the file's own columns.
   for (const group of rowGroups(file, await readFooter(file, selected.length > 0 ? selected : columns))) {
     const rowAt = await loadBlock(group);
     for (let offset = 0; offset < group.numSamples; offset++) {
@@ -116,10 +116,10 @@ async function* parquetRows(file: DataFile, { columns, skip }: RowOptions): Asyn
 const childOf = (type: SchemaTree | undefined, name: string) =>
   type?.children.find(({ element }) => element.name === name);
 
-/** A Parquet struct has the fields of all rows, such as the arguments of all tool calls, with null for absent ones. */
+/** Converts a cell to JSON values. Null fields are dropped, because a Parquet struct has the fields of all rows. */
 function asJson(value: unknown, type: SchemaTree | undefined): unknown {
   if (typeof value === 'number' && /^(FLOAT|DOUBLE)$/.test(type?.element.type ?? '')) return float(value);
-  // A list is a group with a repeated group, which has the element.
+  // Parquet nests a list's element type two levels deep, inside a repeated group.
   if (Array.isArray(value)) return value.map((each) => asJson(each, type?.children[0]?.children[0]));
   if (value?.constructor !== Object) return value ?? null;
   const present = Object.entries(value).filter(([, field]) => field !== null && field !== undefined);
@@ -133,7 +133,7 @@ async function csvRecords(chunks: Chunks): Promise<AsyncIterable<{ record: unkno
     const decoder = new TextDecoder('utf-8', { fatal: true });
     let lineBytes = 0;
     for await (const chunk of chunks) {
-      // The parser's own limit does not count empty fields.
+      // Lines are limited here, because the parser's own limit does not count empty fields.
       lineBytes = chunk.includes(0x0a) ? 0 : lineBytes + chunk.length;
       if (lineBytes > maxRowBytes) throw new Error(`the document exceeds ${maxRowBytes >> 20} MiB`);
       yield decoder.decode(chunk, { stream: true });
@@ -145,13 +145,13 @@ async function csvRecords(chunks: Chunks): Promise<AsyncIterable<{ record: unkno
     info: true,
     skip_empty_lines: true,
     max_record_size: maxRowBytes,
-    // By default the first line ending is the only one, which fails on a file that another system has appended to.
+    // By default the parser accepts only the first kind of line ending that it sees, but files may mix several kinds.
     record_delimiter: ['\r\n', '\n', '\r'],
   });
   return pipeline(decoded(), parser, () => {});
 }
 
-/** The parser would keep the last of two columns with one name. Spreadsheets export unnamed ones. */
+/** Refuses a repeated column name, of which the parser would keep the last. Unnamed columns may repeat. */
 function columnNames(header: string[]): string[] {
   const names = header.map((name) => name.trim());
   const seen = new Set<string>();
@@ -162,7 +162,7 @@ function columnNames(header: string[]): string[] {
   return names;
 }
 
-/** Collects the parts of a row. Unlike `readline`, it does not keep an oversized one. */
+/** Collects the parts of a row. Unlike `readline`, it does not keep an oversized row in memory. */
 class RowBuffer {
   #parts: Uint8Array[] = [];
   length = 0;

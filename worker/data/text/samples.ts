@@ -28,9 +28,9 @@ export interface SampleOptions {
   maxDocuments?: number | undefined;
   /** Selects rows by index. `name` must identify the selection. Default: all. */
   includes?: (row: number) => boolean;
-  /** Whether other rows of the corpus are trained, whose summary has a sample and the unused columns. */
+  /** Whether these rows are held out from a training corpus. Their summary then omits the sample and unused columns. */
   isHeldOut?: boolean;
-  /** Of validation data: how many of the selected rows are also trained. Default: none. */
+  /** For validation data, how many of the selected rows are also trained. Default: none. */
   trainedRows?: number;
 }
 
@@ -43,8 +43,8 @@ export function paddedSamples(corpus: Corpus, options: SampleOptions): SequenceD
 }
 
 /**
- * Samples of as many whole sequences as fit. Positions restart at 0 with each. Padding continues the last one, which
- * cannot attend to it, so that it counts as no document.
+ * Samples of as many whole sequences as fit. Positions restart at 0 with each sequence. Padding continues the last
+ * sequence's positions, so that it does not count as a document. That sequence cannot attend to the padding after it.
  */
 export function packedSamples(corpus: Corpus, options: SampleOptions): PackedDataset {
   return packed(corpus, plan(corpus, options), options);
@@ -270,7 +270,7 @@ function marked(tokens: Uint32Array, tokenizer: Tokenizer): string {
   const runs: string[] = [];
   for (let end = 1, shown = 0; end <= ids.length && runs.length < 8; end++) {
     if (end < ids.length && isLabel(end) === isLabel(end - 1)) continue;
-    // Decoded from the start, because SentencePiece strips a leading space.
+    // Each run is decoded together with all tokens before it, because SentencePiece strips a leading space.
     const text = tokenizer.decode(ids.slice(0, end));
     let run = text.slice(shown);
     if (run.length > maxShownCharacters)

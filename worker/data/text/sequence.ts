@@ -5,7 +5,7 @@ import type { IndexedDataset } from '../../program/define.ts';
 export interface TokenSequence {
   /** Token ids. */
   x: Int32Array;
-  /** The token that follows each, or -100 if it has no label. */
+  /** For each position of `x`, the next token, or -100 if the position has no label. */
   y: Int32Array;
 }
 

@@ -23,11 +23,11 @@ export interface TextDatasetOptions extends DocumentOptions, FileOptions {
   packing?: boolean | 'best-fit';
   /** With `best-fit`, the most rows in a sample. Give the model the same value. Default: no limit. */
   maxDocuments?: number;
-  /** Jinja source that renders `messages`. Default: that of a pretrained model. */
+  /** Jinja source that renders `messages`. Default: the pretrained model's template. */
   chatTemplate?: string | undefined;
   /** Whether only the assistant's turns of a chat have labels. Default: true. */
   assistantOnlyLoss?: boolean;
-  /** Appended to each text or completion, such as `<|endoftext|>`. Default: that of a pretrained model, else none. */
+  /** Appended to each text or completion, such as `<|endoftext|>`. Default: a pretrained model's EOS, or else none. */
   eosToken?: string;
   /** Pads `x`. Default: the token with id 0. */
   padToken?: string;
@@ -94,7 +94,7 @@ function checkChoice(option: string, value: unknown, choices: readonly unknown[]
 
 const isLocation = (value: unknown) => typeof value === 'string' || value instanceof URL;
 
-/** Tokenizes files once per rank, at most. `name` stands for them in messages. */
+/** Tokenizes the files at most once per rank. The returned `name` stands for the files in messages. */
 export async function openCorpus(
   dataFiles: DataFiles,
   options: Omit<TextDatasetOptions, 'sequenceLength' | 'packing' | 'maxDocuments' | 'padToken' | 'format'> & RowFormat,

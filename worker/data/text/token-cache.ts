@@ -9,7 +9,7 @@ import { createByRename, createOnce, removeOlder, staleTemporaryMs, touch } from
 
 const unusedEntryMs = 30 * 24 * 3_600_000;
 
-/** The user's cache if it is writable. In a worker pod, it is usually the temporary directory. */
+/** The user's cache directory if it is writable, or else a temporary directory, as is usual in a worker pod. */
 export function tokenCacheDirectory(env: Readonly<Record<string, string | undefined>>): string {
   const preferred = env['HAYATE_TOKEN_CACHE'] || join(cacheRoot(env), '../tokens');
   try {
@@ -20,7 +20,7 @@ export function tokenCacheDirectory(env: Readonly<Record<string, string | undefi
     if (env['HAYATE_TOKEN_CACHE']) throw error;
     const fallback = join(env['TMPDIR'] || tmpdir(), `hayate-tokens-${process.getuid?.() ?? 0}`);
     mkdirSync(fallback, { recursive: true, mode: 0o700 });
-    // Another user could have planted tokens there.
+    // A directory that another user owns is refused, because that user could have planted tokens there.
     if (lstatSync(fallback).uid !== (process.getuid?.() ?? 0)) throw error;
     return fallback;
   }

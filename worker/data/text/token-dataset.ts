@@ -22,7 +22,7 @@ export interface TokenDatasetOptions extends FileOptions {
   dtype: 'uint8' | 'uint16' | 'uint32';
 }
 
-/** The order of an epoch takes four bytes per sample, and a server can report any size. */
+/** Samples are limited, because an epoch's order takes four bytes per sample and a server can report any file size. */
 const maxSamples = 2 ** 28;
 
 /**

@@ -35,9 +35,9 @@ export interface TokenizerJson {
 export interface TokenizerConfig {
   /** The class that `AutoTokenizer` chooses, without the suffix `Fast`. */
   className: string;
-  /** Those of tokenizer_config.json. */
+  /** The contents of tokenizer_config.json. */
   settings: Json;
-  /** Those of added_tokens.json, which transformers reads only without `added_tokens_decoder`. */
+  /** The contents of added_tokens.json, which transformers reads only if the settings lack `added_tokens_decoder`. */
   legacyTokens: Json;
 }
 
@@ -133,7 +133,7 @@ const classes = new Map(
 const classOf = (json: TokenizerJson, { className }: TokenizerConfig) =>
   classes.get(className)?.suits(json) ? classes.get(className) : undefined;
 
-/** The order in which transformers gives ids to those that the vocabulary lacks. */
+/** The standard special tokens, in the order in which transformers gives them ids if the vocabulary lacks them. */
 const standardTokens = ['bos', 'eos', 'unk', 'sep', 'pad', 'cls', 'mask'].map((name) => `${name}_token`);
 
 /** A special token is a text, or an object with its options. */
@@ -166,7 +166,7 @@ export function configured(json: TokenizerJson, config: TokenizerConfig): Tokeni
   return config.settings['fix_mistral_regex'] === true ? withTekkenPattern(result) : result;
 }
 
-/** With `ignore_merges`, a word that is in the vocabulary is one token even if no merges lead to it. */
+/** Turns off `ignore_merges`, with which a word in the vocabulary is one token even if no merges lead to it. */
 const withoutShortcut = (model: TokenizerJson['model']) => ({ ...model, ignore_merges: false });
 
 function withTekkenPattern(json: TokenizerJson): TokenizerJson {

@@ -18,7 +18,7 @@ interface HuggingFaceTokenizer {
 }
 
 interface PreTokenizer {
-  /** Those of a sequence. */
+  /** The steps of a `Sequence` pre-tokenizer. */
   tokenizers?: (PreTokenizer | null)[];
   config?: { type?: string; add_prefix_space?: boolean; use_regex?: boolean };
   pattern: RegExp;
@@ -26,13 +26,13 @@ interface PreTokenizer {
   pre_tokenize_text(text: string): string[];
 }
 
-/** Gemma 3, with 262,144 tokens, has 32 MiB and two million values. */
+/** The limits are twice the size of Gemma 3's tokenizer, which has 262,144 tokens, 32 MiB and two million values. */
 const maxTokenizerBytes = 64 << 20;
 export const maxTokenizerValues = 4_000_000;
 const maxTokenId = 2 ** 22;
 const maxGrowth = 64;
 
-/** Token ids become array indices, and a chain of replacements can make a text grow exponentially. */
+/** Refuses huge token ids, which become array indices, and chains of replacements that grow a text exponentially. */
 function checkSizes(json: unknown): void {
   const { model, added_tokens: added, normalizer, pre_tokenizer, decoder } = isObject(json) ? json : {};
   const vocab = isObject(model) ? model['vocab'] : undefined;
@@ -46,7 +46,7 @@ function checkSizes(json: unknown): void {
     throw new RangeError(`its replacements can make a text more than ${maxGrowth} times as long`);
 }
 
-/** An upper bound. The byte-level alphabet needs up to two bytes for each byte of the text. */
+/** An upper bound on the factor by which a step lengthens a text. The byte-level alphabet can double the bytes. */
 function growthOf(step: unknown): number {
   if (typeof step !== 'object' || step === null) return 1;
   const { type, content, replacement, str_rep, prepend } = step as Record<string, unknown>;
@@ -72,16 +72,16 @@ export interface TokenizerSource {
   /** The content of tokenizer.json. */
   text: string;
   config: TokenizerConfig | undefined;
-  /** The text of the tokens that only that exact text produces, by id. */
+  /** The special tokens that no other text can produce, by id. */
   specials: ReadonlyMap<number, string>;
-  /** Matches before each special token that leaves the text before it alone. A text can be tokenized in such pieces. */
+  /** Matches before each special token that does not affect the text before it. A text can be split at a match. */
   boundary: RegExp;
 }
 
 /** Keyed by `encode`, which a copy of a tokenizer shares unless it encodes differently. */
 const sources = new WeakMap<object, TokenizerSource>();
 
-/** Undefined for a program's own tokenizer. */
+/** The source of a tokenizer that Hayate has loaded, or undefined for a program's own tokenizer. */
 export const sourceOf = ({ encode }: { encode: object }): TokenizerSource | undefined => sources.get(encode);
 
 const invalid = (name: string, cause: unknown) =>
@@ -89,7 +89,7 @@ const invalid = (name: string, cause: unknown) =>
     ? cause
     : new ProgramError('badBatch', `${name} is not a valid tokenizer.json: ${textOf(cause)}`, { cause });
 
-/** @param config that of a pretrained model, whose tokenizer then has `specialTokens` */
+/** @param config a pretrained model's tokenizer settings. With them, the tokenizer has `specialTokens`. */
 export async function openTokenizer(
   location: string | URL,
   options: FileOptions,
@@ -109,7 +109,7 @@ const maxCachedWordLength = 256;
 class WordCache<Value> extends Map<string, Value> {
   put(word: string, value: Value): Value {
     if (this.size >= maxCachedWords) this.clear();
-    // A slice would keep its whole text in memory.
+    // The word is cloned, because a slice of a string keeps the whole string in memory.
     if (word.length <= maxCachedWordLength) this.set(structuredClone(word), value);
     return value;
   }

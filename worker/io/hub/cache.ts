@@ -29,7 +29,7 @@ const notesFolder = '.hayate';
  * concurrent and interrupted downloads are safe.
  */
 export class HubCache {
-  /** The last one is writable. */
+  /** The model's folder in each cache. The last folder is writable. */
   readonly #folders: readonly string[];
 
   constructor(model: string, env: Env) {
@@ -129,7 +129,7 @@ async function verify({ name, bytes, oid }: HubFile, path: string, onProgress: (
     throw new DataUnavailableError(`the download of ${name} has a wrong checksum; check HF_ENDPOINT and any proxy`, {});
 }
 
-/** Changes if the file is written or replaced. Unlike the time of modification, it cannot be set. */
+/** A string that changes if the file is written or replaced. It uses ctime, which unlike mtime cannot be set. */
 function versionOf(path: string): string {
   const { size, ino, ctimeNs } = statSync(path, { bigint: true });
   return [size, ino, ctimeNs].join();
@@ -137,7 +137,7 @@ function versionOf(path: string): string {
 
 /**
  * The SHA-256 of a file in a cache, if it is unchanged since its download was verified.
- * @param path without links
+ * @param path with its symbolic links resolved
  */
 export function verifiedDigestOf(path: string): string | undefined {
   const note = join(path, '../..', notesFolder, `${basename(path)}.verified`);

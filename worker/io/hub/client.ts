@@ -16,11 +16,11 @@ import { isCommit } from './revisions.ts';
 
 const apiTimeoutMs = 15_000;
 const rateLimitRetries = 4;
-/** The waits of a worker between its requests. A restart would cost it more. */
+/** How long a worker waits between requests during an outage. Restarting the worker would cost more than waiting. */
 const outageWaitsMs = [1000, 2000, 4000, 8000, 15_000, 30_000];
 /** Enough for the Hub's recommended limit of 100,000 files. */
 const maxResponseBytes = 32 << 20;
-/** Ids become file names in the cache. */
+/** Object ids are validated because they become file names in the cache. */
 const objectId = z.string().regex(/^[\w*]{40,64}$/);
 const modelInfo = z.object({ sha: objectId });
 const tree = z.array(
@@ -45,7 +45,7 @@ export class HubClient {
   readonly #kind: keyof typeof kinds;
   /** `owner/name` */
   readonly #name: string;
-  /** Has no trailing slash, and may have the user name and password of a mirror. */
+  /** The Hub's URL, without a trailing slash. It may include the user name and password of a mirror. */
   readonly #url: string;
   /** The URL without credentials, for messages. */
   readonly #endpoint: string;
@@ -91,7 +91,7 @@ export class HubClient {
   /**
    * Resolves a revision of a model, and lists the files in its root. It gives up quickly, so that the cache can answer.
    * @param waits whether to wait for the end of a rate limit, which the ranks of a large job reach together, and in a
-   * worker for that of a short outage
+   * worker also for the end of a short outage
    */
   async listModel(revision: string, waits: boolean): Promise<{ commit: string; files: HubFile[] }> {
     const retries = waits ? rateLimitRetries : 0;
@@ -138,7 +138,7 @@ export class HubClient {
         await output.write(chunk, 0, chunk.length, offset);
         offset += chunk.length;
         onBytes(chunk.length);
-        // A file that is too long fails its verification, and the rest might fill the disk.
+        // Stop early if the file is too long: it will fail its verification, and the rest might fill the disk.
         if (hasFailed || offset > bytes) return;
       }
     };
@@ -173,7 +173,7 @@ export class HubClient {
     }
   }
 
-  /** The Hub lists the files of a gated model for everyone. Any other error is thrown as it is. */
+  /** Explains a refused download as a gated model, whose files anyone may list. Other errors are rethrown unchanged. */
   #throwIfGated(error: unknown): never {
     if (!(error instanceof HttpStatusError && [401, 403].includes(error.status))) throw error;
     throw this.#denied(`is gated; request access at ${this.#endpoint}/${this.#name}`);
@@ -215,13 +215,13 @@ export class HubClient {
       const why = `${this.#endpoint} is unavailable: ${textOf(cause)}`;
       const first = status === 429 ? this.#limitAdvice : 'allow egress to it or set HTTPS_PROXY';
       const advice = `${first}, set HF_ENDPOINT to a mirror, or use a model folder on a volume`;
-      // These persist until the user changes a setting.
+      // These failures persist until the user changes a setting, so they are not outages.
       const isMisconfigured = this.#isOffline || status === 200 || status === 407 || cause instanceof RequestError;
       const isOutage = !isMisconfigured && settingsAdvice(cause) === undefined;
       throw new DataUnavailableError(`${this.#name} is not in the cache, and ${why}; ${advice}`, { cause, isOutage });
     }
     if (waitMs > 0) {
-      // A model is also opened outside of `data`, and the console reaches the terminal from every thread.
+      // This logs to the console, which works on every thread, because a model is also opened outside of `data`.
       console.error(`waiting ${waitMs / 1000} s for the rate limit of ${this.#endpoint}; ${this.#limitAdvice}`);
       await sleep(waitMs);
       return await this.#get(route, revision, schema, retries - 1);
@@ -240,7 +240,7 @@ export class HubClient {
   }
 }
 
-/** Empty if there is none. */
+/** The Hugging Face token, or an empty string if there is none. */
 function readToken(env: Env, errorCode: ProgramError['code']): string {
   const tokenFile = join(huggingFaceHome(env), 'token');
   const token = (env['HF_TOKEN'] ?? (existsSync(tokenFile) ? readFileSync(tokenFile, 'utf8') : '')).trim();

@@ -10,7 +10,7 @@ import { BroadcastChannel, getEnvironmentData, setEnvironmentData, type Worker }
 /** What rank 0 decides for a job. */
 export interface Rank0Questions {
   /**
-   * Returns the job's commit for a revision. Undefined only if there is none yet, and none is proposed.
+   * Returns the job's commit for a revision, or undefined if the job has none yet and the caller proposes none.
    * @param revision `owner/name@branch`, or `datasets/owner/name@branch`
    */
   pinRevision: (revision: string, proposed: string | undefined) => Promise<string | undefined>;
@@ -63,7 +63,7 @@ export function answerOwnQuestions(answers: Partial<Questions>): void {
   setEnvironmentData(channelKey, answeringChannel(answers).name);
 }
 
-/** Starts a thread, and answers its questions and those of its own threads until it exits. */
+/** Starts a thread, and until it exits answers its questions and the questions of the threads that it starts. */
 export function answeringQuestions(answers: Partial<Questions>, start: () => Worker): Worker {
   const channel = answeringChannel(answers);
   // A thread inherits a copy of the environment data.
@@ -75,7 +75,7 @@ export function answeringQuestions(answers: Partial<Questions>, start: () => Wor
   }
 }
 
-/** Undefined if nobody answers this question, as outside of a job. */
+/** Returns rank 0's answer, or undefined if nobody answers this question, as happens outside of a job. */
 export async function askRank0<Question extends keyof Questions>(
   question: Question,
   ...parameters: Parameters<Questions[Question]>

@@ -6,7 +6,7 @@ import { enforceDeadline, withRetries } from './retry.ts';
 import { type Content, chunksOf, type Entry, type Storage, type StorageOptions } from './storage.ts';
 import { codeOf } from './storage-error.ts';
 
-/** Passed as an argument, so that tests can inject faults. */
+/** The storage takes its system calls as an argument, so that tests can inject faults. */
 export interface SystemCalls {
   open: (path: string, flags: number, mode?: number) => Promise<FileHandle>;
   lstat: (path: string) => Promise<Stats>;
@@ -24,7 +24,7 @@ const writeFlags = constants.O_WRONLY | constants.O_CREAT | constants.O_NOFOLLOW
 /** O_NONBLOCK: opening a pipe must not wait for a writer. */
 const readFlags = constants.O_RDONLY | constants.O_NONBLOCK;
 
-/** These bound the work of one system call, so that its deadline holds for files of any size. */
+/** These limits bound the work of one system call, so that its deadline holds for files of any size. */
 const maxCallBytes = 8 << 20;
 const maxUnsyncedBytes = 256 << 20;
 
@@ -73,7 +73,7 @@ export class FileSystemStorage implements Storage {
       const temporary = `${file}.${id}.new`;
       try {
         await this.#withHandle(temporary, writeFlags | constants.O_EXCL, (handle) => this.#fill(handle, content));
-        // A directory at the target path may contain user data.
+        // A directory at the target path is moved aside rather than deleted, because it may contain user data.
         const isDirectory = (await this.stat(file))?.kind === 'directory';
         if (isDirectory) await this.#timed(this.#calls.rename(file, `${file}.${id}.moved`));
         await this.#timed(this.#calls.rename(temporary, file));
@@ -148,8 +148,8 @@ export class FileSystemStorage implements Storage {
   }
 
   /**
-   * Node's recursive mkdir loops forever if every mkdir fails with ENOENT, as in /proc, and it hides the real error on
-   * a read-only disk.
+   * Creates a directory and its parents. Node's recursive mkdir loops forever if every mkdir fails with ENOENT, as in
+   * /proc, and it hides the real error on a read-only disk.
    */
   async #makeDirectory(directory: string, createsParents = true): Promise<void> {
     const parent = path.dirname(directory);
@@ -172,7 +172,7 @@ export class FileSystemStorage implements Storage {
   async #withHandle<T>(file: string, flags: number, use: (handle: FileHandle) => Promise<T>): Promise<T> {
     const handle = await this.#timed(this.#calls.open(file, flags, 0o644));
     const result = await use(handle).catch((error: unknown) => {
-      // Not awaited, because close waits for a call that hangs.
+      // The close is not awaited, because it would wait for a call that hangs.
       handle.close().catch(() => {});
       throw error;
     });

@@ -6,7 +6,7 @@ import { RequestError } from '../network.ts';
 import { enforceDeadline } from './retry.ts';
 
 export interface RetryPolicy {
-  /** Consecutive requests without progress. */
+  /** How many consecutive requests may fail without progress. */
   attempts: number;
   /** Delay before the first retry; it doubles with each one. */
   backoffMs: number;
@@ -16,7 +16,7 @@ export interface RetryPolicy {
   random: () => number;
 }
 
-/** Math.random is seeded while a program runs, even when this module is loaded, and a retry must not advance it. */
+/** Retries avoid Math.random, which is seeded while a program runs, possibly even while this module is loaded. */
 const unseeded = () => crypto.getRandomValues(new Uint32Array(1))[0]! / 2 ** 32;
 export const defaultRetry: RetryPolicy = { attempts: 8, backoffMs: 250, timeoutMs: 15_000, random: unseeded };
 const maxRetryAfterMs = 30_000;
@@ -25,7 +25,7 @@ interface HttpOptions {
   headers?: Headers | undefined;
   warn: (message: string) => void;
   retry?: RetryPolicy;
-  /** That of an earlier response for the file. */
+  /** The `redirect` of an earlier response for this file. */
   redirect?: Redirect | undefined;
 }
 
@@ -67,7 +67,7 @@ export class TimedRequests implements Disposable {
 
 /** A file that is read with range requests (RFC 9110, section 14). */
 export class HttpFile {
-  /** Omits credentials. */
+  /** The URL without credentials. */
   readonly name: string;
   readonly #url: URL;
   readonly #options: HttpOptions;
@@ -84,7 +84,7 @@ export class HttpFile {
   }
 
   async size(): Promise<number> {
-    // Not HEAD, because a presigned URL is valid for one method only.
+    // This uses GET instead of HEAD, because a presigned URL is valid for one method only.
     if (this.#sizeBytes === undefined) await Array.fromAsync(this.stream(0, 1));
     if (this.#sizeBytes === undefined) throw this.#invalid('the server sends neither Content-Range nor Content-Length');
     return this.#sizeBytes;
@@ -96,7 +96,10 @@ export class HttpFile {
     return this.#hasSentRange;
   }
 
-  /** Only a strong ETag promises the same bytes, and only for one URL with its query (RFC 9110, section 8.8.3). */
+  /**
+   * Identifies the file's content, or is undefined without a strong ETag. The query is included, because an ETag
+   * promises the same bytes only for one exact URL (RFC 9110, section 8.8.3).
+   */
   async version(): Promise<string | undefined> {
     if (this.#sizeBytes === undefined) await Array.fromAsync(this.stream(0, 1));
     return this.#etag?.startsWith('"') ? [this.#url.search, this.#sizeBytes, this.#etag].join() : undefined;
@@ -150,8 +153,8 @@ export class HttpFile {
   }
 
   /**
-   * The Hub limits the requests that it redirects to its CDN, so later ones go there directly. A signed URL may expire
-   * or be valid for one range only. If it is refused, the file's own URL gives a new one.
+   * Requests the target of the last redirect directly, because the Hub limits the requests that it redirects to its
+   * CDN. If that signed URL has expired or is valid for one range only, the file's own URL gives a new one.
    */
   async #get(requests: TimedRequests, headers: Headers): Promise<HttpResponse> {
     let response = this.#redirect && (await requests.get(this.#url, headers, this.#redirect));

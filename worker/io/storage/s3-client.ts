@@ -43,7 +43,7 @@ export class S3Requests {
       const result = await operation({ s3, options: { abortSignal: abort.signal }, timed }).catch((error: unknown) => {
         abort.abort();
         const failure = new S3Error(error, this.#hadCredentials);
-        // A client never reads a credentials file again, although a sidecar or the kubelet may have renewed it.
+        // Drop the client: it never rereads the credentials file, which a sidecar or the kubelet may have renewed.
         if (failure.mayHaveExpired) this.#client = undefined;
         onOutcome?.(failure.isTransient ? `${location} is unavailable (${failure.message})` : undefined);
         throw failure;
@@ -65,9 +65,9 @@ async function createClient(overrides: S3ClientConfig): Promise<S3> {
   const sdk = await import('@aws-sdk/client-s3');
   const endpoint = overrides.endpoint ?? (process.env['AWS_ENDPOINT_URL_S3'] || process.env['AWS_ENDPOINT_URL']);
   const config: S3ClientConfig & { ignoreCache: true } = {
-    // Otherwise all clients of a process get the first content of the credentials file.
+    // Without this option, all clients of a process share the first content that was read from the credentials file.
     ignoreCache: true,
-    // The SDK's retries end after a few seconds and do not cover a response body.
+    // The SDK's own retries are off, because they end after a few seconds and do not cover a response body.
     maxAttempts: 1,
     requestHandler: await createHandler(),
     followRegionRedirects: true,
@@ -101,7 +101,7 @@ async function createHandler(): Promise<Pick<NodeHttpHandler, 'handle'>> {
 
 const errnoCodes: Readonly<Record<string, string>> = { NoSuchKey: 'ENOENT', NotFound: 'ENOENT' };
 const errnoCodesByStatus: Readonly<Record<number, string>> = { 401: 'EACCES', 403: 'EACCES', 507: 'ENOSPC' };
-/** CompleteMultipartUpload may report a server error with status 200. The last two are errors of STS. */
+/** Transient errors by name, as CompleteMultipartUpload may report one with status 200. The last two come from STS. */
 const transientNames = new Set([
   'RequestTimeout',
   'RequestTimeTooSkewed',
@@ -131,7 +131,7 @@ export class S3Error extends Error {
     const isNetworkError =
       !isMisconfigured && $fault === undefined && (name === 'TimeoutError' || /^E(?!RR_INVALID)/.test(errno ?? ''));
     const isServerError = [408, 429, 500, 502, 503, 504].includes(status) || transientNames.has(name);
-    // The response to HEAD has no body that could name the error.
+    // A response to HEAD has no body that names the error, so an expired token appears as an unknown 400.
     this.mayHaveExpired = name === 'ExpiredToken' || (hadCredentials && status === 400 && name.startsWith('Unknown'));
     const isRefreshError = this.mayHaveExpired || (hadCredentials && name === 'CredentialsProviderError');
     this.isTransient = isNetworkError || isServerError || isRefreshError;

@@ -60,7 +60,7 @@ async function uploadParts(requests: S3Requests, file: string, first: Uint8Array
       if (head?.Metadata?.['write'] === Metadata.write) return;
     }
     await Promise.allSettled(uploads);
-    // Tried once. During an outage, the upload is left to Storage.abortWrites.
+    // The abort is tried only once. During an outage, Storage.abortWrites cleans up the upload later.
     await requests
       .send(file, (s3, options) => s3.abortMultipartUpload(target, options).catch(() => {}))
       .catch(() => {});

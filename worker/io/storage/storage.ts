@@ -7,7 +7,7 @@ export type Content = readonly Uint8Array[] | (() => Iterable<Uint8Array> | Asyn
 export interface Entry {
   kind: 'file' | 'directory' | 'link' | 'pipe' | 'socket' | 'device';
   bytes: number;
-  /** On the clock of the storage. */
+  /** The time of the last modification, by the storage's own clock. */
   modifiedMs: number;
   /** Set by an object store. It changes with the content. */
   etag?: string | undefined;
@@ -28,7 +28,7 @@ export interface Storage {
   read(file: string, offset: number, target: Uint8Array): Promise<number>;
   /** Creates or replaces a file of any size atomically and durably, with bounded memory. Creates its directory. */
   write(file: string, content: Content): Promise<void>;
-  /** Updates a log file, of whose `content` the first `writtenBytes` are already stored. Neither atomic nor durable. */
+  /** Updates a log file to `content`, whose first `writtenBytes` are already stored. Neither atomic nor durable. */
   extend(file: string, content: Uint8Array, writtenBytes: number): Promise<void>;
   /** Does nothing if the file is absent. */
   remove(file: string): Promise<void>;
@@ -52,7 +52,7 @@ export interface StorageOptions {
   onRetry?: (message: string) => void;
   /** Whether S3 requests are retried beyond `timeoutMs`, while their errors are transient. */
   outlastsOutage?: () => boolean;
-  /** Called after each S3 request with its error if that is transient, and otherwise with undefined. */
+  /** Called after each S3 request, with a message if the request failed transiently and otherwise with undefined. */
   onOutcome?: (problem: string | undefined) => void;
 }
 

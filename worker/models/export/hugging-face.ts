@@ -54,14 +54,14 @@ import {
   shardPattern,
 } from './safetensors-format.ts';
 
-/** An export replaces all of these. Otherwise transformers could load an earlier adapter instead of a new model. */
+/** Whether an export replaces or removes this file. transformers might otherwise load an old adapter instead. */
 export function isReplaced(name: string): boolean {
   return (
     /^(adapter_|base_)?(config\.json|model\.safetensors)$/.test(name) || name === indexName || shardPattern.test(name)
   );
 }
 
-/** Whether `folder` holds the base model of `model`, and `model` is a LoRA adapter or lacks weights that it has. */
+/** Whether `folder` holds a base model that `model` needs, because `model` is an adapter or lacks some weights. */
 export function holdsBaseModel(folder: string, { layers: { pretrained }, base: referenced }: TrainedModel): boolean {
   const isPartial = pretrained !== undefined && (pretrained.adapterConfig !== undefined || copiesTensors(pretrained));
   const base = referenced?.location ?? (isPartial ? pretrained?.source?.name : undefined);
@@ -114,7 +114,7 @@ export async function huggingFaceFormat(model: TrainedModel, given: HuggingFaceO
 
 interface ResolvedOptions extends HuggingFaceOptions {
   dtype: Dtype;
-  /** Whether `dtype` is that of the base model. Each tensor then has the dtype that it has there. */
+  /** Whether `dtype` is the base model's dtype. Each tensor then keeps the dtype that it has in the base model. */
   keepsDtypes: boolean;
   /** Whether the user has asked for another dtype, which also applies to the tensors that are copied. */
   convertsCopies: boolean;
@@ -132,7 +132,7 @@ function jsonFile(name: string, value: unknown): ModelFile {
   return { name, content: [Buffer.from(`${text}\n`)] };
 }
 
-/** If the files were not listed, as for random weights or a checkpoint of 0.5, only the config names a dtype. */
+/** The base model's usual dtype. If its files were not listed, as for a checkpoint of 0.5, the config names it. */
 function baseDtypeOf({ dtypes: listed, config }: PretrainedInfo): Dtype | undefined {
   const text = textConfig(config);
   const named = lineageOf(config).dtype ?? config['dtype'] ?? text['dtype'] ?? text['torch_dtype'];
@@ -144,7 +144,7 @@ function originIn({ frozen, base }: TrainedModel): (mapping: WeightMapping) => O
   const referenced = new Set(namesOf(base?.tensors ?? []));
   return (mapping) => {
     if (!frozen?.has(mapping.name)) return 'trained';
-    // A checkpoint that refers to its base model stores only the frozen weights that differ from it.
+    // A checkpoint that refers to its base model stores only the frozen weights that differ from the base model.
     const isStored = referenced.size > 0 && !referenced.has(mapping.name);
     return isStored && originOf(mapping) === 'base' ? 'adapter' : originOf(mapping);
   };
@@ -178,7 +178,7 @@ async function adapterFiles(model: TrainedModel, pretrained: PretrainedInfo, opt
   const quantization = weights.some(({ quantized }) => quantized !== undefined) ? 'nf4' : undefined;
   const baseFiles = source?.commit === undefined ? model.baseFiles : undefined;
   return [
-    // PEFT reads no shards.
+    // The adapter is a single file, because PEFT cannot read shards.
     safetensorsFile('adapter_model.safetensors', stateDict, { format: 'pt' }, options),
     // transformers would take an adapter's folder for a full model if it had a config.json.
     jsonFile('base_config.json', withLineage(config, { ...lineageOf(config), quantization, baseFiles })),
@@ -209,7 +209,8 @@ function carriedTensors({ layers, tensors }: TrainedModel): ModelTensor[] {
 async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, options: ResolvedOptions) {
   const { dtype, keepsDtypes } = options;
   const weights = pretrained.weights.filter(({ isReference }) => !isReference);
-  // Fails before any file is replaced. The reference of DPO is not exported, so it needs no base model.
+  // The base model is opened now, so that a failure comes before any file is replaced. DPO's reference model is not
+  // exported, so it needs no base model.
   const referenced = new Set(namesOf(model.base?.tensors ?? []));
   const baseFiles = weights.some(({ name }) => referenced.has(name)) ? await model.base!.open() : [];
   const adapters = Map.groupBy(weights, ({ adapts }) => adapts);
@@ -236,7 +237,7 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
   const otherDtypes = Object.keys(others).length > 0 ? others : undefined;
   const lineage = { base: hubBaseOf(pretrained), ...(!keepsDtypes && { dtype: baseDtypeOf(pretrained), otherDtypes }) };
   const settings = packed === undefined ? withoutQuantization(pretrained.config) : pretrained.config;
-  // transformers 4 calls it torch_dtype.
+  // transformers 4 reads the dtype from torch_dtype.
   const config = { ...withOverrides(settings, untied), dtype, torch_dtype: dtype };
   return [
     ...shardedSafetensors(stateDict, { format: 'pt' }, options),
@@ -256,10 +257,10 @@ function packedExperts(info: PretrainedInfo, base: readonly FileTensor[], unchan
   return new Map(packed.map(({ name, quantized }) => [names.get(name)!, [quantized!.codes, quantized!.scales]]));
 }
 
-/** The dtype of a weight in the files of the base model, if most weights have another. */
+/** The dtype of a weight in the base model's files, if it differs from the usual dtype there. */
 async function unusualDtypeOf(info: PretrainedInfo, weight: ModelTensor, isTrained: boolean) {
   if (info.dtypes !== undefined) return info.dtypes.others[weight.name];
-  // A checkpoint of 0.5 does not record the dtypes. The weights that its models keep in float32 are vectors.
+  // A checkpoint of 0.5 records no dtypes. Its models keep only vectors in float32, which their values reveal.
   const dtype = baseDtypeOf(info)!;
   if (isTrained || weight.shape.length > 1 || dtype === 'float32') return undefined;
   const values = await loadTensor(weight);
@@ -283,7 +284,7 @@ function withAdapters(
   const lowRankOf = (adapter: readonly WeightMapping[]): LowRank => {
     const [a, b] = adapter.map(({ name }) => tensors.get(name)!) as [ModelTensor, ModelTensor];
     const scale = adapter[0]!.scale ?? usualScale;
-    // The adapters of experts and routers have the outputs first, and an embedding and a Conv1D their inputs.
+    // The adapters of experts and routers have the output axis first, and embeddings and Conv1D the input axis.
     if (adapter[0]!.layout !== 'transposed') return { left: b, right: a, scale };
     if (mapping.layout !== 'transposed') return { left: a, right: b, scale };
     return transposedUpdate({ left: a, right: b, scale });
@@ -352,7 +353,7 @@ export function exportProblem({ pretrained, weights }: SavedModel): string | und
 async function inStateDictOrder({ layout, quantized }: WeightMapping, tensor: ModelTensor, entryCount: number) {
   const [experts = 1, ...matrix] = tensor.shape;
   if (layout === 'transposedStack') return transposedStack(tensor);
-  // NF4 has the outputs first, but GPT-2's Conv1D the inputs.
+  // NF4 stores the output axis first, but GPT-2's Conv1D has the input axis first.
   const hasPyTorchOrder = layout === 'transposed' || quantized === undefined;
   if (hasPyTorchOrder && 'chunks' in tensor && tensor.inPyTorchOrder) return await tensor.inPyTorchOrder();
   if (layout === 'interleaved') return transposed({ ...tensor, shape: [experts, elementsOf(matrix)] });
@@ -360,7 +361,7 @@ async function inStateDictOrder({ layout, quantized }: WeightMapping, tensor: Mo
   return entryCount > 1 ? buffered(tensor) : tensor;
 }
 
-/** Only a weight that must be transposed is held in memory, while it is written. */
+/** Converts a weight to its state dict entries. Only a weight that must be transposed is held in memory for this. */
 async function toStateDict(mapping: WeightMapping, tensor: ModelTensor): Promise<ModelTensor[]> {
   const entries = stateDictEntries(mapping, tensor.shape);
   const ordered = await inStateDictOrder(mapping, tensor, entries.length);

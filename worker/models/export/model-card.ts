@@ -24,7 +24,7 @@ const isHubModel = (name: string) => /^\w[\w.-]*\/\w[\w.-]*$/.test(name) && !/\.
 const dataSource = z.looseObject({ path: z.string(), subset: z.string().optional(), split: z.string().optional() });
 type DataSource = z.output<typeof dataSource>;
 
-/** `data` is a location, or JSON. */
+/** Parses the setting `data`, which is either a location or JSON. */
 function dataSources(setting: string): DataSource[] {
   if (!/^[[{]/.test(setting)) return [{ path: setting }];
   const given = [parseOptional(setting)].flat();

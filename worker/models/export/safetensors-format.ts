@@ -15,23 +15,23 @@ const storedTypes = { float32: 'F32', bfloat16: 'BF16', float16: 'F16' } as cons
 export interface SafetensorsOptions {
   /** Defaults to float32. */
   dtype?: Dtype | undefined;
-  /** A larger tensor gets a shard of its own. The default of 5 GB is that of huggingface_hub. */
+  /** The size limit of a shard. A larger tensor gets a shard of its own. Default: 5 GB, as in huggingface_hub. */
   maxShardBytes?: number;
 }
 
 export type ExportedTensor = ModelTensor & {
   /**
-   * Trained weights are rounded stochastically, and others to nearest. Most updates of a fine-tuning are smaller than
-   * half the spacing of bfloat16, so rounding to nearest would restore the pretrained value and lose them.
+   * Trained weights are rounded stochastically, and other weights to nearest. Most updates of a fine-tuning are smaller
+   * than half the spacing of bfloat16, so rounding to nearest would restore the pretrained value and lose the update.
    */
   isTrained?: boolean;
-  /** Added to the values, which are these matrices in sequence. */
+  /** Low-rank updates that are added to the values. The tensor is a sequence of matrices, with one update for each. */
   updates?: readonly LowRank[];
   /** Takes precedence over the dtype of the file. */
   exportDtype?: Dtype | undefined;
-  /** Set if the file gets the very bytes and the dtype of this tensor, whatever its dtype is. */
+  /** If set, the file gets exactly the bytes and the dtype of `copyOf`, without any conversion. */
   copyOf?: FileTensor | undefined;
-  /** Set if the model may have infinite values here, which are then no overflow of float16. */
+  /** Set if the tensor may hold infinite values, which then do not count as an overflow of float16. */
   mayBeInfinite?: boolean;
 };
 
@@ -106,8 +106,8 @@ export function shardedSafetensors(
 type TypedTensor = ExportedTensor & { exportDtype: Dtype };
 
 /**
- * A range of a tensor of about a chunk. With an update, it has whole rows of the matrix that starts at `offset`. The
- * range of a copy counts bytes.
+ * A range of a tensor, about one chunk large. With an update, the range has whole rows of the matrix that starts at
+ * `offset`. For a tensor with `copyOf`, the range counts bytes instead of elements.
  */
 interface Part extends ElementRange {
   tensor: TypedTensor;
@@ -138,7 +138,7 @@ async function* storedValues(tensors: readonly TypedTensor[]): AsyncIterable<Uin
   yield* mapInOrder(parts, slots, (part, slot) => encode(part, bufferOf(slot)));
 }
 
-/** Returns the start of `buffer`. Values that stay in bfloat16 are never widened outside the processor's cache. */
+/** Encodes a part into `buffer`, and returns its bytes. bfloat16 values are widened only within the CPU's cache. */
 async function encode(part: Part, buffer: SharedArrayBuffer): Promise<Uint8Array> {
   const { tensor, offset, first, end } = part;
   const { name, exportDtype: dtype, isTrained, copyOf, mayBeInfinite } = tensor;

@@ -20,7 +20,7 @@ import { indexName, type SafetensorsOptions, safetensorsFile } from './safetenso
 /** `tfjs` is for `tf.loadLayersModel`, and `page` is the HTML report. */
 export type ModelFormat = 'tfjs' | 'safetensors' | 'huggingface' | 'page';
 
-/** A Hugging Face model stays in its format, which with LoRA does not repeat the frozen weights. */
+/** A Hugging Face model is exported only in its own format, which with LoRA does not repeat the frozen weights. */
 export function defaultFormats({ layers }: TrainedModel): ModelFormat[] {
   return exportProblem(layers) === undefined ? ['huggingface'] : ['tfjs', 'safetensors'];
 }
@@ -41,7 +41,7 @@ export async function filesOf(
   options: HuggingFaceOptions = {},
 ): Promise<ModelFile[]> {
   const model = dequantized(trained);
-  // Fails before any file is replaced.
+  // The base model is opened now, so that a failure comes before any file is replaced.
   if ((format === 'tfjs' || format === 'safetensors') && model.base?.tensors.length) await model.base.open();
   switch (format) {
     case 'tfjs':
@@ -69,7 +69,7 @@ export interface WriteOptions extends HuggingFaceOptions {
   beforeReplacing?: (names: readonly string[]) => void;
   /** Called before each file is written. */
   onFile?: (name: string) => void;
-  /** Called while the files of weights are written, with the bytes of all of them. */
+  /** Called while the weights are written, with the bytes written so far and the total of all weight files. */
   onProgress?: (bytes: number, totalBytes: number) => void;
   /** The setting that selects the folder, for errors. */
   setting?: string;
@@ -103,7 +103,7 @@ export async function writeModel(
   if (replaced.length > 0) beforeReplacing?.(replaced.toSorted());
   try {
     await storage.abortWrites(folder).catch(() => {});
-    // The shards are replaced one by one, so the old index would combine two models if this is interrupted.
+    // The old index goes first. Shards are replaced one by one, so after an interruption it would combine two models.
     if (replaced.includes(indexName)) await storage.remove(joinLocation(folder, indexName));
     const totalBytes = files.reduce((sum, { bytes = 0 }) => sum + bytes, 0);
     let doneBytes = 0;

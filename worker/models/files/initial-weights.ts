@@ -21,7 +21,7 @@ export interface WeightMatch {
   ofBaseModel?: readonly string[];
   /** Names the source in messages, if it has a better name than its location. */
   origin?: string;
-  /** What else the user is told about the tensors of a Hugging Face model. */
+  /** Further messages for the user about the tensors of a Hugging Face model. */
   notes?: readonly string[];
 }
 

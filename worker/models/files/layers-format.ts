@@ -15,17 +15,17 @@ export interface TrainedModel {
   /** The names of the weights that training has not changed. */
   frozen?: ReadonlySet<string>;
   history?: History | undefined;
-  /** Set if some of those weights are read from the files of the base model, or if an export copies from the files. */
+  /** Set if some frozen weights are read from the base model's files, or if an export copies tensors from them. */
   base?: BaseWeights | undefined;
-  /** Those of the base model, if the job has hashed them. */
+  /** The digests of the base model's files, if the job has hashed them. */
   baseFiles?: readonly BaseFile[] | undefined;
 }
 
-/** What a checkpoint leaves in the files of its base model. */
+/** The weights that a checkpoint does not store, because they are in the files of its base model. */
 export interface BaseWeights {
   /** A folder, an `s3://` URL or a name on the Hub. */
   location: string;
-  /** The frozen weights. The first that is read calls `open`. */
+  /** The frozen weights. Reading any of them first calls `open`. */
   tensors: readonly StreamedTensor[];
   /** Finds and verifies the files, once, and returns their state dict. Throws StorageError. */
   open: () => Promise<FileTensor[]>;

@@ -9,7 +9,7 @@ import { textOf } from '../../errors/program-error.ts';
 import type { ModelMetadata } from '../../graph/saved-model.ts';
 import type { Preprocessing } from '../../program/pixels.ts';
 
-/** Cells by column. Not a `Record`, to which TypeScript does not assign an interface. */
+/** A row's cells by column. This is not a `Record`, because TypeScript does not assign an interface to one. */
 type RowOf<Row> = object & { [Column in keyof Row]: string | number | boolean | null | undefined };
 
 /** The result of {@link loadModel}. */
@@ -26,7 +26,7 @@ export interface LoadedModel {
   metadata: Readonly<Record<string, unknown>>;
   /** The normalization that each image input expects, by its name; `x` if there is only one. */
   preprocessing: Readonly<Record<string, Preprocessing>>;
-  /** For anything that `predict` does not cover. */
+  /** The model itself, for anything that `predict` does not cover. */
   model: LayersModel;
   /** The TensorFlow.js that `model` belongs to. */
   tf: Tf;
@@ -35,8 +35,8 @@ export interface LoadedModel {
 /**
  * Loads a trained or exported model with what was saved of its training data, like Keras's `load_model`. It runs in
  * plain JavaScript on the CPU, unless the process has registered a faster TensorFlow.js backend.
- * @param directory has `model.json`
- * @throws Error if it has not
+ * @param directory the folder with `model.json`
+ * @throws Error if the folder has no `model.json`
  * @example
  * const { predict } = await loadModel('exported/houses');
  * console.log(predict([{ area: 120, city: 'Lyon' }]));
@@ -46,7 +46,7 @@ export async function loadModel(directory: string | URL): Promise<LoadedModel> {
   const file = path.join(folder, 'model.json');
   if (!existsSync(file))
     throw new Error(`${folder} has no model.json; name a directory that hayate export --format tfjs has written`);
-  // Loaded lazily, because every data loader thread imports this package. The first registers the CPU backend.
+  // These load lazily, because every data loader thread imports this package. data-tf.ts registers the CPU backend.
   await import('../../engine/data-tf.ts');
   const { tf } = await import('../../engine/tf.ts');
   await tf.ready();
@@ -77,7 +77,7 @@ function valuesOf(sample: unknown, index: number, size: number, csv: CsvEncoding
   try {
     const isList = Array.isArray(sample) || ArrayBuffer.isView(sample);
     if (csv === undefined && !isList) throw new TypeError('it is not a list of numbers');
-    // The raw values of a row can have the length of the model's input, and would then skip the scaling.
+    // A list is refused, because a row's raw values can have the length of the model's input and would skip scaling.
     if (csv !== undefined && (isList || !isObject(sample)))
       throw new TypeError(`it must be a row with the columns ${csv.features.map(({ name }) => name).join(', ')}`);
     const values = csv ? encodeFeatures(sample as Cells, csv) : Array.from(sample as ArrayLike<number>);

@@ -29,7 +29,7 @@ export function matchQuantized(
   return { ...found, sources: new Map(sources) };
 }
 
-/** The weights that training has used, which differ from the pretrained ones by the error of quantization. */
+/** Dequantizes the NF4 weights. The result is what training used, not the pretrained values before quantization. */
 export function dequantized(model: TrainedModel): TrainedModel {
   const shapes = quantizedShapes(model.layers.pretrained);
   const tensors = [...model.tensors].map(([name, tensor]) => {

@@ -25,13 +25,16 @@ export interface CheckpointModel {
   model: TrainedModel;
 }
 
-/** See ../hugging-face/base-model.ts. `storage` has the checkpoint. */
+/** Opens a checkpoint's base model; see ../hugging-face/base-model.ts. `storage` is where the checkpoint is. */
 export type OpenBase = (
   layout: Pick<Layout, 'identity' | 'referenced'> & { model?: SavedModel | undefined },
   storage: FileAccess,
 ) => BaseWeights | undefined;
 
-/** Undefined if no export needs the base model. Throws StorageError if the weights do, and `openBase` is missing. */
+/**
+ * Opens a checkpoint's base model, or returns undefined if no export needs it. Throws StorageError if some weights are
+ * in the base model and `openBase` is missing.
+ */
 export function baseOf(file: string, layout: Layout, storage: FileAccess, openBase: OpenBase | undefined) {
   if (openBase !== undefined && layout.model?.pretrained?.source !== undefined) return openBase(layout, storage);
   if (layout.referenced.length === 0) return undefined;

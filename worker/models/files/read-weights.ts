@@ -78,9 +78,9 @@ export const isFloatType = (dtype: string): dtype is FloatType => floatTypes.inc
 /** The limit of the safetensors format. */
 const maxHeaderBytes = 100_000_000;
 const maxManifestBytes = 32 << 20;
-/** Every shard of an index may be a link to the same large header. */
+/** Tensors are limited, because every shard of an index may be a link to the same large header. */
 const maxTensors = 200_000;
-/** The headers of files on the Hub or in S3 each take two round trips. */
+/** Headers are read concurrently, because each takes two round trips on the Hub or in S3. */
 const concurrentHeaders = 4;
 
 /**
@@ -124,10 +124,10 @@ export async function readShards<Tensor>(
   return tensors;
 }
 
-/** A file has a weight that is NaN or infinite. The message names both. */
+/** A file has a weight that is NaN or infinite. The message names the file and the weight. */
 export class NonFiniteWeightError extends ProgramError {}
 
-/** Unavailable storage stays a StorageError, because a restart may succeed. */
+/** Wraps an error of reading weights. Unavailable storage stays a StorageError, because a restart may succeed. */
 export function weightsError(source: string, cause: unknown): Error {
   if (cause instanceof StorageError && cause.code !== 'unusable') return cause;
   if (cause instanceof NonFiniteWeightError) return cause;
@@ -200,7 +200,7 @@ async function openSafetensors(files: ModelFiles, location: string, openBase?: O
   const frozen = await openFrozen(location, checkpoint.value, defaultStorage);
   if (!frozen.ok) throw new Error(`${frozen.reason}; use the output of hayate export`);
   const stored = [...openTensors({ ...file, path: location }, checkpoint.value, defaultStorage), ...frozen.value];
-  // A stranger's server must not make the job read a folder or a repository of its choice.
+  // A checkpoint from a URL gets no base model: its server must not choose a folder or repository for the job to read.
   const base = baseOf(location, checkpoint.value, defaultStorage, isHttp(location) ? undefined : openBase);
   return [...stored.map((tensor) => streamed(location, tensor)), ...(base?.tensors ?? [])];
 }
@@ -228,7 +228,7 @@ export function unreadableChunks(reason: string): StreamedTensor['chunks'] {
   };
 }
 
-/** Lets a tensor whose bytes are in no file at hand stand for the tensor of a file. */
+/** Wraps a tensor as a FileTensor although no file has its bytes. Its `readBytes` rejects. */
 export function withoutFile(tensor: StreamedTensor, file = '', dtype = 'F32'): FileTensor {
   const readStored = () => Promise.reject(new Error(`the bytes of ${tensor.name} are not at hand`));
   return { ...tensor, file, dtype, bytes: 0, readBytes: readStored };
@@ -264,9 +264,9 @@ function storedBytes({ type, elements }: StoredValues): number {
   return elements * storedArrays[type].BYTES_PER_ELEMENT;
 }
 
-/** 256 KiB, which stay in the cache between their conversion and their use. */
+/** A chunk of 256 KiB stays in the CPU's cache between its conversion and its use. */
 const floatsPerChunk = 2 ** 16;
-/** V8 collects the whole heap after every few large allocations, which would take as long as reading the weights. */
+/** Buffers are reused, because large allocations make V8 collect the whole heap, which takes as long as the reading. */
 const spareBuffers: WeakRef<ArrayBuffer>[] = [];
 
 /** Reads values and converts them to float32. All chunks share one buffer. Throws if the file ends early. */

@@ -7,14 +7,14 @@ import { elementsOf, type Floats } from '../../engine/tensor.ts';
 import type { HostTensor, Shard } from '../../graph/saved-model.ts';
 import { bfloat16ReaderOf, readTensor, type SourceTensor } from './source-tensor.ts';
 
-/*
- * The ranks divide the sharded initial weights by their place in the files, and not by who
- * holds them. So each reads about its share of the bytes, in a few large requests, whatever the files' layout is.
- * A rank has several reads in progress. Its own thread only reads; the pool converts and places.
- * Values that are stored in bfloat16 stay so until they are placed, unless they are quantized.
+/**
+ * The ranks divide the reading of sharded initial weights by position in the files, and not by which rank holds a
+ * value. Each rank thus reads about its share of the bytes in a few large requests, whatever the layout of the files. A
+ * rank has several reads in progress. Its own thread only reads, while the thread pool converts and places the values.
+ * Values that are stored in bfloat16 are not widened until they are placed, unless they are quantized.
  */
 
-/** A range of a tensor's stored values. Of a transposed tensor, it has whole stored rows, and whole blocks of NF4. */
+/** A range of a tensor's stored values. For a transposed tensor, it has whole stored rows and whole NF4 blocks. */
 export interface Read extends ElementRange {
   /** The weights that start from these values. */
   sources: readonly SourceTensor[];
@@ -22,7 +22,7 @@ export interface Read extends ElementRange {
   ranks?: RankRange | undefined;
 }
 
-/** The reads of one of `shard.count` readers. Those of all readers cover each stored value once. */
+/** Plans the reads of one of `shard.count` readers. Together, all readers cover each stored value once. */
 export function planReads(sources: readonly SourceTensor[], shard: Shard, maxElements = chunkBytes / 4): Read[] {
   const groups = [...Map.groupBy(sources, (source) => source.storedAs ?? source).values()];
   const total = groups.reduce((sum, [source]) => sum + elementsOf(source!.shape), 0);
@@ -41,7 +41,7 @@ function rangesOf(group: readonly SourceTensor[], maxElements: number): readonly
   const { shape, transposed, ranges } = group.find((source) => source.transposed) ?? group[0]!;
   const elements = elementsOf(shape);
   if (elements === 0) return [];
-  // The blocks of NF4 run along the rows of PyTorch, so they cross all rows of a matrix that is stored otherwise.
+  // NF4 blocks follow PyTorch's rows. A matrix that is stored in the other order must therefore be read whole.
   const quantized = group.filter(({ isQuantized }) => isQuantized);
   if (!quantized.every(hasNf4Order)) return [{ first: 0, end: elements }];
   if (transposed === undefined && ranges !== undefined && quantized.length === 0) {
@@ -66,8 +66,8 @@ export interface LoadOptions {
   targets: readonly HostTensor[];
   peers?: Peers | undefined;
   /**
-   * For a load that consists of many calls: its float32 size, which selects the number of threads, and the buffers of
-   * its earlier calls. V8 does not count shared memory, so new ones would pile up.
+   * For a load that consists of many calls: its size in float32, which selects the number of threads, and the buffers
+   * of its earlier calls. They are reused, because V8 does not count shared memory and would let new buffers pile up.
    */
   series?: { totalBytes: number; buffers: SharedArrayBuffer[] };
 }
@@ -116,14 +116,14 @@ const noop = () => {};
 
 const isBfloat16 = ({ data }: HostTensor) => data instanceof Uint16Array;
 
-/** The part of `target` that a range of stored values becomes, if it keeps its order and this rank holds all of it. */
+/** The part of `target` that a range can be read into directly, if it keeps its order and this rank holds all of it. */
 function placeOf(source: SourceTensor, target: HostTensor, { first, end }: ElementRange): Floats | undefined {
   const held = rangeOf(target);
   if (source.transposed || source.isQuantized || first < held.first || end > held.end) return undefined;
   return target.data.subarray(first - held.first, end - held.first);
 }
 
-/** The pieces that the stored `values` from `first` on become. They are views of `values` or of `data`. */
+/** Converts the stored `values` from `first` on to pieces of the weight, which are views of `values` or of `data`. */
 async function convert(
   source: SourceTensor,
   values: Floats,

@@ -9,18 +9,18 @@ type ReadBfloat16 = (target: Uint16Array, first: number) => Promise<void>;
 export interface StreamedTensor extends TensorSpec {
   /** The values in row-major order, or a range of them. Each chunk is valid until the next one is requested. */
   chunks: ((range?: ElementRange) => AsyncIterable<Float32Array>) & {
-    /** Set if the file has these very values in bfloat16. It is here, so that it cannot outlast an edit of them. */
+    /** A fast path for bfloat16 files. It is attached to `chunks`, so that replacing `chunks` also drops it. */
     readBfloat16?: ReadBfloat16;
-    /** Set if these are the transposed matrices of that stack, so that transposing them again costs nothing. */
+    /** The stack whose matrices these values transpose, if any. Transposing them back then costs nothing. */
     transposeOf?: ModelTensor;
   };
-  /** Set if the tensor is read in these units, of which a smaller range would read more than its own values. */
+  /** Set if the tensor is stored in blocks, and returns their ranges. Reading part of a block reads all of it. */
   ranges?: (() => ElementRange[]) | undefined;
   /** Known for the tensors of a checkpoint. */
   sha256?: string;
-  /** Set if the tensor is computed from these values, which are cheaper to read. */
+  /** Set if the tensor is computed from values in PyTorch's order. Returns those, which are cheaper to read. */
   inPyTorchOrder?: () => Promise<ModelTensor>;
-  /** Set if reading it may download a model, so that one rank should read it for all. */
+  /** Set if reading the tensor may download a model, so that one rank should read it for all. */
   isOfBaseModel?: true;
 }
 
@@ -28,12 +28,12 @@ export interface StreamedTensor extends TensorSpec {
 export interface FileTensor extends StreamedTensor {
   /** The name of the file, without its folder. */
   file: string;
-  /** As safetensors names it, such as `BF16`. */
+  /** The dtype's name in safetensors, such as `BF16`. */
   dtype: string;
   bytes: number;
   /** Fills `target` with the stored bytes of the tensor from `offset` on. */
   readBytes: (target: Uint8Array, offset: number) => Promise<void>;
-  /** Set if the files have these two tensors in its place. It then has values, but no bytes. */
+  /** Set if the files store this tensor as codes and scales. The tensor then has values, but no bytes of its own. */
   quantized?: { format: 'fp8' | 'mxfp4'; codes: FileTensor; scales: FileTensor };
 }
 

@@ -126,7 +126,7 @@ export function transposedStack(stack: ModelTensor): StreamedTensor {
   const shape = [count, columns, rows];
   if ('chunks' in stack && stack.chunks.transposeOf) return partOf(stack.chunks.transposeOf, 0, shape);
   const size = rows * columns;
-  // The ranks divide a stack anywhere, so a reader may never reach the end of a matrix. No matrix is therefore kept.
+  // Matrices are cached only weakly: the ranks divide a stack anywhere, so a reader may never reach a matrix's end.
   const recent = new Map<number, WeakRef<Promise<Float32Array>>>();
   const transpose = (at: number) => {
     const matrix = { name: stack.name, shape: [columns, rows] };
@@ -245,7 +245,7 @@ export function inParts(
   return { name, shape, chunks };
 }
 
-/** For many small reads of a checkpoint's tensor, each of which would otherwise read and verify whole blocks. */
+/** Caches the blocks of a checkpoint's tensor. Otherwise each small read would read and verify whole blocks. */
 export function buffered(tensor: ModelTensor): ModelTensor {
   if ('data' in tensor || tensor.ranges === undefined) return tensor;
   const blocks = tensor.ranges().map(({ first, end }) => held(partOf(tensor, first, [end - first])));
@@ -254,14 +254,14 @@ export function buffered(tensor: ModelTensor): ModelTensor {
 
 const held = (tensor: ModelTensor) => computed(tensor.name, tensor.shape, () => loadTensor(tensor));
 
-/** The values are kept until the last of them is read, and then until they are garbage collected. */
+/** A tensor that is computed on first use. Its values are held until the last one is read, and weakly after that. */
 function computed(name: string, shape: readonly number[], compute: () => Promise<Float32Array>): StreamedTensor {
   let kept: Promise<Float32Array> | undefined;
   let recent: WeakRef<Promise<Float32Array>> | undefined;
   const start = () => {
     kept = compute();
     recent = new WeakRef(kept);
-    // A write that is retried computes them again.
+    // A failure is forgotten, so that a retried write computes the values again.
     kept.catch(() => (kept = recent = undefined));
     return kept;
   };

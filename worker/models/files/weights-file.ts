@@ -17,7 +17,7 @@ export function isHttp(location: string): boolean {
 /** Files are held in memory only if their server ignores range requests. */
 const maxBufferedBytes = 1 << 30;
 
-/** The files of one model: a manifest, an index or a weights file, and those that it names. */
+/** The files of one model: a manifest, an index or a weights file, and the files that it names. */
 export class ModelFiles {
   readonly location: string;
   readonly #timeoutMs: number;
@@ -60,7 +60,7 @@ async function openHttp(url: string, timeoutMs: number, buffered: { bytes: numbe
     );
   };
   using requests = new TimedRequests(timeoutMs);
-  // Not retried, so that `hayate validate` does not wait for a server that only the workers can reach.
+  // This request is not retried, so that `hayate validate` does not wait for a server that only the workers can reach.
   const { status, headers, body, redirect } = await requests
     .get(new URL(url), { range: 'bytes=0-0' })
     .catch(unavailable);
@@ -87,7 +87,7 @@ async function openHttp(url: string, timeoutMs: number, buffered: { bytes: numbe
   }
   const retry = { ...defaultRetry, timeoutMs };
   const file = new HttpFile(new URL(url), { warn() {}, retry, redirect });
-  // A server that limits the rate can be reached, so it is worth the wait.
+  // Status 429 shows that the server is reachable, so this waits for its rate limit to end.
   const bytes = status === 429 ? await file.size().catch(unavailable) : Number(headers['content-range']?.split('/')[1]);
   if (!Number.isSafeInteger(bytes)) throw new Error('the server does not report its size');
   const read = async (offset: number, target: Uint8Array) => {

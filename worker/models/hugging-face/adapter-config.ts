@@ -27,7 +27,7 @@ const supported = z.object({
   trainable_token_indices: z.union([tokenIds, z.record(z.string(), tokenIds)]).nullish(),
   ensure_weight_tying: z.boolean().nullish(),
   bias: z.literal('none').optional(),
-  // The other initializations, such as PiSSA, also change the base model.
+  // Other initializations, such as PiSSA, are refused, because they also change the base model.
   init_lora_weights: z.union([z.boolean(), z.enum(['gaussian', 'eva', 'orthogonal'])]).optional(),
 });
 
@@ -39,11 +39,11 @@ function isRegularExpression(source: string): boolean {
   }
 }
 
-/** Settings that do not change the logits, or only together with another one. */
+/** Settings that do not change the logits, or do so only together with another setting. */
 const ignored =
   /^(task_type|inference_mode|auto_mapping|peft_version|fan_in_fan_out|megatron_core|qalora_group_size|layers_pattern|eva_config|runtime_config)$/;
 
-/** PEFT saves every option that it has. One that is off is null, false or empty. */
+/** PEFT saves every option that it has. An option that is turned off is null, false or empty. */
 const isOff = (value: unknown) => !value || (typeof value === 'object' && Object.keys(value).length === 0);
 
 export interface AdapterConfig {
@@ -147,7 +147,7 @@ function patternsOf(adapter: InitialAdapter, modules: readonly string[], rename:
   return { rank_pattern: patternOf('rank'), alpha_pattern: patternOf('alpha') };
 }
 
-/** The adapter_config.json of an export. It also names the modules of `carried`, which training has not used. */
+/** The adapter_config.json of an export. It also names the modules in `carried`, which training has not used. */
 export function exportedAdapterConfig({ adapterConfig, source, carried = [] }: PretrainedInfo): Json {
   if (carried.length === 0) return adapterConfig!;
   const own = supported.partial().parse({ ...adapterConfig, base_model_name_or_path: undefined });

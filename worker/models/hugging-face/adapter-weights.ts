@@ -40,7 +40,7 @@ export function parseAdapterKey(key: string, modulesToSave: readonly string[] = 
 
 export const moduleOfParameter = (parameter: string) => parameter.replace(/\.\w+$/, '');
 
-/** The rows that the embedding had when the adapter was saved, if one of its tensors tells. */
+/** The number of rows that the embedding had when the adapter was saved, if one of the adapter's tensors shows it. */
 export function vocabularyOf(tensors: readonly FileTensor[]): number | undefined {
   for (const { name, shape } of tensors) {
     const { parameter, part } = parseAdapterKey(name);
@@ -53,7 +53,7 @@ export function vocabularyOf(tensors: readonly FileTensor[]): number | undefined
   return undefined;
 }
 
-/** The modules of a vision tower have had two optional prefixes in the versions of transformers. */
+/** Strips the two prefixes that a vision tower's modules have in only some versions of transformers. */
 export const nameInEveryVersion = (name: string) => name.replace(/^model\./, '').replace('.vision_model.', '.');
 
 type AdapterInfo = Pick<PretrainedInfo, 'config' | 'unusedModules' | 'adapterModules'>;
@@ -150,7 +150,7 @@ export class AdapterWeights {
     return withLowRankUpdate(stack, stackOfB, stackOfA, alpha / rank);
   }
 
-  /** A tensor that the export copies, with the adapter's changes. Without changes, it is returned as it is. */
+  /** Applies the adapter to a tensor that the export copies. Returns `stored` itself if nothing changes. */
   mergedCopy(stored: FileTensor): StreamedTensor {
     const key = nameInEveryVersion(this.#savedKey(stored.name));
     const replacement = this.replacement(key, [key], 'copied');
@@ -173,7 +173,7 @@ export class AdapterWeights {
     }
   }
 
-  /** Call once the model has taken its tensors. Each problem includes its advice. */
+  /** Call this after the model has taken its tensors. Each problem includes its advice. */
   problems(): string[] {
     const problems: string[] = [];
     if (this.#lacking.length > 0) {
@@ -222,7 +222,7 @@ export class AdapterWeights {
     return concatenated(stack.name, stack.shape, matrices);
   }
 
-  /** Undefined unless the adapter has a low-rank update for one of `keys`, which are the names of one weight. */
+  /** Adds the low-rank update to a weight whose possible names are `keys`. Undefined if there is no such update. */
   #withUpdate(
     weight: StreamedTensor,
     keys: readonly string[],

@@ -25,14 +25,14 @@ import { matchBaseWeights } from './load-weights.ts';
 import { copiesTensors } from './state-dict.ts';
 import { fetchFiles, fetchWeights } from './weight-files.ts';
 
-/*
+/**
  * A checkpoint stores neither the frozen weights that come from the files of its base model, nor the tensors that an
- * export copies from those files. It has the SHA-256 of each file, which is the same for every sharding and place.
+ * export copies from those files. It records the SHA-256 of each file, which depends on neither sharding nor location.
  */
 
 type OnProgress = ((progress: Transfer) => void) | undefined;
 
-/** Below this, storing the frozen weights costs less than fetching the whole model for each resume. */
+/** If a smaller share of the model is frozen, storing that share costs less than fetching the model for each resume. */
 const minFrozenShare = 0.1;
 
 /** The frozen weights that are unchanged from the files of the base model. */
@@ -41,7 +41,7 @@ export function frozenBaseWeights({ weights }: PretrainedInfo, { frozen = [] }: 
   return frozen.filter(({ name }) => ofBase.has(name));
 }
 
-/** False if few weights are frozen, such as the selection bias of a router in a full fine-tuning. */
+/** Whether enough is frozen to refer to the base model. The selection biases of routers alone are too little. */
 export function isWorthReferring(info: PretrainedInfo, layout: StateLayout): boolean {
   const ofModel = new Map(info.weights.flatMap((each) => (each.role === 'adapter' ? [] : [[each.name, each]])));
   const elements = (tensors: readonly TensorSpec[]) =>
@@ -64,7 +64,7 @@ export async function digestBaseFiles(paths: readonly string[], onProgress: OnPr
 
 interface OpenedFile extends ReadableFile {
   path: string;
-  /** Changes if the file is written. Undefined if that cannot be told. */
+  /** Changes if the file is written. Undefined if the storage reports no modification time. */
   version: string | undefined;
   /** Known if the file is unchanged since its download from the Hub was verified. */
   sha256: string | undefined;
@@ -85,9 +85,9 @@ async function openIn(storages: readonly FileAccess[], path: string): Promise<Op
   return undefined;
 }
 
-/** By version, so that neither a surviving pod nor the export hashes a file again. */
+/** Digests by file version, so that neither a pod that survives a restart nor the export hashes a file again. */
 const knownDigests = new Map<string | undefined, string>();
-/** Even one core hashes faster than one request to S3 reads. */
+/** Several files are read at once, because even one core hashes faster than one request to S3 delivers. */
 const minConcurrentFiles = 4;
 
 async function digestFiles(files: readonly OpenedFile[], onProgress: OnProgress): Promise<BaseFile[]> {
@@ -115,7 +115,7 @@ export interface BaseOptions {
   onProgress?: OnProgress;
 }
 
-/** For the readers of a checkpoint. Only one that reads a referenced or copied tensor needs the base model. */
+/** Opens base models for the readers of a checkpoint. The files are needed only once one of their tensors is read. */
 export function baseOpener({ location, onProgress }: BaseOptions = {}): OpenBase {
   return ({ model, identity, referenced }, storage) => {
     const pretrained = model!.pretrained!;
@@ -155,7 +155,8 @@ interface Opening {
 }
 
 /**
- * Throws StorageError, and never its subclass for a damaged checkpoint, since an older one would not help.
+ * Finds the base model's files and verifies their digests. Throws StorageError, but never UnusableCheckpointError,
+ * because an older checkpoint would not help.
  * @param expected undefined for a full fine-tuning of 0.5, which has not hashed the files that its export copies from
  */
 async function openVerified(

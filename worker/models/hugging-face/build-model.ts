@@ -186,7 +186,7 @@ function adaptsEmbedding(
   return merged.modulesThatAre('adapted').includes(module) || source!.adapter!.tokenIds.embedding.length > 0;
 }
 
-/** The files of a model may use other keys than the names of its parameters, which only an adapter's file keeps. */
+/** Converts a mapping's keys to those of the model's files. The parameter names stay in `adapterKeys` for adapters. */
 function withSavedKeys(mapping: WeightMapping, savedKey: (name: string) => string): WeightMapping {
   const { keys, otherKeys, tiedTo, tiedKey } = mapping;
   const isRenamed = otherKeys !== undefined || keys.some((key) => savedKey(key) !== key);
@@ -206,10 +206,10 @@ function modulesOf(targets: LoraTargets): PretrainedInfo['adapterModules'] {
   return { adapted: [...modules, ...routers], saved: targets.modulesThatAre('saved') };
 }
 
-/** Why an adapter can only be merged, if it can. */
+/** The reasons, if any, why an adapter cannot be continued and can only be merged. */
 function obstaclesToContinuing(mappings: readonly WeightMapping[], adapter: InitialAdapter, lora: LoraTargets) {
   const frozenKeys = mappings.flatMap(({ role, keys }) => (role === 'backbone' ? keys : []));
-  // PEFT can train any module in full.
+  // PEFT can train any module in full, but some modules are always frozen here.
   const untrainable = frozenKeys.filter((key) => isWithin(key, adapter.modulesToSave));
   const obstacles: string[] = [];
   if (untrainable.length > 0) obstacles.push(`has saved ${listNames(untrainable)} in full`);
@@ -228,7 +228,7 @@ function isQuantizable(mapping: WeightMapping, shape: readonly number[] | undefi
 
 const moduleOf = ({ name }: WeightMapping) => name.split('/')[0]!;
 
-/** The class names of a pretrained head by label. Undefined if it has only placeholders, which name nothing. */
+/** The class names of a pretrained head by label. Undefined if it has only placeholders such as `LABEL_0`. */
 export function pretrainedLabels({ id2label }: Json): string[] | undefined {
   const labels = Object.values(id2label ?? {}).map(String);
   return labels.every((label) => /^LABEL_\d+$/.test(label)) ? undefined : labels;
@@ -263,7 +263,7 @@ function exportedConfig(json: Json, className: string, labels?: readonly string[
     architectures: [className],
     dtype: json['dtype'] ?? json['torch_dtype'],
     torch_dtype: undefined,
-    // It names Python files, which an export does not have.
+    // auto_map names Python files, which an export does not have.
     auto_map: undefined,
   };
 }

@@ -58,7 +58,7 @@ export interface ParsedConfig {
   architecture: Architecture;
   multimodal: Multimodal | undefined;
   json: Json;
-  /** With defaults. Those of a multimodal model are its text model's. */
+  /** The parsed settings with their defaults. For a multimodal model, these are the settings of its text model. */
   settings: z.output<typeof common> & Json;
 }
 
@@ -112,7 +112,7 @@ export function parseJson(model: string, file: string, content: Buffer): Json {
 }
 
 export function unsupportedValues(file: string, json: Json, error: z.ZodError | undefined): string[] {
-  // Every element of an invalid array has an issue of its own.
+  // Only the first issue of each setting is kept, because every element of an invalid array has an issue of its own.
   const byKey = new Map(error?.issues.toReversed().map((issue) => [issue.path[0], issue]));
   return [...byKey.values()].reverse().map(({ path, message }) => {
     const key = String(path[0]);

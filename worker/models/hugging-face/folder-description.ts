@@ -29,7 +29,7 @@ export const folderDescription = z.union([
     names: z.array(z.string()),
     weightsBytes: z.number(),
     weightsDigest: z.string(),
-    /** In base64. */
+    /** The content of each small file, in base64. */
     files: z.partialRecord(z.enum(describedFiles), z.string()),
   }),
   /** A model that is `missing` or `unavailable` here may exist where the job will run. */
@@ -83,7 +83,7 @@ async function openBucket(location: string): Promise<Pick<Repository, 'names' | 
 const sizeOf = async (path: string) => (await defaultStorage.stat(path))?.bytes ?? 0;
 
 export async function digestWeights({ names, fetch }: Pick<Repository, 'names' | 'fetch'>): Promise<string> {
-  // A job may export its adapter into the folder of its base model.
+  // Adapter files are left out, because a job may export its adapter into the folder of its base model.
   const weights = names.filter((file) => isWeights(file) && !file.startsWith('adapter_')).sort();
   return digestOf(await Array.fromAsync(await fetch(weights), sampleBlocks));
 }

@@ -57,7 +57,7 @@ const sentencePieceTag = 0x0a;
 
 const cardFile = 'README.md';
 
-/** A program's functions are called several times, and must see the same commit. */
+/** Opened models are cached, because a program's functions are called several times and must see the same commit. */
 const opened = new Map<string, Promise<PretrainedModel>>();
 
 let needsWeights = true;
@@ -70,8 +70,8 @@ export function allowMissingWeights(isAllowed = true): void {
 /**
  * Opens a Llama, Qwen, Mistral, Gemma, Phi, Granite, GLM, GPT-2, BERT, ViT or ResNet model, or one of
  * {@link defineArchitecture}, like `from_pretrained` of transformers for PyTorch. This reads only its config, its
- * tokenizer and the headers of its weights. The result of `build` gets the weights when training starts. Of a
- * multimodal model, it is the text model.
+ * tokenizer and the headers of its weights. The result of `build` gets the weights when training starts. For a
+ * multimodal model, `build` returns only the text model.
  * @param model a whole model or a LoRA adapter of PEFT: `owner/name` on the Hugging Face Hub, the absolute path or file
  * URL of a folder, an `s3://` folder, or `job:NAME` for the model of a job that has finished
  * @throws ProgramError if the model is unavailable, has no safetensors weights, or has an unsupported setting
@@ -172,8 +172,9 @@ async function list(repository: Repository, kind: WeightsKind): Promise<ListedWe
 const isTied = ({ settings }: ParsedConfig) => settings['tie_word_embeddings'] === true;
 
 /**
- * The files decide two settings, unless the user overrides them. transformers does not tie a head that is stored with
- * other values than the embedding, and PEFT needs a base model that is resized to the tables of its adapter.
+ * Takes `tie_word_embeddings` and `vocab_size` from the weight files, unless the user overrides them. transformers does
+ * not tie a head that is stored with other values than the embedding, and PEFT needs a base model that is resized to
+ * the tables of its adapter.
  */
 function withTablesOfFiles(
   config: ParsedConfig,
@@ -205,13 +206,13 @@ function trainableTokensOf(
 
 /** The small files of a whole model, or of an adapter together with its base model. */
 interface ModelFiles {
-  /** Has the weights of the whole model. */
+  /** The repository with the weights of the whole model. */
   base: Repository;
   source: PretrainedSource;
   adapter?: AdapterConfig & { repository: Repository };
   /** Undefined if config.json is missing. */
   json: Json | undefined;
-  /** Of the files that an export copies. */
+  /** The paths of the files that an export copies. */
   paths: Paths;
 }
 
@@ -254,7 +255,7 @@ async function wholeModelFiles(name: string, base: Repository): Promise<ModelFil
   return { base, source: base.source, json, paths: await fetchAll(base, copiedFiles) };
 }
 
-/** The paths of those of `wanted` that exist. */
+/** Fetches the `wanted` files that exist, and returns their paths. */
 async function fetchAll({ names, fetch }: Repository, wanted: readonly string[]): Promise<Paths> {
   const present = wanted.filter((file) => names.includes(file));
   return new Map((await fetch(present)).map((path, at) => [present[at]!, path]));
@@ -279,7 +280,7 @@ function withRowsFor(tokenIds: readonly number[], config: ParsedConfig): ParsedC
   return parseConfig(config.name, withOverrides(config.json, { vocab_size: rows }));
 }
 
-/** These files are copied into checkpoints and exports. Loading the tokenizer checks its own file. */
+/** Checks the files that are copied into checkpoints and exports. tokenizer.json is checked when it is loaded. */
 function checkCopiedFiles(name: string, paths: Paths): void {
   for (const [file, path] of paths) {
     if (file === 'tokenizer.json') continue;

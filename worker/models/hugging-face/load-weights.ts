@@ -19,7 +19,7 @@ import { hasWeights, haveEqualValues, listWeights, openStateDict, type WeightsKi
 
 const isPretrained = (role: WeightMapping['role']) => role === 'backbone' || role === 'saved';
 
-/** Below this, the exact comparison of shapes comes early enough, and names the weights. */
+/** Smaller models skip {@link checkDeclaredSize}. The later comparison of shapes is soon enough, and more precise. */
 const minCheckedParameters = 2 ** 24;
 
 /**
@@ -45,8 +45,8 @@ export function checkDeclaredSize(
 
 /**
  * Opens the files that a model starts from, and matches them with all its weights.
- * @throws ProgramError if a tensor has no fate, or if a weight other than a classification head is missing. Reading a
- * source throws it for a value that is not finite.
+ * @throws ProgramError if a tensor is unaccounted for, or if a weight other than a classification head is missing.
+ * Reading a source throws ProgramError for a value that is not finite.
  */
 export async function matchInitialWeights(info: PretrainedInfo, layout: StateLayout): Promise<WeightMatch> {
   const source = info.source!;

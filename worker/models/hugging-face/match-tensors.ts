@@ -25,9 +25,10 @@ import { textConfig } from './multimodal.ts';
 import { inLayoutOf, isOfExperts, StateDict, stateDictEntries } from './state-dict.ts';
 import { TensorTable } from './tensor-table.ts';
 
-/*
- * Gives each tensor of the files its fate, and each weight of the model its origin. It reads only names, shapes and
- * dtypes. Building, loading and exporting a model all use this one match, so they cannot disagree about a tensor.
+/**
+ * Decides what becomes of each tensor in the files (its `Fate`), and where each weight of the model comes from (its
+ * `Origin`). This reads only names, shapes and dtypes. Building, loading and exporting a model all use this one match,
+ * so they cannot disagree about a tensor.
  */
 
 /** The tensors in the files of a model, and in those of its adapter. */
@@ -36,9 +37,9 @@ export interface ModelTensors {
   adapter?: readonly FileTensor[] | undefined;
 }
 
-/** How a weight of the model starts. */
+/** Where a weight of the model gets its initial values. */
 interface MatchedWeight {
-  /** With the keys that the files use. */
+  /** The weight's mapping, with the keys that the files use. */
   mapping: WeightMapping;
   origin: Origin;
   /** Undefined if the weight is initialized randomly. */
@@ -49,7 +50,7 @@ interface MatchedWeight {
 
 export interface TensorMatch {
   table: TensorTable;
-  /** By name, for the weights that have a shape. */
+  /** The matched weights by name. Weights that were given no shape are left out. */
   weights: ReadonlyMap<string, MatchedWeight>;
   /** What an export copies. `values` is `stored` unless the adapter changes the tensor. */
   copies: readonly { stored: FileTensor; values: StreamedTensor }[];
@@ -121,7 +122,7 @@ class Matcher {
   readonly stateDict: StateDict;
   readonly adapter: AdapterWeights | undefined;
   readonly mappings: readonly WeightMapping[];
-  /** The entries that the files lack or have in another shape: of a head, and of any other weight. */
+  /** The entries that the files lack or have in another shape: `missing` for a head, `lacking` for other weights. */
   readonly missing: string[] = [];
   readonly lacking: string[] = [];
   readonly #info: MatchedInfo;
@@ -227,7 +228,7 @@ class Matcher {
   }
 }
 
-/** Describes the entry `key` unless it has the shape. */
+/** Describes how the entry `key` is missing or has another shape. Empty if it matches. */
 function mismatchOf(key: string, shape: readonly number[], { values, stored }: Entry): string[] {
   if (values === undefined) return [stored === undefined ? key : `${key} (${stored.dtype} in the file, and no float)`];
   if (values.shape.join() === shape.join()) return [];
@@ -271,7 +272,7 @@ const dtypeNames: Readonly<Record<string, Dtype>> = { BF16: 'bfloat16', F16: 'fl
 /** The dtype in which an export stores the values of a float tensor. */
 export const dtypeOf = ({ dtype }: FileTensor): Dtype => dtypeNames[dtype] ?? 'float32';
 
-/** The export of a job is in float32, so that the next stage starts exactly. Its lineage has the original dtypes. */
+/** The dtypes of the weights. A job's export is float32, so the original dtypes then come from its lineage. */
 function dtypesOf(
   { config }: PretrainedInfo,
   weights: readonly MatchedWeight[],

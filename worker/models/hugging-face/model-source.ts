@@ -12,7 +12,7 @@ import { modelError } from './config.ts';
 import { describeFolder, digestWeights, folderDescription } from './folder-description.ts';
 import { openRepository, type Repository } from './repository.ts';
 
-/** By name. A thread opens a model several times, and must see the same files. */
+/** Described folders are cached by name, because a thread opens a model several times and must see the same files. */
 const described = new Map<string, Repository>();
 
 /**
@@ -57,7 +57,7 @@ export async function storeFiles(contents: ReadonlyMap<string, Uint8Array | stri
 
 /**
  * Identifies the weights of a pretrained model: by their commit on the Hub, or by the sizes and some blocks of their
- * files in a folder, which may therefore be moved. Empty if they are unreadable, which loading them reports.
+ * files in a folder, which may therefore be moved. Returns '' for unreadable weights, which loading reports later.
  */
 export async function identifySource({ name, commit }: PretrainedSource): Promise<string> {
   if (commit !== undefined) return `${name}@${commit}`;

@@ -30,7 +30,7 @@ const unifiedKey = (name: string) =>
 export const parameterOfSavedKey = (key: string) =>
   key.replace(/^language_model\.model\./, 'model.language_model.').replace(/^language_model\.lm_head\./, 'lm_head.');
 
-/** By `model_type`. */
+/** The supported multimodal models, by `model_type`. */
 export const multimodalModels = new Map<unknown, Multimodal>(
   Object.entries({
     gemma3: { className: 'Gemma3ForConditionalGeneration', textType: 'gemma3_text', isTied: true, savedKey: llavaKey },
@@ -67,7 +67,7 @@ export const isTextWeight = (key: string) => /^((model\.)?language_model|lm_head
 
 const textOf = ({ text_config: text }: Json): Json => (isObject(text) ? text : {});
 
-/** The config.json that the text model would have on its own. Other models' are unchanged. */
+/** The config.json that the text model would have on its own. A config that is not multimodal is returned unchanged. */
 export function textConfig(json: Json): Json {
   const multimodal = multimodalModels.get(json['model_type']);
   if (multimodal === undefined) return json;

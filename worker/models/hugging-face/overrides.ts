@@ -3,9 +3,9 @@ import { multimodalModels } from './multimodal.ts';
 
 type Json = Readonly<Record<string, unknown>>;
 
-/*
- * An override of config.json acts or is refused. The result is also the config.json of the export, so it must mean the
- * same to transformers.
+/**
+ * An override of config.json either takes effect or is refused. The result is also the config.json of the export, so it
+ * must mean the same to transformers.
  */
 
 const objectAt = (json: Json, key: string): Json => (isObject(json[key]) ? json[key] : {});
@@ -25,10 +25,10 @@ export function withOverrides(json: Json, overrides: Json = {}): Json {
 /** Before transformers 5, these parameters of rotary embeddings were settings of their own. */
 const formerRopeSettings = ['rope_theta', 'partial_rotary_factor', 'original_max_position_embeddings'];
 
-/** These describe the pretrained model, so they stay if the type of scaling is replaced. */
+/** These parameters describe the pretrained model, so they stay if the type of scaling is replaced. */
 const unscaledRopeParameters = /^(rope_theta|partial_rotary_factor|mrope_\w+)$/;
 
-/** Rotary embeddings have an old and a new spelling. An override in either changes the one that takes precedence. */
+/** Rotary settings have an old and a new spelling. An override in either changes the spelling that takes precedence. */
 function withTextOverrides(json: Json, overrides: Json): Json {
   const merged = { ...json, ...overrides };
   const ropeKeys = [...formerRopeSettings, 'rope_scaling', 'rope_parameters', 'rope_local_base_freq'];
@@ -64,12 +64,12 @@ function withTextOverrides(json: Json, overrides: Json): Json {
   return { ...withoutScaling, rope_parameters: byLayerType };
 }
 
-/** @param parameters the override in the new spelling, which like `rope_scaling` replaces the type of scaling */
+/** @param parameters the override of `rope_parameters`. Like `rope_scaling`, it replaces the type of scaling. */
 function overriddenRope(current: Json, parameters: unknown, overrides: Json): Json {
   const replacements = [parameters, overrides['rope_scaling']].filter((each) => each !== undefined);
   const kept = replacements.length === 0 ? current : pick(current, (key) => unscaledRopeParameters.test(key));
   const former = pick(overrides, (key) => formerRopeSettings.includes(key));
-  // A scaling that is no object stays visible, so that parsing refuses it.
+  // A scaling that is not an object is kept as `rope_type`, so that parsing refuses it.
   const given = replacements.map((each) => (each === null || isObject(each) ? each : { rope_type: each }));
   const rope: Json = Object.assign({}, kept, ...given, former);
   return { rope_type: rope['type'] ?? 'default', ...pick(rope, (key) => rope[key] !== null) };

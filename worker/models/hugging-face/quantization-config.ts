@@ -17,7 +17,7 @@ const fp8 = z
     expert_dtype: z.literal('fp8').nullish(),
   })
   .transform(({ weight_block_size: block }): BlockShape[] => {
-    // transformers assumes these blocks. The files of AutoFP8 have no such setting either, and one scale per matrix.
+    // Without this setting, transformers assumes 128 × 128 blocks, while AutoFP8's files have one scale per matrix.
     if (block === undefined) return [[128, 128], wholeMatrix];
     return [block ?? wholeMatrix];
   });
@@ -36,7 +36,7 @@ const compressedTensors = z
     quant_method: z.literal('compressed-tensors'),
     format: z.enum(['float-quantized', 'naive-quantized', 'mixed-precision']),
     config_groups: z.record(z.string(), z.object({ weights: compressedWeights.nullish() })),
-    // Transforms rotate the weights, and the activations would have to follow.
+    // Transforms are refused: they rotate the weights, so the activations would have to be rotated too.
     transform_config: z.strictObject({}).nullish(),
   })
   .transform(({ config_groups }) => Object.values(config_groups).flatMap(({ weights }) => (weights ? [weights] : [])));

@@ -23,7 +23,7 @@ const weightScale = /(\.weight|_proj)_(scale(_inv)?|scales)$/;
 const activationScale = /[._]activation_scale$|\.(input|output|[qkv]|kv|prob)_scale$/;
 const mxfp4BlockColumns = 32;
 
-/** By the tensors that reveal them, if config.json does not. */
+/** Unsupported formats, with the names of the tensors that reveal them if config.json does not. */
 const otherFormats: readonly [RegExp, string][] = [
   [/\.(qweight|qzeros)$/, 'GPTQ or AWQ'],
   [/\.(absmax|quant_map|SCB)$/, 'bitsandbytes'],
@@ -101,7 +101,7 @@ export class DequantizedFiles {
     if (this.#blocks.length === 0) return this.#fault(`${name} is in FP8, but config.json does not say so`);
     const stack = shape.slice(0, -2);
     const [rows, columns] = shape.slice(-2) as [number, number];
-    // Dividing the shapes would give the wrong blocks if the last ones are partial.
+    // The blocks come from config.json. Dividing the shapes would give wrong blocks if the last ones are partial.
     const blocks = this.#blocks.map((block): BlockShape => [Math.min(rows, block[0]), Math.min(columns, block[1])]);
     const gridOf = (block: BlockShape) => [...stack, Math.ceil(rows / block[0]), Math.ceil(columns / block[1])];
     // The single scale of a matrix may lack its two axes.

@@ -47,13 +47,13 @@ export const isWeights = (name: string) => name.endsWith('.safetensors');
 
 /** One connection to a CDN carries about 0.09 GB/s, so this many fill a link of 25 Gbit/s. */
 const connectionsPerPod = 32;
-/** One thread does not decrypt and write more than these connections carry. */
+/** One thread cannot decrypt and write more than this many connections carry. */
 const maxConnectionsPerProcess = 8;
 const minBytesPerConnection = 32 << 20;
 
 /**
- * How one of the processes of a pod downloads files. Each begins with other files, and then waits for those that the
- * others are downloading.
+ * Plans the downloads of one of a pod's processes. Each process begins with different files, and then waits for the
+ * files that the others are downloading.
  */
 export function planDownloads<File extends { bytes: number }>(files: readonly File[], { index, count }: Shard) {
   const first = Math.floor((index * files.length) / count);
@@ -65,10 +65,10 @@ export function planDownloads<File extends { bytes: number }>(files: readonly Fi
   return { filesAtOnce, downloads: ordered.map((file) => ({ file, connections: connectionsFor(file) })) };
 }
 
-/** All files but the weights are read into memory, and most are stored in every checkpoint. */
+/** The size limit of a file. All files but the weights are read into memory, and most go into every checkpoint. */
 export function maxBytesOf(name: string): number {
   if (isWeights(name)) return Infinity;
-  // Gemma's has 4.5 MiB.
+  // Gemma's tokenizer.model has 4.5 MiB.
   if (name === 'tokenizer.model') return 8 << 20;
   return /^(tokenizer|model\.safetensors\.index)\.json$/.test(name) ? 32 << 20 : 4 << 20;
 }
@@ -126,7 +126,7 @@ function openFolder(folder: string): Repository {
 async function openHub(model: string, revision: string, env: Env): Promise<Repository> {
   const cache = new HubCache(model, env);
   const client = new HubClient('model', model, env);
-  // Without weights, the cache may be one that another rank is filling, or one from which no job can start.
+  // Only a cache with weights can stand in for the Hub. Without them, another rank may still be filling it.
   const cached = cache.commitOf(revision);
   const isCached = cached !== undefined && cache.list(cached).some(isWeights);
   const listing = await client.listModel(revision, !isCached).catch((error: unknown) => {

@@ -32,7 +32,7 @@ export const isOfExperts = ({ name }: Pick<WeightMapping, 'name'>) => /\/(gate_u
 /** Whether a weight is `[experts, features]`. */
 export const isOfRouter = ({ name }: Pick<WeightMapping, 'name'>) => name.endsWith('/router');
 
-/** The mapping with those of its `keys` and `otherKeys` that a file uses, even if it lacks one expert. */
+/** Chooses the layout among `keys` and `otherKeys` that a file uses, even if the file lacks one expert. */
 export function inLayoutOf(mapping: WeightMapping, hasKey: (key: string) => boolean): WeightMapping {
   if (mapping.otherKeys === undefined) return mapping;
   const layouts = [mapping.keys, ...mapping.otherKeys];
@@ -82,7 +82,7 @@ export class StateDict {
     const latest = tensors.filter((tensor) => lastOfName.get(tensor.name) === tensor);
     this.files = new DequantizedFiles(info.config, latest, table);
     for (const tensor of this.files.tensors) {
-      // Early BERT checkpoints say gamma and beta.
+      // Early BERT checkpoints name the weight gamma and the bias beta.
       const key = savedKey(tensor.name)
         .replace(/\.gamma$/, '.weight')
         .replace(/\.beta$/, '.bias');
@@ -94,8 +94,8 @@ export class StateDict {
   }
 
   /**
-   * The keys of a base model, such as GPT2Model, lack the first component. Qwen3.5's text model may have one more, and
-   * transformers 5 may save Nemotron-H's `backbone` as `model`.
+   * Finds a tensor under any spelling of its key. The keys of a base model, such as GPT2Model, lack the first part.
+   * Qwen3.5's text model may have an extra part, and transformers 5 may save Nemotron-H's `backbone` as `model`.
    */
   find(key: string): FileTensor | undefined {
     const withoutPrefix = key.slice(key.indexOf('.') + 1);

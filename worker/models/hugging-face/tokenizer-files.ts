@@ -37,7 +37,7 @@ export async function withAddedTokens(
 ): Promise<{ paths: Paths; ids: number[] }> {
   const config = readJson(model.name, paths, configFile);
   const template = givenTemplate ?? templateOf(paths, config) ?? '';
-  // Opening it checks the file.
+  // Opening the tokenizer also validates its file.
   const tokenizer = await openTokenizer(paths.get('tokenizer.json')!, {}, tokenizerConfigOf(paths, model));
   const json = parseBoundedJson(sourceOf(tokenizer)!.text, maxTokenizerValues) as TokenizerJson;
   const added = [...configured(json, tokenizerConfigOf(paths, model)).added_tokens];
@@ -110,7 +110,7 @@ export function withChatTemplate(
   const changed = (file: string, settings: Json) =>
     `${JSON.stringify({ ...readJson(name, paths, file), ...settings }, null, 2)}\n`;
   const changedFiles: Record<string, string> = {
-    // Readers from before transformers 4.47 look only in the config.
+    // The template also goes into the config, the only place where transformers looks before 4.47.
     ...(given !== undefined && { [templateFile]: given, [configFile]: changed(configFile, { chat_template: given }) }),
     ...(given !== undefined &&
       paths.has(processorTemplateFile) && {
@@ -125,7 +125,7 @@ function endsOfTurns(tokenizer: Tokenizer, chatTemplate: string | undefined): nu
   try {
     return chatTemplate === undefined ? [] : new ChatTemplate(chatTemplate, tokenizer).endsOfTurns();
   } catch {
-    // Rendering the data reports the template's errors, with the row.
+    // The template's errors are reported later, with the row, when the data is rendered.
     return [];
   }
 }
@@ -144,7 +144,7 @@ function tokenizerConfigOf(paths: Paths, { name, json }: ParsedConfig): Tokenize
   };
 }
 
-/** The class for each model type. It is `forced` if `AutoTokenizer` ignores the one that the model names. */
+/** The tokenizer class of each model type. It is `forced` if `AutoTokenizer` ignores the class that the model names. */
 const registeredClasses: [modelTypes: RegExp, className: string, forced?: 'forced'][] = [
   [/^(mistral|ministral|mixtral|granite|phi3|phimoe|olmo[23])/, 'TokenizersBackend', 'forced'],
   [/^qwen2$/, 'Qwen2Tokenizer', 'forced'],
@@ -169,7 +169,8 @@ function templateOf(paths: Paths, { chat_template: given }: Json): string | unde
     return typeof template === 'string' ? template : undefined;
   });
   if (plain === undefined || withTools === undefined) return plain;
-  // transformers chooses between the two for each chat. The line breaks and empty strings keep their white space.
+  // One template chooses between the two, as transformers does for each chat. The added line breaks and empty strings
+  // keep Jinja from trimming their white space.
   const branch = (template: string) => `\n${template.replace(/\r?\n$/, '')}{{ '' }}`;
   return `{% if tools is none %}${branch(plain)}{% else %}${branch(withTools)}{% endif %}`;
 }

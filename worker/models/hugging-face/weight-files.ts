@@ -29,7 +29,7 @@ import { type DownloadProgress, maxBytesOf, type Repository } from './repository
  * decide parts of it, such as the rows of the embedding. The values are read later, by the ranks that load them.
  */
 
-/** In the order in which transformers looks for them. */
+/** The names of weight files, in the order in which transformers looks for them. */
 export const weightsFiles = {
   model: ['model.safetensors', 'model.safetensors.index.json'],
   adapter: ['adapter_model.safetensors'],
@@ -106,7 +106,7 @@ async function openShard(location: ModelLocation, name: string, open: ModelFiles
 const isRetryableStorageError = (error: unknown) => error instanceof StorageError && error.code !== 'unusable';
 
 const listingSchema = z.object({
-  /** Each has a file, a name, a dtype and a shape. */
+  /** For each tensor, its file, name, dtype and shape. */
   tensors: z.array(z.tuple([z.string(), z.string(), z.string(), z.array(z.number())])),
   hasOwnHead: z.boolean(),
 });
@@ -116,7 +116,7 @@ const answerSchema = z.union([listingSchema, z.object({ problem: z.string(), isR
 
 /** What the files of a model or an adapter hold. */
 export interface ListedWeights {
-  /** Their values cannot be read. */
+  /** The tensors' names, shapes and dtypes. Their values cannot be read. */
   tensors: FileTensor[];
   /** Whether the files have both an embedding and an output head, with different values. */
   hasOwnHead: boolean;
@@ -169,7 +169,7 @@ function listedWeights({ tensors, hasOwnHead }: Listing): ListedWeights {
 
 const maxListingBytes = 64 << 20;
 
-/** The listing of a commit on the Hub is cached, since a job that resumes in full needs none of the weights. */
+/** A Hub commit's listing is cached, because a job that resumes from a full checkpoint needs none of the weights. */
 async function readListing(location: ModelLocation, kind: WeightsKind, open: () => Promise<Repository>) {
   const cache = location.commit === undefined ? undefined : new HubCache(location.name, process.env);
   const note = `${location.commit}.${kind}.json`;

@@ -8,7 +8,7 @@ export interface ScheduleInputs {
   samples: number | undefined;
   /** The state that training resumes from, which may have been trained with another batch size. */
   start?: { step: number; samples?: number | undefined };
-  /** Validation runs only directly after an update. */
+  /** Validation must know this number, because it runs only directly after an optimizer update. */
   gradientAccumulationSteps: number;
 }
 

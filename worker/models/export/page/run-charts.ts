@@ -59,7 +59,7 @@ function stepsOf({ step, steps }: Span): string {
     : `steps ${formatInteger(step - steps + 1)} to ${formatInteger(step)}`;
 }
 
-/** The first and the last value. A point of a long run is a mean, unlike the last loss in the terminal. */
+/** Describes the first and the last value. It names the last steps, because a point of a long run is their mean. */
 function courseOf(spans: readonly Span[], values: readonly number[]): string {
   const first = threeDigits(values[0]!);
   const last = threeDigits(values.at(-1)!);
@@ -111,7 +111,6 @@ function humanize(name: string): string {
   return words.charAt(0).toUpperCase() + words.slice(1);
 }
 
-/** The chart of one validation metric. */
 function metricChart(name: string, validations: readonly ValidationResult[], steps: Scale): Chart {
   const found = validations.flatMap(({ step, metrics }) => {
     const value = metrics[name];

@@ -20,7 +20,7 @@ export interface Architecture<Schema extends z.ZodObject = z.ZodObject> {
   modelType: string;
   /** The supported classes. The name of a causal language model ends in `CausalLM` or `LMHeadModel`. */
   classes: Partial<Record<'languageModel' | 'classifier', string>>;
-  /** The supported settings of config.json, with the defaults of transformers. A model with others is refused. */
+  /** The supported settings of config.json, with transformers' defaults. A model with other settings is refused. */
   config: Schema;
   /** Settings that the supported classes of transformers do not read either. */
   unusedSettings?: RegExp;
@@ -51,13 +51,13 @@ export interface Architecture<Schema extends z.ZodObject = z.ZodObject> {
   ): { inputs: SymbolicTensor | SymbolicTensor[]; outputs: SymbolicTensor };
 }
 
-/** By `model_type`. */
+/** The registered architectures, by `model_type`. */
 export const architectures = new Map<unknown, Architecture>();
 
 const architectureSchema = options({
   modelType: z.string(),
   classes: options({ languageModel: z.string().optional(), classifier: z.string().optional() }),
-  // Not instanceof: a program may bring its own copy of zod.
+  // The check avoids instanceof, because a program may bring its own copy of zod.
   config: matching((value) => isObject(value) && 'shape' in value, 'must be a zod object, such as decoderConfig'),
   unusedSettings: z.instanceof(RegExp).optional(),
   unusedModules: callable('must be a function').optional(),
@@ -94,7 +94,7 @@ export const size = z
   .int()
   .min(1)
   .max(2 ** 24);
-/** Layers and their widths take memory before any weight is read. Llama 3.1 405B has 126 layers. */
+/** Depth and width are limited, because layers take memory before any weight is read. Llama 3.1 405B has 126 layers. */
 export const depth = size.max(256);
 export const width = size.max(2 ** 15);
 export const positive = z.number().positive();

@@ -34,7 +34,7 @@ export const layerTypes = z
   .max(256)
   .optional();
 
-/** For `refine` of a config with `layer_types`. */
+/** The arguments of `refine` that check that a config's `layer_types` has one entry for each layer. */
 export const oneTypePerLayer = [
   (config: { layer_types?: unknown[] | undefined; num_hidden_layers: number }) =>
     config.layer_types === undefined || config.layer_types.length === config.num_hidden_layers,
@@ -43,21 +43,21 @@ export const oneTypePerLayer = [
 
 /** How a decoder differs from Llama. `path` is the name of a decoder layer, such as `model.layers.0`. */
 export interface DecoderOptions {
-  /** Follows the embedding. Default: nothing. */
+  /** Modules that follow the embedding. Default: none. */
   afterEmbedding?: Module[];
   /** Creates each normalization. Default: `nn.rmsNorm` with `rms_norm_eps`. */
   norm?: (name: string) => Module;
   /** A layer's first residual branch. Default: {@link selfAttention}, named `self_attn`. */
   attention?: (path: string, layer: number) => Module;
-  /** Its second branch. Default: {@link gatedMlp}, named `mlp`. With null, each layer has only the first. */
+  /** A layer's second residual branch, or null if it has none. Default: {@link gatedMlp}, named `mlp`. */
   mlp?: ((path: string, layer: number) => Module) | null;
-  /** The names of the normalizations before and after each branch. Default: those of Llama, which has none after. */
+  /** The names of the normalizations before and after each branch. Default: Llama's, with none after a branch. */
   normNames?: Record<'attention' | 'mlp', [before: string | undefined, after?: string]>;
   /** The names of the embedding and of the last normalization. Default: `embed_tokens` and `norm`. */
   outerNames?: Record<'embedding' | 'norm', string>;
-  /** Follows a layer's branches. `start` has the model's input and its embeddings. Default: nothing. */
+  /** A module that follows each layer's branches. `start` has the model's input and its embeddings. Default: none. */
   afterLayer?: (path: string, layer: number, start: Record<'tokenIds' | 'embeddings', SymbolicTensor>) => Module;
-  /** Follows the output head. Default: nothing. */
+  /** Modules that follow the output head. Default: none. */
   afterHead?: Module[];
 }
 
@@ -112,7 +112,7 @@ export interface SelfAttentionOptions
     MultiHeadAttentionOptions,
     'useBias' | 'useOutputBias' | 'slidingWindow' | 'qkNorm' | 'scale' | 'outputGate' | 'temperature' | 'useSinks'
   > {
-  /** The rotary embeddings, or false for none. Default: those of config.json. */
+  /** The parameters of the rotary embeddings, or false for none. Default: the parameters in config.json. */
   rope?: RopeParameters | false | undefined;
   /** Whether the rotary embeddings pair adjacent features instead of the two halves. Default: false. */
   interleavedRope?: boolean;
@@ -152,7 +152,7 @@ export function selfAttention(
   };
 }
 
-/** Before transformers 5, some of the rotary parameters were settings of their own. */
+/** Collects the rotary parameters, some of which were top-level settings before transformers 5. */
 export function ropeOfConfig(config: DecoderConfig): RopeParameters {
   const { rope_theta, partial_rotary_factor, rope_scaling, rope_parameters } = config;
   const share = Number(partial_rotary_factor ?? 1);

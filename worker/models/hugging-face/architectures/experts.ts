@@ -4,7 +4,7 @@ import { size } from './architecture.ts';
 import { type DecoderConfig, gatedMlp } from './decoder.ts';
 import type { ExpertsOptions, Module, Modules } from './modules.ts';
 
-/** Kimi K2 has 384 experts, and Qwen3-Next 512. */
+/** The bound leaves room above the largest models: Kimi K2 has 384 experts, and Qwen3-Next 512. */
 export const expertCount = size.max(4096);
 
 /** The settings of config.json for the load-balancing loss. Add them to `decoderConfig` with `extend`. */
@@ -19,8 +19,8 @@ export interface MixtureOfExpertsOptions
   /** The name of the router's module within the block. Default: `gate`. */
   router?: string;
   /**
-   * A {@link gatedMlp} that all tokens pass, and whose output is added. `gate` names a linear module with one output,
-   * whose sigmoid multiplies it. Default: none.
+   * A shared expert: a {@link gatedMlp} that all tokens pass, and whose output is added. `gate` names a linear module
+   * with one output, whose sigmoid multiplies the shared expert's output. Default: none.
    */
   shared?: { name: string; units: number; gate?: string } | undefined;
 }

@@ -141,7 +141,7 @@ function headsOf(config: Config, layer: number): { headDim: number; keyHeads: nu
   };
 }
 
-/** A layer that shares keys and values takes those of the last layer of its type that has its own. */
+/** A layer that shares keys and values takes them from the last layer of the same type that computes its own. */
 function attention(nn: Modules, config: Config): NonNullable<DecoderOptions['attention']> {
   const norm = { epsilon: config.rms_norm_eps };
   const keysAndValues = new Map<string, SymbolicTensor[]>();
@@ -206,7 +206,7 @@ function feedForward(nn: Modules, config: Config, path: string, layer: number): 
 function endOfLayer(nn: Modules, config: Config, task: Task): NonNullable<DecoderOptions['afterLayer']> {
   const { hidden_size_per_layer_input: units, num_hidden_layers: layers } = config;
   const { layers: tfLayers } = nn.tf;
-  // Each layer cuts its input off the rest. The gradient of a slice of the whole would be as large as the whole.
+  // Each layer crops its input off the remaining ones. Slicing the whole tensor would give each a full-size gradient.
   let remaining: SymbolicTensor | undefined;
   const crop = (before: number, after: number) =>
     tfLayers.cropping2D({

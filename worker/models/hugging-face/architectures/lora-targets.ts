@@ -21,8 +21,8 @@ export const loraConfig = z.strictObject({
 export type LoraConfig = z.input<typeof loraConfig>;
 
 /**
- * An `attention` projection is part of a fused layer, `experts` are a parameter, and `other` has no adapter. PEFT
- * refuses an adapter for a linear module that is `unadaptable`, so `all-linear` leaves that module out.
+ * An `attention` projection is part of a fused layer, `experts` are a parameter, and `other` modules have no adapter.
+ * PEFT refuses an adapter for an `unadaptable` linear module, so `all-linear` leaves that module out.
  */
 export type ModuleKind = 'linear' | 'unadaptable' | 'attention' | 'embedding' | 'experts' | 'other';
 
@@ -55,8 +55,8 @@ const isSameSet = (a: readonly string[], b: string | readonly string[] | undefin
 let sandbox: object | undefined;
 
 /**
- * The index of the first regular expression that matches all of `name`, or -1. An adapter is untrusted, and a match can
- * take exponential time.
+ * The index of the first regular expression that matches all of `name`, or -1. Matching has a timeout, because the
+ * patterns come from an untrusted adapter and can take exponential time.
  */
 function firstMatch(patterns: readonly string[], name: string): number {
   if (patterns.length === 0) return -1;
@@ -107,7 +107,7 @@ export class LoraTargets {
   readonly #targets: readonly string[];
   readonly #hasDefaultTargets: boolean;
   readonly #stacks = new Map<string, boolean>();
-  /** Those that are adapted, as a module or as a parameter. */
+  /** The routers that are adapted, as a module or as a parameter. */
   readonly #routers = { modules: [] as string[], parameters: [] as string[] };
   readonly #modulesToSave: readonly string[];
   readonly #modules = new Map<string, { kind: ModuleKind; treatment: Treatment }>();
@@ -128,7 +128,7 @@ export class LoraTargets {
     return this.#modulesToSave.some((suffix) => endsWith(module, suffix));
   }
 
-  /** Call for each module that has weights. */
+  /** Decides and records what LoRA does with a module. Call it for each module that has weights. */
   select(module: string, kind: ModuleKind): Treatment {
     const isSaved = !cannotBeSaved.includes(kind) && this.isToBeSaved(module);
     const isAdapted = this.#isTarget(module, kind);
@@ -168,7 +168,7 @@ export class LoraTargets {
   }
 
   /**
-   * The module or the parameter by which a router is adapted, if it is. Only an initial adapter can have one for it.
+   * Returns the module or parameter by which a router is adapted, if any. Only an initial adapter can adapt routers.
    * @param parameter such as `model.layers.0.mlp.gate.weight`
    */
   selectRouter(parameter: string): string | undefined {
@@ -211,7 +211,7 @@ export class LoraTargets {
     return [...this.#stacks].flatMap(([parameter, isAdapted]) => (isAdapted ? [parameter] : []));
   }
 
-  /** Stacks of experts are not modules. */
+  /** The modules with this treatment. Stacks of experts are parameters, and so are left out. */
   modulesThatAre(treatment: Treatment): string[] {
     return [...this.#modules].flatMap(([module, each]) =>
       each.treatment === treatment && each.kind !== 'experts' ? [module] : [],
@@ -222,7 +222,7 @@ export class LoraTargets {
     this.#refusals.add(problem);
   }
 
-  /** For the targets of an initial adapter, once the model is built: the settings of `given` that contradict them. */
+  /** Lists the settings of `given` that contradict the initial adapter. Call it after the model is built. */
   contradictions({ rank, alpha, targetModules, modulesToSave }: LoraConfig): string[] {
     const own = this.#adapter!;
     const shortNames = (modules: string[]) =>
@@ -244,7 +244,7 @@ export class LoraTargets {
     return [...problems, ...this.#refusals];
   }
 
-  /** The adapter's other settings, such as `layers_to_transform`, also limit the modules that are given. */
+  /** Whether `targetModules` selects the adapter's modules, after its limits such as `layers_to_transform`. */
   #isTargetedBy(targetModules: NonNullable<LoraConfig['targetModules']>): boolean {
     const own = this.#adapter!;
     // PEFT expands all-linear to a list, which layers_to_transform then limits.
@@ -253,7 +253,7 @@ export class LoraTargets {
     const adapted = this.modulesThatAre('adapted');
     const selected = this.#selectedBy({ ...own, targetModules: names }, 'adapted');
     const isSameSelection = [selected, asList].some((modules) => isDeepStrictEqual(modules, adapted));
-    // Whether PEFT's all-linear includes the experts depends on the model, so it agrees with either.
+    // Whether PEFT's all-linear includes the experts depends on the model, so both cases count as a match.
     if (targetModules === 'all-linear' || isSameSet(targetModules, own.targetModules)) return isSameSelection;
     // A name such as down_proj may be meant for a shared expert alone. Other names must not ask for frozen experts.
     const others = targetModules.filter((name) => !adapted.some((module) => endsWith(module, name)));
@@ -280,7 +280,7 @@ export class LoraTargets {
     return targets;
   }
 
-  /** Unlike PEFT, reports a name without a match even if others have one. */
+  /** Lists invalid targets. Unlike PEFT, it reports a name that matches no module even if other names do match. */
   problems(): string[] {
     const namesExcept = (...excluded: ModuleKind[]) => {
       const modules = [...this.#modules].filter(([, { kind }]) => !excluded.includes(kind));

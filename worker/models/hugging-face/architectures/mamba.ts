@@ -9,7 +9,7 @@ export const mambaSize = size.max(1024);
 
 const noLimit = z.object({ __float__: z.literal('Infinity') }).transform(() => undefined);
 
-/** The settings of config.json that all models with Mamba-2 name alike. Add them to `decoderConfig` with `extend`. */
+/** The settings of config.json that all models with Mamba-2 share. Add them to `decoderConfig` with `extend`. */
 export const mambaConfig = { time_step_limit: z.tuple([z.number().min(0), positive.or(noLimit)]).optional() };
 
 /** The entries of `layer_types` for Mamba-2 and for attention. transformers 5 has renamed them. */

@@ -74,7 +74,7 @@ export interface ExpertsOptions
   router: string;
   /** The router's matrix within that module. Default: `weight`. */
   routerKey?: string;
-  /** Of the experts, by its name in config.json. */
+  /** The activation of the experts, by its name in config.json. */
   activation: Activation;
   /** Whether the parameters are `[experts, inputs, outputs]`, as in gpt-oss. Default: false. */
   isTransposed?: boolean;
@@ -98,7 +98,7 @@ interface ModuleOptions {
   maxDocuments: number | undefined;
 }
 
-/** A layer, or a function that also gives one other inputs. */
+/** A layer, or a function that applies layers to a tensor, for example to give a layer further inputs. */
 export type Module = Layer | ((x: SymbolicTensor) => SymbolicTensor);
 
 /**
@@ -418,7 +418,7 @@ export class Modules {
       this.weights.push({ name: `${module}/${weight}`, keys: [`${module}.${key}`], layout, role });
   }
 
-  /** LoRA already trains all rows of a module that it adapts or saves. PEFT cannot combine the two ways. */
+  /** Single rows are trained only in a frozen table. LoRA trains all rows of any other, and PEFT cannot do both. */
   #trainsTokenRows(table: keyof TrainableTokens, treatment: string | undefined): boolean {
     return treatment === 'frozen' && this.#options.trainableTokens[table].length > 0;
   }

@@ -44,7 +44,7 @@ const nemotronConfig = decoderConfig.extend({
   n_group: expertCount.default(1),
   topk_group: expertCount.default(1),
   mamba_hidden_act: only('silu'),
-  // transformers builds the same model for any other value of these.
+  // transformers ignores any other value of these settings, so such values are refused.
   tie_word_embeddings: z.literal(false).default(false),
   attention_bias: z.literal(false).default(false),
   hidden_dropout: only(0),

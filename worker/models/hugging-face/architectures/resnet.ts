@@ -5,7 +5,7 @@ import type { Modules } from './modules.ts';
 
 const schema = z
   .object({
-    // Not a setting of transformers, whose graphs have dynamic shapes.
+    // This is not a setting of transformers, whose graphs have dynamic shapes.
     image_size: size.max(4096).default(224),
     num_channels: size.max(4096).default(3),
     embedding_size: size.max(8192).default(64),

@@ -15,10 +15,10 @@ const common = {
 const scaled = { ...common, factor: positive };
 const factors = z.array(positive).max(2048);
 
-/** transformers saves the first without reading it. The others assign features to axes that are all equal for text. */
+/** transformers never reads max_position_embeddings here, and the mrope settings have no effect on plain text. */
 const unused = /^(max_position_embeddings|mrope_section|mrope_interleaved)$/;
 
-/** Older files call `rope_type` `type`, and transformers saves both. */
+/** Older files have `type` in place of `rope_type`, and transformers saves both. */
 function withRopeType(given: unknown): unknown {
   if (!isObject(given)) return given;
   const entries = Object.entries(given).filter(([key, value]) => value !== null && !unused.test(key));
@@ -63,7 +63,7 @@ export const extendedRopeParameters = z.preprocess(
 /** The parameters of rotary embeddings. `rope_theta` defaults to 10,000. */
 export type RopeParameters = z.output<typeof extendedRopeParameters>;
 
-/** Without the parameters that only some classes of transformers read. */
+/** The rotary parameters without the two that only some classes of transformers read. */
 export const ropeParameters = extendedRopeParameters.refine(
   ({ partial_rotary_factor: share = 1, llama_4_scaling_beta: beta = 0 }) => share === 1 && beta === 0,
   'this model_type has no partial_rotary_factor or llama_4_scaling_beta',
@@ -72,7 +72,7 @@ export const ropeParameters = extendedRopeParameters.refine(
 /** The factor by which YaRN multiplies queries and keys. `slope` is `mscale` or `mscale_all_dim`. */
 export const yarnGain = (factor: number, slope: number) => 1 + 0.1 * slope * Math.log(Math.max(1, factor));
 
-/** `maxLength` is `max_position_embeddings`, and `length` that of the samples. */
+/** `maxLength` is `max_position_embeddings`, and `length` is the sequence length of the samples. */
 type Sizes = Record<'headDim' | 'maxLength' | 'length', number>;
 
 /** Every kind of scaling but LongRoPE divides some share of each frequency by `factor`. */
