@@ -93,7 +93,7 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
     const isText = data.every(({ corpus }) => corpus.formats.join() === 'text');
     const maxLength =
       parameters.sequenceLength ?? (await withinContext(isText ? maxTextLength : maxRowLength, parameters));
-    const needed = Math.min(maxLength, Math.max(...sources.map(({ corpus }) => lengthFor(corpus))));
+    const needed = Math.min(maxLength, Math.max(...sources.map(({ corpus }) => paddedLengthOf(corpus))));
     const padded = { sequenceLength: parameters.sequenceLength ?? needed };
     const shape = task.isPacked(parameters) ? commonShape(partsOf, padded, maxLength) : padded;
     const labels = [...new Set(data.flatMap(({ corpus }) => corpus.labels))];
@@ -184,7 +184,7 @@ const tokensOf = ({ ends }: Corpus) => ends.at(-1) ?? 0;
 const hasPairs = ({ formats }: Corpus) => formats[0] === 'preference';
 
 /** The longest sequence or pair, rounded up to a size that suits tensor cores. */
-function lengthFor(corpus: Corpus): number {
+function paddedLengthOf(corpus: Corpus): number {
   const { ends } = corpus;
   const longest = hasPairs(corpus)
     ? sharedAcrossThreads(`longest pair ${corpus.checksum}`, () => planPairs(corpus, everything).longest)

@@ -11,11 +11,13 @@ import { optionProblems } from './options.ts';
 export function parseParameters(program: TrainingProgram, given: Readonly<Record<string, unknown>>): unknown {
   const schema = program.parameters;
   if (schema === undefined) return given;
-  const parsed = callProgram('parameters', () => schema.safeParse(ownOnly(given)));
+  const parsed = callProgram('parameters', () => schema.safeParse(withNullPrototypes(given)));
   const problems = unknownKeys(schema as Schema, given, 'training.parameters');
   for (const issue of parsed.error?.issues ?? []) {
     const { path, message, keys = [] } = issue as typeof issue & { keys?: string[] };
-    const hints = keys.flatMap((key) => (ownNameOf(key) === undefined ? [] : [`; write ${ownNameOf(key)} for ${key}`]));
+    const hints = keys.flatMap((key) =>
+      builtinNameOf(key) === undefined ? [] : [`; write ${builtinNameOf(key)} for ${key}`],
+    );
     problems.push(`${['training.parameters', ...path.map(String)].join('.')}: ${message}${hints.join('')}`);
   }
   if (problems.length > 0) throw new ConfigurationError(problems);
@@ -36,11 +38,11 @@ export function withValidationSchedule(program: TrainingProgram, parameters: unk
 }
 
 /** Deep copy with null prototypes. Otherwise a schema would mistake `constructor` for a parameter. */
-function ownOnly(value: unknown): unknown {
-  if (Array.isArray(value)) return value.map(ownOnly);
+function withNullPrototypes(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map(withNullPrototypes);
   if (typeof value !== 'object' || value === null) return value;
   const copy = Object.create(null) as Record<string, unknown>;
-  for (const [key, inner] of Object.entries(value)) copy[key] = ownOnly(inner);
+  for (const [key, inner] of Object.entries(value)) copy[key] = withNullPrototypes(inner);
   return copy;
 }
 
@@ -60,7 +62,7 @@ const otherNames = new Map([
   ['targetmodules', 'targetModules'],
 ]);
 
-const ownNameOf = (key: string) => otherNames.get(key.replaceAll('_', '').toLowerCase());
+const builtinNameOf = (key: string) => otherNames.get(key.replaceAll('_', '').toLowerCase());
 
 /** One message per unknown key at any depth, since the schema would drop them silently. */
 function unknownKeys({ shape, def = {} }: Schema, given: unknown, path: string): string[] {
@@ -73,7 +75,7 @@ function unknownKeys({ shape, def = {} }: Schema, given: unknown, path: string):
   return Object.entries(given).flatMap(([key, value]) => {
     if (known.includes(key)) return unknownKeys(shape[key]!, value, `${path}.${key}`);
     if (catchall !== undefined) return [];
-    const suggestion = known.find((each) => each === ownNameOf(key)) ?? nearest(key, known);
+    const suggestion = known.find((each) => each === builtinNameOf(key)) ?? nearest(key, known);
     const hint = suggestion === undefined ? `it has ${known.join(', ') || 'none'}` : `did you mean ${suggestion}?`;
     return [`${path}.${key}: the program has no such parameter; ${hint}`];
   });

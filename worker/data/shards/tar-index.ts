@@ -66,13 +66,14 @@ async function readIndex(file: DataFile, shards: readonly DataFile[]): Promise<S
       if (error instanceof ProgramError) throw error;
     });
   const index = z.array(shardIndex).safeParse(document).data;
-  const describes = (shard: DataFile, at: number) => baseName(shard) === index?.[at]?.name && isPossible(index[at]);
+  const describes = (shard: DataFile, at: number) =>
+    baseName(shard) === index?.[at]?.name && hasPlausibleBlocks(index[at]);
   if (index?.length === shards.length && shards.every(describes)) return index;
   throw new ProgramError('badBatch', `${file.name} is not an index of these shards; delete it or choose another path`);
 }
 
 /** Whether a scan could have produced these blocks. This matters because their sizes determine what is allocated. */
-function isPossible({ blocks, sizeBytes }: ShardIndex): boolean {
+function hasPlausibleBlocks({ blocks, sizeBytes }: ShardIndex): boolean {
   return blocks.every(([start, end, numSamples], at) => {
     const isInOrder = start >= (blocks[at - 1]?.[1] ?? 0) && end <= sizeBytes;
     return isInOrder && end - start <= maxSampleBytes && numSamples > 0 && numSamples * recordBytes <= end - start;

@@ -161,13 +161,13 @@ export function configured(json: TokenizerJson, config: TokenizerConfig): Tokeni
   if (config.settings['split_special_tokens'] === true)
     throw new Error('split_special_tokens is not supported; remove it from tokenizer_config.json');
   const own = classOf(json, config);
-  const steps = own && { ...own.steps({ ...own.tokens, ...config.settings }), model: withoutShortcut(json.model) };
+  const steps = own && { ...own.steps({ ...own.tokens, ...config.settings }), model: withoutIgnoreMerges(json.model) };
   const result = { ...json, ...steps, added_tokens: addedTokens(json, config) };
   return config.settings['fix_mistral_regex'] === true ? withTekkenPattern(result) : result;
 }
 
 /** Turns off `ignore_merges`, with which a word in the vocabulary is one token even if no merges lead to it. */
-const withoutShortcut = (model: TokenizerJson['model']) => ({ ...model, ignore_merges: false });
+const withoutIgnoreMerges = (model: TokenizerJson['model']) => ({ ...model, ignore_merges: false });
 
 function withTekkenPattern(json: TokenizerJson): TokenizerJson {
   const upper = String.raw`[\p{Lu}\p{Lt}\p{Lm}\p{Lo}\p{M}]`;

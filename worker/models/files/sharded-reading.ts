@@ -95,7 +95,7 @@ export async function loadReads(
       const { sources, first, end, ranks } = read;
       const readBfloat16 = bfloat16ReaderOf(sources[0]!);
       const buffered = floatsIn(stored, 0, end - first, readBfloat16 !== undefined);
-      const placed = placeOf(sources[0]!, byName.get(sources[0]!.name)!, read);
+      const placed = directTargetOf(sources[0]!, byName.get(sources[0]!.name)!, read);
       const values = sources.length === 1 && placed?.byteLength === buffered.byteLength ? placed : buffered;
       await (values instanceof Uint16Array ? readBfloat16!(values, first) : readTensor(sources[0]!, values, first));
       for (const source of sources) {
@@ -117,7 +117,7 @@ const noop = () => {};
 const isBfloat16 = ({ data }: HostTensor) => data instanceof Uint16Array;
 
 /** The part of `target` that a range can be read into directly, if it keeps its order and this rank holds all of it. */
-function placeOf(source: SourceTensor, target: HostTensor, { first, end }: ElementRange): Floats | undefined {
+function directTargetOf(source: SourceTensor, target: HostTensor, { first, end }: ElementRange): Floats | undefined {
   const held = rangeOf(target);
   if (source.transposed || source.isQuantized || first < held.first || end > held.end) return undefined;
   return target.data.subarray(first - held.first, end - held.first);

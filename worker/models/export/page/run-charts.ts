@@ -60,7 +60,7 @@ function stepsOf({ step, steps }: Span): string {
 }
 
 /** Describes the first and the last value. It names the last steps, because a point of a long run is their mean. */
-function courseOf(spans: readonly Span[], values: readonly number[]): string {
+function describeTrend(spans: readonly Span[], values: readonly number[]): string {
   const first = threeDigits(values[0]!);
   const last = threeDigits(values.at(-1)!);
   const end = spans.at(-1)!;
@@ -73,7 +73,7 @@ function optimizerChart(name: 'learningRate' | 'gradientNorm', all: readonly Spa
   const values = spans.map((span) => span[name]!);
   const yScale = name === 'learningRate' ? linear(values) : linearOrLogarithmic(values);
   const readings = spans.map((span, at) => `${stepsOf(span)}: ${threeDigits(values[at]!)}`);
-  const chart = { title: humanize(name), summary: courseOf(spans, values), values, yScale, readings };
+  const chart = { title: humanize(name), summary: describeTrend(spans, values), values, yScale, readings };
   return [{ ...chart, ...stepAxis(spans, steps), kind: 'line', text: threeDigits }];
 }
 
@@ -83,7 +83,7 @@ function lossChart(spans: readonly Span[], validations: readonly ValidationResul
   const validation = validationData.length === 0 ? '' : `; validation ${threeDigits(validationData.at(-1) ?? 0)}`;
   return {
     title: 'Loss',
-    summary: courseOf(spans, values) + validation,
+    summary: describeTrend(spans, values) + validation,
     ...stepAxis(spans, steps),
     values,
     kind: 'line',

@@ -53,7 +53,7 @@ defineArchitecture({
       afterEmbedding: [nn.multiplyBy(Math.sqrt(config.hidden_size))],
       norm: (name) => nn.rmsNorm(name, norm),
       attention: (path, layer) =>
-        selfAttention(nn, llama, `${path}.self_attn`, { ...options, ...reachOf(config, layer) }),
+        selfAttention(nn, llama, `${path}.self_attn`, { ...options, ...windowAndRopeOf(config, layer) }),
       normNames: {
         attention: ['input_layernorm', 'post_attention_layernorm'],
         mlp: ['pre_feedforward_layernorm', 'post_feedforward_layernorm'],
@@ -62,7 +62,7 @@ defineArchitecture({
   },
 });
 
-function reachOf(config: z.output<typeof gemmaConfig>, layer: number): SelfAttentionOptions {
+function windowAndRopeOf(config: z.output<typeof gemmaConfig>, layer: number): SelfAttentionOptions {
   const { layer_types: types, rope_parameters: { full_attention, sliding_attention } = {} } = config;
   if (types === undefined ? (layer + 1) % config.sliding_window_pattern > 0 : types[layer] === 'sliding_attention') {
     const rope = { rope_type: 'default' as const, rope_theta: config.rope_local_base_freq, ...sliding_attention };
