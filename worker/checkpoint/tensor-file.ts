@@ -97,7 +97,7 @@ function blockRanges({ first, end }: ElementRange): ElementRange[] {
   }));
 }
 
-/** The blocks that overlap `range` of a contiguous part of a tensor, whose `sha256` is that of all its blocks. */
+/** Splits a part of a tensor into its blocks that overlap `range`. The part's `sha256` joins the blocks' digests. */
 function split({ file, label, offset, sha256, ...part }: Block, range: ElementRange): Block[] {
   return blockRanges(part).flatMap((block, at) => {
     const { first, end } = overlap(block, range);

@@ -33,7 +33,7 @@ interface Sample {
   update: ModelledUpdate;
 }
 
-/** A strategy's figures are the weighted sum of those of its samples. The weights add up to 1. */
+/** Plans that were built, with weights that sum to 1. The estimate of a strategy is their weighted average. */
 type Samples = readonly { weight: number; sample: Sample }[];
 
 /** Eight links of NDR InfiniBand, as in a DGX H100. */

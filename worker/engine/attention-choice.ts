@@ -48,7 +48,7 @@ export function chooseAttention(
   const maxHeadSize = isHopper ? 256 : 128;
   if (headSize % 8 !== 0 || headSize > maxHeadSize)
     return plain(`the head size must be a multiple of 8 and at most ${maxHeadSize}, but is ${headSize}`);
-  // The frontend refuses one query with one key, and PyTorch any single key. A single query selects decoding kernels.
+  // PyTorch does not use cuDNN for a key length of 1. For a query length of 1, cuDNN selects its decoding kernels.
   if (queries === 1 || keys === 1) return plain('it needs more than one query and key');
   if (cudnnRefusal !== undefined) return plain(`cuDNN refused it: ${cudnnRefusal}`);
 

@@ -5,7 +5,7 @@ export interface Testimony extends Pick<WorkerReport, 'lostPeer' | 'reachability
   pod: string;
   /** The worker has not answered twice in a row. */
   isSilent?: boolean | undefined;
-  /** The attempt in the worker's report. A survivor reports the old attempt until a replacement has called it. */
+  /** The attempt in the worker's report. A survivor reports the old attempt until a new pod announces the next. */
   attempt?: number | undefined;
 }
 

@@ -65,7 +65,7 @@ function timeline(y: number, name: string, step: StepTimeline, axisMs: number): 
     ...step.backward.map(({ startMs, endMs }) => box(x(startMs), x(endMs) + 0.5, y, rowHeight, colors.backward)),
     ...step.forward.map(({ startMs, endMs }) => box(x(startMs), x(endMs) + 0.5, y, rowHeight, colors.forward)),
     label(0, step.backward.at(-1)!.endMs, 'backward', colors.background),
-    label(step.forward[0]!.startMs, step.forward[convolutions - 1]!.endMs, 'forward', colors.background),
+    label(step.forward[0]!.startMs, step.forward[convolutions - 1]!.endMs, 'next forward', colors.background),
     label(longestGap.fromMs, longestGap.toMs, 'idle', colors.ink),
     ...allReduces.map(({ layer, startMs, endMs }) => {
       const fill = layer <= convolutions ? colors.firstLayers : colors.lastLayers;
@@ -105,8 +105,8 @@ function memoryChart(top: number, bottom: number, { withoutRecycling, withRecycl
     ];
   };
   return [
-    ...area(withoutRecycling, colors.withoutRecycling, 'No recycling'),
-    ...area(withRecycling, colors.forward, 'Hayate'),
+    ...area(withoutRecycling, colors.withoutRecycling, 'Recycling off'),
+    ...area(withRecycling, colors.forward, 'Recycling on'),
     `<path d="M${round(backwardX)} ${bottom}v18" stroke="${colors.quiet}"/>`,
     note((left + backwardX) / 2, bottom + 18, 'forward pass', 'text-anchor="middle"'),
     note((backwardX + left + plotWidth) / 2, bottom + 18, 'backward pass', 'text-anchor="middle"'),
@@ -126,7 +126,11 @@ const figure = [
   ...legendEntry(left, 208, colors.firstLayers, 'gradients that the next step needs first'),
   ...legendEntry(left + 310, 208, colors.lastLayers, 'gradients that it needs last'),
   `<path d="M20 230H${width - 20}" stroke="${colors.rule}"/>`,
-  ...heading(262, 'Memory recycling', 'Memory in use during one step of ResNet-50, with a batch of 8 on a CPU'),
+  ...heading(
+    262,
+    'Memory recycling',
+    'Memory in use during one step of ResNet-50, with a batch of 8 on a CPU, with the technique off and on',
+  ),
   ...memoryChart(306, 476, memory),
   '</svg>',
 ];

@@ -32,7 +32,7 @@ export interface GradientExchange<Segment = SegmentBuilder> {
   readonly roundingError?: ValueId | undefined;
   /** Reads this rank's reduced gradients, as vectors. */
   reducedGradients(segment: Segment): LocalId[];
-  /** Makes the segments hand over their gradients. Returns the actions after each segment, and the values they read. */
+  /** Makes the segments output their gradients. Returns the actions after each segment, and those actions' inputs. */
   send(segments: readonly SegmentBuilder[], accumulates: boolean): { after: Action[][]; outputs: ValueId[] };
   /**
    * The actions before each of the finished segments. The previous step's update has segments of its own, so that a

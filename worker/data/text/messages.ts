@@ -16,7 +16,7 @@ export interface Message {
   readonly tool_calls?: readonly ToolCall[];
 }
 
-/** A message, and whether it may have labels. */
+/** A message, and whether its tokens may count toward the loss. */
 export interface Turn {
   message: Message;
   isTrained: boolean;

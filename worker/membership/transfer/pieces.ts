@@ -13,9 +13,9 @@ import { parseAddress } from '../hosts.ts';
  * into several new buffers, and keeps HTTP/2's window of 64 KiB.
  *
  * A frame is the length of a JSON header, the header, and the values. The receiver handles the frames of a connection
- * in order, and answers each with a frame without values once the piece has reached its last rank. That bounds its
- * memory. It cannot deadlock: each connection carries the pieces of one level of the tree, and a piece is forwarded
- * only to a deeper level.
+ * in order, and acknowledges each one once its piece has reached all its destinations. This bounds the receiver's
+ * memory. Ranks cannot deadlock, because each connection carries the pieces of one level of the tree, and a piece is
+ * forwarded only to a deeper level.
  */
 
 const count = z.int().min(0);

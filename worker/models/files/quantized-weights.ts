@@ -47,7 +47,7 @@ function asFloats(source: ModelTensor, shape: readonly number[]): StreamedTensor
   return { ...transposed(ordered), inPyTorchOrder: async () => ordered, ranges: () => [rangeOf({ shape })] };
 }
 
-/** A stack of experts may have gigabytes, so it is read in runs of blocks. */
+/** Converts an NF4 tensor in chunks, since the stacked weights of experts can take gigabytes. */
 function inNf4Order(source: ModelTensor, shape: readonly number[]): StreamedTensor {
   return inParts({ name: source.name, shape }, nf4BlockSize, async (values, first) => {
     const packed = new Float32Array(elementsOf(nf4Shape([values.length])));

@@ -161,7 +161,7 @@ export class AdapterWeights {
     return { name: stored.name, shape: stored.shape, chunks: (updated ?? weight).chunks };
   }
 
-  /** Accounts for the copies that PEFT saves for an output head that stays tied to the embedding. */
+  /** Marks as tied the duplicate tensors that PEFT saves for an output head that is tied to the embedding. */
   tieHead(embeddingKey: string, headKey: string): void {
     for (const part of ['saved', 'tokenRows', 'A', 'B'] as const) {
       const copy = this.#parts.get(`${headKey} ${part}`);

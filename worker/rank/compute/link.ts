@@ -108,7 +108,7 @@ export class ComputeLink {
     this.#post({ kind: 'keepSnapshots', state: { step: 0, tensors }, step });
   }
 
-  /** Trains from the state buffer, which checkpoints overwrite. Resolves when training has finished or stopped. */
+  /** Trains from `state`, into which each checkpoint is then copied. Resolves once training has finished or stopped. */
   train(state: TrainingState, allReduce: GradientAllReduce, handlers: TrainingHandlers): Promise<Finished> {
     const finished = this.#request({ kind: 'start', state, allReduce }, 'finished');
     this.#training = handlers;

@@ -16,10 +16,10 @@ import type { Context } from '../context.ts';
 import { checkpointDirectory, findResumedJob } from '../state/restore.ts';
 
 /*
- * A job tokenizes each dataset once: on rank 0, which copies the entry of its token cache to the job's storage in the
- * background. The manifest is written last, and so commits the copy. A later rank 0 fetches the copy. Any other pod
- * waits until rank 0 has the entry, and then reads it from the storage or else from rank 0. A pod that gets no intact
- * copy tokenizes the dataset itself, so no failure here ends an attempt.
+ * Rank 0 tokenizes each dataset once, and uploads the tokens to the job's storage in the background. A manifest file,
+ * written last, marks the upload as complete. A restarted rank 0 downloads the tokens. Any other pod waits until rank 0
+ * has the tokens, and then reads them from the storage or else from rank 0. A pod that gets no intact copy tokenizes
+ * the dataset itself, so no failure here ends an attempt.
  */
 
 /** What {@link JobTokens} needs from the rank's group. */

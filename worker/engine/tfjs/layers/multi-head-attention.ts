@@ -129,11 +129,11 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
       tf.reshape<tf.Rank.R4>(rows, [...(of.shape.slice(0, 2) as [number, number]), -1, this.headDim]);
     const cache = decodingCache();
     const length = cache?.maxLength ?? x.shape[1]!;
+    // Rotary embeddings depend only on relative positions, so they need not restart at each packed document.
     const positioned = (which: 'q' | 'k', tensor: tf.Tensor4D) => {
       const normalized = (this.norms.get(which)?.(tensor) ?? tensor) as tf.Tensor4D;
       return rotary && !cache ? rotate(normalized, rotary) : normalized;
     };
-    // Rotary scores depend only on distances, so the positions of a packed document need no shift.
     const [explicitMask, positions] = packed ? [undefined, others[0]] : [others.find(({ rank }) => rank === 2)];
     const kerasMask = kerasMaskOf(context);
     if (packed && kerasMask) throw new TypeError(`${this.name}: packed attention takes no mask; remove maskZero`);

@@ -14,7 +14,7 @@ interface TrainableTokensOptions extends LayerOptions {
   initializer?: Initializer;
 }
 
-/** `[ids, tokens]`: 1 where an id is that token, and else 0. */
+/** A one-hot matrix of shape `[ids.size, tokenIds.length]`, which is 1 where the id equals the token. */
 function selection(ids: tf.Tensor, tokenIds: readonly number[]): tf.Tensor {
   const tokens = tf.tensor2d([...tokenIds], [1, tokenIds.length], 'int32');
   return tf.cast(tf.equal(tf.reshape(ids, [-1, 1]), tokens), 'float32');
