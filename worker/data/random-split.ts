@@ -15,8 +15,8 @@ export const originalIndices = new WeakMap<IndexedDataset['getItem'], Uint32Arra
  * @param seed independent of `training.seed`, so that runs with different seeds validate on the same samples
  * @throws ProgramError if the lengths do not add up, a subset would be empty, or the dataset has no fast random access
  * @example
- * const split = () => randomSplit(imageFolder('/data/images'), [0.9, 0.1]);
- * const [data, validationData] = [() => split()[0], () => split()[1]];
+ * const subsets = () => randomSplit(imageFolder('/data/images'), [0.9, 0.1]);
+ * const [data, validationData] = [() => subsets()[0], () => subsets()[1]];
  */
 export function randomSplit<const Lengths extends readonly number[]>(
   dataset: ArrayDataset | IndexedDataset,

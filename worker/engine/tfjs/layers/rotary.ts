@@ -4,9 +4,10 @@ import { immutableData } from '../../tensor.ts';
 /**
  * `theta` is Hugging Face's `rope_theta`. Scaled variants such as Llama 3's give `frequencies` instead: its `inv_freq`,
  * in radians per position. With fewer than `headDim / 2` frequencies, the last features are not rotated. `scale`
- * multiplies the rotated features. `interleaved` pairs adjacent features, as in GLM-4, instead of the two halves.
+ * multiplies the rotated features.
  */
 export type Rotary = ({ theta: number } | { frequencies: readonly number[]; scale?: number }) & {
+  /** Whether adjacent features are paired, as in GLM-4, instead of the two halves. Default: false. */
   interleaved?: boolean;
 };
 

@@ -19,6 +19,14 @@ import {
 
 const hasExperts = (name: string) => /moe|mixtral|qwen3_next|nemotron|gpt_oss/.test(name);
 
+/** Other cases of the same type, or LoRA on another type, cover the mechanisms of these. */
+const repeatingCases = ['gpt_oss', 'granitemoehybrid-lora', 'nemotron_h-latent', 'qwen3_next-lora'];
+
+function wasmTagOf(name: string): string {
+  if (repeatingCases.includes(name)) return ' @long';
+  return hasExperts(name) ? ' @integration' : '';
+}
+
 /** Of the models that do not have two. */
 const attentionLayers: Readonly<Record<string, number>> = {
   granitemoehybrid: 1,
@@ -86,7 +94,7 @@ describe('tiny Hugging Face checkpoints', function () {
   }
 
   for (const name of Object.keys(cases)) {
-    it(`${name}: logits, three AdamW steps and the export match transformers${hasExperts(name) ? ' @integration' : ''}`, () =>
+    it(`${name}: logits, three AdamW steps and the export match transformers${wasmTagOf(name)}`, () =>
       assertMatches(name, 'wasm'));
 
     it(`${name}: XLA matches too, with fused attention ${['llama-lora', 'gemma3-lora', 'qwen3_5-packed', 'glm4_moe-lora', 'gpt_oss-packed'].includes(name) ? '@native' : '@long'}`, async () => {
