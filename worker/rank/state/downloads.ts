@@ -1,13 +1,14 @@
 import { withFile } from '../../checkpoint/file.ts';
-import { listCheckpoints } from '../../checkpoint/job-directory.ts';
+import { type AttemptLocation, listCheckpoints } from '../../checkpoint/job-directory.ts';
 import { readLayout } from '../../checkpoint/tensor-file.ts';
+import { ProgramError } from '../../errors/program-error.ts';
 import type { Member } from '../../membership/member.ts';
 import type { DownloadProgress } from '../../models/hugging-face/repository.ts';
 import { fetchWeights, type WeightsKind } from '../../models/hugging-face/weight-files.ts';
 import type { ModelLocation } from '../../program/pretrained.ts';
 import type { Context } from '../context.ts';
 import { jobStorage } from './job-storage.ts';
-import { checkpointDirectory } from './restore.ts';
+import { checkpointDirectory, findResumedJob } from './restore.ts';
 
 /** What rank 0 finds in the job's storage when an attempt begins. */
 interface JobState {
@@ -15,6 +16,11 @@ interface JobState {
   isNew: boolean;
   /** The base model on the Hub that the newest checkpoint refers to for its frozen weights, if any. */
   referenced?: ModelLocation | undefined;
+  /**
+   * Set if the job starts from a checkpoint of checkpoint.resumeFrom that refers to a base model. Only the program
+   * knows where that model is now, because it may have moved since the earlier job.
+   */
+  inheritsReference?: boolean;
 }
 
 /**
@@ -68,7 +74,9 @@ export class Downloads {
 
   /** Call when a thread opens a model. Only a built-in program is certain to start from the weights of that model. */
   opened(location: ModelLocation, kind: WeightsKind): void {
-    if (this.#context.config.training.program.builtin !== undefined) void this.prefetchInitialWeights(location, kind);
+    if (this.#context.config.training.program.builtin === undefined) return;
+    void this.prefetchInitialWeights(location, kind);
+    if (kind === 'model') void this.prefetchInheritedBase(location);
   }
 
   /** Starts the download if a new job needs it in this pod. An error surfaces in the {@link fetch} that needs it. */
@@ -80,6 +88,12 @@ export class Downloads {
   /** Like {@link prefetchInitialWeights}, for the base model that checkpoints refer to. */
   prefetchBaseModel(location: ModelLocation): void {
     if (location.commit !== undefined && this.downloadsBaseModel) void this.fetch(location, 'model');
+  }
+
+  /** Like {@link prefetchBaseModel}, but only if the checkpoint of checkpoint.resumeFrom refers to a base model. */
+  async prefetchInheritedBase(location: ModelLocation): Promise<void> {
+    const state = await this.#state.promise.catch(() => undefined);
+    if (state?.inheritsReference) this.prefetchBaseModel(location);
   }
 
   /** Whether this pod downloads a base model, instead of getting its weights from other pods. */
@@ -103,7 +117,11 @@ export class Downloads {
     };
     const share = { index: rank % processesPerWorker, count: processesPerWorker };
     const download = fetchWeights({ name, commit }, onProgress, kind, share);
-    download.catch(() => {});
+    download.catch((error: unknown) => {
+      // The pod of rank 0 fails with the error instead, and a cancelled download is no ProgramError.
+      if (this.isInFirstPod || share.index > 0 || !(error instanceof ProgramError)) return;
+      this.#context.log.warn(`this pod cannot download ${name}, so other pods send it the weights: ${error.message}`);
+    });
     this.#started.set(key, download);
     return download;
   }
@@ -111,11 +129,22 @@ export class Downloads {
 
 async function readJobState(context: Context): Promise<JobState> {
   const { job, checkpoint } = context.config;
+  const own = await readNewest(context, { directory: checkpointDirectory(context), jobUid: job.uid });
+  if (own !== undefined) return { isNew: false, referenced: own.referenced };
+  const resumed = await findResumedJob(context);
+  const inherited = resumed && (await readNewest(context, { directory: resumed.directory, jobUid: resumed.uid }));
+  return { isNew: checkpoint.resumeFrom === undefined, inheritsReference: inherited?.referenced !== undefined };
+}
+
+/** Reads the header of a job's newest checkpoint. Undefined if the job has no checkpoint. */
+async function readNewest(
+  context: Context,
+  job: Pick<AttemptLocation, 'directory' | 'jobUid'>,
+): Promise<Pick<JobState, 'referenced'> | undefined> {
   const storage = jobStorage(context);
-  const files = await listCheckpoints({ directory: checkpointDirectory(context), jobUid: job.uid }, storage);
-  const [newest] = files.toSorted((a, b) => b.step - a.step);
-  if (newest === undefined) return { isNew: checkpoint.resumeFrom === undefined };
+  const [newest] = (await listCheckpoints(job, storage)).toSorted((a, b) => b.step - a.step);
+  if (newest === undefined) return undefined;
   const layout = await withFile(newest.path, storage, readLayout);
   const source = layout.ok && layout.value.referenced.length > 0 ? layout.value.model?.pretrained?.source : undefined;
-  return { isNew: false, referenced: source && { name: source.name, commit: source.commit } };
+  return { referenced: source && { name: source.name, commit: source.commit } };
 }

@@ -1,8 +1,10 @@
 import assert from 'node:assert/strict';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
+import { encodeCheckpoint } from '../../checkpoint/format.ts';
 import { attemptDirectory, checkpointName } from '../../checkpoint/job-directory.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
+import type { SavedModel, TensorSpec } from '../../graph/saved-model.ts';
 import { openRepository } from '../../models/hugging-face/repository.ts';
 import { fixture } from '../../models/hugging-face/testing/fine-tune.ts';
 import { commit, HubServer } from '../../models/hugging-face/testing/hub-server.ts';
@@ -24,6 +26,7 @@ describe('the files of a model on the Hub', () => {
     rmSync(folder, { recursive: true });
   });
   let jobState = '';
+  let warnings: string[] = [];
   /** Ranks other than 0 get the answer that rank 0 gave last. */
   async function prefetch(rank: number, checkpoint = {}, { isReferenced = false, sharding = 'Auto' } = {}) {
     const job = {
@@ -33,7 +36,9 @@ describe('the files of a model on the Hub', () => {
       memory: { sharding },
     };
     const config = { ...job, checkpoint: { directory: folder, ...checkpoint }, training: { steps: 1 } };
-    const context = { config, environment: {}, stopping: new AbortController().signal } as Context;
+    warnings = [];
+    const log = { warn: (message: string) => void warnings.push(message) };
+    const context = { config, log, environment: {}, stopping: new AbortController().signal } as Context;
     const downloads = new Downloads(context, () => {});
     await downloads.begin({ allGather: async (_, own) => [(jobState = own || jobState)] });
     const files = new PretrainedFiles(context, { ...weights, isReferenced }, downloads, () => {});
@@ -83,6 +88,39 @@ describe('the files of a model on the Hub', () => {
     const files = await prefetch(0);
     assert.deepEqual(downloaded(), []);
     assert.deepEqual((await files.fetch()).map(({ name }) => name).sort(), downloaded());
+  });
+
+  /** Writes a checkpoint of the job named `earlier`, with or without a reference to a base model that has moved. */
+  function writeEarlierJob(referenced: TensorSpec[]): void {
+    const attempt = attemptDirectory({ directory: folder, jobUid: 'e', attempt: 1 });
+    mkdirSync(attempt, { recursive: true });
+    writeFileSync(`${folder}/e/job.json`, JSON.stringify({ uid: 'e', namespace: 'default', name: 'earlier' }));
+    const schedule = { globalBatchSize: 1, batchSize: 1, accumulationSteps: 1, totalUpdates: 9 };
+    const identity = { aspects: {}, baseFiles: [], builtin: '', program: [], parameters: {}, schedule };
+    const model = { topology: {}, weights: [], pretrained: { source: { name: 'former/llama', commit } } };
+    const extras = { identity, referenced, model: model as unknown as SavedModel };
+    const chunks = encodeCheckpoint('e', { step: 5, tensors: [] }, [], extras);
+    writeFileSync(`${attempt}/${checkpointName(5)}`, Buffer.concat(chunks));
+  }
+
+  it('are downloaded by every pod if the checkpoint of resumeFrom refers to a base model, and only then', async () => {
+    const resuming = { resumeFrom: 'earlier' };
+    writeEarlierJob([]);
+    await prefetch(0, resuming, { isReferenced: true });
+    assert.deepEqual(downloaded(), []);
+    writeEarlierJob([{ name: 'w', shape: [2] }]);
+    await prefetch(0, resuming, { isReferenced: true });
+    assert.equal(downloaded().length, 2);
+    process.env['HF_HUB_CACHE'] = `${folder}/of-another-pod`;
+    await prefetch(1, resuming, { isReferenced: true });
+    assert.equal(downloaded().length, 4);
+  });
+
+  it('are left to the other pods, with a warning, by a pod whose download fails', async () => {
+    jobState = JSON.stringify({ isNew: true });
+    hub.token = 'secret';
+    await prefetch(1, {}, { isReferenced: true });
+    assert.match(warnings.join(), /^this pod cannot download test\/llama, so other pods send it the weights: .*gated/);
   });
 
   it('fail the attempt if their checksum is wrong', async () => {

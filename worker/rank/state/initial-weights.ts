@@ -64,12 +64,12 @@ export class PretrainedFiles {
 
   /**
    * For a new job, begins the downloads that have not begun, and on rank 0 hashes the files. A job that has a
-   * checkpoint may not need them.
+   * checkpoint needs them only if the checkpoint refers to them.
    * @throws WorkerError or StorageError
    */
   async prefetch(): Promise<void> {
     const { config } = this.#context;
-    if (!(await this.downloads.isNewJob())) return;
+    if (!(await this.downloads.isNewJob())) return await this.downloads.prefetchInheritedBase(this.source!);
     for (const { location, kind } of this.#onHub) await this.downloads.prefetchInitialWeights(location, kind);
     if (this.isReferenced) this.downloads.prefetchBaseModel(this.source!);
     if (config.rank > 0) return;
