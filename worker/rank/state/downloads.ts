@@ -76,7 +76,7 @@ export class Downloads {
   opened(location: ModelLocation, kind: WeightsKind): void {
     if (this.#context.config.training.program.builtin === undefined) return;
     void this.prefetchInitialWeights(location, kind);
-    if (kind === 'model') void this.prefetchInheritedBase(location);
+    if (kind === 'model') void this.prefetchFrozenBase(location);
   }
 
   /** Starts the download if a new job needs it in this pod. An error surfaces in the {@link fetch} that needs it. */
@@ -90,10 +90,14 @@ export class Downloads {
     if (location.commit !== undefined && this.downloadsBaseModel) void this.fetch(location, 'model');
   }
 
-  /** Like {@link prefetchBaseModel}, but only if the checkpoint of checkpoint.resumeFrom refers to a base model. */
-  async prefetchInheritedBase(location: ModelLocation): Promise<void> {
+  /**
+   * Like {@link prefetchBaseModel}, if it is known before the step is traced that the base model is frozen: in a new
+   * job with LoRA, or if the checkpoint of checkpoint.resumeFrom refers to a base model.
+   */
+  async prefetchFrozenBase(location: ModelLocation): Promise<void> {
     const state = await this.#state.promise.catch(() => undefined);
-    if (state?.inheritsReference) this.prefetchBaseModel(location);
+    const hasLora = this.#context.config.training.parameters['lora'] !== undefined;
+    if ((state?.isNew && hasLora) || state?.inheritsReference) this.prefetchBaseModel(location);
   }
 
   /** Whether this pod downloads a base model, instead of getting its weights from other pods. */

@@ -28,20 +28,26 @@ describe('the files of a model on the Hub', () => {
   let jobState = '';
   let warnings: string[] = [];
   /** Ranks other than 0 get the answer that rank 0 gave last. */
-  async function prefetch(rank: number, checkpoint = {}, { isReferenced = false, sharding = 'Auto' } = {}) {
+  async function prefetch(
+    rank: number,
+    checkpoint = {},
+    { isReferenced = false, sharding = 'Auto', parameters = {} } = {},
+  ) {
+    const training = { steps: 1, parameters, program: { builtin: 'causal-lm' } };
     const job = {
       rank,
       processesPerWorker: 1,
       job: { uid: 'u', namespace: 'default', name: 'job' },
       memory: { sharding },
     };
-    const config = { ...job, checkpoint: { directory: folder, ...checkpoint }, training: { steps: 1 } };
+    const config = { ...job, checkpoint: { directory: folder, ...checkpoint }, training };
     warnings = [];
     const log = { warn: (message: string) => void warnings.push(message) };
     const context = { config, log, environment: {}, stopping: new AbortController().signal } as Context;
     const downloads = new Downloads(context, () => {});
     await downloads.begin({ allGather: async (_, own) => [(jobState = own || jobState)] });
     const files = new PretrainedFiles(context, { ...weights, isReferenced }, downloads, () => {});
+    if ('lora' in parameters) downloads.opened(files.source!, 'model');
     await files.prefetch();
     await downloads.settled();
     return files;
@@ -71,6 +77,12 @@ describe('the files of a model on the Hub', () => {
     await prefetch(1, {}, { isReferenced: true, sharding: 'Full' });
     assert.deepEqual(downloaded(), []);
     await prefetch(1, {}, { isReferenced: true });
+    assert.equal(downloaded().length, 2);
+  });
+
+  it('are downloaded by the other pods of a new job with LoRA before its step is traced', async () => {
+    jobState = JSON.stringify({ isNew: true });
+    await prefetch(1, {}, { parameters: { lora: {} } });
     assert.equal(downloaded().length, 2);
   });
 

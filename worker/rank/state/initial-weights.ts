@@ -69,7 +69,7 @@ export class PretrainedFiles {
    */
   async prefetch(): Promise<void> {
     const { config } = this.#context;
-    if (!(await this.downloads.isNewJob())) return await this.downloads.prefetchInheritedBase(this.source!);
+    if (!(await this.downloads.isNewJob())) return await this.downloads.prefetchFrozenBase(this.source!);
     for (const { location, kind } of this.#onHub) await this.downloads.prefetchInitialWeights(location, kind);
     if (this.isReferenced) this.downloads.prefetchBaseModel(this.source!);
     if (config.rank > 0) return;
