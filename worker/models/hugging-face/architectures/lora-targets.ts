@@ -255,8 +255,9 @@ export class LoraTargets {
     const isSameSelection = [selected, asList].some((modules) => isDeepStrictEqual(modules, adapted));
     // Whether PEFT's all-linear includes the experts depends on the model, so both cases count as a match.
     if (targetModules === 'all-linear' || isSameSet(targetModules, own.targetModules)) return isSameSelection;
-    // A name such as down_proj may be meant for a shared expert alone. Other names must not ask for frozen experts.
-    const others = targetModules.filter((name) => !adapted.some((module) => endsWith(module, name)));
+    // A name may be meant for a shared expert alone, or be excluded. Other names must not ask for frozen experts.
+    const excluded = Array.isArray(own.excludeModules) ? own.excludeModules : [];
+    const others = targetModules.filter((name) => ![...adapted, ...excluded].some((module) => endsWith(module, name)));
     const given = this.#replayed({ targetModules: others });
     return isSameSelection && given.#adaptedStacks.every((stack) => this.#stacks.get(stack));
   }
