@@ -190,6 +190,11 @@ describe('planDownloads', () => {
       const total = connections.values().reduce((sum, each) => sum + each);
       assert.ok(total >= Math.min(16, 5 * Math.min(count, fileCount)) && total <= 48, `${total} connections`);
     });
-    fc.assert(property, { examples: [[16, 8]] });
+    fc.assert(property, {
+      examples: [
+        [16, 8],
+        [9, 2],
+      ],
+    });
   });
 });

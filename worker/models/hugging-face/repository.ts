@@ -47,7 +47,7 @@ export const isWeights = (name: string) => name.endsWith('.safetensors');
 
 /** One connection to a CDN carries about 0.09 GB/s, so this many fill a link of 25 Gbit/s. */
 const connectionsPerPod = 32;
-/** One thread cannot decrypt and write more than this many connections carry. */
+/** One thread can decrypt and write about as much as this many connections carry. */
 const maxConnectionsPerProcess = 8;
 const minBytesPerConnection = 32 << 20;
 
@@ -60,7 +60,7 @@ export function planDownloads<File extends { bytes: number }>(files: readonly Fi
   const ofProcess = Math.min(maxConnectionsPerProcess, Math.ceil(connectionsPerPod / Math.min(count, files.length)));
   const filesAtOnce = Math.min(ofProcess, Math.ceil(files.length / count));
   const connectionsFor = ({ bytes }: File) =>
-    Math.max(1, Math.min(Math.floor(ofProcess / filesAtOnce), Math.floor(bytes / minBytesPerConnection)));
+    Math.max(1, Math.min(Math.round(ofProcess / filesAtOnce), Math.floor(bytes / minBytesPerConnection)));
   const ordered = [...files.slice(first), ...files.slice(0, first)];
   return { filesAtOnce, downloads: ordered.map((file) => ({ file, connections: connectionsFor(file) })) };
 }
