@@ -335,6 +335,7 @@ describe('an adapter as the model @integration', function () {
 
   for (const [settings, message] of [
     [{ use_dora: true }, /use_dora in adapter_config.json is not supported; merge the adapter/],
+    [{ target_modules: ['embed_tokens'], ensure_weight_tying: true }, /shares the low-rank matrices of the embedding/],
     [{ peft_type: 'IA3' }, /peft_type: "IA3" in adapter_config.json is not supported/],
     [{ init_lora_weights: 'pissa' }, /init_lora_weights: "pissa"/],
     [{ lora_bias: true, bias: 'all' }, /bias: "all".*lora_bias/],

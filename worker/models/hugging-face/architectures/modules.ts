@@ -162,6 +162,9 @@ export class Modules {
       mappingOf(`${name}/kernel`).tiedTo = `${embedding.name}.weight`;
       return head;
     }
+    // A head cannot share LoRA's matrices. Such a model is refused once it is built, together with its other problems.
+    if (lora?.tiesHead && lora.adapted.modules.includes(name))
+      return this.tf.layers.dense({ name, units: Number(embedding.getConfig()['inputDim']) });
     if (useBias) this.#map(name, { bias: 'bias' });
     if (useBias && linear !== name) mappingOf(`${name}/bias`).tiedKey = `${linear}.bias`;
     return tiedOutputHead({ name, embedding, useBias, trainable: lora === undefined });
