@@ -41,7 +41,11 @@ const reasons: Reason[] = [
   {
     name: "adding tokens to Gemma 4's inputs for each layer",
     message: /vocab_size_per_layer_input/,
-    isTrue: ({ base }, stage) => hasLayerInputs(base) && Boolean(stage?.addedTokens.length),
+    isTrue: ({ base, adapter }, stage) => {
+      // TRL adds the tokens of the chat template that it clones.
+      const addsTokens = Boolean(stage?.addedTokens.length) || adapter?.writer === 'trlWithChatTemplate';
+      return hasLayerInputs(base) && addsTokens;
+    },
   },
   {
     name: "adapting Muse Glimmer's normalized embedding",
