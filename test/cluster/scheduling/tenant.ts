@@ -96,12 +96,14 @@ export class Tenant {
     return pod.spec.nodeName!;
   }
 
-  /** Returns once the pod of rank 0 is deleted. It runs until {@link finishExport}. */
+  /** Returns once all pods are deleted. The pod of rank 0 runs until {@link finishExport}. */
   async preemptDuringExport(): Promise<void> {
     nodes.stopped.add(this.worker(0).spec.nodeName!);
     await nodes.terminate(this.worker(1), 0);
     await this.submit('urgent', 8, {}, { 'kueue.x-k8s.io/priority-class': 'urgent' });
-    await this.until('the deletion', () => this.worker(0).metadata.deletionTimestamp !== undefined);
+    await this.until('the deletion', () =>
+      this.pods().every(({ metadata }) => metadata.deletionTimestamp !== undefined),
+    );
   }
 
   async finishExport(): Promise<void> {
