@@ -40,7 +40,7 @@ export class LocalJob implements AsyncDisposable {
     for (let pod = 0; pod < workers.replicas * maxAttempts; pod++) {
       const home = this.#homeOf(pod % workers.replicas, 1 + Math.floor(pod / workers.replicas));
       mkdirSync(path.join(home, 'hayate'), { recursive: true });
-      // These are part of the image.
+      // The engine and the compiled modules are part of a pod's image.
       for (const each of ['native', 'modules'])
         symlinkSync(cacheRoot(process.env, each), path.join(home, 'hayate', each));
       symlinkSync(executables, path.join(home, 'hayate/executables'));

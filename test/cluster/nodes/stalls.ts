@@ -43,7 +43,8 @@ export const stalls = {
       const options = { ...pair, parameters: { batchMs: 3000 } };
       const jobs = [await trial.train(4, options), await trial.submitRival(options)];
       await jobs[1]!.untilCheckpoint();
-      const [kept, lost] = [0, 1].map((rank) => jobs.map((job) => job.nodeOf(rank))) as [string[], string[]];
+      const kept = jobs.map((job) => job.nodeOf(0));
+      const lost = jobs.map((job) => job.nodeOf(1));
       await Promise.all(lost.map(pool.powerOff));
       for (const job of jobs)
         await job.until('the shrink', () => sizesOf(job).length > 0 && job.status.phase === 'Running');

@@ -46,7 +46,7 @@ export async function loadModel(directory: string | URL): Promise<LoadedModel> {
   const file = path.join(folder, 'model.json');
   if (!existsSync(file))
     throw new Error(`${folder} has no model.json; name a directory that hayate export --format tfjs has written`);
-  // These load lazily, because every data loader thread imports this package. data-tf.ts registers the CPU backend.
+  // These modules load lazily, as each data loader thread imports this package. data-tf.ts registers the CPU backend.
   await import('../../engine/data-tf.ts');
   const { tf } = await import('../../engine/tf.ts');
   await tf.ready();

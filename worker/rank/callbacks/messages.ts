@@ -7,7 +7,7 @@ export interface CallbackRequest {
   /** Base directory for the program's path. */
   directory: string;
   seed: number;
-  /** Its parameters are those of the manifest, not yet parsed. */
+  /** The parameters in this context are as the manifest gives them, and not yet parsed. */
   context: CallbackContext<Readonly<Record<string, unknown>>>;
 }
 

@@ -83,7 +83,7 @@ function operandsOf(problem: Problem): Float32Array[] {
   return [q!, k!, ...ofValues.map((values) => values.map((value, at) => (at % headSize < valueSize ? value : 0)))];
 }
 
-/** They take from almost none to most of the probability. */
+/** The sinks take from almost none to most of the probability. */
 const sinkLogits = [-2, 0.5, 3, 6];
 
 function run(
