@@ -12,8 +12,8 @@ import { installProblem } from '../../worker/engine/testing/native-setup.ts';
 import { skipTest } from '../../worker/engine/testing/skip.ts';
 import { formatBytes } from '../../worker/format.ts';
 import { devicelessTarget } from '../../worker/inspect/predict.ts';
-import { architectures } from '../../worker/models/hugging-face/architectures/architecture.ts';
 import { type BuildOptions, fromConfig } from '../../worker/models/hugging-face/build-model.ts';
+import { builtInModelTypes } from '../../worker/models/hugging-face/testing/fine-tune.ts';
 import { defineTraining } from '../../worker/program/define.ts';
 import { withCudaPlugin } from './cuda-plugin.ts';
 import { assertFitsItsPool, largeJobs, planExample } from './examples.ts';
@@ -181,7 +181,7 @@ describe('compiling for a GPU without one @e2e @linux', function () {
   after(() => (flags === undefined ? delete env['XLA_FLAGS'] : (env['XLA_FLAGS'] = flags)));
 
   it('has a model of every architecture', () => {
-    assert.deepEqual(new Set(Object.keys(models)), new Set(architectures.keys()));
+    assert.deepEqual(new Set(Object.keys(models)), new Set(builtInModelTypes()));
   });
 
   for (const gpu of gpuModels.filter(({ name }) => name === 'a100' || name === 'h200')) {

@@ -10,6 +10,7 @@ import { isCausal } from '../config.ts';
 import { multimodalModels } from '../multimodal.ts';
 import {
   addSmolLm3,
+  builtInModelTypes,
   type Case,
   fineTune,
   fixture,
@@ -55,20 +56,17 @@ matrix.push(
   ['gemma3-vision, with a saved table', { ...tied, ...saved }],
 );
 
-/** Copied before any test runs, because tests add architectures. */
-const builtIn = [...architectures.values()];
-
 describe('the guide to Hugging Face models', () => {
   const guide = readFileSync(join(import.meta.dirname, '../../../../docs/guides/hugging-face.md'), 'utf8');
 
   const table = guide.slice(guide.indexOf('## Supported models'), guide.indexOf('## Fine-tune with a manifest'));
   const rows = Array.from(table.matchAll(/^\| (\w[^|]*?) +\| `(\w+)`/gm), ([, family, type]) => ({ family, type }));
 
-  it('lists the type of every supported model once, and no other', () => {
-    // Such a type stands for that of its text model.
+  it('lists the type of every supported model once, and no other @integration', () => {
+    // A multimodal type stands for the type of its text model.
     const wrapped = new Set(multimodalModels.values().map(({ textType }) => textType));
     const listed = rows.map(({ type }) => type!);
-    const own = builtIn.map(({ modelType }) => modelType).filter((type) => listed.includes(type) || !wrapped.has(type));
+    const own = builtInModelTypes().filter((type) => listed.includes(type) || !wrapped.has(type));
     assert.deepEqual(listed.toSorted(), [...own, ...multimodalModels.keys()].map(String).sort());
   });
 

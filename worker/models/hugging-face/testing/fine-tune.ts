@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { TrainingState } from '../../../checkpoint/state.ts';
@@ -51,6 +52,18 @@ export const smolLm3 = join(import.meta.dirname, '../../../../deploy/examples/hu
 export const addSmolLm3 = () => loadProgram({ builtin: 'causal-lm', architecture: smolLm3 }, '/');
 export const addMixtral = () =>
   loadProgram({ builtin: 'causal-lm', architecture: join(smolLm3, '../mixtral.ts') }, '/');
+
+/**
+ * The `model_type` of each built-in architecture. A new process lists them, because earlier tests in this process may
+ * have registered other architectures.
+ */
+export function builtInModelTypes(): string[] {
+  const script = `
+    await import('${import.meta.resolve('../config.ts')}');
+    const { architectures } = await import('${import.meta.resolve('../architectures/architecture.ts')}');
+    console.log(JSON.stringify([...architectures.keys()]));`;
+  return JSON.parse(execFileSync(process.execPath, ['--input-type=module', '--eval', script], { encoding: 'utf8' }));
+}
 
 /** Compiles a program and loads its pretrained weights, as rank 0 does. */
 export async function start(program: TrainingProgram, engine: Engine, parameters: unknown = {}, batchSize = 2) {
