@@ -17,8 +17,8 @@ import { stepWork } from './step-work.ts';
 /* Estimates what a job would need or gain with other ranks, another batch size or other parameters. */
 
 /**
- * About the smallest world size at which a plan meets the budget, with the same batch per rank and whole pods.
- * Undefined if there is none. The job must have a budget.
+ * Estimates the fewest ranks with which the job meets its memory budget, which must be set. Keeps the batch size per
+ * rank, and adds only whole pods. Returns undefined if no number of ranks is enough.
  */
 export async function fewestRanks(planner: Planner): Promise<number | undefined> {
   const { request, target, machine, search, traces } = planner;
@@ -28,21 +28,21 @@ export async function fewestRanks(planner: Planner): Promise<number | undefined>
   const smallest = (await search.smallest()).strategy;
   const maxSharding = request.quantizedBits === undefined ? 'Full' : 'Hybrid';
   const kind = sharding === 'Auto' ? maxSharding : sharding;
-  // Keep the segments of a model with repeated layers, which are short already.
+  // Use as many segments as possible, unless the model has repeated layers, whose segments are short already.
   const forwardSegments = traces.training.graph.repeats ? smallest.forwardSegments : maxForwardSegments;
   const sharded =
     smallest.sharding === kind ? smallest : { ...smallest, sharding: kind, regathered: 1, forwardSegments };
   const peakAt = async (worldSize: number) => {
     const other = planner.with({ ranks: { worldSize, ranksPerPod: Math.min(worldSize, ranksPerPod) } });
     const estimate = await other.estimator.estimate(worldSize === 1 ? { ...smallest, sharding: 'None' } : sharded);
-    // More ranks have larger communicators, which shrink the budget. Count that loss towards the peak.
+    // More ranks need more memory for NCCL, which lowers the budget. Add the lost bytes to the peak instead.
     const lostBytes = budgetBytes - other.machine.deviceBytes;
     return estimate!.deviceBytes + lostBytes;
   };
   return await smallestWorldSize(peakAt, { ranksPerPod, budgetBytes });
 }
 
-/** About the largest batch size per rank that meets the budget without micro-batches, or 0. Each try takes a trace. */
+/** Estimates the largest batch size per rank that meets the budget without micro-batches. Returns 0 if none does. */
 export async function largestBatchSize(planner: Planner): Promise<number> {
   const { request, target, machine, search } = planner;
   const smallest = await search.smallest();
@@ -64,7 +64,7 @@ export async function largestBatchSize(planner: Planner): Promise<number> {
   return await largestSize(peakOf, sizes);
 }
 
-/** The job on fewer pods, which accumulate more steps so that an update has the same samples. */
+/** A way to run the job on fewer pods. More gradient accumulation keeps the global batch size the same. */
 export interface FewerPods {
   pods: number;
   gradientAccumulationSteps: number;
@@ -81,7 +81,7 @@ export async function fewerPods(planner: Planner, chosen: Candidate): Promise<Fe
   for (let pods = 1; pods * ranksPerPod < worldSize; pods++) {
     const stepsFactor = worldSize / (pods * ranksPerPod);
     const secondsToBeat = best?.updateSeconds ?? updateSeconds(chosen);
-    // Skip hopeless sizes: each accumulation step takes at least half as long as the first, which runs the optimizer.
+    // Skip pod counts that cannot win. A step without the optimizer still takes at least half the time of a full step.
     const minComputeSeconds = (stepsFactor * chosen.computeSeconds) / 2;
     if (!Number.isInteger(stepsFactor) || minComputeSeconds > secondsToBeat) continue;
     const gradientAccumulationSteps = stepsFactor * steps;
@@ -119,7 +119,7 @@ export async function withInt4(planner: Planner, chosen: Candidate): Promise<Can
 export async function explainRefusal(planner: Planner, best: Candidate, isEstimate: boolean): Promise<string> {
   const { machine, capacityBytes } = planner;
   const { deviceBytes: budgetBytes } = machine;
-  // A candidate within the budget can only have been refused for its storage.
+  // If the candidate is within the memory budget, it was refused because it needs shared checkpoint storage.
   if (best.deviceBytes <= budgetBytes) {
     const problem = 'the job fits only with memory.sharding: Full, but its pods do not share checkpoint.directory';
     return `${problem}; ${sharedStorageAdvice}`;
@@ -154,7 +154,7 @@ async function shardingRemedies(planner: Planner): Promise<Remedy[]> {
 /** The bytes that a frozen weight takes in NF4, with its share of the scales. */
 const nf4Bytes = 0.57;
 
-/** The changes to the program that would save memory, each with about the most that it can save. */
+/** Lists changes to the program that would save memory, each with an estimate of its largest possible saving. */
 function modelRemedies(
   { request, target, traces, machine, microBatchObstacle }: Planner,
   smallest: Candidate,

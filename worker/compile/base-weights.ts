@@ -6,8 +6,8 @@ import type { HostTensor, SavedModel, TensorSpec } from '../graph/saved-model.ts
 import { frozenBaseWeights, isWorthReferring } from '../models/hugging-face/base-model.ts';
 
 /*
- * Frozen weights that checkpoints only refer to are not in the state buffer. They go from the base model's files to the
- * device in rounds, through one staging buffer.
+ * A checkpoint may refer to the base model's frozen weights instead of storing them. These weights bypass the state
+ * buffer. They are loaded from the base model's files to the device in rounds, each of which fills one staging buffer.
  */
 
 /** A frozen weight, or this rank's shard of it, with the type that it has on the device. */
@@ -21,7 +21,7 @@ export function expectedBaseWeights({ pretrained }: SavedModel, layout: StateLay
   return new Set(frozenBaseWeights(pretrained, layout).map(({ name }) => name));
 }
 
-/** Enough to keep eight threads busy, and to make the barriers between the rounds negligible. */
+/** The size of one round of loading: enough to keep eight threads busy, and to make the barriers negligible. */
 const roundBytes = 64 << 20;
 
 /** A weight's size in the staging buffer. It is the same on all ranks, and a multiple of 4. */
@@ -50,7 +50,6 @@ export function planRounds(weights: readonly BaseWeight[], maxBytes = roundBytes
   });
 }
 
-/** The size of the staging buffer. */
 export function stagingBytes(rounds: readonly BaseWeight[][]): number {
   return Math.max(0, ...rounds.map((round) => round.reduce((sum, weight) => sum + stagedBytes(weight), 0)));
 }

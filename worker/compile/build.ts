@@ -108,11 +108,11 @@ export interface CompiledTraining {
   optimizerCosts: readonly string[];
   data: DataSource;
   buckets: readonly Bucket[];
-  /** Set if the count of a loss term varies with the batch. */
+  /** Set if a loss term's denominator, such as its number of unmasked tokens, varies with the batch. */
   counts: CountPlan | undefined;
   /** Set if steps with non-finite values are skipped. */
   skipVote: Bucket | undefined;
-  /** The engine for the loss counts. Reading them from an asynchronous engine would drain its queue in every step. */
+  /** The engine that computes `counts`. It is synchronous, since reading from XLA would stall it in every step. */
   countEngine: Engine;
   plan: Plan;
   update: ModelledUpdate;
@@ -135,7 +135,7 @@ export interface CompiledTraining {
   validation?: { evaluation: EvaluationPlan; monitor: Monitor };
 }
 
-/** What is needed to compute the initial state. */
+/** The parts of a training program that are needed to compute the initial state. */
 export type TracedTraining = Pick<CompiledTraining, 'initializers' | 'model'>;
 
 export type PlannedTraining = Omit<CompiledTraining, 'request' | 'data' | 'countEngine'>;
@@ -271,7 +271,7 @@ export function hostMemoryProblem(planned: PlannedTraining, pod: PodResources | 
 /** Builds the summary that is sent to the main thread and the other ranks. */
 export async function describeTraining(training: CompiledTraining): Promise<BuildSummary> {
   const { request, captured: graph, optimizer } = training;
-  // Predicting stock TensorFlow.js traces the model again, and only rank 0 reports it.
+  // Predicting the memory of stock TensorFlow.js takes another trace, so only rank 0, which reports it, does so.
   const comparesWithStock = (request.rank ?? 0) === 0 && request.engine.compiler === undefined;
   return {
     kind: 'built',

@@ -16,7 +16,7 @@ import type { Planner } from './planner.ts';
 /** The result of a search. It is all that another rank, or a later attempt, needs to build the same plan. */
 interface Choice {
   strategy: Strategy;
-  /** The peak that the pool was sized for, so that every rank gets the pool size with which the plan was verified. */
+  /** The peak that the GPU pool was sized for. All ranks use it, to get the pool in which the plan was verified. */
   reservedForBytes: number;
   autotuningBytes: number;
   /** Tells the user what the memory budget costs, if anything. */
@@ -59,7 +59,7 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
       plan = { ...choice, ...(await compile(choice.strategy)), poolBytes, isStored: true };
       // The stored choice may no longer fit, since another version of XLA may need more memory.
       if (plan.peakBytes <= machine.deviceBytes) {
-        // If only this rank's pool is too small, reserving again reports it. The rank must not choose another plan.
+        // If this rank's pool is too small, reserve again, which throws. All ranks must run the same plan.
         if (plan.peakBytes > (poolBytes ?? Infinity)) request.reservePool?.(plan.peakBytes);
         return plan;
       }
@@ -70,13 +70,13 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
     plan = { ...found.choice, ...found.plan, poolBytes: found.poolBytes };
     return plan;
   } finally {
-    // Executables are unloaded only now, so that each candidate reuses those that it shares with earlier ones.
+    // Unload executables only after the search, so that later candidates can reuse those of earlier candidates.
     const kept = new Set(plan?.computations);
     target.compiler?.unload(compiled.difference(kept));
   }
 }
 
-/** A plan that does not fit its pool due to fragmentation counts as needing this multiple of its limit. */
+/** If fragmentation keeps a plan from fitting its pool, its peak is taken to be this multiple of the limit. */
 const fragmentedExcess = 1.02;
 const maxOverestimate = 1.25;
 
@@ -89,8 +89,8 @@ async function searchAndCompile(
   const refusal = async (smallest: Candidate, isEstimated: boolean) =>
     new ConfigurationError([await explainRefusal(planner, smallest, isEstimated)], 'memoryBudget');
 
-  // Compile even if the estimate exceeds the budget a little, since it may be too high. Refuse anything larger:
-  // compiling takes minutes, and autotuning a step that exceeds the GPU could itself run out of memory.
+  // Compile even if the estimate is a little over the budget, since the estimate may be too high. Refuse a plan that is
+  // far over: compiling takes minutes, and autotuning could itself run out of GPU memory.
   const estimated = await search.choose(budgetBytes);
   const promisingBytes = target.compiler ? Math.min(maxOverestimate * budgetBytes, capacityBytes) : Infinity;
   const isWorthCompiling = canRun(estimated, { ...machine, deviceBytes: Math.max(budgetBytes, promisingBytes) });

@@ -16,14 +16,14 @@ import { withWholeFeeds } from './rewrites/micro-batches.ts';
 import { type ModelledUpdate, timeOfUpdate, type WeightedUpdate } from './update-operations.ts';
 
 /*
- * Estimates a strategy by building its plan without compiling it. A deep model of equal layers is built at two shallow
- * depths instead, since every figure grows linearly with the depth: the memory in each phase of the step, the
- * computation and the communication. The work of an estimate thus does not depend on the depth.
+ * Estimates a strategy by building its plan without compiling it. For a deep model of identical layers, it builds two
+ * shallow versions and extrapolates, because memory, computation and communication all grow linearly with the depth. An
+ * estimate thus takes the same time at any depth.
  */
 
 /** The figures of one plan that was built. */
 interface Sample {
-  /** The peak of live bytes in each phase. They are kept apart because they grow with the depth at different rates. */
+  /** The peak live bytes of each phase of the step. Each phase's peak grows with the depth at its own rate. */
   peaks: ReadonlyMap<string, number>;
   residentBytes: number;
   /** See `stepHostBytes`. */
@@ -74,7 +74,7 @@ export class Estimator {
     };
   }
 
-  /** The models from which a strategy's time on other links is estimated. The strategy must apply to the model. */
+  /** The data for predicting a strategy's time on any network. The strategy must apply to the model. */
   async updates(strategy: Strategy): Promise<WeightedUpdate[]> {
     return updatesOf((await this.#samplesOf(strategy))!);
   }
@@ -159,15 +159,15 @@ function updatesOf(samples: Samples): WeightedUpdate[] {
 }
 
 /**
- * Two shallow depths, in periods, with the weights that extrapolate from them to the whole model. Both end in the same
- * segments as the whole model. Undefined if building both would be as much work as building the whole model.
+ * Picks two shallow depths, counted in repeated groups of layers (periods), and the weights that extrapolate them to
+ * the full depth. Both models end in the same segments as the full model. Undefined if this would save no work.
  */
 function shallowDepths(repeats: Repeats, forwardSegments: number): { periods: number; weight: number }[] | undefined {
   const segmentBlocks = blocksPerSegment(repeats, forwardSegments);
   // A cycle is the smallest number of periods that fills whole segments.
   let cycle = 1;
   while ((cycle * repeats.blocks) % segmentBlocks !== 0) cycle += 1;
-  // Build at least two segments, because the first is not typical.
+  // Build at least two segments, because the first segment differs from the later ones.
   let fewer = repeats.count % cycle;
   while (fewer * repeats.blocks < 2 * segmentBlocks) fewer += cycle;
   const more = fewer + cycle;
@@ -179,7 +179,7 @@ function shallowDepths(repeats: Repeats, forwardSegments: number): { periods: nu
   ];
 }
 
-/** Writes a strategy that treats layers differently as a weighted sum of strategies that treat all layers alike. */
+/** Splits a strategy with a fractional value into a weighted sum: level 2.25 is 0.75 × level 2 + 0.25 × level 3. */
 function uniformStrategies(strategy: Strategy): { strategy: Strategy; weight: number }[] {
   const dimension = (['recomputation', 'regathered'] as const).find((name) => !Number.isInteger(strategy[name]));
   if (dimension === undefined) return [{ strategy, weight: 1 }];
@@ -191,9 +191,9 @@ function uniformStrategies(strategy: Strategy): { strategy: Strategy; weight: nu
 }
 
 /**
- * The peak memory of each phase, which is one layer's part of one pass. The repeated layers and all later ones are
- * numbered from the end, so that a phase has the same name at every depth. The first repeated segment is left out,
- * since a deeper model has a typical segment in its place.
+ * The peak memory of each phase. A phase is the forward or backward work of one layer. From the first repeated layer
+ * on, layers are numbered from the end of the model, so that a phase has the same name at every depth. The first
+ * repeated segment is left out, because it differs from the later ones.
  */
 function peaksByPhase(graph: Graph, plan: Plan, nodeBytes: (node: Node) => number, forwardSegments: number) {
   const repeats = graph.repeats!;

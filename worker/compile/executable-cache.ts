@@ -12,7 +12,7 @@ import { codeOf } from '../io/storage/storage-error.ts';
 
 const checksumBytes = 32;
 
-/** Entries and their temporary files. Eviction ignores all other files. */
+/** Matches the names of cache entries and their temporary files. Eviction ignores all other files. */
 const ownFile = /^[0-9a-f]{64}\.xla(\.[0-9a-f-]+\.tmp)?$/;
 
 export const defaultCacheDirectory = (env: NodeJS.ProcessEnv) => cacheRoot(env, 'executables');
@@ -52,7 +52,7 @@ export function openExecutableCache(
   const fileOf = (key: string) => joinLocation(directory, `${key}.xla`);
   let hasFailed = false;
   const attempt = async <T>(verb: string, operation: () => Promise<T>) => {
-    // S3 is skipped after an error, because its retries delay the start. A read-only directory is still useful.
+    // After an error, stop using S3, whose retries delay the start. Keep using a directory, which may be read-only.
     if (hasFailed && isS3(directory)) return undefined;
     return await operation().catch(({ message }: Error) => {
       if (!hasFailed)
@@ -87,7 +87,7 @@ function inObjectStore(directory: string, storage: Storage): Entries {
   };
 }
 
-/** Avoids `Storage`, so as to read a file consistently while another process replaces it, and to record its use. */
+/** Cache entries in a directory. Unlike `Storage`, it reads safely during a replacement, and records each use. */
 function inDirectory(directory: string, maxBytes: number): Entries {
   return {
     async read(file) {

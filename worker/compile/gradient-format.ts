@@ -6,7 +6,7 @@ import type { PlanTarget } from './plan-target.ts';
 import { hasSeveralPods } from './planned-sharding.ts';
 import { shardableWeights } from './segments/all-gathers.ts';
 
-/** The format in which gradients travel. */
+/** The format in which gradients are sent between ranks. */
 export interface GradientFormat extends Pick<StepOptions, 'gradientType' | 'quantizedBits'> {
   /** Messages about the requested settings that have no effect. */
   ignored: string[];
@@ -19,7 +19,7 @@ export interface GradientFormat extends Pick<StepOptions, 'gradientType' | 'quan
  */
 export function gradientFormatOf(requested: SearchOptions, graph: Graph, { compiler }: PlanTarget): GradientFormat {
   const { gradientType = 'f32', quantizedBits, sharding, ranks, singleRank } = requested;
-  // Only XLA rounds gradients. `chooseEngine` warns if another engine is asked to.
+  // Only XLA can send gradients in bfloat16. `chooseEngine` warns if a job requests that from another engine.
   const mayRound = !singleRank && compiler !== undefined;
   if (quantizedBits === undefined) return { gradientType: mayRound ? gradientType : 'f32', quantizedBits, ignored: [] };
 

@@ -29,12 +29,12 @@ interface State {
 export function stateHostBytes(state: State, { worldSize, ranksPerPod, device, precision }: Machine): number {
   const layout = stateLayout(state);
   const { stored, referenced } = splitFrozen(layout.frozen ?? [], [...state.baseWeights]);
-  // Every pod counts the in-memory snapshot, since all have the same request, although at most two ranks hold it.
+  // At most two ranks hold the in-memory snapshot, but all pods have the same memory request, so all count it.
   const snapshotBytes = worldSize === 1 || shardCount(layout) ? 0 : totalBytes(layout.tensors);
   const typed = referenced.map((each) => ({ ...each, isBfloat16: precision === 'bfloat16' && each.shape.length > 1 }));
   // XLA copies what it sends to a GPU into page-locked memory.
   const loadBytes = (device === 'gpu' ? 2 : 1) * stagingBytes(planRounds(typed));
-  // Rank 0, but no other rank of its pod, holds one whole tensor while it exports sharded weights.
+  // Only rank 0 holds a whole tensor while it exports sharded weights, so spread its size over the pod's ranks.
   const largestBytes = allTensors(state.initializers).reduce((most, each) => Math.max(most, totalBytes([each])), 0);
   const exportBytes = hasShardedWeights(layout) ? Math.ceil(largestBytes / ranksPerPod) : 0;
   const heldBytes = totalBytes([...layout.tensors, ...stored]);
@@ -47,18 +47,18 @@ interface Step {
   sharding: PlannedSharding;
   device: 'cpu' | 'gpu';
   optimizer: OptimizerOptions;
-  /** Whether the counts of the loss terms are computed from the batches of the next window. */
+  /** Whether batches are loaded one accumulation window early, to count their tokens. See step/loss-scales.ts. */
   countsAhead: boolean;
 }
 
-/** The prefetched batches and, on a CPU, the buffers in which gradients are reduced. */
+/** The host memory of a step: prefetched batches and, on a CPU, the buffers in which gradients are reduced. */
 export function stepHostBytes(step: Step, worldSize: number): number {
   if (step.device === 'gpu' || worldSize === 1) return readAheadBytes(step);
   const allReducedBytes = gradientBuckets(step.buckets).reduce((sum, { elements }) => sum + 4 * elements, 0);
   return readAheadBytes(step) + (step.sharding.kind === 'None' ? allReducedBytes : communicationBytes(step.graph));
 }
 
-/** The prefetch queue, and the two accumulation windows that are held to count the loss terms ahead. */
+/** The host memory of the prefetch queue and, with `countsAhead`, of the batches of two accumulation windows. */
 export function readAheadBytes({ graph, optimizer, countsAhead }: Step): number {
   const { slots, bytes } = queueSize(feedSpecs(graph));
   const heldBatches = countsAhead ? 2 * (optimizer.gradientAccumulationSteps ?? 1) : 0;

@@ -32,8 +32,8 @@ export function stateInitializers(
 }
 
 /**
- * The parts of the state that a rank holds under a plan. The state buffer, initialization and checkpoints follow from
- * this alone.
+ * The tensors and shards that a rank holds under a plan. This layout determines the state buffer, the initialization
+ * and the contents of checkpoints.
  */
 export function stateLayout(
   { initializers, sharding }: { initializers: StateInitializers; sharding: PlannedSharding },

@@ -33,7 +33,7 @@ export interface Speeds {
   kernelSeconds: number;
   /** The time to launch a segment, including the cost of the fusion that is lost at its borders. */
   segmentSeconds: number;
-  /** The overhead of a sharded step's collective. On a CPU, it wakes all ranks' channel threads, which share cores. */
+  /** The fixed time of each collective in a sharded step. On a CPU, it is spent waking communication threads. */
   collectiveSeconds: number;
   /** The time between two steps, for loading a batch and reporting. It is 0 on a GPU, which computes meanwhile. */
   stepSeconds: number;
@@ -47,19 +47,17 @@ export interface MachineOptions extends MemoryOptions {
   ranks?: PodRanks;
   /** `communication.bandwidth`. */
   bitsPerSecond?: number | undefined;
-  /** Replaces figures of the link. */
+  /** Overrides the assumed properties of the network. */
   link?: LinkOverrides | undefined;
   pod?: PodResources | undefined;
   /** See `memory.sharding`. Defaults to `Auto`. */
   sharding?: ShardingKind | 'Auto' | undefined;
 }
 
-/** Ordinary Ethernet. */
+/** The network that is assumed by default: ordinary Ethernet. */
 const defaultLink = { bitsPerSecond: 25e9, latencySeconds: 50e-6 };
 
-/**
- * The shares of a GPU's published peaks that kernels reach, fitted to the step times of an H200 in docs/benchmarks.md.
- */
+/** The fractions of a GPU's published peaks that kernels reach. Fitted to the H200 times in docs/benchmarks.md. */
 const gpuEfficiency = { matmul: 0.65, attention: 0.3, memory: 0.55 };
 /** NCCL's bus bandwidth on 8 H100 is 370 of NVLink's 450 GB/s (NVIDIA/nccl-tests#212). */
 const gpuLinkEfficiency = 0.82;
@@ -89,7 +87,7 @@ export function machineOf(
     deviceBytes: options.budgetBytes ?? Infinity,
     // By default, assume that a node has at least as much host memory as GPU memory.
     hostBytes: memoryBytes ?? ranksPerPod * (gpu?.memoryBytes ?? Infinity),
-    // If the user chose `Full`, the operator and the workers check the storage.
+    // If the user chose `Full`, assume shared storage: the operator and the workers verify it.
     hasSharedStorage: hasSharedStorage || options.sharding === 'Full',
     // A CPU request is a minimum, so a rank with less than one core usually still gets one.
     speeds: gpu ? gpuSpeeds(gpu, precision) : cpuSpeeds(Math.max(1, cpus / ranksPerPod)),

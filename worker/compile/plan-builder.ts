@@ -38,7 +38,7 @@ export interface Traces {
   evaluation: EvaluationGraph | undefined;
   /** The signatures of the training graph's layers. See `layerSignatures`. */
   signatures: readonly string[];
-  /** The graphs that are derived from each graph, by the JSON of a `Derivation`. Undefined if that does not apply. */
+  /** A cache of rewritten graphs, by source graph and `Derivation` as JSON. Undefined marks an impossible rewrite. */
   derived: Map<Graph, Map<string, Graph | undefined>>;
 }
 
@@ -114,7 +114,7 @@ export class PlanBuilder {
       : eagerStep(graph, optimizer, options);
   }
 
-  /** Orders validation, which takes one micro-batch at a time. Undefined if the program has no validation. */
+  /** Orders the nodes of validation, which runs one micro-batch at a time. Undefined without validation. */
   async orderEvaluation(
     { microBatches, lossChunks }: Strategy,
     { gathers }: OrderedStep,
@@ -158,7 +158,7 @@ export class PlanBuilder {
     });
     const folded = traced && this.#folded(traced, periods);
     if (folded === undefined) return undefined;
-    // A sharded step needs no accumulators, since it accumulates its gradients in their shards.
+    // A sharded step needs no accumulator variables, because it sums its gradients directly in their shards.
     const accumulates =
       sharding === 'None' && microBatches * (this.traces.optimizer.gradientAccumulationSteps ?? 1) > 1;
     return this.#derive(folded, { kind: 'step', lossChunks, accumulates }, () => {
@@ -202,7 +202,7 @@ export class PlanBuilder {
   }
 }
 
-/** For `catch`: the model was traced once already, so a GraphError means that its batch size is hard-coded. */
+/** Swallows a GraphError from tracing another batch size, which means that the model hard-codes its batch size. */
 export function ignoreFixedBatchSize(error: unknown): undefined {
   if (!(error instanceof GraphError)) throw error;
 }

@@ -10,9 +10,9 @@ export interface CountPlan {
   graph: Graph;
   schedule: Schedule;
   terms: number;
-  /** Whether the loss is one counted term and nothing else. */
+  /** Whether the loss is a single sum divided by its count, with no other terms. */
   isSingleMean: boolean;
-  /** All-reduces the counts. It follows the gradient buckets. Undefined for a single rank. */
+  /** The bucket that all-reduces the counts. Its id follows the gradient buckets. Undefined for a single rank. */
   bucket: Bucket | undefined;
 }
 

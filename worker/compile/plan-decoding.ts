@@ -34,8 +34,8 @@ export interface DecodingRequest extends Pick<CompletionOptions, 'model' | 'maxN
 const maxCacheBytes = { cpu: 2 ** 29, gpu: 2 ** 31 };
 
 /**
- * Every pass reads all weights, which takes about as long as computing this many tokens. Gathering sharded weights
- * takes longer still.
+ * The fixed cost of a pass, in tokens: reading all weights takes about as long as computing this many tokens. If the
+ * weights must be all-gathered first, the cost is `gatherSlowdown` times higher.
  */
 const tokensPerWeightRead = { cpu: 48, gpu: 256 };
 const gatherSlowdown = 64;
@@ -77,9 +77,9 @@ export async function planDecoder(
 }
 
 /**
- * Chooses the fastest chunk length. One graph serves both the prompts and the new tokens, to spare tracing and
- * compiling a second. With chunks of C tokens, it runs promptLength / C + maxNewTokens times, each at a fixed cost plus
- * its tokens.
+ * Chooses the fastest chunk length C. One graph processes both the prompts and the new tokens, which saves a second
+ * compilation. The graph runs promptLength / C + maxNewTokens times, and each run costs a fixed time plus the time of C
+ * tokens.
  */
 function fastestShape(
   training: CompiledTraining,
@@ -93,7 +93,7 @@ function fastestShape(
   return { batchSize: prompts, chunkLength, maxLength: promptLength + maxNewTokens };
 }
 
-/** The most rows of logits that validation holds at once, which the memory budget covers. */
+/** The most rows of logits that validation holds at once. The memory budget already has room for that many. */
 function headRowsOf(training: CompiledTraining): number {
   const { request, validation } = training;
   const { batchSize, lossChunks } = validation?.evaluation ?? { ...request, lossChunks: 1 };

@@ -15,7 +15,7 @@ export interface EvaluationPlan extends EvaluationGraph {
   /** The graph of single kernels. It differs from `graph` if that is segmented. */
   captured: Graph;
   schedule: Schedule;
-  /** With sharded weights, a rank without a batch runs this while others run `schedule`. */
+  /** Only the all-gathers of `schedule`. With sharded weights, a rank that has run out of batches runs this. */
   idle: Schedule | undefined;
   /** Maps frozen weights, shards and buffers in this graph to the same values in the training graph. */
   shared: ReadonlyMap<ValueId, ValueId>;
@@ -28,7 +28,7 @@ export interface EvaluationPlan extends EvaluationGraph {
 
 export interface OrderedEvaluation {
   graph: Graph;
-  /** Validation shares the variables and frozen weights of the `trained` graph. */
+  /** Plans the memory of validation, which shares the variables and frozen weights of the `trained` graph. */
   plan: (trained: Graph, bytesOf: PlanTarget['bytesOf']) => EvaluationPlan;
 }
 
@@ -48,7 +48,7 @@ export function withRepeatsOf({ repeats, layerCount }: Graph, graph: Graph): Gra
   return repeats && graph.layerCount === layerCount ? { ...graph, repeats } : graph;
 }
 
-/** Orders validation. `lossChunks` has no effect if a metric needs all logits at once. */
+/** Orders the nodes of validation. `lossChunks` has no effect if a metric needs all logits at once. */
 export function orderEvaluation(
   { graph: captured, metrics }: EvaluationGraph,
   { compiler }: PlanTarget,

@@ -23,15 +23,14 @@ export interface StepOptions {
   recycling: boolean;
   /** The world size is 1, so there is no all-reduce. */
   singleRank?: boolean;
-  /** If positive, even a single rank collects its gradients in buckets, so that they can be checked before updates. */
+  /** If positive, even a single rank collects its gradients in buckets, to check that they are finite. */
   maxSkippedSteps?: number | undefined;
   /** The job has `steps: 0`. Its step then only lays out the weights: it has no events, and nothing to compile. */
   onlyEvaluates?: boolean;
   /** Defaults to one rank. */
   ranks?: PodRanks;
-  /** Defaults to `None`. The others need XLA. */
+  /** Defaults to `None`. Any other kind needs XLA. */
   sharding?: ShardingKind | undefined;
-  /** Overrides the default bucket sizes. */
   bucketSizes?: BucketSizes;
   /** The element type in which XLA all-reduces gradients or, with sharding, sends them between pods. Default: f32. */
   gradientType?: 'f32' | 'bf16';
@@ -56,7 +55,7 @@ export interface OrderedStep {
   /** The forward and the recomputed work of one micro-batch. */
   recomputation: RecomputedWork;
   secondsOf: (node: Node, speeds: Speeds) => number;
-  /** `globalNormBytes` is the part of the peak that is due to gradients waiting for their global norm, if known. */
+  /** Plans the memory. `globalNormBytes` is the part of the peak due to clipping by global norm, if known. */
   plan: (bytesOf: PlanTarget['bytesOf']) => { plan: Plan; globalNormBytes: number };
 }
 
@@ -88,7 +87,7 @@ export function eagerStep(captured: Graph, optimizer: OptimizerOptions, options:
     return { plan: planned, globalNormBytes: planned.peak.bytes - withoutNorm.peak.bytes };
   };
   const costs = eagerCosts(graph);
-  // A copy of a forward node writes values that the captured graph does not have.
+  // Find the recomputed nodes. Their outputs are new values, whose ids follow those of the captured graph.
   const copies = graph.nodes.filter(({ outputs: [output = -1] }) => output >= captured.values.length);
   const forward = graph.nodes.filter(({ role }) => role === 'forward');
   const recomputation = { forward: forward.map(costs.workOf), recomputed: copies.map(costs.workOf) };
@@ -118,9 +117,9 @@ export function segmentedStep(
   const { worldSize = 1, ranksPerPod = 1 } = ranks ?? {};
   const sharding = { ...plannedSharding(captured, kind, ranks), ...(quantizedBits && { quantizedBits }) };
   const hasMicroBatches = microBatches * (optimizer.gradientAccumulationSteps ?? 1) > 1;
-  // If a rank has a whole working copy, keeping a second copy for the backward pass would save no communication.
+  // If a rank's working copy holds whole weights, gathering them again needs no communication, so always do so.
   const regathered = sharding.frozenShards === 1 ? 1 : (options.regathered ?? 0);
-  // GPUs cut their buckets at run time, when the link and the segments have been timed. See schedule/launches.ts.
+  // On GPUs, buckets are split at run time, once the link and the segments are timed. See schedule/launches.ts.
   const maxBucketBytes = bucketSizes?.maxBytes ?? (device === 'gpu' ? 2 ** 40 : defaultMaxBucketBytes);
   const skipsNonFinite = Boolean(maxSkippedSteps);
   const allReduce = singleRank && !skipsNonFinite ? undefined : { worldSize, gradientType, maxBucketBytes };
@@ -150,7 +149,7 @@ export function segmentedStep(
   return { graph, nodes, buckets, sharding, gathers, recomputation: step.recomputation, secondsOf, plan };
 }
 
-/** What a kind of sharding divides among the ranks. */
+/** Determines which tensors a kind of sharding splits, and into how many shards. */
 export function plannedSharding(captured: Graph, kind: ShardingKind, ranks: PodRanks | undefined): PlannedSharding {
   if (kind === 'None') return { kind, shards: 1, frozenShards: 1, weights: new Set() };
   const frozenShards = workingShards(kind, ranks);

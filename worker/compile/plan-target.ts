@@ -43,7 +43,7 @@ export function targetOf(engine: Engine): PlanTarget {
 export interface MemoryOptions {
   /** The limit for the predicted peak of a rank. By default there is none. */
   budgetBytes?: number | undefined;
-  /** The budget that the job would have on other ranks, whose communicators take more or less of a GPU. */
+  /** The budget that the job would have with another number of ranks. NCCL's memory depends on that number. */
   budgetBytesOn?: (ranks: Ranks) => number;
   /** `memory.budget`, which may exceed what the GPU allows. */
   requestedBudgetBytes?: number | undefined;
@@ -55,18 +55,18 @@ export interface MemoryOptions {
   reservePool?: ((peakBytes: number, autotuningBytes?: number) => number) | undefined;
 }
 
-/** A plan's predicted peak, and the pool that it got. */
+/** A plan's predicted peak, and the size of the GPU memory pool that was reserved for it. */
 export interface PoolSizes {
   peakBytes: number;
   poolBytes: number;
 }
 
-/** The smallest pool. Opening the GPU compiles a tiny convolution, whose autotuning takes 64 MiB of red zones. */
+/** The smallest pool. Opening the GPU autotunes a tiny convolution, which takes 64 MiB of guard memory. */
 const minPoolBytes = 128 * 2 ** 20;
 
 /**
  * Resolves `memory.budget`. There is no default on a CPU, and no budget exceeds the capacity of a GPU.
- * @param pool is reserved for the plan. Without it, the pool is only sized, as on a GPU that is otherwise free.
+ * @param pool the GPU pool to reserve. Without it, only the pool's size is computed, assuming an idle GPU.
  * @param onReserved is called even if the pool is too small
  */
 export function memoryOptionsOf(

@@ -1,7 +1,6 @@
 import type { ShardingKind } from '@hayate/crds/memory.ts';
 import type { QuantizedBits } from '../engine/block-quantization.ts';
 
-/** What a plan shards. */
 export interface PlannedSharding {
   kind: ShardingKind;
   /** Rank r holds shard r of all optimizer slots, and of the trained `weights`. */
@@ -24,7 +23,7 @@ export function hasSeveralPods({ worldSize, ranksPerPod = 1 }: PodRanks = { worl
   return worldSize > ranksPerPod;
 }
 
-/** The number of ranks that share one working copy of the weights. Frozen weights exist only in that copy. */
+/** The number of ranks over which the working copy of the weights, which all-gathers start from, is sharded. */
 export function workingShards(kind: ShardingKind, { worldSize, ranksPerPod = 1 }: PodRanks = { worldSize: 1 }): number {
   return { None: 1, Optimizer: 1, Hybrid: ranksPerPod, Full: worldSize }[kind];
 }

@@ -19,8 +19,8 @@ import type { PlanTarget } from './plan-target.ts';
 import { microBatchObstacle } from './rewrites/micro-batches.ts';
 
 /**
- * A traced program on a machine. `search` finds the best strategy by the estimates of `estimator`, and `builder` builds
- * its plan. See choose-plan.ts for how they work together.
+ * Holds a traced program and the machine that it will run on. `search` finds the best strategy, using the estimates of
+ * `estimator`. `builder` then builds that strategy's plan. See choose-plan.ts.
  */
 export class Planner {
   /** The request, with the gradient format that applies instead of the requested one. */
@@ -73,9 +73,7 @@ export class Planner {
     this.search = new ShardingSearch(options, this.estimator, this.machine);
   }
 
-  /**
-   * A planner for the same program and batch per rank, with other options or another target that gives the same trace.
-   */
+  /** A planner with other options or another target. It reuses the trace, so the changes must not affect the graph. */
   with(changes: Partial<PlannerOptions> & { gradientAccumulationSteps?: number }, target = this.target): Planner {
     const { gradientAccumulationSteps, ...options } = changes;
     const { budgetBytes, budgetBytesOn } = this.#requested;

@@ -33,8 +33,8 @@ export function stepWork(graph: Graph, gpu: string | undefined, precision: Engin
 }
 
 /**
- * Attention counts as in PaLM (arXiv:2204.02311, appendix B), so that the result is comparable: a causal mask saves
- * nothing, and the scores that the gradient recomputes are free.
+ * A node's multiply-accumulates for model FLOPs utilization. Attention is counted as in PaLM (arXiv:2204.02311,
+ * appendix B): in full despite a causal mask, and without the scores that its gradient recomputes.
  */
 function modelMacs(graph: Graph, node: Node): number {
   const macs = macCount(graph, { ...node, attrs: { ...node.attrs, causal: false } });

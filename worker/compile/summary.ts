@@ -73,7 +73,7 @@ export interface BuildSummary {
   hasCallbacks?: boolean;
 }
 
-/** The data for telling whether `memory.sharding: Auto` would choose another strategy on another link. */
+/** The data for checking whether `memory.sharding: Auto` would choose another strategy at another bandwidth. */
 export interface ShardingComparison {
   machine: Machine;
   chosen: ComparedPlan;

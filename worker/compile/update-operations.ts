@@ -22,7 +22,7 @@ export interface ModelledUpdate {
   operations: readonly Operation[];
 }
 
-/** A term of a weighted sum of updates, which stands for the update of a deeper model. See estimator.ts. */
+/** One shallow model's update and its weight. The weighted sum approximates the full model. See estimator.ts. */
 export interface WeightedUpdate {
   weight: number;
   update: ModelledUpdate;
@@ -44,7 +44,7 @@ export function timeOfUpdate(terms: readonly WeightedUpdate[], machine: Machine)
     waitedSeconds += weight * predictUpdate(operations, plan, constants).waitedSeconds;
     if (terms.length > 1) linkSeconds += weight * predictUpdate(scaled(operations, 0), plan, constants).seconds;
   }
-  // Also bound the wait by the link's time, since a shallow model's head can hide traffic that a deep one's cannot.
+  // Wait at least for the traffic that exceeds the computation. Extrapolating from shallow models can give less.
   return { computeSeconds, exposedSeconds: Math.max(0, waitedSeconds, linkSeconds - computeSeconds) };
 }
 
@@ -63,10 +63,10 @@ export interface PlannedUpdate {
   isDrained: boolean;
 }
 
-/** A placeholder for the time of host work and of an eager engine's updates, which only a measurement can tell. */
+/** A negligible time for host work and for an eager engine's updates, which the cost model cannot estimate. */
 const nominalSeconds = 1e-9;
 
-/** What a rank does in one optimizer update, as `predictUpdate` takes it. */
+/** Lists the operations of a rank in one optimizer update, as the input for `predictUpdate`. */
 export function updateOperations(
   planned: PlannedUpdate,
   secondsOf: (node: Node, speeds: Speeds) => number,

@@ -53,12 +53,12 @@ export function chooseAttention(
   if (cudnnRefusal !== undefined) return plain(`cuDNN refused it: ${cudnnRefusal}`);
 
   if (mask === undefined && positions === undefined) {
-    // This rule is the frontend's.
+    // This rule comes from the cuDNN frontend.
     if (window !== undefined && queries > keys) return plain('a sliding window needs at least as many keys as queries');
     return { kernel: 'cudnn', masking: 'none' };
   }
-  // JAX requires Hopper or newer for offsets, which are 32-bit. Deterministic jobs avoid offsets, because their
-  // backward pass may then store T² scores for each document.
+  // Offsets need Hopper or newer, as in JAX, and must fit in 32 bits. Deterministic jobs avoid offsets, because the
+  // deterministic backward pass may store T² scores for each document.
   const takesOffsets = computeCapability >= 9 && !deterministic && elementsOf(q.shape) < 2 ** 31;
   if (mask === undefined && maxDocuments !== undefined && takesOffsets) return { kernel: 'cudnn', masking: 'offsets' };
   // JAX requires even lengths with a bias. Hopper is exempt, because the GPU tests pass with odd lengths on an H200.

@@ -5,8 +5,8 @@
  * The vector is padded with zeros to an even number of blocks of 64 values. A block's scale is its largest magnitude
  * divided by the largest level (7 or 127), rounded to bfloat16. Each value is stored as the nearest level, in two's
  * complement. The product of a level and a scale is exact in float32, so all processors decode the same bits, whether
- * or not they fuse it with an addition. A block with NaN or infinity has a scale that is not finite, and so decodes to
- * values that are not.
+ * or not they fuse it with an addition. A block with NaN or infinity has a non-finite scale, and so decodes to
+ * non-finite values.
  *
  * The encoding is a row of 32-bit words: the levels of all blocks, then their scales. Both are interleaved for vector
  * instructions. With w words per block, word j holds the levels j, j + w, j + 2w, … of its block, from the lowest bits.

@@ -19,7 +19,7 @@ export function tensorBytes({ shape, type }: TensorType): number {
 
 /** A buffer on which collectives run. */
 export interface CommunicationBuffer extends TensorType {
-  /** Buffers of one region share their memory, so writing to one loses the contents of the others. */
+  /** Buffers with the same region share their memory, so writing to one overwrites the others. */
   region?: number | undefined;
 }
 

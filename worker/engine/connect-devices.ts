@@ -8,9 +8,9 @@ import { type DeviceAllReduce, type Diagnostics, type MemoryPool } from './engin
 /* What GPUs do after they connect and before they train. All ranks call these functions at the same time. */
 
 /**
- * Runs each distinct collective of a plan once. NCCL allocates a connection's buffers when an algorithm first uses it,
- * and chooses the algorithm by kind and size, so a shortage would otherwise appear during training. Throws like
- * {@link DeviceAllReduce.check}.
+ * Runs each distinct collective of a plan once, so that NCCL runs out of memory now rather than during training. NCCL
+ * allocates buffers on the first use of each algorithm, and picks the algorithm by the collective's kind and size.
+ * Throws like {@link DeviceAllReduce.check}.
  */
 export function warmUpCollectives(allReduce: DeviceAllReduce, buckets: readonly Bucket[]): void {
   const distinct = new Map(
@@ -21,13 +21,13 @@ export function warmUpCollectives(allReduce: DeviceAllReduce, buckets: readonly 
     allReduce.start({ bucket: 0, phase, level, first: 0, elements }, tensor!);
     allReduce.join(0);
   }
-  // Allocating waits for the collectives, and gives their buffer back to the pool.
+  // Allocating an empty list waits for the collectives, and returns their buffer to the pool.
   allReduce.allocate([]);
   allReduce.check();
 }
 
 /**
- * Checks that the GPU has room for the executables, which the driver allocates only when they first run.
+ * Checks that the GPU has room for the executables. The driver allocates their memory only when they first run.
  * @throws EngineError `outOfMemory` if the free memory is less than the allowance for executables
  */
 export function requireRoomForExecutables({ executablesBytes }: MemoryAccount, pool: MemoryPool): void {
@@ -40,7 +40,7 @@ export function requireRoomForExecutables({ executablesBytes }: MemoryAccount, p
 
 /** The measured sizes, 4 KiB to 256 MiB. Beyond that, time is nearly proportional to size even on InfiniBand. */
 const sizesBytes = Array.from({ length: 9 }, (_, at) => 4096 * 4 ** at);
-/** Once an all-reduce takes this long, its latency is negligible, and larger sizes would only delay the start. */
+/** Measuring stops once an all-reduce takes this long. Latency is then negligible, so larger sizes add nothing. */
 const longSeconds = 0.015;
 const rounds = 3;
 /** The timed all-reduces run back to back, as in training. An untimed one before them synchronizes the ranks. */

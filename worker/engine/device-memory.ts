@@ -1,11 +1,11 @@
 import { formatBytes } from '../format.ts';
 
 /*
- * The account of a rank's GPU memory. XLA allocates from one pool, which also holds the buffers of the collectives. The
- * driver allocates the rest, and tells nobody in advance how much, so each part of it has an allowance.
+ * How a rank's GPU memory is divided. XLA allocates from one pool, which also holds the buffers of the collectives. The
+ * CUDA driver allocates more memory outside the pool. That amount is not known in advance, so an estimate (an
+ * allowance) is set aside for each of its uses.
  */
 
-/** The memory of a rank's GPU. */
 export interface GpuMemory {
   /** See {@link nominalBytesOf}. */
   totalBytes: number;
@@ -28,13 +28,13 @@ export interface Allowances {
   communicatorsBytes: number;
 }
 
-/** Everything that a rank holds on its GPU. */
+/** A breakdown of all memory that a rank holds on its GPU. */
 export interface MemoryAccount extends Allowances {
   totalBytes: number;
   poolBytes: number;
   /** The predicted peak within the pool. */
   peakBytes: number;
-  /** The part of the peak on which collectives run. */
+  /** The part of `peakBytes` that the buffers of collectives take. */
   collectiveBytes: number;
 }
 
@@ -50,9 +50,9 @@ export function nominalBytesOf(reportedBytes: number): number {
 }
 
 /**
- * Each allowance is a share of the GPU, up to a limit: a smaller GPU has fewer multiprocessors and links, and runs
- * smaller models. A communicator took about 1.3 GiB on an H100 with NVLink SHARP (openxla/xla#9845). Qwen3-30B-A3B
- * loads up to 1,900 executables, which are assumed to take 1 MiB each. The GPU report checks all but NCCL's.
+ * The memory set aside for each use outside the pool, as a share of the GPU with an upper limit. A communicator took
+ * about 1.3 GiB on an H100 with NVLink SHARP (openxla/xla#9845). Qwen3-30B-A3B loads up to 1,900 executables, which are
+ * assumed to take 1 MiB each. The GPU report checks the first two figures, but not the communicator's.
  */
 const allowances = {
   context: { share: 0.05, maxBytes: 1.25 * gib },
@@ -106,9 +106,9 @@ export function autotuningBytesOf(operandSizes: readonly number[], resultSizes: 
 const maxPoolHeadroom = { bytes: 2 * gib, share: 1 / 8 };
 
 /**
- * The size of the pool for a plan. At most half of the spare capacity goes to the pool, since the allowances may be
- * underestimated just as the plan may. A small job thus also leaves most of the GPU to other processes.
- * @param autotuningBytes what autotuning the plan's largest op takes. The pool holds nothing else during compilation.
+ * The size of the pool for a plan: the planned peak plus headroom. The headroom takes at most half of the spare memory,
+ * because the driver may also need more than was estimated. A small job leaves most of the GPU to other processes.
+ * @param autotuningBytes the memory to autotune the plan's largest op. The pool holds nothing else during compilation.
  */
 export function poolBytesOf(plannedBytes: number, capacityBytes: number, autotuningBytes = 0): number {
   if (plannedBytes >= capacityBytes) return capacityBytes;
@@ -117,7 +117,7 @@ export function poolBytesOf(plannedBytes: number, capacityBytes: number, autotun
   return Math.max(usualBytes, Math.min(autotuningBytes, capacityBytes));
 }
 
-/** The parts of an account, which add up to the GPU's memory. */
+/** Splits the GPU's memory by use. The parts add up to the total. */
 export function partsOf(account: MemoryAccount) {
   const { totalBytes, poolBytes, peakBytes, collectiveBytes } = account;
   const { contextBytes, executablesBytes, communicatorsBytes } = account;
@@ -133,7 +133,7 @@ export function partsOf(account: MemoryAccount) {
   };
 }
 
-/** One sentence with all sizes of an account, without a period. */
+/** Describes the breakdown of the GPU's memory in one sentence, without a period. */
 export function describeAccount(account: MemoryAccount): string {
   const { totalBytes, poolBytes, peakBytes, collectiveBytes } = account;
   const { contextBytes, executablesBytes, communicatorsBytes } = account;

@@ -115,11 +115,10 @@ export interface Compiler {
   pin(memory: Uint8Array): void;
   /** Allocates the buffers in which gradients are all-reduced. On GPUs, all ranks must call it at the same time. */
   allocateGradients(types: readonly CommunicationBuffer[]): Handle[];
-  /** On the CPU, overwrites a buffer of floats from element `first` on, with what was all-reduced on the host. */
+  /** CPU only: writes gradients that were all-reduced on the host into `buffer`, starting at element `first`. */
   writeRange(buffer: Handle, first: number, data: Float32Array | Uint16Array): void;
   /** On the CPU, copies the bits of a bfloat16 buffer from element `first` on. */
   readRange(buffer: Handle, first: number, target: Uint16Array): void;
-  /** Replaces the contents of a buffer. */
   overwrite(buffer: Handle, data: Float32Array): void;
 }
 

@@ -10,7 +10,7 @@ export interface Distribution {
 
 type SeededDistribution = Distribution & { key: readonly [number, number] };
 
-/** The NF4 form of a matrix with this many elements, which `nf4` fills in the order `[outputs, inputs]`. */
+/** A matrix in NF4. `nf4` describes its values before quantization, in the order `[outputs, inputs]`. */
 interface QuantizedFill {
   nf4: Fill;
   elements: number;
@@ -22,7 +22,7 @@ export type Fill = number | SeededDistribution | QuantizedFill;
 /** The initial values of a tensor. */
 export type Initialization = Fill | (() => Float32Array);
 
-/** Fills `target` with the flattened tensor from element `first` on. Values do not depend on how it is split. */
+/** Fills `target` with the flattened tensor from element `first` on. An element's value does not depend on `first`. */
 export function initializeTensor(target: Float32Array, initialization: Initialization, first = 0): Float32Array {
   if (typeof initialization === 'function') target.set(initialization().subarray(first, first + target.length));
   else if (initialization === 0) clear(target);
@@ -39,7 +39,7 @@ export function initializeTensor(target: Float32Array, initialization: Initializ
 /** 256 KiB of floats, which stay in the cache between sampling and quantization. */
 const nf4BlocksPerChunk = 1024;
 
-/** Samples only the blocks whose maximum or codes are in `target`, one chunk at a time. */
+/** Fills `target` with a range of an NF4 tensor. Samples and quantizes only the blocks that the range needs. */
 function fillQuantized({ nf4, elements }: QuantizedFill, target: Float32Array, first: number): void {
   const chunk = new Float32Array(nf4BlocksPerChunk * nf4BlockSize);
   const end = first + target.length;
@@ -74,7 +74,7 @@ function fillNormal(
 
 const zeros = Buffer.alloc(64 << 10);
 
-/** Writes only to nonzero blocks, because pages that were never written are not resident. */
+/** Zeroes an array. Skips blocks that are already zero, so that untouched pages take no physical memory. */
 function clear({ buffer, byteOffset, byteLength }: Float32Array): void {
   for (let at = 0; at < byteLength; at += zeros.length) {
     const block = new Uint8Array(buffer, byteOffset + at, Math.min(zeros.length, byteLength - at));

@@ -8,24 +8,24 @@ import { elementsOf } from './tensor.ts';
 
 const aligned = (size: number, rows: number) => Math.min(rows, 16 * Math.ceil(size / 16));
 
-/** Each group's first block reads the weights in place. Each extra block needs a copy of its group's matrix. */
+/** The blocks on a GPU. Each group has one block that reads its matrix in place. Extra blocks need a copy of it. */
 export interface GpuBlocking {
   blockRows: number;
   /** The number of extra blocks that suffices for any routing, so that no row is dropped. */
   maxExtraBlocks: number;
 }
 
-/** Copying a matrix takes at least as long as multiplying it with this many rows. */
+/** The smallest block. With fewer rows, copying a block's matrix would take longer than multiplying by it. */
 const minGpuBlockRows = 256;
 
-/** A GPU multiplies all blocks, used or not. Blocks of half a mean group add up to 1.5 times the real rows. */
+/** Sizes blocks at half the mean group. A GPU multiplies even unused blocks, so it computes 1.5 times the rows. */
 export function gpuBlocking(rows: number, numGroups: number): GpuBlocking {
   const blockRows = aligned(Math.max(rows / numGroups / 2, minGpuBlockRows), rows);
-  // The worst case is one group with all rows, since each further group brings a first block of its own.
+  // The most extra blocks are needed if all rows go to one group, which leaves the other groups' first blocks empty.
   return { blockRows, maxExtraBlocks: Math.max(1, Math.floor((rows - 1) / blockRows)) };
 }
 
-/** A large block is a little larger than the mean group, so that it holds a whole group of a balanced routing. */
+/** The size of a large block relative to the mean group. With balanced routing, each group then fits one block. */
 const cpuCapacityFactor = 1.0625;
 
 /** A CPU cuts each group into as many large blocks as it fills, and uses small blocks for the remaining rows. */
@@ -36,7 +36,7 @@ export function cpuBlockRows(rows: number, numGroups: number): { large: number; 
 
 /** A GroupedLinear or its GroupedLinearGrad. */
 export interface GroupedMatMul {
-  /** The number of tokens times k, the groups per token. */
+  /** The number of tokens times k, where k is the number of groups per token. */
   rows: number;
   numGroups: number;
   /** The height and width of a group's matrix. */
@@ -65,7 +65,7 @@ export interface BlockedWork {
   macs: number;
   /** The elements of all copies of rows and matrices. A CPU holds copies for only one block of each size. */
   temporaries: number;
-  /** The temporaries that copy each operand. On a GPU, matmuls with the same operand and groups share them. */
+  /** The part of `temporaries` that copies each operand. GPU matmuls with the same operand and groups share it. */
   sharedCopies: { weights: number; x: number };
 }
 

@@ -45,7 +45,7 @@ export const pageBytes = 65_536;
 const tileElements = 4096;
 let instance: Kernels | undefined;
 
-/** This thread's kernels, with at least `bytes` of memory. The next call may overwrite it and detach its views. */
+/** This thread's kernels, with at least `bytes` of memory. A later call may overwrite or detach that memory. */
 export function kernelsWith(bytes: number): Kernels {
   instance ??= new WebAssembly.Instance(new WebAssembly.Module(Buffer.from(hostKernelsWasm, 'base64'))).exports;
   const missingBytes = bytes - instance.memory.buffer.byteLength;
@@ -76,7 +76,7 @@ export function widenBfloat16(
   return target.subarray(0, halves.length);
 }
 
-/** The exponent of a bfloat16, which is also the upper half of a float32. An infinity or a NaN has all these bits. */
+/** The exponent bits of a bfloat16, or of a float32's upper half. They are all set in an infinity or a NaN. */
 const exponentBits = 0x7f80;
 const scannedHalves = 8192;
 
@@ -131,10 +131,10 @@ export interface LowRankUpdate {
 
 const rowsPerTile = 4;
 
-/** Adds an update to the `[rows, columns]` of `values`. Products are summed in float32, in the order of the rank. */
+/** Adds a low-rank update to `values`, a `[rows, columns]` matrix. Products are summed in float32, in a fixed order. */
 export function addLowRank(values: Float32Array, { left, right, rank, scale }: LowRankUpdate): void {
   const columns = right.length / rank;
-  // Rows that are a power of two apart would compete for one set of the cache.
+  // Pad the stride, because rows that are a power of two apart would compete for the same CPU cache set.
   const stride = padded(columns) + 16;
   const tileAt = rank * stride;
   const leftAt = tileAt + rowsPerTile * stride;

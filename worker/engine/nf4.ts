@@ -30,8 +30,9 @@ export const nf4Blocks = (shape: readonly number[]) => Math.ceil(elementsOf(shap
 export const nf4Shape = (shape: readonly number[]) => [nf4Blocks(shape) * (1 + nf4WordsPerBlock)];
 
 /**
- * Locates the two runs of words, maxima and codes, for a matrix's elements from `first` up to `end`. A run starts at
- * `from` if those elements are quantized alone, and at `to` in the whole matrix. `first` must be the start of a block.
+ * Locates the quantized form of a matrix's elements from `first` up to `end`: one range of words for the maxima, and
+ * one for the codes. `from` is a range's offset if only these elements are quantized, and `to` is its offset in the
+ * whole quantized matrix. `first` must be the start of a block.
  */
 export function nf4Runs(elements: number, first: number, end: number): { from: number; to: number; length: number }[] {
   const block = first / nf4BlockSize;

@@ -10,7 +10,7 @@ export type CodeType = 'e4m3' | 'e2m1';
 
 export const codesPerByte = { e4m3: 1, e2m1: 2 } as const;
 
-/** A float of a sign bit, an exponent with the usual bias, and a mantissa. Neither type has infinities. */
+/** Decodes a float with a sign bit, a biased exponent and a mantissa. Neither FP8 nor FP4 has infinities. */
 function smallFloat(code: number, exponentBits: number, mantissaBits: number): number {
   const sign = code >> (exponentBits + mantissaBits) ? -1 : 1;
   const exponent = (code >> mantissaBits) % 2 ** exponentBits;
@@ -38,7 +38,7 @@ export interface ScaledCodes {
   type: CodeType;
   codes: Uint8Array;
   columns: number;
-  /** The columns that share a scale. The last block of a row may have fewer. */
+  /** The number of columns that share one scale. The last block of a row may have fewer. */
   blockColumns: number;
   scales: Float32Array;
   /** For each row, the index in `scales` of its first block. */

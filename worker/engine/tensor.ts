@@ -39,5 +39,5 @@ export function allFinite(values: ArrayLike<number>): boolean {
   return true;
 }
 
-/** Arrays that never change. Tracing recognizes them without comparing their elements. */
+/** Arrays that are never modified. Tracing can compare them by identity instead of element by element. */
 export const immutableData = new WeakSet<HostData>();

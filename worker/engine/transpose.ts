@@ -3,7 +3,7 @@ import { type Floats, floatsLike } from './tensor.ts';
 
 /** Rows and columns of a tile. The kernel's memory holds two tiles of float32. */
 const side = 512;
-/** The distance between the rows of a tile. A power of two would put a whole column into one set of the cache. */
+/** The stride of a tile's rows. With a power of two, all elements of a column would compete for one CPU cache set. */
 const pitch = side + 32;
 
 /** Transposes a matrix with `rows` rows. With a `window`, it reverses all axes of `[rows, inputs, window]`. */

@@ -47,7 +47,7 @@ export interface CapturedTraining {
   /** Topology and frozen weights, for checkpoints and exports. */
   described: DescribedModel;
   objective: Objective;
-  /** Computes the counts for the `lossScale` feeds from a batch. Undefined if there are no such feeds. */
+  /** Computes each loss term's count, such as its tokens, from a batch. Undefined without `lossScale` feeds. */
   countGraph: Graph | undefined;
   /** Whether the loss is one mean, without further terms or regularizers. */
   isSingleMean: boolean;

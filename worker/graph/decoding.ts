@@ -15,7 +15,7 @@ export interface DecodingShape {
 
 /** A tensor of the decoding cache. The graph takes it as a feed, and returns its update as an output. */
 export interface CacheEntry {
-  /** The output of a `past` entry, `[batchSize, tokens, …]`, is appended to it. The output of a `state` replaces it. */
+  /** How the output updates the entry: it is appended to a `past`, `[batchSize, tokens, …]`, and replaces a `state`. */
   kind: 'past' | 'state';
   shape: readonly number[];
   /** An index into the graph's outputs. */
@@ -65,7 +65,7 @@ export function supportsCache(model: LayersModel): boolean {
   });
 }
 
-/** Adapts a model to chunks. It is built for whole sequences, because that length selects LongRoPE's frequencies. */
+/** Makes a model accept chunks. It was built for the full length, because LongRoPE's frequencies depend on that. */
 export function resizeToChunks(model: LayersModel, chunkLength: number): void {
   for (const layer of leafLayers(model).filter((each) => each.getClassName() === 'Reshape'))
     Object.assign(layer, { targetShape: (layer.getConfig()['targetShape'] as number[]).with(0, chunkLength) });

@@ -39,7 +39,7 @@ function fit(sample: Float32Array, reference: Tensor): { factor: number; offset:
   const exact = spread === 0 ? 0 : (sample[low] as number) - factor * (standard[low] as number);
   const tolerance = 1e-5 * (Math.abs(factor) + Math.abs(exact) + 1e-30);
   const nice = { factor: rounded(factor), offset: rounded(exact) };
-  // A computed parameter, such as a square root, needs all its digits. Two values always fit with all digits, though.
+  // Also try the unrounded fit, for a parameter such as √2. Two values always fit exactly, so it needs at least three.
   const candidates = sample.length > 2 ? [nice, { factor, offset: exact }] : [nice];
   return candidates.find((fitted) =>
     sample.every((x, i) => Math.abs(x - fitted.factor * standard[i]! - fitted.offset) <= tolerance),

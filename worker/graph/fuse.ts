@@ -77,7 +77,7 @@ const activation: FusionRule = (_graph, node, soleProducer) => {
 };
 
 /**
- * Max pooling gradient, followed by the gradient of the preceding ReLU. The ReLU masks a window's gradient if and only
+ * Fuses a max pooling gradient with the gradient of the preceding ReLU. The ReLU masks a window's gradient if and only
  * if the window's maximum is 0.
  */
 const poolingGradient: FusionRule = (_graph, node, soleProducer) => {
@@ -135,8 +135,8 @@ const normalizationRelu: FusionRule = (graph, node, soleProducer) => {
   if (node.kernel !== 'Relu') return undefined;
   const replaced = soleProducer(node.inputs['x'] as ValueId);
   if (replaced?.kernel !== 'BatchNormTraining' || replaced.outputs[0] !== node.inputs['x']) return undefined;
-  // A gradient node without `y` needs the pre-activation output, which prevents fusion. This does not apply with a
-  // residual, because a separate ReluGrad then runs before the batch normalization gradient.
+  // Do not fuse if the normalization's gradient lacks the input `y`, since the backward pass then needs the output
+  // before the ReLU. A residual is the exception, because a separate ReluGrad then runs first.
   const isPlain = graph.nodes.some(({ inputs }) => inputs['mean'] === replaced.outputs[1] && inputs['y'] === undefined);
   if (isPlain && replaced.inputs['residual'] === undefined) return undefined;
   const outputs = [node.outputs[0] as ValueId, ...replaced.outputs.slice(1)];

@@ -6,7 +6,7 @@ import type { Preprocessing } from '../program/pixels.ts';
 /** Index into {@link Graph.values}. */
 export type ValueId = number;
 
-/** A tensor in the graph. An alias has 0 `bytes`, and `aliasOf` names the buffer's owner, which is never an alias. */
+/** A tensor in the graph. If it is a view, `bytes` is 0 and `aliasOf` is the value that owns the buffer. */
 export interface Value {
   id: ValueId;
   shape: readonly number[];
@@ -23,13 +23,10 @@ export type Role = 'forward' | 'inputGradient' | 'weightGradient' | 'backward' |
 /** One kernel call. Its inputs and outputs are graph values. */
 export interface Node extends KernelCall {
   id: number;
-  /**
-   * Layers are numbered from 1 by first use in the forward pass, so the next step needs the lowest layers' gradients
-   * first.
-   */
+  /** The node's layer. Layers are numbered from 1, in the order in which the forward pass first uses them. */
   layer: number;
   role: Role;
-  /** Part of a loss, regularizer or metric, or of its gradient, rather than of the model. */
+  /** Set if the node computes a loss, a regularizer or a metric, or a gradient of these. Unset for the model. */
   isLoss?: boolean;
   /** The index of the node's chunk, if it is part of a chunked loss. See compile/rewrites/chunk-loss.ts. */
   chunk?: number;
@@ -77,8 +74,8 @@ export type Resident = { value: ValueId } & (
   /** This rank's index within a group of `size` ranks that are `stride` apart. */
   | { kind: 'groupRank'; size: number; stride: number }
   /**
-   * The loss, which the host reads during the next step. It has a fixed buffer, because a new one would shift the next
-   * step's addresses, and XLA would have to update its CUDA graphs every time.
+   * The loss, which the host reads during the next step. It keeps one buffer, because allocating a new one would move
+   * the next step's buffers, and XLA would have to update its CUDA graphs in every step.
    */
   | { kind: 'loss' }
   /** The squared global gradient norm that the last update used for clipping. It is negative before any update. */
@@ -107,7 +104,7 @@ export interface Feed {
   preprocessing?: Preprocessing;
   /** Set for the class indices of a built-in loss. */
   labels?: { classes: number; ignoreIndex: number | undefined };
-  /** Set for the labels of a sigmoid cross-entropy, unless a mask or a weight may hide invalid ones. */
+  /** Set if the feed holds probabilities: the labels of a sigmoid cross-entropy with no mask and no weights. */
   isProbability?: true;
   /** Set if the feed holds indices, such as token ids: the number of rows of the smallest table that they index. */
   numEmbeddings?: number;

@@ -150,7 +150,7 @@ export function checkQuantization(origins: ReadonlyMap<object, WeightOrigin>, is
   }
 }
 
-/** The same request for another batch size. Its example keeps its own number of samples. */
+/** The same request with another batch size. The example batch is not resized. */
 export function withBatchSize<Request extends CaptureRequest<unknown>>(request: Request, batchSize: number): Request {
   const { example } = request;
   const batch = example?.isElement === true ? {} : { samples: request.batchSize };

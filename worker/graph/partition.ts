@@ -13,8 +13,8 @@ import { isContraction } from './kernel-kinds.ts';
 import { longestRun } from './repeats.ts';
 
 /**
- * The segment of each node. With n forward segments there are 2n − 1 in total: segment `middle` = n − 1 ends the
- * forward pass and begins the backward pass, and segment 2 × middle − s differentiates segment s.
+ * Assigns each node to a segment. With n forward segments, there are 2n − 1 in total. Segment `middle` = n − 1 ends the
+ * forward pass and begins the backward pass. Segment 2 × middle − s is the backward pass of segment s.
  */
 export interface Partition {
   /** By node id. */
@@ -42,7 +42,7 @@ const minRepeatedBlocks = 28;
  * only about 1 % of a segment's time, and larger segments would only take longer to compile.
  */
 const repeatedSegmentCost = { gpu: 1e11, cpu: 1e7 };
-/** Cuts whose live bytes differ by less than this factor count as equal. Small tensors may be live at only some. */
+/** Cuts whose live bytes differ by less than this factor count as equally good, so that small tensors do not matter. */
 const narrowTolerance = 1.1;
 
 /**
@@ -64,7 +64,7 @@ export function partition(graph: Graph, count = segmentCount(graph)): Partition 
   let segment = 0;
   for (const node of forward) {
     segmentOf[node.id] = segment;
-    // The last use counts, so that a tied weight or a skip connection does not delay the rest of the backward pass.
+    // Let a value's last forward use win, so that a tied weight or a skip connection does not delay the backward pass.
     for (const id of [...inputsOf(node), ...node.outputs]) readableFrom.set(rootOf(graph, id), 2 * middle - segment);
     if (cuts.has(node)) segment += 1;
   }
@@ -83,8 +83,8 @@ export function segmentCount(graph: Graph, slowdown = 1): number {
 }
 
 /**
- * Marks the identical layers of a deep model. The size of its segments then does not depend on its depth, and neither
- * does the time to compile them or to estimate a plan.
+ * Marks the identical layers of a deep model. Its segment size, compile time and planning time then do not depend on
+ * its depth.
  * @param signatures see `layerSignatures`
  */
 export function withRepeats(graph: Graph, signatures: readonly string[]): Graph {
@@ -124,7 +124,7 @@ interface Cut {
 /** The places where the forward pass may be cut. None follows the output head, so the logits stay in one segment. */
 function possibleCuts(graph: Graph, forward: readonly Node[]): Cut[] {
   const activations = dependentsOf(forward, graph.feeds);
-  // A value that only the loss reads, such as a layer's routing, is not counted as live, like a saved activation.
+  // Do not count a value as live if only the loss reads it later, as for a router's output.
   const ofModel = forward.filter(({ isLoss }) => !isLoss);
   const lastReader = new Map(ofModel.flatMap((node) => inputsOf(node).map((id) => [rootOf(graph, id), node] as const)));
   const live = new Set<ValueId>();
@@ -151,14 +151,14 @@ function isInLastPeriod({ after: { layer } }: Cut, { firstLayer, period, count }
   return Math.floor((layer - firstLayer) / period) === count - 1;
 }
 
-/** The cuts with about as few live bytes as a period's best. In a transformer, only the residual stream is live. */
+/** The cuts between residual blocks, where fewest bytes are live. In a transformer, that is the residual stream. */
 function blockEnds(possible: readonly Cut[], run: Run): Cut[] {
   const inPeriod = possible.filter((cut) => isInLastPeriod(cut, run));
   const narrowestBytes = inPeriod.reduce((least, { liveBytes }) => Math.min(least, liveBytes), Infinity);
   const narrow = possible.filter(({ liveBytes }) => liveBytes <= narrowTolerance * narrowestBytes);
-  // Of adjacent cuts, keep the one that leaves the embedding's scaling or the final normalization out of the blocks.
+  // Keep one cut between any two matmuls. Choose it so that the embedding and the final norm stay outside the blocks.
   const neighbours = Map.groupBy(narrow, ({ contractions }) => contractions);
-  // Prefer the narrowest first cut. A cut after the first normalization's statistics would make its block differ.
+  // Before the first matmul, take the last of the narrowest cuts, so that the first block matches the later ones.
   const firstOf = (cuts: Cut[]) => cuts.findLast(({ liveBytes }) => liveBytes <= narrowestBytes) ?? cuts.at(-1)!;
   return [...neighbours].map(([contractions, cuts]) => (contractions === 0 ? firstOf(cuts) : cuts[0]!));
 }
@@ -176,7 +176,7 @@ function cutsBetweenBlocks(possible: readonly Cut[], repeats: Repeats, count: nu
   return new Set([...chooseCuts(before, segmentCost), ...between, ...chooseCuts(possible, segmentCost, last.cost)]);
 }
 
-/** Greedily takes the first cut with the fewest live bytes, 0.75 to 1.5 times `segmentCost` after the previous cut. */
+/** Chooses cuts greedily. Each has the fewest live bytes within 0.75 to 1.5 × `segmentCost` after the previous cut. */
 function chooseCuts(possible: readonly Cut[], segmentCost: number, startCost = 0): Set<Node> {
   const chosen = new Set<Node>();
   for (let start = startCost; ; ) {
@@ -190,8 +190,8 @@ function chooseCuts(possible: readonly Cut[], segmentCost: number, startCost = 0
 }
 
 /**
- * Gives a layer its own segment if it has over twice a segment's share of the trained weights, like a dense layer of
- * AlexNet. The layer computes little, so in its own segment it starts its all-reduce early and keeps the link busy.
+ * Gives a layer its own segment if it has more than twice the trained weights of an average segment, like a dense layer
+ * of AlexNet. Such a layer computes little, so its large all-reduce can then start early.
  */
 function isolateLargeLayers(graph: Graph, possible: readonly Cut[], count: number): Set<Node> {
   const trained = graph.variables.filter(({ kind }) => kind === 'trained');

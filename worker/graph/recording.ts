@@ -37,7 +37,7 @@ export interface RecordedRandomInput {
   sample: Float32Array;
 }
 
-/** This many values suffice to identify a distribution. A whole dropout mask can have 100 million. */
+/** The number of values that are kept to identify a distribution. A whole dropout mask can have 100 million. */
 const maxSampleLength = 2 ** 14;
 
 /** Equal constants of at least this size are stored once, such as the rotary tables that every layer creates. */
@@ -141,7 +141,7 @@ export class Recording implements Recorder {
     const origin = this.origins.get(dataId);
     const type = supported(dtype, 'a constant');
     if (origin !== undefined) {
-      // A reference model shares frozen weights by name.
+      // Record a frozen weight only once per name, so that a reference model shares it with the trained model.
       const same = origin.trainable ? undefined : this.weights.find(({ name }) => name === origin.name);
       this.ids.set(dataId, same?.read ?? this.addWeight(origin, values, shape, type));
       return;

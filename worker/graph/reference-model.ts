@@ -38,7 +38,7 @@ export function pretrainedParts(model: LayersModel): PretrainedParts {
   );
   const mappings = new Map(policy.weights.map((mapping) => [mapping.name, mapping]));
   const isShared = (mapping: WeightMapping) => frozen.has(mapping.name) && isSame(mapping, mappings.get(mapping.name));
-  // QLoRA does not quantize `modulesToSave`, so neither does the reference. The models would differ from the start.
+  // QLoRA leaves `modulesToSave` unquantized. Do the same in the reference, so that both models start out equal.
   const isQlora = policy.weights.some(({ quantized }) => quantized !== undefined);
   const own = reference.weights
     .filter((mapping) => !isShared(mapping))

@@ -1,11 +1,11 @@
 import { type Graph, inputsOf, type Node, type Repeats, type ValueId } from './graph.ts';
 
-/** The fewest repetitions that count as a run. With fewer, there would be no layers left to extrapolate to. */
+/** The fewest repetitions for layers to count as repeated. Estimates build two, and extrapolate to the others. */
 const minCount = 3;
 
 /**
- * One text per layer, starting at layer 1. Two layers have the same text if they run the same kernels on tensors of the
- * same shapes, in the forward and the backward pass.
+ * A signature for each layer, starting at layer 1. Two layers have the same signature if they run the same kernels on
+ * tensors of the same shapes, in the forward and the backward pass.
  */
 export function layerSignatures({ nodes, values, layerCount }: Graph): string[] {
   const shapes = values.map(({ shape, dtype }) => `${dtype}[${shape.join()}]`);

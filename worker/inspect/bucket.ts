@@ -1,4 +1,4 @@
-/** Tries a job's bucket from the user's machine, with the `AWS_*` variables that its workers will have. */
+/** Checks a job's S3 bucket from the user's machine, with the `AWS_*` variables that its workers will have. */
 import type { S3ClientConfig } from '@aws-sdk/client-s3';
 import { isS3 } from '../io/storage/location.ts';
 import { S3Storage } from '../io/storage/s3.ts';
@@ -12,7 +12,7 @@ export type BucketCheck =
   | { outcome: 'unchecked'; reason: string };
 
 const timeoutMs = 5000;
-/** S3 gives these answers to every client. Others, such as AccessDenied, may depend on the client's network. */
+/** The S3 errors that the workers would get too. Other errors, such as AccessDenied, may depend on the network. */
 const definiteAnswers = /^(NoSuchBucket|InvalidAccessKeyId|SignatureDoesNotMatch)\b/;
 const awsKeyId = /^A[KS]IA/;
 
@@ -21,7 +21,7 @@ export async function checkBucket(directory: string, variables: Variables): Prom
   if (!isS3(directory)) return { outcome: 'usable' };
   const keyId = variables['AWS_ACCESS_KEY_ID'];
   if (!keyId) return { outcome: 'unchecked', reason: "the manifest does not name the workers' credentials" };
-  // The cluster's job defaults may add the endpoint that the key is for.
+  // A key that is not from AWS needs an endpoint, which the cluster's job defaults may still add.
   if (!endpointOf(variables) && !awsKeyId.test(keyId))
     return { outcome: 'unchecked', reason: 'the manifest does not name its endpoint' };
   try {

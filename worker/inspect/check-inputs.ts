@@ -21,7 +21,7 @@ export interface InputCheck {
   skipped: readonly string[];
   /** A summary of how the rows of each text dataset became samples. */
   data?: readonly DataSummary[];
-  /** Names a value of the data that is not finite, if the job may tolerate it. */
+  /** Describes a NaN or infinity in the data. Set only if the job may tolerate it; otherwise the check throws. */
   nonFinite?: string;
   /** Messages on how well the initial weights match the model. */
   initialWeights?: readonly string[];

@@ -54,7 +54,7 @@ const run: DryRun = {
   onActivity: (activity) => post({ activity }),
 };
 if (task.kind === 'plan') allowMissingWeights();
-// This thread answers in place of rank 0, because only its environment has the pod's settings for S3.
+// Look up model folders on this thread, as rank 0 would. Only this thread's environment has the pod's S3 settings.
 answerOwnQuestions({
   async describeFolder(name) {
     const folder = await describeFolder(name, earlierModelRequestOf(request));

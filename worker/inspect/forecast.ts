@@ -9,7 +9,7 @@ import type { Planner } from '../compile/planner.ts';
 import { timeOfUpdate } from '../compile/update-operations.ts';
 import { DryRunError, type Forecast, type Scaling, type ScalingOptions, type TradeOff } from './prediction.ts';
 
-/** A job counts as limited by memory if its plan computes this much longer than the fastest plan would. */
+/** A job counts as limited by memory if its compute time is at least this multiple of the fastest plan's. */
 const minMemorySlowdown = 1.1;
 
 /** Predicts how fast a planned job runs on its machine, and what limits it. */
@@ -27,7 +27,7 @@ export async function forecast(planner: Planner, planned: PlannedTraining): Prom
   if (time.exposedSeconds > maxWaitedShare * seconds) limit = worldSize > ranksPerPod ? 'network' : 'linksWithinNode';
   const constants = assumedConstants(link, ranksPerPod, device);
   const inputs = { ...update, worldSize, ranksPerHost: ranksPerPod, constants, device };
-  // Leave Int4 out of the advice's rough estimates, because `withInt4` plans it properly.
+  // Omit Int4 from this rough advice, because `withInt4` builds a real plan for it.
   const remedies = { bfloat16: target.compiler !== undefined };
   return {
     ...time,

@@ -114,7 +114,7 @@ export function moduleOf({ job, env, cwd }: DryRun): string | undefined {
   return moduleFile(job.spec.training.program, programDirectory(env, cwd));
 }
 
-/** @param caveat follows the message that a worker would report */
+/** Converts an error to the message that a worker would report, and appends `caveat`. */
 export function dryRunError(run: DryRun, cause: unknown, caveat = ''): DryRunError {
   const { message } = cause instanceof DryRunError ? cause : failureOf(cause, undefined, moduleOf(run));
   return new DryRunError(message + caveat, { cause });
@@ -127,8 +127,8 @@ export interface WorkersEngine {
 }
 
 /**
- * Runs `body` with the engine that a worker of the job would use. If the job needs XLA and this machine lacks it, runs
- * it again without an engine: the job may be meant for a cluster, whose worker image has XLA.
+ * Runs `body` with the engine that the job's workers would use. If the job needs XLA and this machine lacks it, runs
+ * `body` again without an engine, because the job may be meant for a cluster that has XLA.
  * @param body throws only DryRunError
  */
 export async function onWorkersEngine<Report extends { warnings: readonly string[] }>(
@@ -165,7 +165,7 @@ async function workersEngine(
     return { engine: await openEngine(choice.engine, settings), settings, warnings };
   } catch (error) {
     if (!(error instanceof EngineError && error.code === 'engineMissing')) throw error;
-    // Planning a GPU job without a GPU is normal, but a plugin that the user chose is expected to load.
+    // Print the error only if the user asked for XLA or for a plugin. Planning a GPU job without a GPU is normal.
     if (forced.engine === 'xla' || env['HAYATE_XLA_PLUGIN']) console.error(error.message);
     return { engine: undefined, settings, warnings };
   }

@@ -43,7 +43,7 @@ interface RemoteFiles {
   read: (file: string, offset: number, bytes: number) => Promise<Uint8Array>;
 }
 
-/** Like {@link loadModel}. A small file is fetched whole, once. From a large file, only the needed ranges are. */
+/** Like {@link loadModel}, for remote files. Fetches a small file whole, and a large file in ranges as needed. */
 export async function loadRemoteModel(file: string, remote: RemoteFiles, base?: BaseOptions): Promise<CheckpointModel> {
   const small = new Map<string, Uint8Array>();
   const fail = (cause: Error): never => {
@@ -86,7 +86,7 @@ export async function exportModel(
   );
 }
 
-/** What an export in the Hugging Face format holds. Undefined for the other formats, which have every weight. */
+/** Describes which weights a Hugging Face export holds. Undefined for other formats, which hold all weights. */
 export function describeExport(
   { layers: { pretrained } }: CheckpointModel['model'],
   { format = 'huggingface', merge }: { format?: ModelFormat | undefined; merge?: boolean | undefined },
@@ -96,7 +96,6 @@ export function describeExport(
   return exportsAdapter(pretrained) && !merge ? 'LoRA adapter' : 'merged model';
 }
 
-/** See {@link locateJobs}. */
 export function jobsAt(location: string): Promise<StoredJob[]> {
   return locateJobs(location, defaultStorage);
 }

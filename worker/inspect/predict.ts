@@ -94,7 +94,7 @@ async function predictOn({ target, ...device }: Device, run: DryRun, options: Pl
   };
 }
 
-/** Uses the compilation cache of local runs, which then start without compiling. */
+/** Compiles into the cache of local runs, so that a later run of the job need not compile. */
 function compileOptions({ job, env, onActivity }: DryRun): CompileOptions {
   return {
     store: openExecutableCache(defaultCacheDirectory(env), (message) => console.error(`${job.name}: ${message}`)),
@@ -129,7 +129,7 @@ function namedGpu(gpu: GpuModel, { job, env }: DryRun): Device {
   }
 }
 
-/** Applies HAYATE_GPU_MEMORY_LIMIT_MIB to the target of a described GPU, as the engine does to a real one. */
+/** Applies HAYATE_GPU_MEMORY_LIMIT_MIB when planning for a GPU model by name, as the engine does on a real GPU. */
 function withMemoryLimit(target: PlanTarget, env: Env): PlanTarget {
   const { name, memoryBytes } = target.gpu!;
   const limitMib = gpuMemoryLimitMib(env);

@@ -24,9 +24,9 @@ export function earlierModelRequestOf({ job: { name, namespace, spec }, volume }
 }
 
 export interface PlanOptions {
-  /** Plans for this GPU, whatever the job requests and this machine has. */
+  /** The GPU to plan for. It overrides both the job's GPU and this machine's. */
   gpu?: GpuModel | undefined;
-  /** Replaces figures of the job's link. */
+  /** Overrides the assumed properties of the job's network. */
   link?: LinkOverrides | undefined;
   /** Whether to compare the plan with its alternatives and with stock TensorFlow.js, which takes much longer. */
   isVerbose?: boolean | undefined;
@@ -83,7 +83,7 @@ export interface Prediction {
   /** Peak of a stock TensorFlow.js training step, or 0 if it cannot train the program. Only if verbose. */
   stockPeakBytes?: number;
   forecast: Forecast;
-  /** Settings without an effect, and why the job cannot run on this machine. */
+  /** Messages about settings that have no effect, and about why the job cannot run on this machine. */
   warnings: readonly string[];
   /** Only if verbose. */
   tradeOff?: TradeOff;
@@ -115,7 +115,7 @@ export interface Forecast extends UpdateTime {
 export interface TradeOff {
   /** By decreasing peak. Times are relative to the first. */
   plans: readonly { peakBytes: number; relativeTime: number; description: string; isChosen: boolean }[];
-  /** The batch size is per rank and without micro-batches. `fewestRanks` keeps the job's batch size per rank. */
+  /** What fits the budget: the largest batch per rank (no micro-batches), and the fewest ranks at the job's batch. */
   budget?: { bytes: number; largestBatchSize: number; fewestRanks?: number | undefined };
 }
 

@@ -25,7 +25,7 @@ export interface StepAnalysis extends Recording {
 
 export type DelayCause = keyof DelayBreakdown['causes'];
 
-/** Attributes the time that a step took beyond its lower bound to causes and buckets. */
+/** Explains why a step took longer than its lower bound, by cause and by bucket. */
 export function analyzeRecording({ timeline, step }: Recording): StepAnalysis {
   const buckets = step.buckets.map((_, id) => ({
     layers: bucketLabel(timeline, id),

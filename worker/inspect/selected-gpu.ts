@@ -100,7 +100,7 @@ function termsOf({ nodeSelector = {}, affinity }: Record<string, unknown>): Requ
   return required?.nodeSelectorTerms.map((term) => [...selected, ...term.matchExpressions]) ?? [selected];
 }
 
-/** The known models that a term allows, and the values that name unknown ones. Both are empty if it names no GPU. */
+/** The GPU models that an affinity term allows, and its unrecognized values. Both are empty if it names no GPU. */
 function allowedBy(term: readonly Requirement[]): { models: GpuModel[]; unknown: string[] } {
   const named = term.flatMap(({ key, operator, values }) => {
     const models = values.flatMap((value) => modelsOf(key, value));
@@ -113,7 +113,7 @@ function allowedBy(term: readonly Requirement[]): { models: GpuModel[]; unknown:
   const common = mentioned.filter(
     (model) => recognized.every(({ models }) => models.includes(model)) && term.every((each) => hasMemory(model, each)),
   );
-  // One label whose values are all known rules out the unknown values of the others.
+  // All requirements must hold. So if one lists only known GPUs, unknown values in the others cannot match.
   const isClosed = named.some(({ unknown }) => unknown.length === 0);
   return {
     models: common.length > 0 ? common : mentioned,
@@ -121,7 +121,7 @@ function allowedBy(term: readonly Requirement[]): { models: GpuModel[]; unknown:
   };
 }
 
-/** The models that a node with this label may have. Administrators also name models in labels of their own. */
+/** The GPU models that a node with this label may have. The label may be one that an administrator made up. */
 function modelsOf(key: string, value: string): GpuModel[] {
   const withNames = (...names: string[]) => gpuModels.filter(({ name }) => names.includes(name));
   if (machineKey.test(key)) {

@@ -41,7 +41,7 @@ async function validateOn({ engine, settings }: WorkersEngine, run: DryRun): Pro
   const request = await planRequestOf(run, job, data);
 
   run.onActivity('tracing the model');
-  // Check the budget only with exact sizes. XLA's take a compilation, and an estimate must not reject a valid job.
+  // Skip the budget check on XLA. Exact sizes would take a compilation, and an estimate could reject a valid job.
   const exact = engine !== undefined && engine.compiler === undefined ? targetOf(engine) : undefined;
   const budget = exact && memoryOptionsOf(memory, exact, request.ranks);
   const planned = await planTraining({ ...request, ...budget }, exact ?? estimatedTarget(settings, true));

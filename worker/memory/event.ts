@@ -20,7 +20,7 @@ export type Event =
   | { kind: 'randomKeys'; randomInputs: readonly number[]; value: ValueId }
   /** Uploads the learning rate and related scalars of this step or, if `isDeferred`, of the previous one. */
   | { kind: 'optimizerScalars'; value: ValueId; isDeferred: boolean }
-  /** Makes the thread or GPU stream wait for a bucket. The bucket is the previous step's, unless `isCurrent` is set. */
+  /** Makes the thread or GPU stream wait for a bucket of the previous step or, with `isCurrent`, of this step. */
   | { kind: 'await'; bucket: number; isCurrent?: true }
   /** Applies a slice of the reduced bucket to a trainable variable in place, starting at element `first`. */
   | { kind: 'update'; pass: Pass; variable: number; first: number; bucket: number; offset: number; length: number }
@@ -53,7 +53,7 @@ export type Event =
   /** Frees one value. Its buffer is freed with the last alias. */
   | { kind: 'free'; value: ValueId };
 
-/** The events that exist before liveness analysis. */
+/** Any event but `free`. A step is planned as actions, and liveness analysis then inserts the frees. */
 export type Action = Exclude<Event, { kind: 'free' }>;
 
 /** Events in order, with the engine's live bytes after each. */

@@ -50,7 +50,6 @@ export class Ledger {
     this.#handles[value] = undefined;
   }
 
-  /** Compares the engine's bytes with the prediction for the event that has just happened. */
   compare(event: Event, predictedBytes: number): void {
     const measuredBytes = this.#engine.liveBytes();
     if (measuredBytes !== predictedBytes) this.deviation ??= { event, predictedBytes, measuredBytes };

@@ -72,8 +72,8 @@ export interface StepVariants {
   actions: readonly Action[];
   accumulating?: readonly Action[] | undefined;
   /**
-   * Resets the sum of the loss at the end of a step that only accumulates. Set if micro-batches are combined with
-   * gradient accumulation: the loss is then summed per step, while the gradients are summed per update.
+   * Zeroes the summed loss after a step that only accumulates. Needed if a job has both micro-batches and gradient
+   * accumulation, because the loss is summed over one step, but the gradients over a whole update.
    */
   resetLoss?: readonly Action[] | undefined;
   finiteCheck?: readonly Action[] | undefined;
@@ -124,7 +124,7 @@ export function planMemory(variants: StepVariants, request: Omit<PlanRequest, 'b
   };
 }
 
-/** Repeats a step for each micro-batch. Only the first applies the previous gradients, and the last reads the loss. */
+/** Repeats a step per micro-batch. Only the first applies the previous gradients, and only the last reads the loss. */
 function repeatForMicroBatches(
   accumulating: readonly Event[],
   last: readonly Event[],
@@ -351,7 +351,7 @@ function constraintActions(graph: Graph, variable: number): Action[] {
   return graph.variables[variable]?.constraint === undefined ? [] : [{ kind: 'constrain', variable }];
 }
 
-/** Returns a function that emits the updates from local gradients. With a global norm, all wait for the step's end. */
+/** Returns a function that emits a single rank's updates. With a global norm, they all wait until the step ends. */
 function localUpdateEmitter(
   graph: Graph,
   actions: Action[],
@@ -398,7 +398,7 @@ export function variablesOf(buckets: readonly Bucket[]): number[] {
  */
 export function orderNodes(graph: Graph): Node[] {
   const producers = new Map(graph.nodes.flatMap((node) => node.outputs.map((id) => [id, node] as const)));
-  // The weight gradient of a loss chunk keeps its place, since a delay would keep the chunk's logits alive.
+  // Do not move the weight gradient of a loss chunk, since a delay would keep the chunk's logits alive.
   const captured = graph.nodes.filter(({ role, chunk }) => role !== 'weightGradient' || chunk !== undefined);
   const position = new Map(captured.map((node, at) => [node.id, at]));
   const available = availableAfter(graph, producers, position);

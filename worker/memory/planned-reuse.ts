@@ -4,9 +4,9 @@ import { definedBy } from './lifetimes.ts';
 import { RefCounts } from './ref-counts.ts';
 
 /**
- * The bytes that a step allocates, and how many of them could reuse memory freed earlier in the same step. Their
- * difference is what a perfect allocator needs on top of the bytes live at the start of the step. Resident tensors and
- * kernel temporaries are not counted.
+ * The bytes that a step allocates, and how many of them could reuse memory freed earlier in the same step. The
+ * difference is the new memory that a perfect allocator would need during the step. Resident tensors and kernel
+ * temporaries are not counted.
  */
 export function plannedReuse(graph: Graph, events: readonly Event[]): { allocatedBytes: number; plannedBytes: number } {
   const live = new RefCounts(graph);

@@ -25,8 +25,8 @@ export interface AfterStep {
 }
 
 /**
- * All ranks reach the same decision, with one exception: a rank may drain alone for a timed checkpoint or snapshot,
- * because draining sends nothing. With a sharded state, the ranks vote on timed checkpoints, and so agree on them too.
+ * Decides what to do after a step. All ranks decide alike, except that one rank may apply its pending update early for
+ * a timed checkpoint or snapshot, which needs no communication. Sharded ranks vote on timed checkpoints instead.
  */
 export function afterStep(inputs: AfterStepInputs): AfterStep {
   const {
@@ -39,7 +39,7 @@ export function afterStep(inputs: AfterStepInputs): AfterStep {
     stopAfter = Infinity,
   } = inputs;
   const shouldValidate = !accumulates && isValidationStep;
-  // After a stop request, a due validation is left to the resumed run, because other ranks may no longer join it.
+  // After a stop request, leave a due validation to the resumed run, since other ranks may not take part now.
   const shouldStop = !accumulates && step < steps && (step >= stopAfter || (shouldValidate && stopAfter < Infinity));
   // Checkpoints do not store accumulated gradients, so they are delayed until the next update.
   const isDue = step % checkpointEverySteps < gradientAccumulationSteps || inputs.isCheckpointTime === true;

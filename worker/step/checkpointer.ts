@@ -19,11 +19,11 @@ export class Checkpointer {
   /** Set if the step is sharded: the bucket in which the ranks agree on timed and postponed checkpoints. */
   readonly #voteBucket: number | undefined;
   readonly #memorySnapshots: MemorySnapshots | undefined;
-  /** When the first step after the last checkpoint began. The interval thus excludes the time of a slow copy. */
+  /** When the first step after the last checkpoint began. Starting there keeps a slow copy out of the interval. */
   #intervalStartMs: number | undefined;
   #hasSkippedCheckpoint = false;
   #isVoting = false;
-  /** The step that the state buffer holds. */
+  /** The step whose state was last copied to the state buffer. */
   #copiedStep: number | undefined;
 
   constructor(request: RunRequest, trainer: Trainer) {
@@ -53,7 +53,7 @@ export class Checkpointer {
     };
   }
 
-  /** Takes the checkpoint and the in-memory snapshot that are due. The final state is saved from {@link finish}. */
+  /** Takes a checkpoint or an in-memory snapshot if one is due. {@link finish} handles the final state. */
   async save({ shouldCheckpoint }: AfterStep): Promise<void> {
     if (shouldCheckpoint) {
       this.#intervalStartMs = undefined;
@@ -71,7 +71,7 @@ export class Checkpointer {
   copyState(): TrainingState {
     const trainer = this.#trainer;
     const state = { ...trainer.position(), tensors: this.#copyToHost() };
-    // Checked after the copy: an all-reduce that fails during it leaves invalid weights.
+    // Check after copying, because an all-reduce that fails during the copy leaves invalid weights.
     trainer.context.reducer.check();
     if (this.#request.stateLock === undefined || !trainer.shouldContinue())
       trainer.weights.diagnose(state.step - 1, state);
@@ -122,14 +122,14 @@ export class Checkpointer {
   #copyToHost(): TrainingState['tensors'] {
     const { weights, held, completedSteps } = this.#trainer;
     if (this.#request.stateLock === undefined) return weights.save(completedSteps).tensors;
-    // A rank that saves no checkpoint needs no optimizer slots, because it only compares its final weights.
+    // A rank that saves no checkpoint copies only its weights, which are compared with the other ranks' at the end.
     const tensors = this.saves ? held.tensors : withoutSlots(held.tensors);
     if (this.#copiedStep !== completedSteps) weights.save(completedSteps, tensors);
     this.#copiedStep = completedSteps;
     return tensors;
   }
 
-  /** Whether a checkpoint is wanted. Sharded ranks vote, and read the result one call later to hide its latency. */
+  /** Whether a checkpoint is due. Sharded ranks all-reduce `isWanted`, and read the result in the next call. */
   #vote(isWanted: boolean): boolean {
     if (this.#voteBucket === undefined) return isWanted;
     if (this.#endVote()) return true;

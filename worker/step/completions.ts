@@ -9,7 +9,7 @@ import type { Evaluator } from './evaluate.ts';
 import type { RunRequest } from './messages.ts';
 import { trainStep } from './train-step.ts';
 
-/** Limits generation with `Full` sharding, where each pass gathers all weights between pods and every rank waits. */
+/** The time limit for generation with `Full` sharding, where each token needs an all-gather of all weights. */
 const maxFullyShardedSeconds = 60;
 const cutNote = ` [cut after ${maxFullyShardedSeconds} s]`;
 const cutWarning =
@@ -44,7 +44,7 @@ export class Completions {
     this.#post = post;
   }
 
-  /** Completes the prompts while no all-reduce is in flight. Returns undefined without prompts, or after a stop. */
+  /** Completes the prompts. No all-reduce may be in flight. Returns undefined without prompts, or after a stop. */
   async generate(isStopped: () => boolean): Promise<Completion[] | undefined> {
     this.#planned ??= await this.#evaluator.whileCompiling(plan(this.#training));
     if (this.#planned === undefined) return void (await this.#evaluator.awaitOthers(isStopped));
@@ -55,7 +55,7 @@ export class Completions {
       const tokens = tokenizer.encode(prompt);
       return { prompt, tokens, context: contextOf(tokens, this.#training), added: [] as number[], hasEnded: false };
     });
-    // An embedding may be padded with rows that are not tokens.
+    // Also end at an id beyond the vocabulary, which a padded embedding table can produce.
     const isEnd = (token: number) =>
       token === tokenizer.eosTokenId || tokenizer.stopTokenIds?.includes(token) || !(token < tokenizer.vocabSize);
 
@@ -97,7 +97,7 @@ export class Completions {
   }
 }
 
-/** The end of a prompt that fits the model's context. An empty prompt becomes token 0, as the model needs an input. */
+/** Truncates a prompt to the last tokens that fit the model's context. An empty prompt becomes token 0. */
 const contextOf = (tokens: readonly number[], training: CompiledTraining) =>
   tokens.length === 0 ? [0] : tokens.slice(-trainedLengthOf(training));
 
@@ -122,7 +122,7 @@ function withoutCache({ maxLength }: UncachedDecoder, pass: Pass): Predict {
   };
 }
 
-/** The cache stays on the host, so that a pass is an ordinary evaluation for every engine and sharding. */
+/** Predicts with a KV cache. The cache stays on the host, so that this works with every engine and sharding. */
 function withCache({ batchSize, chunkLength, maxLength, cache }: CachedDecoder, pass: Pass): Predict {
   const values = cache.map(({ shape }) => new Float32Array(elementsOf(shape)));
   const cachedTokens = Array<number>(batchSize).fill(0);
@@ -150,7 +150,7 @@ function withCache({ batchSize, chunkLength, maxLength, cache }: CachedDecoder, 
   };
 }
 
-/** Appends the first `counts[row]` tokens of each row of `chunks` to that row of `past`, dropping its oldest. */
+/** Appends the first `counts[row]` tokens of each row of `chunks` to `past`, and drops as many old tokens. */
 function append(past: Float32Array, chunks: Float32Array, counts: readonly number[], chunkLength: number): void {
   const rowSize = past.length / counts.length;
   const tokenSize = chunks.length / counts.length / chunkLength;

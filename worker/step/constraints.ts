@@ -10,7 +10,6 @@ import { openLedger, type Weights } from './weights.ts';
 export class Constraints {
   readonly #steps = new Map<number, { schedule: Schedule; context: StepContext }>();
 
-  /** `context` is that of the training step. */
   constructor({ graph, request }: CompiledTraining, weights: Weights, context: Omit<StepContext, 'constrain'>) {
     const { engine, recycling } = request;
     for (const { index, constraint } of graph.variables) {

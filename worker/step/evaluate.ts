@@ -31,7 +31,7 @@ export interface EvaluatorOptions {
 
 /** Warn if a validation pass takes longer than this. */
 const longMs = 60_000;
-/** How often a compiling rank votes. This must be well below the smallest `communication.timeoutSeconds`. */
+/** How often a compiling rank signals the waiting ranks. Must be well below any `communication.timeoutSeconds`. */
 const compilingVoteMs = 250;
 
 /** A pass over this rank's shard of the validation data. */
@@ -112,7 +112,7 @@ export class Evaluator {
     return !this.#vote(true, isStopped()).isStopped;
   }
 
-  /** With sharded weights, supplies this rank's shards until no rank has a batch left. Returns false after a stop. */
+  /** With sharded weights, joins the other ranks' all-gathers until they finish too. Returns false after a stop. */
   async awaitOthers(isStopped: () => boolean): Promise<boolean> {
     const { evaluation } = this.#options;
     for (; ; await turn()) {
@@ -125,8 +125,8 @@ export class Evaluator {
   }
 
   /**
-   * Awaits a compilation that only some ranks need. With sharded weights, this rank keeps voting meanwhile, because the
-   * other ranks wait in a collective that would otherwise time out.
+   * Awaits a compilation that only some ranks need. With sharded weights, the other ranks wait in an all-reduce
+   * meanwhile, so this rank keeps joining that all-reduce to prevent a timeout.
    */
   async whileCompiling<T>(compiling: Promise<T>): Promise<T> {
     if (this.#options.training.gathers === undefined) return await compiling;

@@ -55,7 +55,7 @@ export interface GradientReducer {
 export class HostReducer implements GradientReducer {
   readonly clock: StepClock = {
     now: () => {
-      // A mark waits for XLA's CPU plugin to finish. Otherwise a segment's time would be charged to the next copy.
+      // Wait for XLA's CPU plugin, which `mark` does. Otherwise a segment's time would be charged to the next copy.
       if (this.#engine.compiler !== undefined) this.#engine.mark();
       return monotonicMs();
     },
@@ -120,7 +120,7 @@ export class HostReducer implements GradientReducer {
   }
 }
 
-/** The zero-based backward passes whose median times decide the launch order. Earlier passes still load kernels. */
+/** The backward passes that are timed to choose the launch order. The first three are slow, as they load kernels. */
 const timedPasses = { first: 3, count: 3 };
 
 /** The inputs from which the launch order is planned. They are the same on all ranks. */
@@ -132,7 +132,7 @@ export interface DeviceSchedule {
 /**
  * All-reduces gradient buffers in place, directly between GPUs. At first, it launches buckets as they become ready.
  * After timing a few backward passes, the ranks average their times and follow the order that `planLaunches` derives
- * from them. Only that timing and `awaitCounts` block the host.
+ * from them. The host blocks only for those timings and in `awaitCounts`.
  */
 export class DeviceReducer implements GradientReducer {
   readonly clock: StepClock;

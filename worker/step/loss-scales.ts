@@ -13,7 +13,7 @@ type Feeds = readonly HostData[];
 export interface ScaledBatch {
   /** The batch, followed by one scale per term. */
   feeds: Feeds;
-  /** The step's loss divided by the mean loss of its batch. Undefined if the loss has several terms. */
+  /** The ratio of the step's scaled loss to the mean loss of its batch. Undefined if the loss has several terms. */
   lossWeight?: number | undefined;
 }
 
@@ -24,10 +24,10 @@ interface Window {
 }
 
 /**
- * Supplies each batch with the scales that divide each loss term by its count, such as its number of tokens, over all
- * ranks and the whole accumulation window. The counts are all-reduced one window ahead, so that they never queue behind
- * the previous step's gradients. From the first step until {@link close}, exactly one all-reduce of counts is in
- * flight. See docs/design/engines-and-memory.md.
+ * Adds one scale per loss term to each batch. The scale divides the term by its count, such as its number of tokens,
+ * summed over all ranks and the whole accumulation window. Counts are all-reduced one window ahead, so that they never
+ * queue behind gradients. From the first step until {@link close}, exactly one all-reduce of counts is in flight. See
+ * docs/design/engines-and-memory.md.
  */
 export class LossScales {
   readonly #plan: CountPlan;
@@ -56,7 +56,7 @@ export class LossScales {
   async next(): Promise<ScaledBatch> {
     if (this.#ready.length === 0) {
       const window = this.#ahead ?? (await this.#submitWindow());
-      // The optimizer divides the gradients by the number of micro-batches, so the scale multiplies by that number.
+      // The optimizer averages the gradients over all ranks and steps of the window. Multiply to cancel that division.
       const microBatches = this.#request.worldSize * window.batches.length;
       const scales = Array.from(this.#globalCounts(window), (count) =>
         Float32Array.of(count === 0 ? 0 : microBatches / count),
@@ -70,12 +70,12 @@ export class LossScales {
     return this.#ready.shift()!;
   }
 
-  /** Completes the last all-reduce. All ranks stop after the same step, so all have submitted it. */
+  /** Awaits the last all-reduce of counts. It cannot hang, because all ranks stop after the same step. */
   close(): void {
     if (this.#ahead !== undefined) this.#globalCounts(this.#ahead);
   }
 
-  /** Loads the next window's batches and starts the all-reduce of their counts. After the last step, there are none. */
+  /** Loads the next window's batches, if any remain, and starts the all-reduce of their counts. */
   async #submitWindow(): Promise<Window> {
     const { reducer } = this.#request;
     const lastStep = this.#trainer.weights.schedule.windowEnd(this.#loadedStep);

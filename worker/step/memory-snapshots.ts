@@ -8,9 +8,9 @@ export interface SnapshotBuffer {
   step: Int32Array;
 }
 
-/** The share of time for one rank's snapshots. Two ranks take them, and each pauses all ranks: 2 % in total. */
+/** The fraction of time that a rank may spend on snapshots. Two ranks take them, so training loses up to 2 %. */
 const maxTimeShare = 0.01;
-/** A recovery takes longer than this, so more frequent snapshots would gain nothing. */
+/** The shortest time between snapshots. A recovery takes longer anyway, so a shorter time would gain nothing. */
 const minIntervalMs = 1000;
 /** The assumed speed of the first copy, which is slow because it causes the buffer's page faults. */
 const firstCopyBytesPerMs = 1e6;

@@ -22,8 +22,8 @@ export interface StepDone {
    */
   loss: number | undefined;
   /**
-   * The mean loss of this rank's samples, which is shown until the mean over all ranks is known. `loss` is unsuitable
-   * for that, since it also varies with the rank's share of the tokens. Both are equal if the loss has several terms.
+   * The mean loss of this rank's samples, to show until the mean over all ranks is known. Unlike `loss`, it is not
+   * weighted by the rank's share of the tokens. It equals `loss` if the loss has several terms.
    */
   ownLoss: number | undefined;
   /** Learning rate of the update that uses the step's gradients. */
@@ -55,13 +55,13 @@ export interface RunRequest {
   /** The frozen weights that are already on the device, by name. They are not in `state`, and the run frees them. */
   uploaded?: ReadonlyMap<string, Handle> | undefined;
   /**
-   * With this lock, a checkpoint overwrites the tensors of `state` while nobody holds the lock, and whoever reads the
-   * checkpoint must check it for non-finite values. Without the lock, each checkpoint is a new copy.
+   * If set, each checkpoint reuses the tensors of `state`, once nobody holds this lock. The checkpoint's reader must
+   * then check it for non-finite values. If unset, each checkpoint is a new copy.
    */
   stateLock?: StateLock | undefined;
   /**
-   * Makes all ranks save a sharded state at the same step. It takes whether this rank's state buffer is free, and
-   * resolves to whether the buffers of all ranks are free.
+   * Makes all ranks save a sharded state at the same step. `isReady` says whether this rank's state buffer is free.
+   * Resolves to whether the buffers of all ranks are free.
    */
   agreeOnCheckpoint?: ((isReady: boolean) => Promise<boolean>) | undefined;
   rank: number;
@@ -101,7 +101,7 @@ export type TrainingEvent =
   | { kind: 'completions'; step: number; samples: Completion[] }
   /** The state that was just validated is the best so far. Only rank 0 sends it, unless the state is sharded. */
   | { kind: 'best'; state: TrainingState }
-  /** The state for a periodic checkpoint, from the same ranks as `best`. The final state is in {@link Finished}. */
+  /** The state for a periodic checkpoint. Only rank 0 sends it, unless the state is sharded. */
   | { kind: 'checkpoint'; state: TrainingState; pauseSeconds: number };
 
 /** The result of the training loop. */

@@ -13,7 +13,7 @@ export interface RecordedTraining {
   /** Timing of a bucket's last all-reduce, in `clock` timestamps. */
   transferOf: (bucket: number) => Transfer | undefined;
   clock: StepClock;
-  /** Whether the step is sharded. It then awaits its own collectives, and has some in its forward pass too. */
+  /** Whether the step is sharded. A sharded step awaits collectives in the same step, even in its forward pass. */
   isSharded?: boolean;
 }
 

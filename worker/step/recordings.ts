@@ -24,8 +24,8 @@ export class Recordings {
   /** Returns the active recorder if the one-based `step` or its predecessor is being recorded. */
   recorderOf(step: number): StepRecorder | undefined {
     if (this.#current === undefined && step - this.#startStep >= this.#next) {
-      // Free the timestamps of a recording that `ended` dropped because its step drained the pipeline. `ended` could
-      // not free them, since the step's all-reduces might still have been writing to them.
+      // Free the timestamps of any recording that `ended` discarded. It could not free them itself, because the step's
+      // all-reduces might still have been writing to them.
       this.#options.clock.clear();
       this.#current = { step, recorder: new StepRecorder(this.#options, step) };
     }

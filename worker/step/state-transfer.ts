@@ -3,7 +3,7 @@ import type { Engine, Transfer } from '../engine/engine.ts';
 import { elementsOf, floatsLike, type Handle } from '../engine/tensor.ts';
 import type { HostTensor, StateTensor } from '../graph/saved-model.ts';
 
-/** A tensor of the state as an engine holds it. A shard is flat, and padded with zeros to the first shard's length. */
+/** Converts a state tensor to its form on the engine. A shard is flat, and zero-padded to the full shard length. */
 export function padded<T extends HostTensor>({ shape, shard, data }: T): { shape: readonly number[]; data: T['data'] } {
   if (shard === undefined) return { shape, data };
   const length = shardElements(elementsOf(shape), shard.count);
@@ -13,7 +13,7 @@ export function padded<T extends HostTensor>({ shape, shard, data }: T): { shape
   return { shape: [length], data: copy };
 }
 
-/** Enough to keep the copy engine busy. It bounds XLA's staging memory for targets that are not page-locked. */
+/** The most bytes in flight. It keeps the copy engine busy, and bounds XLA's staging memory for unpinned targets. */
 const maxInFlightBytes = 256 << 20;
 
 /** Copies tensors to the host with overlapping transfers, and waits for all of them. Drops the padding of shards. */

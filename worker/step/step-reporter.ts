@@ -118,8 +118,8 @@ export class StepReporter {
   }
 
   /**
-   * A non-finite loss implies non-finite gradients. Awaiting the host all-reduce then raises an error that blames the
-   * same rank everywhere.
+   * Awaits the gradients' all-reduce after a non-finite loss. The gradients are then non-finite too, so the all-reduce
+   * on the host throws an error in which all ranks blame the same rank.
    */
   #awaitAllReduce(): void {
     const { training, reducer } = this.#options;

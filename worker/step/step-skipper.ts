@@ -18,7 +18,7 @@ export class StepSkipper {
   readonly #request: RunRequest;
   readonly #weights: Weights;
   readonly #voteBucket: number;
-  /** The plan's drain, split into the waits for the reduced gradients and the updates that apply them. */
+  /** The schedule that applies pending gradients, in two parts: awaiting the all-reduces, and updating the weights. */
   readonly #waits: Schedule;
   readonly #updates: Schedule;
   /** This rank has seen a non-finite value in the current accumulation window. */
@@ -86,7 +86,7 @@ export class StepSkipper {
       context.reducer.reducedGradient({ bucket: id, offset: 0, length: elements }),
     );
     const nonFinite = sums.filter((sum) => !allFinite(sum));
-    // Clear the buckets: the all-reduce also wrote NaN to the padding between gradients, which nothing overwrites.
+    // Zero the buckets. The all-reduce also wrote NaN to the padding between gradients, where it would stay forever.
     for (const sum of nonFinite) sum.fill(0);
     return nonFinite.length === 0;
   }
@@ -111,7 +111,7 @@ export class StepSkipper {
     this.#foundNonFinite = false;
   }
 
-  /** Copies the moving averages for a skipped window to restore, since accumulating steps assign them at once. */
+  /** Backs up the moving averages. Every step of a window changes them, and a skipped window must restore them. */
   #copyAverages(): Map<number, Float32Array> {
     const { graph, plan, request } = this.#request.training;
     const averaged = plan.accumulating ? graph.variables.filter(({ kind }) => kind === 'averaged') : [];

@@ -55,7 +55,7 @@ export function openValidator(
   const savesBest = checkpointer.saves && (options.everySteps !== undefined || options.everyEpochs !== undefined);
   const completions = new Completions({ training, clock, post }, evaluator);
   const generate = async (step: number) => {
-    // With early stopping, any validation may be the last.
+    // Generate only at the first and last step, or at every validation if early stopping could make it the last.
     if (options.completions === undefined || (step > 0 && step < steps && options.patience === undefined)) return;
     const isStopped = () => stopAfter() !== undefined;
     if (rank > 0) return void (await evaluator.awaitOthers(isStopped));
@@ -71,7 +71,7 @@ export function openValidator(
     const measures = await evaluator.evaluate(isStopping);
     // Ranks with sharded weights agree on a stop, so either all of them generate completions or none does.
     if (measures !== undefined) await generate(step);
-    // Wait for the state buffer, because a best model must not be skipped. This cannot make an all-reduce time out.
+    // Wait until the state buffer is free, so that no best model is lost. No all-reduce is in flight to time out.
     const mustWait = () => savesBest && stateLock?.isHeld === true && !isStopping();
     while (mustWait()) await Promise.race([stateLock?.released(), setTimeout(stopPollMs)]);
     const decision = measures && !isStopping() ? await reportValidation({ step, measures }) : undefined;

@@ -27,7 +27,7 @@ export class Weights {
   readonly #start: number;
   /** Cached optimizer operations for step `of`, with and without weight decay. */
   #ops: { of: number; decaying: OptimizerOps; exempt: OptimizerOps } | undefined;
-  /** The last step for which the sum of a gradient norm was started. */
+  /** The last step in which the running sum for a gradient norm was reset. */
   #normStep = -1;
   /** Whether weight decay applies, by variable index. */
   readonly #decays: readonly boolean[];
@@ -125,7 +125,7 @@ export class Weights {
   diagnose(step: number, saved?: TrainingState): void {
     if (this.#engine.compiler === undefined || step < this.#start) return;
     const copies = new Map(saved?.tensors.map(({ name, data }) => [name, data]));
-    // The backward pass spreads NaN to earlier layers, so the last one is nearest to the cause.
+    // Report the last non-finite variable. The backward pass spreads NaN to earlier layers, so it is nearest the cause.
     const found = this.#variables.findLast(
       ({ name, index, kind }) =>
         kind !== 'accumulated' && !allFinite(copies.get(name) ?? this.#engine.read(this.handleOf(index))),

@@ -22,7 +22,7 @@ export interface Estimate extends UpdateTime {
   residentBytes: number;
   /** The host memory of a pod. */
   hostBytes: number;
-  /** Set if weights are sharded across pods, which makes them too large to be saved through rank 0. */
+  /** Set if weights are sharded across pods. Rank 0 cannot then save them all, so pods must share their storage. */
   needsSharedStorage: boolean;
   /** The time of recomputation as a fraction of the forward pass. */
   recomputedFraction: number;
@@ -38,7 +38,7 @@ export function updateSeconds({ computeSeconds, exposedSeconds }: UpdateTime): n
   return computeSeconds + exposedSeconds;
 }
 
-/** The constraints that a strategy violates, most severe first. It fits if there are none. */
+/** Lists the constraints that a strategy violates, most severe first. The list is empty if the strategy fits. */
 export function unmetConstraints(estimate: Estimate, machine: Machine): Constraint[] {
   const unmet: Constraint[] = [];
   if (estimate.deviceBytes > machine.deviceBytes) unmet.push('deviceMemory');
@@ -55,7 +55,7 @@ export function canRun(estimate: Estimate, machine: Machine): boolean {
   return unmetConstraints(estimate, machine).every((constraint) => constraint === 'hostMemory');
 }
 
-/** A sharded job takes no in-memory snapshots, so it must be faster than an unsharded one by this factor. */
+/** The speedup that sharding must bring to be chosen, because a sharded job loses its in-memory snapshots. */
 const minShardingSpeedup = 1.1;
 /** Times that differ by a smaller factor count as equal. */
 export const timeResolution = 1.02;
@@ -87,7 +87,7 @@ export function isBetter(a: Candidate, b: Candidate, machine: Machine): boolean 
   return a.computeSeconds < b.computeSeconds;
 }
 
-/** The time that a change adds to an update. Added computation counts in full; see rule 3 of {@link isBetter}. */
+/** The time that a change adds to an update. Extra computation counts even if it overlaps with communication. */
 export function addedSeconds(before: UpdateTime, after: UpdateTime): number {
   return after.computeSeconds - before.computeSeconds + Math.max(0, after.exposedSeconds - before.exposedSeconds);
 }

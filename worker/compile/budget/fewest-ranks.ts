@@ -1,8 +1,8 @@
 const maxRanks = 4096;
 
 /**
- * The smallest world size whose peak is within the budget, or undefined if there is none. Above one pod, only whole
- * pods count. Each peak needs a plan, so this interpolates: from 2 ranks on, peaks are nearly linear in 1 / ranks.
+ * Finds the smallest world size whose peak memory is within the budget, if any. Beyond one pod, it tries only whole
+ * pods. It interpolates to build fewer plans: from 2 ranks on, the peak is nearly linear in 1 / ranks.
  */
 export async function smallestWorldSize(
   peakAt: (worldSize: number) => Promise<number>,

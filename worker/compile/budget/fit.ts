@@ -4,14 +4,14 @@ import type { Strategy } from './strategy.ts';
 
 /** The most plans that are compiled, since each can take minutes. The last attempt uses the smallest strategy. */
 const maxAttempts = 4;
-/** Each retry lowers its target by this further fraction, beyond correcting for the last estimate's error. */
+/** The extra fraction by which each retry lowers its memory target, on top of the last estimate's error. */
 const retryMargin = 0.01;
 
 /**
- * Chooses a strategy by its estimate, and verifies it with `compile`, which returns the true peak. If that exceeds the
- * budget, it searches again for an estimate that is lower in proportion.
- * @param limitBytes replaces the budget for the true peak. It is lower if a GPU's pool was sized for the estimate.
- * @returns the first result that fits, or else that of the smallest strategy
+ * Chooses a strategy by its estimated peak memory, and calls `compile` to get the true peak. If the true peak exceeds
+ * the budget, it lowers its target by the same ratio and searches again.
+ * @param limitBytes the limit for the true peak. It is below the budget if a GPU's pool was sized for the estimate.
+ * @returns the first result that fits, or else the result of the smallest strategy
  */
 export async function fitBudget<Result extends { peakBytes: number }>(
   search: Pick<StrategySearch, 'choose'>,

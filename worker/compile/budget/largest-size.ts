@@ -3,8 +3,8 @@ const maxSize = 2 ** 20;
 const trustedRange = 0.2;
 
 /**
- * About the largest size, such as of a batch, whose peak is within the budget, or 0 if there is none. Each peak
- * takes a trace of the model, so this interpolates instead of bisecting: peaks are nearly linear in the size.
+ * Estimates the largest size, such as a batch size, whose peak memory is within the budget, or 0 if none is. Each
+ * `peakOf` traces the model, so this interpolates instead of bisecting. The peak is nearly linear in the size.
  * @param baseBytes the memory that does not depend on the size
  */
 export async function largestSize(
@@ -21,7 +21,7 @@ export async function largestSize(
     if (exceeds - fits <= 1 || bytes === Infinity) return fits;
     const slope = (bytes - previous.bytes) / (size - previous.size);
     const guess = slope > 0 ? size + (budgetBytes - bytes) / slope : Math.min(4 * size, (fits + exceeds) / 2);
-    // Never trust the first slope. It is too steep, since it includes weight gradients, which do not grow with size.
+    // Always verify the first guess. Its slope is too steep, since it treats weight gradients as growing with the size.
     if (previous.size > 0 && Math.abs(guess - size) <= trustedRange * size)
       return Math.max(fits, Math.min(exceeds - 1, Math.floor(guess)));
     previous = { size, bytes };

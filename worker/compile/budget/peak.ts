@@ -16,8 +16,8 @@ const unsplitBytes = 128 * 2 ** 20;
 const marginShare = 0.05;
 
 /**
- * XLA's allocator does not split a free block that exceeds a request by less than its size and 128 MiB. The margin
- * covers one such block, or 5 % if that is more. It is empirical; see docs/benchmarks.md.
+ * Adds an empirical margin (docs/benchmarks.md) for XLA's GPU allocator, which may return a block up to twice the
+ * requested size and up to 128 MiB too large. The margin covers one such block, or 5 % if that is more.
  */
 export function withAllocatorMargin(plannedBytes: number, device: Footprint['device']): number {
   if (device === 'cpu') return plannedBytes;

@@ -21,9 +21,7 @@ interface ReplayedJob {
 /** The peak bytes that each node of a graph allocates. */
 type BytesOf = (graph: Graph) => (node: Node) => number;
 
-/**
- * A rank's allocations and releases during its start, a first and a later update, and a validation before and after.
- */
+/** Lists a rank's allocations and releases during startup, its first update, a later update, and two validations. */
 export function requestsOf({ graph, plan, evaluation }: ReplayedJob, bytesOf: BytesOf): MemoryRequest[] {
   // Resident tensors are allocated first and never freed, so they leave no holes.
   const resident: MemoryRequest = { id: 'resident', bytes: plan.baseBytes };
@@ -36,8 +34,8 @@ export function requestsOf({ graph, plan, evaluation }: ReplayedJob, bytesOf: By
 }
 
 /**
- * XLA allocates an execution's results from the largest to the smallest, and then its scratch memory in one piece
- * (xla/service/buffer_assignment.cc).
+ * The allocations and releases of the schedules, in XLA's order: an execution's results from the largest to the
+ * smallest, and then its scratch memory as one block (xla/service/buffer_assignment.cc).
  */
 function stepRequests(graph: Graph, schedules: readonly Schedule[], bytesOf: BytesOf): MemoryRequest[] {
   const nodeBytes = bytesOf(graph);
@@ -59,7 +57,7 @@ function stepRequests(graph: Graph, schedules: readonly Schedule[], bytesOf: Byt
 /** The share of its pool that a plan must leave unused, because the replay only models the allocator. */
 const spareShare = 0.01;
 
-/** Whether the requests fit the pool both with and without its spare share. Best fit can fail in the larger pool. */
+/** Whether the requests fit both the whole pool and a slightly smaller one. Best fit can fail in either alone. */
 export function fitsPoolSafely(requests: readonly MemoryRequest[], poolBytes: number): boolean {
   return fitsPool(requests, poolBytes) && fitsPool(requests, (1 - spareShare) * poolBytes);
 }

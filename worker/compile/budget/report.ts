@@ -14,7 +14,7 @@ export interface Decision {
 
 const poolAdvice = 'which was sized for its estimate (memory.budget sets a larger one)';
 
-/** What was chosen instead of the fastest plan, and why. */
+/** Tells the user which plan was chosen instead of the fastest one, and why. */
 export function describeChoice(decision: Decision): string {
   const { budgetBytes, fastest, estimated, chosen } = decision;
   const percent = Math.max(0, Math.round(100 * (updateSeconds(chosen) / updateSeconds(fastest) - 1)));
@@ -33,7 +33,7 @@ function goalOf({ budgetBytes, limitBytes, fastest, estimated, chosen }: Decisio
   return `fit the plan into its pool of ${formatBytes(limitBytes)}, ${poolAdvice}`;
 }
 
-/** Describes a plan that is within the budget, but so far above its estimate that it exceeds the pool. */
+/** The message for a plan that is within the budget, but exceeds the GPU pool that was sized for its estimate. */
 export function describeSmallPool(peakBytes: number, poolBytes: number): string {
   return `the smallest plan needs ${formatBytes(peakBytes)}, more than its pool of ${formatBytes(poolBytes)}, ${poolAdvice}`;
 }

@@ -13,7 +13,7 @@ import { shardableWeights } from '../segments/all-gathers.ts';
 import { defaultForwardSegments } from '../segments/outline.ts';
 import type { ShardingOption } from './sharding-search.ts';
 
-/** Setting a dimension of the strategy here fixes it, so that the search does not vary it. */
+/** Constraints on the search. An option that is set keeps its value, and the search varies only the others. */
 export interface SearchOptions extends Omit<StepOptions, 'sharding'> {
   /** See `memory.sharding`. Defaults to `Auto`. */
   sharding?: ShardingKind | 'Auto' | undefined;
@@ -24,11 +24,9 @@ export interface SearchOptions extends Omit<StepOptions, 'sharding'> {
 /** The most loss chunks or micro-batches. More would save little, and slow down planning and compilation. */
 export const maxParts = 32;
 export const maxForwardSegments = 64;
-/**
- * A sharded step needs this many segments to save memory, since it holds a few segments' whole weights and gradients.
- */
+/** The fewest segments with which sharding saves memory. A rank holds a few segments' weights and gradients whole. */
 const minShardedSegments = 16;
-/** A deep model may have segments of up to this many times their default size, if it keeps at least eight. */
+/** The search may make a deep model's segments this many times longer, as long as eight segments remain. */
 const maxCoarsening = 4;
 const minCoarsenedSegments = 8;
 
@@ -44,7 +42,7 @@ export function needsXla(setting: string): ConfigurationError {
   return new ConfigurationError([`${setting} needs the XLA engine; ${advice}`], 'needsXla');
 }
 
-/** The strategies of each sharding that the options allow. */
+/** Builds one search space for each kind of sharding that the options allow. */
 export function shardingOptions(
   options: SearchOptions & { batchSize: number },
   model: { graph: Graph; optimizer: OptimizerOptions; allowsMicroBatches: boolean },
@@ -99,7 +97,7 @@ function segmentCounts({ repeats }: Graph, fastest: number): number[] {
 function allowedShardings({ sharding = 'Auto', ranks, quantizedBits }: SearchOptions, graph: Graph): ShardingKind[] {
   const { worldSize = 1, ranksPerPod = 1 } = ranks ?? {};
   if (sharding !== 'Auto') return [sharding];
-  // If no weight can be sharded, sharding saves no traffic, because whole weights are gathered in float32.
+  // With no weight to shard, sharding would not even save traffic: unsharded weights are all-gathered in float32.
   if (shardableWeights(graph, true).size === 0) return ['None'];
   const hasTwoLevels = ranksPerPod > 1 && ranksPerPod < worldSize;
   const withWorkingCopy: ShardingKind[] = hasTwoLevels ? ['Optimizer', 'Hybrid'] : ['Optimizer'];

@@ -3,29 +3,29 @@ import { addedSeconds, type Candidate, type Estimate, isBetter } from './estimat
 import type { Strategy } from './strategy.ts';
 
 /**
- * The values of each dimension, starting with the fastest. `forwardSegments` may end with values below its first,
- * because fewer segments have fewer borders at which recomputation must keep activations.
+ * The values to try for each field of a `Strategy`, starting with the fastest. `forwardSegments` may end with counts
+ * below its first value: fewer segments can save memory, since activations are kept at each segment boundary.
  */
 export type SearchSpace = { readonly [K in keyof Strategy]: readonly Strategy[K][] };
 
-/** Resolves to undefined if the strategy does not apply to the model. The fastest one always applies. */
+/** Estimates a strategy. Resolves to undefined if the model cannot use it, which never happens for the fastest. */
 export type EstimateStrategy = (strategy: Strategy) => Promise<Estimate | undefined>;
 
 type Dimension = Exclude<keyof Strategy, 'sharding'>;
 
 /** A move must lower the peak by this fraction. A smaller saving is within the error of the estimates. */
 const minSaving = 0.005;
-/** How many values a move tries. The nearest may cost memory, e.g. for an accumulator, that only the next recovers. */
+/** How many values a move tries. The first may add memory, say for an accumulator, and only the second save any. */
 const lookahead = 2;
-/** The fewest segments for recomputing activations or gathering weights again. A small model's default is lower. */
+/** The fewest segments if activations are recomputed or weights gathered twice. Small models default to fewer. */
 const minRecomputedSegments = 4;
-/** The resolution of the recomputation level. */
+/** The number of fractional steps that the search tries between two recomputation levels. */
 const stepsPerLevel = 8;
 
 /**
- * Searches for the fastest strategy within a budget. It descends greedily from the fastest strategy, always
- * by the move that saves the most bytes per unit of time. The descent does not depend on the budget, so every budget
- * from its last peak upwards is met. The result depends only on the estimates and the budget.
+ * Searches for the fastest strategy within a memory budget. It starts from the fastest strategy, and repeatedly makes
+ * the change (a move) that saves the most bytes per added second. The sequence of moves does not depend on the budget,
+ * so any budget above the sequence's lowest peak is met. The search is deterministic.
  */
 export class StrategySearch {
   readonly #space: SearchSpace;
@@ -41,7 +41,7 @@ export class StrategySearch {
     this.#machine = machine;
   }
 
-  /** Candidates with decreasing peaks, from the fastest to the first that fits or else the smallest. */
+  /** Makes moves until a candidate fits or no move saves memory. Returns all candidates on the way, fastest first. */
   async descend(budgetBytes: number): Promise<Candidate[]> {
     const path = [(await this.estimate(fastestStrategy(this.#space))) as Candidate];
     for (const current of path) {
@@ -85,7 +85,7 @@ export class StrategySearch {
     return best;
   }
 
-  /** In each dimension, the nearest candidate that saves memory. */
+  /** The possible moves from `current`: for each field of the strategy, the smallest change that saves memory. */
   async #moves(current: Candidate): Promise<Candidate[]> {
     const moves: (Candidate | undefined)[] = [];
     for (const dimension of this.#dimensions) {

@@ -6,7 +6,7 @@ import type { Strategy } from './strategy.ts';
 /** One value of `memory.sharding` that the planner may choose. */
 export interface ShardingOption {
   space: SearchSpace;
-  /** The bytes of a rank's weights and optimizer state, which are a lower bound for any plan. */
+  /** The bytes of a rank's weights and optimizer state. No plan with this sharding can need less. */
   stateBytes: number;
 }
 
@@ -20,7 +20,7 @@ export interface CostModel {
 /** The share of its budget that a GPU plan leaves free, if doing so costs almost no time. */
 const headroomShare = 0.1;
 
-/** Searches the strategies of each kind of sharding separately, since the best way to save more memory differs. */
+/** Runs a separate search for each kind of sharding, because each kind has its own best ways to save memory. */
 export class ShardingSearch {
   readonly spaces: readonly SearchSpace[];
   readonly #options: readonly (ShardingOption & { search: StrategySearch })[];
@@ -38,7 +38,7 @@ export class ShardingSearch {
     this.#machine = machine;
   }
 
-  /** The only strategy, if there is nothing to search for: no budget, and only one kind of sharding. */
+  /** The strategy to use without a search. Defined only if there is no budget and only one kind of sharding. */
   get onlyStrategy(): Strategy | undefined {
     const needsSearch = this.spaces.length > 1 || this.#machine.deviceBytes < Infinity;
     return needsSearch ? undefined : fastestStrategy(this.spaces[0]!);
@@ -65,7 +65,7 @@ export class ShardingSearch {
     return startsSharding || startsShardingAcrossPods || exceedsHost;
   }
 
-  /** Compares on the assumed network and on a fast one, because a slow network hides extra computation. */
+  /** Whether `candidate` is as fast as `best`. Also compares on a fast network, as a slow one hides computation. */
   async #isAsFast(candidate: Candidate, best: Candidate): Promise<boolean> {
     if (updateSeconds(candidate) > timeResolution * updateSeconds(best)) return false;
     const fastSeconds = await this.#costs.secondsOnFastNetwork(candidate.strategy);
@@ -82,7 +82,7 @@ export class ShardingSearch {
     for (const { search, stateBytes } of this.#options) {
       if (stateBytes > budgetBytes) continue;
       const fastest = await search.choose(Infinity);
-      // Saving memory takes time, so search only if the fastest strategy could win by fitting.
+      // Saving memory only slows a plan down, so skip this sharding if even its fastest strategy would lose.
       const bestCase = { ...fastest, deviceBytes: 0 };
       if (improves(bestCase)) {
         const candidate = await search.choose(budgetBytes);

@@ -4,7 +4,7 @@ import type { ShardingKind } from '@hayate/crds/memory.ts';
 export interface Strategy {
   /** The level of activation checkpointing (also called gradient checkpointing). See recomputation/select.ts. */
   recomputation: number;
-  /** The number of forward segments. Shorter ones can lower the peak, since one segment is recomputed at a time. */
+  /** The number of forward segments. More segments can lower the peak, since only one is recomputed at a time. */
   forwardSegments: number;
   lossChunks: number;
   microBatches: number;

@@ -16,7 +16,7 @@ export function learningRateAt(rate: LearningRate, step: number, steps: number, 
   }
   const { peak, decay, totalSteps = steps, end = 0, warmupRatio = 0 } = rate;
   const { warmupSteps = Math.ceil(warmupRatio * totalSteps) } = rate;
-  // A shifted decay has already begun, so skip the warmup, even if `warmupRatio` of a longer job would extend it.
+  // With a `decayShift`, the decay has already begun. Do not warm up again, even if the job has become longer.
   if (step < warmupSteps && decayShift === 0) return (peak * step) / warmupSteps;
   if (decay === undefined) return peak;
   if (typeof decay === 'object') return peak * decay.gamma ** decay.milestones.filter((at) => at <= step).length;

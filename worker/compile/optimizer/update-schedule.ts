@@ -49,9 +49,7 @@ export class UpdateSchedule {
   }
 }
 
-/**
- * The number of updates after `steps` steps. If `start` has no count, its windows are assumed to have the same size.
- */
+/** The number of updates after `steps` steps. Without `start.updates`, all earlier windows count as `windowSteps`. */
 export function updatesAfter(steps: number, start: Start, windowSteps: number): number {
   return (start.updates ?? Math.ceil(start.step / windowSteps)) + Math.ceil((steps - start.step) / windowSteps);
 }

@@ -19,8 +19,8 @@ export interface Costs {
   bytesOf: (id: ValueId) => number;
   workOf: (node: Node) => KernelWork;
   /**
-   * A node's time, expressed as the bytes of memory traffic that take as long. It ranks nodes for recomputation, and is
-   * independent of the machine, so that a recomputation level means the same everywhere.
+   * A node's time, in bytes of memory traffic that would take equally long. This unit does not depend on the machine,
+   * so a recomputation level selects the same nodes everywhere.
    */
   timeOf: (node: Node) => number;
 }
@@ -81,7 +81,7 @@ export function compiledCosts(
 }
 
 /**
- * The work of a segment that copies tensors, or of the updates in any segment.
+ * The memory traffic of writing a segment's results and in-place updates.
  * @param traffic the bytes moved per byte written
  */
 export function writingWork({ calls, values, results, updates }: Computation, traffic: number): KernelWork {
@@ -90,7 +90,7 @@ export function writingWork({ calls, values, results, updates }: Computation, tr
   return { flops: 0, bytes: traffic * written.reduce((sum, id) => sum + tensorBytes(values[id]!), 0), kind: 'fused' };
 }
 
-/** Quantizing reads its float32 values twice, and dequantizing produces them once. */
+/** The work of a segment's quantization kernels. Quantizing reads its input twice, and dequantizing writes once. */
 export function roundingWork({ calls, values }: Computation): KernelWork[] {
   return calls.flatMap(({ kernel, inputs, outputs }): KernelWork[] => {
     const bytesOf = (id: unknown) => tensorBytes(values[Number(id)]!);

@@ -3,7 +3,7 @@ import type { Partition } from '../../graph/partition.ts';
 import type { Costs } from './costs.ts';
 import { type Edge, minCut } from './min-cut.ts';
 
-/** The time that saving one byte is worth, by recomputation level. The last level recomputes whatever saves memory. */
+/** By recomputation level: the time that may be spent to save one byte. The last level pays almost any price. */
 const prices = [0, 1.5, 3, 5, 8, 16, 48, 4096];
 
 export const maxRecomputationLevel = prices.length - 1;
@@ -32,7 +32,7 @@ export function selectRecomputed(selection: Selection, level: number): Set<Node>
   const candidates = selection.graph.nodes.filter(
     (node) =>
       (segmentOf[node.id] as number) < middle &&
-      // Never recompute a top k: at a near tie, it could choose other experts than the forward pass did.
+      // Never recompute TopK: if two scores nearly tie, it could choose different experts than in the forward pass.
       node.kernel !== 'TopK' &&
       !selection.inlined.has(node) &&
       !node.outputs.some((id) => uses.pinned.has(id)),
@@ -49,7 +49,7 @@ interface Uses {
   /** The stored values that a node reads, directly or through inlined nodes. */
   readsOf: (node: Node) => readonly ValueId[];
   readInBackward: ReadonlySet<ValueId>;
-  /** Values that are never recomputed. They include all segments' inputs, which limits recomputation to one segment. */
+  /** Values that are never recomputed. Every segment's inputs are pinned, so recomputation stays within a segment. */
   pinned: ReadonlySet<ValueId>;
 }
 
@@ -73,7 +73,7 @@ function findUses({ graph, partition: { segmentOf }, inlined, pinned: given }: S
   return { readsOf, readInBackward, pinned };
 }
 
-/** Solves the minimum cut. Its source side has the values that the backward pass needs and the nodes to recompute. */
+/** Returns the nodes to recompute, which are those on the source side of the minimum cut. */
 function cheapestSelection(nodes: readonly Node[], uses: Uses, { bytesOf, timeOf }: Costs, price: number): Node[] {
   const source = -1;
   const sink = -2;

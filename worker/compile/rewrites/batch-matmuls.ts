@@ -5,7 +5,7 @@ import { GraphEditor, type Origin } from './graph-editor.ts';
 
 /** The fewest time steps to batch. With fewer, concatenating costs as many kernel launches as batching saves. */
 const minSteps = 3;
-/** A time step with more rows is not batched: it saturates the device, and its operands would only live longer. */
+/** A time step with more rows is not batched. It already saturates the device, so batching would only cost memory. */
 const maxStepRows = 2048;
 
 /**
@@ -32,9 +32,9 @@ const listOf = (node: Node) => node.inputs['tensors'] as readonly ValueId[];
 class Batcher {
   readonly #nodes: readonly Node[];
   readonly #editor: GraphEditor;
-  /** Forward nodes by their row-wise function and the operand that they apply it to. */
+  /** The forward nodes, keyed by their `#rowFunction` and their input. */
   readonly #applications = new Map<string, Node>();
-  /** The input, weight and bias gradients of a layer share one concatenation of its output gradients. */
+  /** Caches concatenations, since a layer's input, weight and bias gradients all concatenate the same tensors. */
   readonly #concatenations = new Map<string, ValueId>();
 
   constructor(graph: Graph) {
@@ -117,7 +117,7 @@ class Batcher {
     return matrix;
   }
 
-  /** If `node` is the first step of a loop over an Unpack, defines the outputs of all steps. */
+  /** If `node` starts a loop over the slices of an Unpack, computes all iterations at once with one batched node. */
   #hoist(node: Node): void {
     const editor = this.#editor;
     const key = this.#rowFunction(node);
@@ -145,7 +145,7 @@ class Batcher {
     else this.#editor.append({ ...node, kernel: 'Transpose', inputs: { x }, attrs: { perm } });
   }
 
-  /** Stacks values if all are the same matmul, possibly masked, of different rows. */
+  /** Computes the stacked `ids` with one matmul, if each is the same (possibly masked) matmul on different rows. */
   #stackProducts(ids: readonly ValueId[]): ValueId | undefined {
     const steps = ids.flatMap((id) => this.#editor.producer(id) ?? []);
     const keys = new Set(steps.map((step) => this.#rowFunction(step)));
@@ -157,7 +157,7 @@ class Batcher {
   }
 
   #batchAddN(node: Node): void {
-    // Drop the zeros that dropout adds to the first time step's gradient, which would make it differ from the others.
+    // Drop the zeros that dropout adds to the first time step's gradient, so that all time steps look alike.
     const nonzero = listOf(node).filter((id) => !isZeros(this.#editor.producer(id)));
     if (nonzero.length === 0) return;
     // The backward pass lists the last time step first.
@@ -187,7 +187,7 @@ class Batcher {
     });
   }
 
-  /** A key that is equal for mergeable terms: reductions over rows, and their concatenations, as for a split weight. */
+  /** A key that is equal for terms that can be merged. Only reductions over rows, or Concats of them, have a key. */
   #termKind(id: ValueId): string | undefined {
     const node = this.#editor.producer(id);
     if (node === undefined) return undefined;

@@ -4,9 +4,7 @@ import { dependentsOf, type Graph, inputsOf, type Node, type Value, type ValueId
 import { isContraction } from '../../graph/kernel-kinds.ts';
 import { GraphEditor } from './graph-editor.ts';
 
-/**
- * How the results of a node for chunks of rows combine. `logits` are never combined: only the same chunk reads them.
- */
+/** How a node's per-chunk results are combined. `logits` means not at all: each chunk reads only its own logits. */
 type Combination = 'logits' | 'concat' | 'sum' | 'mean';
 
 const elementwise = new Set([

@@ -3,9 +3,9 @@ import { type Graph, inputsOf, type Node, type ValueId } from '../../graph/graph
 import { GraphEditor } from './graph-editor.ts';
 
 /**
- * The graph of the same model with only the first `count` periods of its repeated layers. It serves estimates, and
- * never runs.
- * @returns undefined if the layers are not connected alike in each period
+ * Shortens a model's graph by keeping only the first `count` repetitions of its repeated layers. The result is used for
+ * estimates, and never runs.
+ * @returns undefined if the repetitions are not all connected in the same way
  */
 export function foldRepeats(graph: Graph, count: number): Graph | undefined {
   const repeats = graph.repeats!;
@@ -21,9 +21,9 @@ export function foldRepeats(graph: Graph, count: number): Graph | undefined {
     ...(nodesOf.get(layer) ?? []).flatMap(({ outputs }) => outputs),
   ];
 
-  // The layers after the gap read from the last period that is kept.
+  // Maps each value of a removed layer to the same value in the last repetition that is kept.
   const standIns = new Map<ValueId, ValueId>();
-  // The last kept period gets its gradients from where the model's last period got them.
+  // Maps each node of the last kept repetition to the same node in the model's last one, whose inputs it takes over.
   const twins = new Map<Node, Node | undefined>();
   for (let layer = gapStart - period; layer < gapStart; layer++) {
     const kept = valuesOf(layer);

@@ -2,9 +2,9 @@ import type { Graph, Node, ValueId } from '../../graph/graph.ts';
 import { prune } from '../../graph/prune.ts';
 
 /**
- * TensorFlow.js computes ReLU6 as min(6, y) with y = relu(x), and differentiates the minimum as dy × (6 > y). After a
- * batch normalization, this moves that mask into the `limit` attribute of BatchNormTrainingGrad, which only the XLA
- * engine has. XLA would otherwise store the mask.
+ * Fuses the gradient of a ReLU6 into the gradient of the batch normalization before it, as the attribute `limit`.
+ * TensorFlow.js differentiates min(6, y) as dy × (6 > y), and XLA would otherwise store that mask. Only the XLA engine
+ * supports `limit`.
  */
 export function fuseReluLimit(graph: Graph): Graph {
   const producers = new Map(graph.nodes.map((node) => [node.outputs[0], node]));

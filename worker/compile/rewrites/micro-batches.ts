@@ -39,11 +39,11 @@ export function lossAccumulatorOf({ variables }: Graph): Variable {
   return variables.find(({ name, kind }) => kind === 'accumulated' && name === lossAccumulatorName)!;
 }
 
-/** Makes the graph of one of `count` micro-batches accumulate their mean loss, and scale its gradients for a mean. */
+/** Adapts the graph of one of `count` micro-batches, so that the loss and gradients add up to the batch's mean. */
 export function withMicroBatchAccumulation(graph: Graph, count: number): Graph {
   const editor = new GraphEditor(graph);
   const ofLoss = { layer: graph.layerCount, role: 'forward', isLoss: true } as const;
-  // Scale a loss scale up by `count`, because it already divides by the count of the whole batch.
+  // A `lossScale` feed already normalizes over the whole batch. Multiply it by `count`, to avoid dividing twice.
   const scales = new Map(
     graph.feeds.flatMap(({ part, value }) => (part === 'lossScale' ? [[value, editor.input([])]] : [])),
   );

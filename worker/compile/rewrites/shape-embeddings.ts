@@ -1,8 +1,8 @@
 import { type Graph, inputsOf } from '../../graph/graph.ts';
 
 /**
- * Makes an embedding's gather return its final shape, instead of flat rows that are reshaped later. The first of a
- * model's equal layers then has the same parameters as the others, and shares their executables.
+ * Makes an embedding's gather return its final shape, instead of flat rows that are reshaped later. The first repeated
+ * layer then has the same input shapes as the later layers, and can share their executables.
  */
 export function shapeEmbeddings(graph: Graph): Graph {
   if (graph.repeats === undefined) return graph;

@@ -7,8 +7,9 @@ import type { LocalId, SegmentBuilder } from './segment-builder.ts';
 import { type Axis, type Packing, ShardCopies, type ShardedBuffer, submit, wait } from './sharded-buffer.ts';
 
 /*
- * Weights reach a segment through a chain of all-gathers: between pods, then within each. The first links of the chain
- * run once per update, and the last of them holds the working copy. The others run for each use.
+ * A sharded weight reaches a segment through up to two all-gathers: first between pods, then within the pod. The first
+ * of these may run only once per update. Their result is kept, and is called the working copy. The remaining
+ * all-gathers run each time that the weight is used.
  */
 
 /** A weight of which a rank keeps only its `shard`. The whole tensor exists from an all-gather to its last use. */
@@ -24,9 +25,9 @@ export interface WeightGroup {
   packing: Packing<ShardedWeight>;
   type: ElementType;
   layer: number;
-  /** The segment of the training step that needs them. Groups of one segment travel at the same time. */
+  /** The training segment that needs these weights. All groups of one segment are gathered at the same time. */
   segment: number;
-  /** Undefined if each use starts from the shards. */
+  /** The result of the all-gathers that run once per update. Undefined if each use starts from the shards. */
   workingCopy: ValueId | undefined;
   perUse: readonly ShardedBuffer[];
 }
@@ -41,7 +42,7 @@ export interface WeightGathers {
   forwardSegments: number | undefined;
 }
 
-/** Each stage awaits the collective of the previous one, and starts the next. */
+/** The stages of an all-gather. Each stage awaits the previous stage's collective, and starts the next collective. */
 export type Stages = readonly (readonly Action[])[];
 
 export interface AllGather {
@@ -49,15 +50,15 @@ export interface AllGather {
   segment: number;
   /** The first segment that needs the result. */
   neededBy: number;
-  /** The last stage copies the result out. */
+  /** The last stage copies the weights out of the collective's buffer. */
   stages: Stages;
   /** Set if the first collective has a buffer of its own, so that it need not wait for an earlier group. */
   startsEarly?: boolean;
 }
 
 /**
- * The weights that can be sharded: matrices and filters, whether trained or, with `withFrozen`, frozen or packed in
- * NF4. Vectors are too small to matter and are computed with in float32, and a constraint needs its whole tensor.
+ * The names of the weights that can be sharded: trained matrices and filters and, with `withFrozen`, frozen and NF4
+ * ones. Vectors are left out, since they are small. So are weights with a constraint, which needs the whole tensor.
  */
 export function shardableWeights({ variables, constants, values, nodes }: Graph, withFrozen: boolean): Set<string> {
   const packed = new Set(nodes.filter(({ kernel }) => kernel === 'DequantizeNf4').flatMap(inputsOf));
@@ -70,7 +71,7 @@ export function shardableWeights({ variables, constants, values, nodes }: Graph,
 /** When a stage of an all-gather runs. See {@link scheduleGathers}. */
 interface TimedStage {
   actions: readonly Action[];
-  /** The stage runs before the segment that uses the weights of this wave. Negative before the first. */
+  /** The wave before whose segment the stage runs. A wave is one segment's all-gathers. Negative waves run first. */
   wave: number;
   /** Among the stages of one wave, lower values run first. */
   precedence: number;
@@ -78,7 +79,7 @@ interface TimedStage {
 
 /** A {@link TimedStage.wave}: the stage runs at the start of the step, however late its weights are needed. */
 const startOfStep = -1;
-/** The lowest {@link TimedStage.precedence}. All others count waves, and so are at least 0. */
+/** The lowest {@link TimedStage.precedence}. All other values are at least 0. */
 const firstInWave = -1;
 
 /**
@@ -108,7 +109,7 @@ export function scheduleGathers(gathers: readonly AllGather[], last: number): Ac
   return before;
 }
 
-/** The last stage runs in the all-gather's own wave, and each other stage one wave before its successor. */
+/** Assigns each stage to a wave: the last stage to `ownWave`, the stage before it to `ownWave` − 1, and so on. */
 function timeStages({ stages, startsEarly }: AllGather, ownWave: number): TimedStage[] {
   const collectives = stages.length - 1;
   const hasOneLevel = collectives === 1;
@@ -128,8 +129,8 @@ export function joinStages(first: Stages, second: Stages): Stages {
 }
 
 /**
- * The stages that pass this rank's row through `buffers`. The last only awaits the result.
- * @param isDeferred the all-gathers belong to the optimizer update
+ * The stages that all-gather this rank's row through each of `buffers` in turn. The last stage only waits.
+ * @param isDeferred whether the all-gathers belong to the optimizer update
  */
 export function gatherStages(
   outliner: Outliner,
@@ -153,7 +154,7 @@ export function packedShardsOf({ packing, type }: Pick<WeightGroup, 'packing' | 
   return copies.packShards(packing, ({ shard }) => copies.use(shard), type);
 }
 
-/** The stages of one use of a group. The last stage defines the group's weights that the outliner's graph uses. */
+/** The stages that gather a group's weights for one use. The last stage outputs the whole tensors. */
 export function stagesOfUse(outliner: Outliner, group: WeightGroup): Action[][] {
   const { packing, type, layer, workingCopy, perUse } = group;
   const rowOf = (copies: ShardCopies) =>
@@ -171,8 +172,8 @@ export function stagesOfUse(outliner: Outliner, group: WeightGroup): Action[][] 
 }
 
 /**
- * The all-gathers of a training step's forward pass, for another graph with the same weights.
- * @returns also the training graph's value for each value that the other graph borrows from it
+ * Repeats the all-gathers of the training step's forward pass in another graph with the same weights.
+ * @returns the all-gathers, and `borrowed`, which maps shards and buffers to their values in the training graph
  */
 export function repeatGathers(
   outliner: Outliner,
@@ -205,7 +206,7 @@ export function repeatGathers(
   return { gathers, borrowed };
 }
 
-/** The first segment from `from` on that reads one of the values, or infinity. */
+/** The index of the first segment, starting at `from`, that reads one of the values. Infinity if none does. */
 export function firstUse(segments: readonly SegmentBuilder[], values: readonly ValueId[], from = 0): number {
   const found = segments.findIndex(({ parameters }, at) => at >= from && values.some((id) => parameters.has(id)));
   return found === -1 ? Infinity : found;

@@ -19,9 +19,7 @@ const maxWorkspaceBytes = 32 * 2 ** 20;
 /** Tensor cores take bfloat16 matrices whose sizes are multiples of this. */
 const tensorCoreMultiple = 8;
 
-/**
- * A margin for XLA's order and fusions differing from this model. test/gpu/deviceless.test.ts checks that it suffices.
- */
+/** A safety factor, since XLA orders and fuses kernels differently. test/gpu/deviceless.test.ts checks its size. */
 const gpuMargin = 1.1;
 
 /** A temporary or a result, with the stages in which it is written and last read. */
@@ -45,7 +43,7 @@ export function estimateSegmentBytes(
 ): number {
   const typeOf = (id: number) => values[id] as TensorType;
   const buffers: Buffer[] = [];
-  /** By value: the buffers that are read to evaluate it, and the stage after which that is possible. */
+  /** For each value: the buffers that computing it reads, and the earliest stage after which it can be computed. */
   const states = new Map<number, { reads: readonly Buffer[]; stage: number; isStored: boolean }>(
     parameters.map((id) => [id, { reads: [], stage: 0, isStored: true }]),
   );
@@ -58,7 +56,7 @@ export function estimateSegmentBytes(
     buffers.push({ bytes, first: stage, last: stage });
     return { reads: buffers.slice(-1), stage, isStored: true };
   };
-  /** Views of a value share one state, so they are stored once. */
+  /** Allocates a buffer for a value, unless the value or a view of it is already stored. */
   const store = (id: number, stage: number, asBf16 = false) => {
     const state = stateOf(id);
     const narrows = asBf16 && typeOf(id).type === 'f32';
@@ -66,7 +64,7 @@ export function estimateSegmentBytes(
     read(id, stage - 1);
     Object.assign(state, allocate(tensorBytes(typeOf(id)) / (narrows ? 2 : 1), stage), { stage: state.stage });
   };
-  /** Copies of matmul operands, by operand. A copy stays alive from a matmul to the matmuls of its backward pass. */
+  /** The copies that XLA makes of matmul operands. Each stays alive until the matmul's gradients have run. */
   const operandCopies = new Map<unknown, Buffer>();
   const copyOperand = (key: unknown, bytes: number, stage: number) => {
     const copy = operandCopies.get(key) ?? allocate(bytes, stage).reads[0]!;
@@ -83,7 +81,7 @@ export function estimateSegmentBytes(
       copyOperand(key, elements * bytesPerElement, stage);
     }
   };
-  /** XLA pads matrices for the tensor cores, and so copies a parameter such as a head with an odd vocabulary size. */
+  /** Adds XLA's padded copy of a matrix that does not suit tensor cores, such as a head with an odd vocabulary size. */
   const padParameter = (id: number, stage: number) => {
     const { type, shape } = typeOf(id);
     const state = stateOf(id);
@@ -121,7 +119,7 @@ export function estimateSegmentBytes(
         for (const bytes of Object.values(attentionBytes(call, typeOf, gpu))) allocate(bytes, stage);
       const grouped = groupedMatMulOf(call, (id) => typeOf(id).shape);
       if (grouped) allocateBlocks(call, grouped, stage);
-      // The zeros that a scatter adds to depend on nothing, so they may be allocated at the start.
+      // A scatter adds to a buffer of zeros. That buffer has no inputs, so XLA may allocate it at the very start.
       if (call.kernel === 'UnsortedSegmentSum') buffers.at(-1)!.first = 0;
     }
   }
@@ -133,7 +131,7 @@ export function estimateSegmentBytes(
   return Math.max(Math.ceil(peak * (gpu ? gpuMargin : 1)) + workspace, sumOf(resultSizes));
 }
 
-/** The tanh that caps logits, as in Gemma 4. On a GPU, XLA stores its result, which the loss and its gradient read. */
+/** Finds the tanh calls that cap logits, as in Gemma 4. On a GPU, XLA stores their results instead of fusing them. */
 function softCapsOfLogits(calls: readonly Call[]): Call[] {
   const producers = new Map(calls.map((call) => [call.outputs[0], call]));
   const sourceOf = (call: Call) => producers.get(inputsOf(call)[0]);
@@ -171,8 +169,8 @@ function isFused(call: Call): boolean {
 const sumOf = (sizes: readonly number[]) => sizes.reduce((sum, bytes) => sum + bytes, 0);
 
 /**
- * The peak of all results plus the large temporaries. XLA allocates all results before a segment starts, and lends
- * their memory only to temporaries that fit into one. Larger temporaries, such as the logits, come on top.
+ * The peak of all results plus the large temporaries. XLA allocates all results before a segment starts. A small
+ * temporary can borrow a result's memory, but one that is larger than every result, such as the logits, cannot.
  */
 function peakBesideResults(buffers: readonly Buffer[], resultSizes: readonly number[], end: number): number {
   const largestResult = Math.max(0, ...resultSizes);

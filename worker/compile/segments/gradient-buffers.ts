@@ -6,7 +6,7 @@ import type { Action } from '../../memory/event.ts';
 import type { LocalId, SegmentBuilder } from './segment-builder.ts';
 import type { StepValues } from './step-values.ts';
 
-/** A resident 1-D tensor into which one backward segment writes its gradients, and where they are all-reduced. */
+/** A persistent flat tensor. One backward segment writes its gradients into it, and they are all-reduced in place. */
 export interface GradientBuffer {
   value: ValueId;
   segment: number;
@@ -32,11 +32,11 @@ export interface GradientExchange<Segment = SegmentBuilder> {
   readonly roundingError?: ValueId | undefined;
   /** Reads this rank's reduced gradients, as vectors. */
   reducedGradients(segment: Segment): LocalId[];
-  /** Makes the segments output their gradients. Returns the actions after each segment, and those actions' inputs. */
+  /** Makes the segments output their gradients. Returns the actions to run after each segment, and what they read. */
   send(segments: readonly SegmentBuilder[], accumulates: boolean): { after: Action[][]; outputs: ValueId[] };
   /**
-   * The actions before each of the finished segments. The previous step's update has segments of its own, so that a
-   * drain can run it alone.
+   * The actions that receive and apply the previous step's gradients, to run before each segment. The updates are
+   * separate segments, so that they can also run without a step, as before a checkpoint.
    */
   receive(segments: readonly SegmentBuilder[]): Action[][];
 }

@@ -5,13 +5,13 @@ import { batchFeeds, type Graph, inputsOf, type Node, rootOf, type Value, type V
 import { isContraction } from '../../graph/kernel-kinds.ts';
 import { referenceName } from '../../graph/weight-names.ts';
 
-/** Reductions, and functions that amplify rounding errors. Compare the float32 list of PyTorch's autocast. */
+/** Kernels that stay in float32: reductions, and functions that amplify rounding errors. Compare PyTorch's autocast. */
 const float32Kernels = new Set([
   ...'Sum Mean Prod Cumsum Cumprod UnsortedSegmentSum ScatterNd BatchNormStatistics Softmax'.split(' '),
   ...'Square SquaredDifference Pow Exp Expm1 Log Log1p Reciprocal Rsqrt Softplus'.split(' '),
 ]);
 
-/** How many outputs of these kernels have the shape of an activation. The rest are statistics or weight gradients. */
+/** For each kernel, how many of its outputs are activations. Its other outputs are statistics or weight gradients. */
 const activationOutputs: Readonly<Record<string, number>> = {
   Attention: 1,
   AttentionGrad: 3,
@@ -38,8 +38,8 @@ export function assignElementTypes(
   for (const { value, preprocessing } of batchFeeds(graph)) if (preprocessing !== undefined) types[value] = 'ui8';
   if (precision !== 'bfloat16') return types;
 
-  // A reference model stores its embeddings like the trained ones: in float32, unless those are gathered. Otherwise the
-  // two models give different logits, and DPO's first loss is not ln 2.
+  // Keep a reference model's embeddings in float32 whenever the trained model's are. Otherwise the two models would
+  // give different logits, and DPO's first loss would not be ln 2.
   const exact = new Set(
     graph.variables.flatMap(({ name, value }) =>
       name.endsWith('/embeddings') && !gathered.has(value) ? referenceName(name) : [],
@@ -91,7 +91,7 @@ function isModelContraction(node: Node): boolean {
   return isContraction(node) && !node.isLoss;
 }
 
-/** Forward nodes that no contraction of the model depends on, and backward nodes that depend on no gradient of one. */
+/** The nodes of the loss: those between the model's last matmul or convolution and the gradient of that op. */
 function lossNodes({ nodes }: Graph): Set<Node> {
   const found = new Set<Node>();
   const before = new Set<ValueId>();

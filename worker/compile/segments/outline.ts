@@ -55,10 +55,10 @@ export function defaultForwardSegments(captured: Graph, device: EngineSettings['
   return Math.max(segmentCount(captured, slowdown), repeatedSegmentCount(captured, repeats, device));
 }
 
-/** AdamW with clipping moves 32 bytes per parameter, of which it writes 12. A copy reads what it writes. */
+/** Bytes moved per byte written. AdamW with clipping moves 32 bytes per parameter and writes 12 of them. */
 const trafficPerWrittenByte = { update: 32 / 12, copy: 2 };
 
-/** Moves the nodes of a captured graph into segments, and collects those as the nodes of a new graph. */
+/** Groups the nodes of a captured graph into segments, and builds a new graph with one node per segment. */
 export class Outliner {
   /** The captured graph after rewrites. */
   readonly source: Graph;
@@ -123,7 +123,7 @@ export class Outliner {
     return segments;
   }
 
-  /** The backward segment of the variable's first use, by the end of which its local gradient is final. */
+  /** The backward segment that completes the variable's gradient. It mirrors the variable's first forward use. */
   gradientSegment({ value, localGradient }: Variable): number {
     // Clamp to the middle, since a custom gradient can read a weight that the forward pass does not use.
     const firstUse = Math.min(this.#firstSegment.get(value) ?? Infinity, this.middle);
@@ -141,8 +141,8 @@ export class Outliner {
   }
 
   /**
-   * Turns finished segments into nodes. Each returns only what another segment or the host reads. All uploads come
-   * first, because one between two segments would stall the GPU.
+   * Turns finished segments into nodes. A node returns only the values that another segment or the host reads. All
+   * uploads come first, because an upload between two segments would stall the GPU.
    */
   link(segments: readonly SegmentBuilder[], read: readonly ValueId[]): { uploads: Action[]; runs: Action[] } {
     const needed = new Set([...read, ...segments.flatMap(({ parameters }) => [...parameters.keys()])]);
@@ -176,7 +176,7 @@ export class Outliner {
     const inputs = { tensors: [...segment.parameters.keys(), ...keys] };
     const attrs = { computation: { ...segment.build(outputs), isReplicated: place.role === 'update' } };
     this.#nodes.push({ id, kernel: segmentKernel, inputs, attrs, outputs, ...place });
-    // Count results only for a copy. Those of other segments are already in the work of their kernels.
+    // Count the writing of results only for a copy segment. In other segments, the kernels' work already includes it.
     const written = place.role === 'copy' ? attrs.computation : { ...attrs.computation, results: [] };
     const optimizes = written.calls.some(({ kernel }) => kernel === 'ApplyOptimizer');
     this.work.push([

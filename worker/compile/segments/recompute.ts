@@ -21,9 +21,7 @@ export function recomputedNodes(graph: Graph, recycling: boolean): Set<Node> {
   const products = new Set(contractions.flatMap(({ outputs }) => outputs));
   const factors = new Set(contractions.flatMap(inputsOf).map((id) => rootOf(graph, id)));
   const recomputed = new Set<Node>();
-  /**
-   * For each recomputed value, the saved activations it is computed from, except broadcast operands such as statistics.
-   */
+  /** For each recomputed value, the saved activations that it is computed from. Broadcast operands do not count. */
   const sources = new Map<ValueId, ValueId[]>();
   for (const node of graph.nodes) {
     const output = node.outputs[0] as ValueId;
@@ -41,8 +39,8 @@ export function recomputedNodes(graph: Graph, recycling: boolean): Set<Node> {
 }
 
 /**
- * Floats that are tested for equality, as in the gradient of a maximum. They must be computed once and stored, because
- * XLA may round two copies of one expression differently.
+ * The float values that the graph tests for equality, as in the gradient of a maximum. They must not be recomputed,
+ * because XLA may round two copies of one expression differently.
  */
 export function comparedValues(graph: Graph): Set<ValueId> {
   const operands = graph.nodes.filter(({ kernel }) => kernel === 'Equal').flatMap(inputsOf);

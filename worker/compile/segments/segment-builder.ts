@@ -16,7 +16,7 @@ export function fill(segment: SegmentBuilder, shape: readonly number[], value: n
  * give equal computations.
  */
 export class SegmentBuilder {
-  /** The values of the step that the segment receives, and their parameters. */
+  /** Maps each value that the segment receives as an input to its local id. */
   readonly parameters = new Map<ValueId, LocalId>();
   /** The values that later segments can receive from this one. */
   readonly saved = new Map<ValueId, LocalId>();
@@ -81,7 +81,7 @@ export class SegmentBuilder {
     return this.#updates.get(this.use(id)) ?? this.use(id);
   }
 
-  /** If the segment has {@link randomInputs}, its last parameter holds their keys. */
+  /** Builds the computation. If the segment has {@link randomInputs}, its last parameter holds their keys. */
   build(results: readonly ValueId[]): Computation {
     const parameters = [...this.parameters.values()];
     if (this.#keys !== undefined) {

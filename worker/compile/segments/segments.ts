@@ -83,7 +83,7 @@ export function segmentInference(
   if (training === undefined)
     return { graph: { ...outliner.graph(), outputs }, actions: [...uploads, ...runs, ...reads] };
 
-  // All ranks run the same all-gathers, whichever segments their batch sizes give.
+  // Repeat the training step's all-gathers, so that ranks agree even if their batch sizes give different segments.
   const { gathers, borrowed } = repeatGathers(outliner, segments, training);
   const before = scheduleGathers(gathers, middle);
   const definesWeights = (action: Action) => action.kind === 'run' && graph.nodes[action.node]!.outputs.length > 0;
@@ -173,8 +173,8 @@ function allReduceGradients(
   const { step, source, middle } = outliner;
   const segmentOf = (variable: Variable) => outliner.gradientSegment(variable);
   const buffers = options ? planGradientBuffers(step, source.variables, segmentOf, options) : [];
-  // A deep model gets a separate norm segment, so that its layers share one update. A single update of all layers would
-  // take longer to compile than the rest of the model.
+  // In a deep model, compute the global norm in its own segment, so that all layers can share one update executable. A
+  // single segment that updates all layers would take longer to compile than the rest of the model.
   const hasNormSegment = updates.needsGlobalNorm && source.repeats !== undefined && buffers.length > 0;
   const isOneUpdate = updates.needsGlobalNorm && !hasNormSegment;
   const norm = hasNormSegment ? globalNorm(outliner, updates, buffers) : [];
@@ -217,7 +217,7 @@ function applyLocally(
       segment.parameters.has(variable.value) ||
       outliner.gradientSegment(variable) >= at ||
       (updates.needsGlobalNorm && variable.kind === 'trained');
-    // Recomputing a gradient may read further variables, which then cannot be updated earlier either.
+    // Repeat until no variable is due, since recomputing a gradient may make this segment the last user of another.
     for (let due = [...pending].filter(isDue); due.length > 0; due = [...pending].filter(isDue)) {
       const gradients = due.map((variable): [Variable, number] => {
         pending.delete(variable);

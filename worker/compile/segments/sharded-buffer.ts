@@ -12,11 +12,11 @@ import type { StepValues } from './step-values.ts';
  * The layout of sharded tensors in the buffers of collectives. With g ranks in each of h pods, rank r owns shard r of a
  * flattened tensor. Several tensors are packed side by side into an array of shape [g, h, columns].
  *
- * That array is the buffer of a collective within a pod. A rank's row of it, [h, columns], is the buffer between pods,
- * and its row of that holds its shards. A level with one rank is left out.
+ * A collective within a pod runs on the whole array, and each rank owns one [h, columns] slice. A collective between
+ * pods runs on that slice, and each rank owns one row, which holds its shards. An axis of size 1 is left out.
  */
 
-/** A level with more than one rank. */
+/** One level of communication, within a pod or between pods. Only a level with more than one rank has an axis. */
 export interface Axis {
   level: Level;
   size: number;
@@ -64,7 +64,7 @@ export function layOut<Member extends Shaped>(tensors: readonly Member[], axes: 
   return { axes, members, columns: rowElements(columns) };
 }
 
-/** Starts a buffer's collective. It `isDeferred` if it belongs to an optimizer update, and not to a micro-batch. */
+/** Starts a buffer's collective. Set `isDeferred` if it belongs to an optimizer update instead of a micro-batch. */
 export function submit({ value, bucket }: BucketBuffer, isDeferred = false): Action[] {
   return submissions({ value, buckets: [{ bucket, first: 0 }] }, isDeferred);
 }
@@ -98,7 +98,7 @@ export class ShardedBuffers {
     });
   }
 
-  /** @param region names memory that buffers of this level share. Without it, the buffer keeps its contents. */
+  /** Adds a buffer. Buffers of one level with the same `region` share memory. Without one, a buffer has its own. */
   add(
     { axes, columns }: Packing<unknown>,
     axis: Axis,
@@ -196,7 +196,6 @@ export class ShardCopies extends SegmentBuilder {
     return this.typeOf(x).type === type ? x : this.call('Identity', { x }, { ...this.typeOf(x), type });
   }
 
-  /** Reshapes to a matrix. */
   rows(x: LocalId, rows: number): LocalId {
     return this.#reshape(x, [rows, elementsOf(this.typeOf(x).shape) / rows]);
   }
@@ -213,7 +212,7 @@ export class ShardCopies extends SegmentBuilder {
     return this.call('Concat', { tensors }, { shape: [rows * columns], type }, { axis: 1 });
   }
 
-  /** One row per shard, in the order of a buffer. */
+  /** Flattens and pads a tensor into one row per shard, with the rows in the order that the buffers use. */
   #toMatrix(tensor: LocalId, axes: readonly Axis[]): LocalId {
     const elements = elementsOf(this.typeOf(tensor).shape);
     const shards = shardCountOf(axes);
@@ -226,7 +225,7 @@ export class ShardCopies extends SegmentBuilder {
     return this.#swapAxes(matrix, axes.toReversed());
   }
 
-  /** Reorders rows from the order of `axes` to the reverse. Ranks count pods first, and buffers count them last. */
+  /** Switches the row order between [pod, rank in pod], as in rank numbers, and [rank in pod, pod], as in buffers. */
   #swapAxes(matrix: LocalId, axes: readonly Axis[]): LocalId {
     if (axes.length < 2) return matrix;
     const { shape } = this.typeOf(matrix);

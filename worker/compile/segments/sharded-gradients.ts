@@ -35,9 +35,9 @@ export interface ShardingOptions {
   kind: Exclude<ShardingKind, 'None'>;
   worldSize: number;
   ranksPerPod: number;
-  /** The type of the gradients between pods. Sums within a pod and over micro-batches are in f32. */
+  /** The type in which gradients are sent between pods. Sums within a pod and over micro-batches are in f32. */
   gradientType: 'f32' | 'bf16';
-  /** Replaces `gradientType`, and also applies to updates. It needs several pods, and not `Full`. */
+  /** Quantizes gradients and weight updates, overriding `gradientType`. Requires several pods, and excludes `Full`. */
   quantizedBits?: QuantizedBits | undefined;
   /** The fraction of the forward segments, from the first, whose weights the backward pass gathers again. */
   regathered: number;
@@ -45,7 +45,7 @@ export interface ShardingOptions {
   hasMicroBatches: boolean;
 }
 
-/** The variables of one kind whose gradients one backward segment completes. */
+/** The variables whose gradients one backward segment completes. Trained and averaged variables are grouped apart. */
 interface GradientGroup {
   packing: Packing<Variable>;
   segment: number;
@@ -54,7 +54,7 @@ interface GradientGroup {
   perMicroBatch: readonly ShardedBuffer[];
   /** Sums the results of `perMicroBatch` in f32. Undefined if only the last micro-batch contributes. */
   accumulator: ValueId | undefined;
-  /** Receives the total. It may be the accumulator. */
+  /** The buffer that receives the sum over all micro-batches. It may be the same buffer as `accumulator`. */
   total: ValueId;
   /** Sends the total between pods. */
   perUpdate: ShardedBuffer | undefined;
@@ -71,9 +71,9 @@ export class ShardedGradients {
   readonly #buffers: ShardedBuffers;
   readonly #options: ShardingOptions;
   readonly #placeOf = new Map<Variable, { group: GradientGroup; offset: number; length: number }>();
-  /** Holds 1 if the accumulators contain earlier micro-batches. Otherwise they are ignored, so they need no reset. */
+  /** Holds 1 if the accumulators contain earlier micro-batches. At 0, their contents are ignored instead of zeroed. */
   readonly #hasSums: ValueId | undefined;
-  /** The squares of the two norms of {@link roundingError}, over the groups so far. */
+  /** The squared norms of the rounding errors and of the gradients, summed over the groups so far. */
   readonly #roundingSums: ValueId | undefined;
 
   constructor(outliner: Outliner, buffers: ShardedBuffers, axes: readonly Axis[], options: ShardingOptions) {
@@ -121,7 +121,7 @@ export class ShardedGradients {
     });
     const after = segments.map((): Action[] => []);
     const last = segments.length - 1;
-    // A later stage comes first, because it frees the memory that an earlier stage of the next group fills.
+    // After a segment, run later stages first. Each frees the memory that the next group's earlier stage will fill.
     const ordered = timed.toSorted((a, b) => a.afterSegment - b.afterSegment || b.stage - a.stage);
     for (const { actions, afterSegment } of ordered) after[Math.min(afterSegment, last)]!.push(...actions);
     if (this.#hasSums !== undefined) {
@@ -151,7 +151,7 @@ export class ShardedGradients {
     if (quantized === undefined)
       return copies.call('Slice', { x: this.reducedRow(copies, group) }, type, { begin: [offset], size: [length] });
     const podGradients = copies.receivedRows(perUpdate!).map((row) => quantized.decode(copies, row, variable));
-    // Add in the order of the pods.
+    // Add in a fixed order, by pod.
     return podGradients.reduce((a, b) => copies.call('Add', { a, b }, type));
   }
 
@@ -180,7 +180,7 @@ export class ShardedGradients {
     return { ...group, accumulator: hasMicroBatches && isTrained ? this.#accumulatorOf(group) : undefined };
   }
 
-  /** Returns the accumulator. Micro-batches are summed in f32, so a total that is rounded needs a separate one. */
+  /** Returns the f32 buffer that sums micro-batches. That is `total` itself, unless `total` has a lower precision. */
   #accumulatorOf({ packing, total, perUpdate, quantized }: Omit<GradientGroup, 'accumulator'>): ValueId {
     const isRounded = quantized !== undefined || this.#outliner.step.typeOf(total).type !== 'f32';
     return isRounded ? this.#buffers.addAccumulator(perUpdate!.axis.size * packing.columns) : total;
@@ -196,7 +196,7 @@ export class ShardedGradients {
     return new QuantizedRows(fields, quantizedBits);
   }
 
-  /** Each stage awaits the reduce-scatter of the previous one, and passes this rank's row on. */
+  /** The stages that reduce a group's gradients. Each awaits a reduce-scatter, and passes this rank's row on. */
   #stagesOf(group: GradientGroup, exportGradient: (variable: Variable) => ValueId, accumulates: boolean): Action[][] {
     const { packing, layer, perMicroBatch, perUpdate } = group;
     return [undefined, ...perMicroBatch].map((previous, stage) => {
@@ -241,8 +241,8 @@ export class ShardedGradients {
     });
     const isFirst = group === this.groups.find(({ quantized }) => quantized !== undefined);
     this.#recordRounding(copies, isFirst ? roundingSums : [copies.use(this.#roundingSums!), ...roundingSums]);
-    // The buffer has a half to send and a half to receive. Both get the rows, because the all-to-all does not copy the
-    // row that this rank contributes to itself.
+    // The buffer's first half is sent, and its second half receives. Write the rows to both halves, because the
+    // all-to-all does not copy a rank's own row.
     return copies.call('Concat', { tensors: [encoded, encoded] }, this.#outliner.step.typeOf(group.total), { axis: 0 });
   }
 

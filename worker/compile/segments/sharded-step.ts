@@ -55,7 +55,7 @@ const policies = {
 /** `variable` is undefined if the weight is frozen. */
 type Weight = ShardedWeight & { variable: Variable | undefined };
 
-/** The segments before which a weight is all-gathered. */
+/** A weight, and the forward and backward segments before which it is all-gathered. */
 interface WeightUse {
   weight: Weight;
   type: ElementType;
@@ -72,7 +72,7 @@ const firstLayer = 1;
 
 export class ShardedStep implements GradientExchange<ShardCopies> {
   readonly isDeferred = true;
-  /** Builds the working copy from the shards. Complete once {@link receive} has been called. */
+  /** The actions that all-gather the weights before the first step. Complete once {@link receive} has been called. */
   readonly prologue: Action[] = [];
   readonly #outliner: Outliner;
   readonly #updates: WeightUpdates;
@@ -133,7 +133,7 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     return { groups: this.#forwardGroups, values: this.#outliner.step.values, forwardSegments };
   }
 
-  /** Makes the shards the resident form of the sharded weights. */
+  /** Rewrites the graph so that each sharded variable or constant refers to this rank's shard. */
   withShards(graph: Graph): Graph {
     const resident = <T extends { value: ValueId }>(each: T): T => {
       return { ...each, value: this.#weights.get(each.value)?.shard ?? each.value };
@@ -213,7 +213,7 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     return [{ segment: 0, neededBy: 0, stages: joinStages(stages, [[assignment]]), startsEarly: true }];
   }
 
-  /** The all-gathers of the sharded weights in both passes. Those of the forward pass begin with the update. */
+  /** Plans the all-gathers of both passes. An all-gather of the forward pass first updates its shards. */
   #planGathers(segments: readonly SegmentBuilder[]): AllGather[] {
     const groups = this.#groupByUse(segments);
     const gathers = groups.flatMap((uses): AllGather[] => {
@@ -237,7 +237,7 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     const { middle: lossSegment, step } = this.#outliner;
     const uses = [...this.#weights].map(([value, weight]): WeightUse => {
       const forward = Math.min(lossSegment, firstUse(segments, [value]));
-      // Do not gather a weight again if the loss segment uses it, since it is still there when backward begins.
+      // If the loss segment uses a weight, do not gather it again: it is still in memory when the backward pass begins.
       const isUsedByLoss = segments[lossSegment]!.parameters.has(value);
       const isRegathered = forward < this.#options.regathered * lossSegment && !isUsedByLoss;
       const backward = isRegathered ? firstUse(segments, [value], lossSegment) : neverUsed;
@@ -295,7 +295,7 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     const buffers = packing.axes.toReversed().map((axis) => {
       const bucket = { phase: 'all-gather', layer, parts: [] } as const;
       const holdsMasterWeights = isQuantized && axis.level === 'betweenPods';
-      // Only the prologue all-gathers the master weights, so their bucket has 0 repeats per step.
+      // The master weights are all-gathered only once, before the first step, so their bucket repeats 0 times per step.
       if (holdsMasterWeights) return this.#buffers.add(packing, axis, { ...bucket, repeats: 0 }, 'f32');
       return this.#buffers.add(packing, axis, bucket, type, isPerUpdate(axis) ? undefined : region);
     });
@@ -313,9 +313,9 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
   }
 
   /**
-   * All-gathers quantized updates between pods, instead of the weights. Every pod adds the updates to its float32
-   * master weights, which only the prologue all-gathers. The owner's shard, which checkpoints save, is copied from the
-   * master weights, so the two cannot drift apart.
+   * Updates the weights by all-gathering quantized deltas between pods, instead of the weights themselves. Every pod
+   * adds the deltas to its float32 master weights. Each rank then copies its own shard, which checkpoints save, from
+   * the master weights, so that the shard and the master weights cannot drift apart.
    */
   #quantizedUpdate(
     { packing, layer }: WeightGroup,
@@ -363,8 +363,8 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
 }
 
 /**
- * The name of the memory into which `group` is all-gathered for `segment`. The groups of one segment travel at the same
- * time, so they are numbered. Groups of different segments that get the same number share their memory.
+ * Names the memory region into which `group` is all-gathered for `segment`. The groups of one segment are gathered at
+ * the same time, so each gets its own numbered region. Other segments reuse the same regions.
  */
 function memoryRegionOf(group: WeightUse[], groups: readonly WeightUse[][], segment: number): string {
   const concurrent = groups.filter(([use]) => use!.forward === segment || use!.backward === segment);

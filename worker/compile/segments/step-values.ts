@@ -11,7 +11,7 @@ type Source =
   | { kind: 'literal'; attrs: KernelAttrs }
   | { kind: 'uniform'; randomInput: number; distribution: Extract<RandomInput['distribution'], { kind: 'uniform' }> };
 
-/** Larger constants are parameters, because literals slow down compilation. */
+/** The largest constant that is inlined as a literal. Larger literals would slow down compilation. */
 const maxLiteralElements = 64;
 
 /** The values of a segmented step: those of the captured graph with their element types, and any added later. */

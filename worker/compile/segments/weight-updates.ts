@@ -109,12 +109,12 @@ export class WeightUpdates {
     return { kernel: 'ApplyOptimizer', inputs, attrs: { step: this.#stepOf(variable) } };
   }
 
-  /** The learning rate and the step count come from {@link scalars}. */
+  /** The optimizer's settings for a variable. The 0s are placeholders for the values in {@link scalars}. */
   #stepOf(variable: Variable) {
     return optimizerOps(this.#optimizer, 0, 0, mayDecay(this.#optimizer, variable)).update;
   }
 
-  /** The update that turns `before` into `after`, or zero once a loss was not finite. */
+  /** Returns `after` − `before`, or zero if any loss so far was not finite. */
   difference(segment: SegmentBuilder, before: LocalId, after: LocalId): LocalId {
     const type = segment.typeOf(before);
     const update = segment.call('Sub', { a: after, b: before }, type);
@@ -122,7 +122,7 @@ export class WeightUpdates {
     return segment.call('Select', operands, type);
   }
 
-  /** `result` is the new value of a trainable variable, and otherwise a sum over `ranks` ranks. */
+  /** Assigns `result`, which is a trained variable's new value, or an averaged variable's sum over `ranks` ranks. */
   assign(segment: SegmentBuilder, { kind, value, constraint }: Variable, result: LocalId, ranks: number): void {
     const before = segment.use(value);
     const type = segment.typeOf(before);

@@ -18,7 +18,7 @@ export interface Recorder {
   read(dataId: tf.DataId): HostData;
 }
 
-/** Kernels that only allocate their outputs. WASM has no attention kernel, and its SplitV loops even in a dry run. */
+/** Shape-only replacements for two kernels. WASM lacks Attention, and its SplitV is slow even in a dry run. */
 const shapeKernels: Kernels = {
   Attention: (device, { q }: Inputs<'q'>) => {
     const [batchSize, queries, heads] = q.shape as [number, number, number];
@@ -41,7 +41,6 @@ export class CaptureBackend extends ShapeBackend {
   #recorder: Recorder | undefined;
   #inKernel = false;
 
-  /** Runs `body` on this backend. */
   record<T>(recorder: Recorder, body: () => T): T {
     this.#recorder = recorder;
     try {
@@ -123,8 +122,8 @@ export function registerWasmLike(backendName: string, backend: tf.KernelBackend,
 }
 
 /**
- * Runs `body` on one of the {@link shapeBackends}, for which setBackend is synchronous despite its promise. Do not use
- * this function for wasm: TensorFlow.js would rebind the wasm kernels without the wrappers from tfjs/wasm.ts.
+ * Runs `body` on one of the {@link shapeBackends}. For these, `setBackend` takes effect at once, although it returns a
+ * promise. Do not use this for wasm: TensorFlow.js would rebind its kernels without the wrappers from tfjs/wasm.ts.
  */
 export function onBackend<T>(name: 'hayate-capture' | 'hayate-stock', body: () => T): T {
   void tf.setBackend(name);

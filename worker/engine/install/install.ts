@@ -8,8 +8,8 @@ import { type XlaPaths, xlaPaths } from './xla/paths.ts';
 import { headerWheels } from './xla/wheels.ts';
 
 /**
- * Installs the plugin for `device`, unless HAYATE_XLA_PLUGIN names one, and compiles the addon, unless it is prebuilt.
- * Each appears atomically, and the engine counts as installed only once both exist.
+ * Installs XLA's plugin for `device`, unless HAYATE_XLA_PLUGIN is set. Compiles the addon, unless it is prebuilt. Both
+ * files are created atomically, and the engine counts as installed only once both exist.
  * @throws {@link InstallError} listing all missing prerequisites.
  */
 export async function installXla(

@@ -8,7 +8,7 @@ import { inspectMachine } from './machine.ts';
 import { probeInSubprocess } from './probe.ts';
 import { xlaPaths } from './xla/paths.ts';
 
-/** Warns if a clone's C++ sources have changed since its addon was built, which would silently slow local jobs. */
+/** Warns if the addon was built from older C++ sources. Local jobs would then silently use a slower engine. */
 export function upgradeWarnings(env: NodeJS.ProcessEnv): string[] {
   const { plugin, addon, isExternal } = xlaPaths(env, 'cpu');
   if (env['HAYATE_ENGINE'] || isExternal || !existsSync(plugin) || existsSync(addon)) return [];

@@ -93,7 +93,6 @@ async function runPython(
   }
 }
 
-/** Digest of a file, in hexadecimal. */
 export async function sha256(file: string): Promise<string> {
   const hash = createHash('sha256');
   await pipeline(createReadStream(file, { highWaterMark: 1 << 20 }), hash);
@@ -160,7 +159,7 @@ export async function installWheels(
   }
 }
 
-/** Unpacks beside the wheel first, so that `target` only ever has complete files. */
+/** Moves a wheel's files to `target`. They are unpacked elsewhere first, so that `target` never has partial files. */
 async function installFiles(wheelFile: string, files: readonly string[], target: string): Promise<void> {
   const unpacked = path.join(path.dirname(wheelFile), 'unpacked');
   await unpackWheel(wheelFile, unpacked, files);

@@ -3,7 +3,7 @@ import { initializers, layers } from '@tensorflow/tfjs-layers';
 
 type LayerFactory = (settings?: object, ...others: unknown[]) => unknown;
 
-/** Settings accepted on every layer, because they are universal, read only conditionally, or do not affect results. */
+/** Settings that are never reported as unknown: all layers have them, read them only sometimes, or can ignore them. */
 const common = new Set(
   'batchInputShape batchSize dtype implementation inputDType inputDim inputLength inputShape name recurrentActivation trainable unroll updatable weights'.split(
     ' ',

@@ -30,7 +30,7 @@ export abstract class Device {
   /** Returns a zero-copy view, valid until the next allocation. */
   abstract view(info: TensorInfo): HostData;
 
-  /** Runs `body` on a device whose tensors are counted separately and then discarded. It is a dry run if possible. */
+  /** Runs `body` on a throwaway device with its own byte count. Where possible, that device only allocates. */
   abstract withScratch<T>(body: (device: Device) => T): T;
 
   /** Allocates a buffer, which may be uninitialized unless `values` is given. */
@@ -46,7 +46,6 @@ export abstract class Device {
     return out;
   }
 
-  /** {@link view} of a float32 tensor. */
   floats(info: TensorInfo): Float32Array {
     return this.view(info) as Float32Array;
   }

@@ -17,15 +17,15 @@ export type LargeWeights = 'sampled' | 'deferred';
 
 const placeholders = new WeakMap<Float32Array, Initialization>();
 
-/** How to compute the weight that has this data. */
+/** Returns the initializer of a weight, given its `data`, which may be the placeholder of a deferred weight. */
 export function initializationOf(data: Float32Array): Initialization {
   return placeholders.get(data) ?? (() => data);
 }
 
 /**
- * A placeholder for the NF4 form of the matrix that has this data. Random elements are independent and identically
- * distributed, so they are sampled directly in NF4's order instead of being transposed. A rank then samples only the
- * blocks of its shard.
+ * Returns a placeholder for the NF4 form of a weight matrix. Random weights are sampled directly in NF4's element
+ * order, which is valid because their elements are independent and identically distributed. A rank can then sample only
+ * the blocks of its own shard.
  */
 export function quantizedWeight(data: Float32Array, shape: readonly number[]): Float32Array {
   const placeholder = new Float32Array();

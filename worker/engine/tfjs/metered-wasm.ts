@@ -104,7 +104,7 @@ export class ShapeBackend extends MeteredWasm {
   }
 
   override typedArrayFromHeap(info: TensorInfo): HostData {
-    // Concat, Slice and Fill write in JavaScript, which would take seconds for a large model.
+    // Stub out writes. Concat, Slice and Fill write in JavaScript, which would take seconds for a large model.
     return Object.assign(this.#view('scratch', info), withoutWrites);
   }
 

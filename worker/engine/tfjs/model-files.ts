@@ -7,7 +7,7 @@ import { parseBoundedJson } from '../../io/json.ts';
 import { checkRelative, readConfined } from '../../io/local-files.ts';
 
 const maxManifestBytes = 32 << 20;
-/** TensorFlow.js holds all weights in one buffer. */
+/** The limit for all weights together, because TensorFlow.js holds them in one buffer. */
 const maxWeightsBytes = 2 ** 31 - 1;
 const downloadTimeoutMs = 30 * 60_000;
 
@@ -30,7 +30,7 @@ function readerOf(url: URL, init: RequestInit | undefined) {
       const folder = dirname(fileURLToPath(url));
       return readConfined(name === undefined ? fileURLToPath(url) : join(folder, name), maxBytes, folder);
     }
-    // As in TensorFlow.js, the weights get the query of the manifest.
+    // As in TensorFlow.js, the URLs of weight files inherit the query string of the manifest's URL.
     const file = name === undefined ? url : new URL(name + url.search, url);
     const abort = new AbortController();
     const signal = AbortSignal.any([abort.signal, AbortSignal.timeout(downloadTimeoutMs)]);

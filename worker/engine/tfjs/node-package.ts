@@ -67,7 +67,7 @@ function loadPackage(packages: readonly string[]): string {
   );
 }
 
-/** Node unloads an addon with its worker thread, and unloading TensorFlow crashes the process. */
+/** Keeps the addon loaded. Node would unload it with its worker thread, and unloading TensorFlow crashes. */
 function keepLoaded(addon: string): void {
   const rtldLazy = 0x1;
   const rtldNodelete = 0x1000;

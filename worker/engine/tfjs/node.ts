@@ -45,8 +45,8 @@ class NodeTensors extends DataStorage<NodeTensor> {
 }
 
 /**
- * An existing tfjs-node installation. Custom kernels run in JavaScript here, so `xla` is faster. All devices in a
- * process share one backend and byte counter.
+ * A device on the user's own tfjs-node installation. Custom kernels run in JavaScript here, so `xla` is faster. All
+ * devices in a process share one backend and byte counter.
  */
 export class NodeDevice extends Device {
   readonly name = 'node';
@@ -91,8 +91,8 @@ export class NodeDevice extends Device {
   }
 
   /**
-   * tfjs-node's kernels call back into TensorFlow.js ops, so its backend must be active. They take Tensor objects but
-   * use the shape stored in TensorFlow, so aliases with a different shape are reshaped first.
+   * Runs a tfjs-node kernel. Its backend must be active, because its kernels call back into TensorFlow.js ops. The
+   * kernels use the shape that TensorFlow stores, so an alias with another shape is reshaped first.
    */
   override runStock(name: string, inputs: KernelInputs, attrs: KernelAttrs): KernelOutputs {
     using _backend = override(activeBackend(), { backendName: nodeBackendName, backendInstance: this.backend });

@@ -8,7 +8,7 @@ export class Norms {
   gradient = 0;
 }
 
-/** A part of a variable that fits in the cache, with the same part of its optimizer slots and its gradient. */
+/** A slice of a variable that fits in the CPU cache, with the same slice of its optimizer slots and its gradient. */
 interface Block {
   variable: Float32Array;
   slots: readonly Float32Array[];

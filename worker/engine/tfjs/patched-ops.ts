@@ -2,7 +2,7 @@ import * as core from '@tensorflow/tfjs-core';
 
 type TensorOrLike = core.Tensor | core.TensorLike;
 
-/** Uses the job's seed instead of the op's, with which TensorFlow.js would reuse one mask in every step. */
+/** `tf.dropout`, but ignores its `seed` argument, with which every step would get the same mask. */
 const dropout: typeof core.dropout = (x, rate, noiseShape) => core.dropout(x, rate, noiseShape);
 
 /** Differentiable, unlike the stock op. The gradient is 0 for elements with b = 0. */
@@ -12,7 +12,7 @@ function divNoNan(a: TensorOrLike, b: TensorOrLike): core.Tensor {
   return core.where<core.Tensor>(isZero, core.zerosLike(quotient), quotient);
 }
 
-/** Pads explicitly, because with numeric padding the stock op also pads the dummy height axis. */
+/** `tf.conv1d` with explicit padding. With a numeric `pad`, the stock op also pads its dummy height axis. */
 const conv1d: typeof core.conv1d = (x, filter, stride, pad, ...others) => {
   if (typeof pad !== 'number') return core.conv1d(x, filter, stride, pad, ...others);
   const given: core.Tensor = x instanceof core.Tensor ? x : core.tensor(x);
@@ -26,8 +26,8 @@ const conv1d: typeof core.conv1d = (x, filter, stride, pad, ...others) => {
 };
 
 /**
- * Graph capture infers a random tensor's bounds from its values, so that it can resample it in every step. That fails
- * for integers and for one or two values, so those are sampled in [0, 1) and rescaled with ops.
+ * `tf.randomUniform` for tracing, which infers a random tensor's bounds from its values. That inference fails for
+ * integers and for fewer than three values. Such tensors are sampled in [0, 1) and then rescaled with ops.
  */
 const randomUniform = ((shape, min = 0, max = 1, dtype = 'float32', seed) => {
   const canInferBounds = dtype === 'float32' && core.util.sizeFromShape(shape) > 2;

@@ -16,8 +16,8 @@ let loading: Promise<BackendWasm['wasm']> | undefined;
 const mode = { computes: true };
 
 /**
- * Loads TensorFlow.js's WASM module once per process, with one heap of at most 4 GiB. Stock kernels allocate in
- * JavaScript and compute in a module function. This wraps those functions so that a dry run can skip them.
+ * Loads TensorFlow.js's WASM module once per process, with one heap of at most 4 GiB. Wraps the module's compute
+ * functions, so that a dry run can skip them. The kernels still allocate, because they do so in JavaScript.
  */
 export function loadWasmModule(): Promise<BackendWasm['wasm']> {
   loading ??= load();

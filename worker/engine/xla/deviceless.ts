@@ -83,7 +83,7 @@ function targetConfig(gpu: GpuModel): string {
     clock_rate_ghz: gpu.flopsPerSecond.float32 / (2e9 * fp32CoresPerSm * gpu.multiprocessors),
     device_memory_size: gpu.memoryBytes,
     memory_bandwidth: gpu.memoryBytesPerSecond,
-    // The A100's size serves for all GPUs, since XLA only uses it to weigh fusions against each other.
+    // Use the A100's cache size for all GPUs. XLA needs it only to compare fusions.
     l2_cache_size: 40 * 2 ** 20,
     threads_per_warp: 32,
     threads_per_block_limit: 1024,

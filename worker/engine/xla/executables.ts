@@ -21,7 +21,7 @@ export class Executables {
   readonly #byComputation = new WeakMap<Computation, { key: string; executable: Executable }>();
   /** The number of computations that use each executable. */
   readonly #references = new Map<Executable, number>();
-  /** The notes of each fallback module, by the key of the module that cuDNN refused. */
+  /** For each module that cuDNN refused, by key: the notes for the user about its replacement. */
   readonly #fallbackNotes = new Map<string, readonly string[]>();
 
   /** @param concurrency the maximum number of simultaneous compilations */
@@ -35,7 +35,7 @@ export class Executables {
   async compile(computations: readonly Computation[], { store, onProgress }: CompileOptions): Promise<string[]> {
     const modules = computations.map((computation) => this.#lower(computation));
     const missing = new Map(modules.flatMap((module) => (this.#byKey.has(module.key) ? [] : [[module.key, module]])));
-    // Longest first, so that no large module compiles alone at the end.
+    // Compile the longest modules first, by popping from the end, so that none is left to compile alone.
     const queue = [...missing.values()].sort((a, b) => a.text.length - b.text.length);
     const progress = { done: 0, cached: 0, total: queue.length };
     onProgress?.({ ...progress });
@@ -46,8 +46,8 @@ export class Executables {
       progress.cached += isCached ? 1 : 0;
       onProgress?.({ ...progress });
     };
-    // Concurrent compilations autotune from one pool, and XLA does not wait for memory. So a module that runs out of
-    // memory is compiled again alone.
+    // A module that runs out of memory is compiled again later, alone. Concurrent compilations share one GPU memory
+    // pool for autotuning, and XLA fails instead of waiting for memory.
     const crowdedOut: Module[] = [];
     const work = async () => {
       for (let module = queue.pop(); module !== undefined; module = queue.pop()) {
@@ -134,7 +134,7 @@ export class Executables {
     return plain;
   }
 
-  /** Returns undefined for an executable that this plugin rejects, which is then compiled again. */
+  /** Deserializes a cached executable. Returns undefined if the plugin rejects it, so that it is compiled again. */
   #load(bytes: Uint8Array | undefined): Executable | undefined {
     if (bytes === undefined) return undefined;
     try {
@@ -190,9 +190,9 @@ export function lowerModule(
 const cpuOptions: XlaOptions = { xla_cpu_use_xnnpack: false };
 
 /**
- * The ranks of a CPU job may run on different CPU models, and each updates its own copy of the weights. For the copies
- * to stay identical, an update uses only instructions that all models have, and no library that selects its kernels at
- * run time. With AVX, XLA would use an approximate reciprocal square root, which Intel and AMD round differently.
+ * Options that make weight updates bitwise identical on all CPU models, since each rank updates its own copy of the
+ * weights. They allow only instructions that all models have, and no library that selects kernels at run time. With
+ * AVX, XLA would use an approximate reciprocal square root, which Intel and AMD round differently.
  */
 const portableCpuOptions: XlaOptions = {
   ...cpuOptions,
@@ -203,7 +203,7 @@ const portableCpuOptions: XlaOptions = {
 function cpuOptionsOf({ isReplicated, calls }: Computation): XlaOptions {
   if (isReplicated) return portableCpuOptions;
   const hasExperts = calls.some(({ kernel }) => kernel.startsWith('GroupedLinear'));
-  // The default emitters take three times as long for a gather of rows that is fused with anything.
+  // Experts gather rows, and XLA's default fusion emitters make a fused gather three times slower.
   return hasExperts ? { ...cpuOptions, xla_cpu_use_fusion_emitters: false } : cpuOptions;
 }
 

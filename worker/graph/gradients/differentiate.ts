@@ -113,8 +113,8 @@ function sameBuffer(inputs: Step['inputs'], outputs: Step['outputs']): boolean {
 }
 
 /**
- * Values that depend on `from`, following only values that satisfy `through`. Filtering for float32 stops gradients at
- * comparisons and indices.
+ * The values that depend on `from`, along paths whose values all satisfy `through`. For example, accepting only float32
+ * values stops gradients at comparisons and indices.
  */
 function reach(steps: readonly Step[], from: ReadonlySet<ValueId>, through: (id: ValueId) => boolean): Set<ValueId> {
   const reached = new Set(from);

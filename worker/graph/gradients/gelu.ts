@@ -28,7 +28,7 @@ const variants: Readonly<Record<string, Gelu>> = {
   },
 };
 
-/** Gives GELU a gradient that needs only its input. The gradient of tf.layers keeps three tensors and is slower. */
+/** Replaces the gradient of GELU with one that saves only the input. The stock one saves three tensors. */
 export function useGeluGradient(model: LayersModel): void {
   for (const layer of leafLayers(model)) {
     const activated = layer as { activation?: Activation };

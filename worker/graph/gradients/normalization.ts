@@ -73,7 +73,7 @@ function asRows(x: Tensor, axis: number, body: (rows: Tensor) => Tensor): Tensor
   );
 }
 
-/** Replaces the normalizations of tf.layers by ones with fewer kernels, which retain fewer input-sized tensors. */
+/** Replaces the normalizations of tf.layers with versions that run fewer kernels and save fewer activations. */
 export function useFasterNormalizations(model: LayersModel): void {
   for (const layer of leafLayers(model)) {
     const faster = { BatchNormalization: batchNorm, LayerNormalization: layerNorm }[layer.getClassName()];
@@ -84,7 +84,7 @@ export function useFasterNormalizations(model: LayersModel): void {
   }
 }
 
-/** Replaces thirteen kernels with one. It applies only in training, and only over the last axis. */
+/** Batch normalization as one kernel instead of thirteen. It applies only in training, and over the last axis. */
 function batchNorm(layer: BatchNormalization, x: Tensor, training: boolean): Tensor | undefined {
   const { axis, gamma, beta, movingMean, movingVariance, epsilon, momentum } = layer;
   if (!training || (axis !== -1 && axis !== x.rank - 1)) return undefined;
@@ -98,7 +98,7 @@ function batchNorm(layer: BatchNormalization, x: Tensor, training: boolean): Ten
   return y;
 }
 
-/** Broadcasts the statistics and weights. tf.layers tiles them instead, so its gradients need one op per tile. */
+/** Layer normalization with broadcasting. tf.layers uses tiling instead, whose gradient takes one op per tile. */
 function layerNorm({ axis, epsilon, gamma, beta }: Normalization, x: Tensor): Tensor {
   const axes = [axis].flat();
   const sizes = x.shape.map((size, at) => (axes.includes(at) ? size : 1));

@@ -25,9 +25,7 @@ function backwards(from: number, to: number, interpolate: Interpolation): Tensor
   return tf.tensor3d(matrix, [1, from, to]);
 }
 
-/**
- * The TensorFlow.js gradient ignores `halfPixelCenters`. If it is set, this rule computes the gradient with matmuls.
- */
+/** The gradient rule of a resize. With `halfPixelCenters`, which the stock gradient ignores, it uses matmuls. */
 const resize =
   (name: string, interpolate: Interpolation): GradientRule =>
   ({ dy, input, inputShape, attrs }) => ({

@@ -1,7 +1,7 @@
 import { override } from '../../engine/override.ts';
 import { type Tensor, tf } from '../../engine/tf.ts';
 
-/** A rule's view of the node being differentiated. Tensors that no rule requests are freed during the forward pass. */
+/** What a gradient rule can read of its node. Only the tensors that it requests are saved for the backward pass. */
 export interface RuleContext {
   dy: Tensor;
   input: (name: string) => Tensor;
@@ -14,7 +14,6 @@ export interface RuleContext {
 /** Returns a lazy gradient function per input. Only those whose gradients are needed are called. */
 export type GradientRule = (context: RuleContext) => Readonly<Record<string, () => Tensor>>;
 
-/** Calls a kernel by its name. */
 export const run = (kernel: string, inputs: Record<string, Tensor>, attrs: Readonly<Record<string, unknown>> = {}) =>
   tf.engine().runKernel<Tensor>(kernel, inputs, attrs as never);
 

@@ -40,8 +40,8 @@ const batchNorm: GradientRule = ({ dy, input, output, attrs }) => {
       .runKernel<Tensor[]>('BatchNormTrainingGrad', inputs, { epsilon: attrs['epsilon'] as number });
     return gradients[index]!;
   };
-  // y does not depend on the moving statistics, but their gradients are requested if a layer is used twice. The zeros
-  // are pruned later.
+  // If a layer is used twice, the tape requests gradients for its moving statistics, although y does not depend on
+  // them. Return zeros, which are pruned later.
   const none = (name: string) => () => tf.zerosLike(input(name));
   return {
     x: gradient(0),

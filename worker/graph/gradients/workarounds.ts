@@ -66,6 +66,6 @@ export const workarounds: Readonly<Record<string, Decomposition>> = {
   FusedBatchNorm: batchNorm,
   Prelu: prelu,
   Prod: product,
-  // TensorFlow returns zeros for integers.
+  // Skip the Round kernel for integers, for which TensorFlow returns zeros.
   Round: ({ x }) => (x?.dtype === 'float32' ? undefined : tf.cast(x as Tensor, 'int32')),
 };

@@ -119,7 +119,7 @@ function binaryScores(input: MetricInput): Tensor {
     : tf.sub(prediction, 0.5);
 }
 
-/** The counts for precision, recall and F1. Binary decisions are pooled, and of two classes only class 1 counts. */
+/** The counts for precision, recall and F1. Binary outputs are summed into one row. With two classes, uses class 1. */
 function defaultCounts(input: MetricInput): Tensor {
   if (isBinary(input)) return binaryCounts(actualPositives(input), predictedPositives(input), input.mask, 1);
   const counts = multiclassCounts(input);
@@ -132,7 +132,7 @@ function macroCounts(input: MetricInput): Tensor {
   const predicted = predictedPositives(input);
   const counts = binaryCounts(actual, predicted, input.mask, classCount(input));
   if (classCount(input) > 1) return counts;
-  // A single unit stands for two classes.
+  // A single binary output has two classes, so add the counts of the negative class.
   return tf.concat([binaryCounts(tf.sub(1, actual), tf.sub(1, predicted), input.mask, 1), counts]);
 }
 
@@ -151,7 +151,7 @@ function multiclassCounts(input: MetricInput): Tensor {
   return tf.stack([count(actual, float(tf.equal(actual, predicted))), count(predicted), count(actual)], 1);
 }
 
-/** A larger matrix would be unreadable, so further classes share the last row and column. */
+/** The most classes in a confusion matrix, to keep it readable. Further classes share the last row and column. */
 const maxMatrixClasses = 50;
 
 /** Counts by actual and predicted class. Binary decisions are pooled into a 2 × 2 matrix. */
@@ -182,7 +182,7 @@ function scoreHistograms(input: MetricInput): Tensor {
   const [scores, actual] = isBinary(input)
     ? [binaryScores(input), actualPositives(input)]
     : [logOdds(input.scoreFor('softmaxCrossEntropy')), oneHot(labelsOf(input), input.prediction)];
-  // Bin by softsign, which saturates slowly. Evenly spaced thresholds would merge a rare class's tiny probabilities.
+  // Bin the scores by their softsign. Bins that are even in probability would merge a rare class's tiny probabilities.
   const finite = tf.clipByValue(scores, -1e5, 1e5);
   const softsign = tf.div(finite, tf.add(tf.abs(finite), 4));
   const bin = tf.floor(tf.mul(tf.add(softsign, 1), bins / 2));

@@ -13,7 +13,7 @@ type Origin =
   | 'neutral'
   /** Unconstrained values: weights, batches and the results of most ops. */
   | 'free'
-  /** The output of that activation, possibly rearranged. */
+  /** The output of a softmax or sigmoid, possibly rearranged. */
   | Activation
   /** Computed from probabilities alone. `by` is the last kernel. */
   | { by: string };

@@ -12,12 +12,12 @@ export interface LossTrace extends Pick<Graph, 'values' | 'nodes' | 'constants'>
   totals: readonly ValueId[];
 }
 
-/** The power of the batch size with which a value's elements grow: 1 for a sum, 0 for a mean, NaN for neither. */
+/** How a value grows with the batch size, as an exponent: 1 for a sum, 0 for a mean, and NaN for neither. */
 type Degree = number;
 
 const linearKernels = new Set('Add AddN Cast Concat Identity Mean Neg Pack Reshape Sub Sum Transpose'.split(' '));
 
-/** Whether each sum and count of a batch can be obtained by adding up the sums and counts of the batch's parts. */
+/** Whether the loss can be split over samples: the sums and counts of a batch's parts add up to those of the batch. */
 export function isMeanOverSamples(single: LossTrace, double: LossTrace): boolean {
   const kernelsOf = ({ nodes }: LossTrace) => nodes.map(({ kernel }) => kernel).join();
   if (kernelsOf(single) !== kernelsOf(double)) return false;

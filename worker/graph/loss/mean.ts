@@ -44,9 +44,9 @@ export interface NormalizedLoss {
 }
 
 /**
- * Adds up the terms of the training loss. A term whose count varies with the batch is multiplied by a scale that the
- * trainer derives from the global count; see step/loss-scales.ts. Two kinds of terms are divided by their local count
- * instead: a constant count needs no all-reduce, and a count that depends on weights or randomness is not known ahead.
+ * Adds up the terms of the training loss. If a term's count varies with the batch, its sum is multiplied by a scale
+ * that the trainer derives from the count over all ranks; see step/loss-scales.ts. A term is divided by its local count
+ * instead if that count is constant, or if it depends on weights or randomness and so is not known in advance.
  */
 export function normalizeLoss(recording: Recording, terms: readonly Mean[], feeds: Graph['feeds']): NormalizedLoss {
   const scales: LossScaleFeed[] = [];

@@ -55,7 +55,7 @@ export function computeMetrics(metrics: ValidationOptions['metrics'], inputs: Me
   });
 }
 
-/** A rank reports its statistics as doubles in one control message of at most 1 MiB. */
+/** The most statistics of all metrics together. They must fit, as doubles, in one control message of 1 MiB. */
 const maxStatistics = 128_000;
 
 /** Concatenates the statistics of all metrics. Throws {@link GraphError} if there are too many to report. */

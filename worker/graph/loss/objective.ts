@@ -75,8 +75,8 @@ export function objectiveOf(loss: Loss, outputs: readonly Output[], example?: Ba
         output,
         y: targets.push({ ...feed, ...like, ...(isProbability && { isProbability }) }) - 1,
       };
-    // Outputs with one label per sample have no padding. They get no default, which spares them an all-reduce of
-    // counts.
+    // An output with one label per sample has no padding, so it gets no default `ignoreIndex`. That saves an all-reduce
+    // of the label count.
     const ignoreIndex = settings.ignoreIndex ?? (shape.length > 2 ? defaultIgnoreIndex : undefined);
     const y = targets.push({ ...feed, ...like, labels: { classes: shape.at(-1) as number, ignoreIndex } }) - 1;
     return { ...settings, ...(ignoreIndex !== undefined && { ignoreIndex }), output, y };

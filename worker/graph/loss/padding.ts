@@ -26,13 +26,13 @@ interface Run {
   size: number;
 }
 
-/** The batch size for tracing. It exceeds 16, because a recording treats constants of up to 16 elements differently. */
+/** The batch size for tracing. It exceeds 16, because tracing turns only larger uniform constants into Fill nodes. */
 const tracedSamples = 17;
 
 export class Padding {
   readonly feed: SampleMaskFeed;
   readonly #mask: Tensor;
-  /** Ranges of the batch that hold only samples or only padding, on every rank. Only one rank has both kinds. */
+  /** Splits the batch into at most two ranges, such that on every rank each range is all samples or all padding. */
   readonly #runs: Run[];
   readonly #customLosses: { loss: CustomLoss; given: LossArguments }[] = [];
 
@@ -52,7 +52,7 @@ export class Padding {
     return mask === undefined ? this.#mask : masked(mask, this.#mask);
   }
 
-  /** Evaluates a custom loss without the padding. Such a loss reduces the batch itself, so it is called per run. */
+  /** Evaluates a custom loss without the padding. Calls it on each range of `#runs`, and zeroes ranges of padding. */
   customLoss(loss: CustomLoss, given: LossArguments): Ratio[] {
     this.#customLosses.push({ loss, given });
     const termsByRun = this.#runs.map((run) => {

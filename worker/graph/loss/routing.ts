@@ -8,7 +8,7 @@ import type { Ratio } from './mean.ts';
 import { defaultIgnoreIndex, type Objective } from './objective.ts';
 import type { Padding } from './padding.ts';
 
-/** What one router of a mixture of experts decided for a batch. */
+/** The output of one mixture-of-experts router for a batch. */
 export interface RecordedRouting {
   /** `[tokens, numExperts]`, with rows that sum to 1. */
   probabilities: Tensor;
@@ -29,7 +29,6 @@ export function recordRouting<T>(recording: Recording, model: LayersModel, forwa
   return { result, routings };
 }
 
-/** The targets of a batch. */
 interface Targets {
   objective: Objective;
   fed: readonly Tensor[];

@@ -52,8 +52,8 @@ export async function stockPeakBytes<P>(request: CaptureRequest<P>): Promise<num
 }
 
 /**
- * Installs gradients that allocate as much as the stock ones, but trace faster and have wrong values. `tf.neg` stands
- * for any temporary of the same size.
+ * Replaces some gradients with fakes that allocate the same memory but trace faster. Their values are wrong. A call to
+ * `tf.neg` only allocates a temporary of the right size.
  */
 function cheapGradients(): Disposable {
   const overrides = new DisposableStack();

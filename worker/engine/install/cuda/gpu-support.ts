@@ -122,7 +122,7 @@ export function isAtLeast(version: string, [major, minor]: readonly [number, num
   return has > major || (has === major && hasMinor >= minor);
 }
 
-/** Several visible GPUs are an error: each process uses one, but XLA would create a context on all of them. */
+/** The error for several visible GPUs. A process uses only one, but XLA would create a context on each. */
 export function multipleGpusMessage(count: number): string {
   return `${count} GPUs are visible, but exactly one is required; ${oneGpuAdvice}`;
 }

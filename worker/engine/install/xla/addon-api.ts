@@ -9,7 +9,7 @@ export interface GpuProperties {
 
 /** The exports of xla/addon. Its errors have a `code` such as RESOURCE_EXHAUSTED. */
 export interface XlaAddon {
-  /** Unlike `process.env` in a worker thread, this is visible to native libraries. */
+  /** Sets an environment variable for native libraries, which do not see a worker thread's `process.env`. */
   setEnvironment(name: string, value: string): void;
   loadLibrary(file: string): void;
   /** Checks compatibility without opening a device. Returns the minor version of the plugin's PJRT API. */
@@ -36,7 +36,7 @@ export interface XlaAddon {
   ncclVersion(nccl: string): number;
   ncclUniqueId(nccl: string): Uint8Array;
   prepareExit(): void;
-  /** From now on, a fatal signal writes its stack trace to the termination log and to stderr before it kills. */
+  /** Installs a handler for fatal signals, which writes the stack trace to the termination log and to stderr. */
   reportCrashes(terminationLog: string, rank: number): void;
 }
 
@@ -83,7 +83,7 @@ export interface NativeAllReduce {
     timeoutMs: number,
     ranksPerPod: number,
   ): void;
-  /** Replaces the arena, and returns the address of the gradients. */
+  /** Reallocates the GPU memory on which collectives run, and returns the address of its gradient buffers. */
   allocate(gradientBytes: number): number;
   start(
     bucket: number,

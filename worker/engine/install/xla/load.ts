@@ -18,7 +18,7 @@ export interface LoadedPlugin {
 const gpuFlags = [
   // Captures convolutions in CUDA graphs too, which saves 13 % of a ResNet-50 step in bfloat16 on an H200.
   '--xla_gpu_enable_command_buffer=+CONVOLUTION',
-  // Keeps a fixed pool a plain best-fit allocator. Partitioning only helps XLA's own collectives, and adds fragments.
+  // Keeps the pool a plain best-fit allocator. Partitioning fragments it, and only helps XLA's own collectives.
   '--xla_gpu_enable_allocator_spatial_partitioning=false',
 ];
 
@@ -34,7 +34,7 @@ export function xlaFlags(device: 'cpu' | 'gpu', userFlags = ''): string {
   return device === 'cpu' || isFileName ? flags : `${gpuFlags.join(' ')} ${flags}`.trim();
 }
 
-/** What to do about a plugin that does not load. The installer keeps an existing directory, even a damaged one. */
+/** Advice for a plugin that fails to load. Reinstalling is not enough, since the installer keeps damaged files. */
 export function reinstallAdvice(device: 'cpu' | 'gpu', env: NodeJS.ProcessEnv): string {
   const { root, wheels } = xlaPaths(env, device);
   const run = `run npx hayate install ${device}`;

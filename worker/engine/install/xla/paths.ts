@@ -50,7 +50,7 @@ export function xlaPaths(env: NodeJS.ProcessEnv, device: 'cpu' | 'gpu'): XlaPath
 /** Whether the files of XLA for `device` exist. A wrong HAYATE_XLA_PLUGIN is left for the engine to report. */
 export function isInstalled(env: NodeJS.ProcessEnv, device: 'cpu' | 'gpu'): boolean {
   const { plugin, addon, isExternal } = xlaPaths(env, device);
-  // HAYATE_XLA_PLUGIN usually names a CUDA plugin, which must not become the default of CPU jobs.
+  // Use an external plugin only for GPU jobs, because HAYATE_XLA_PLUGIN usually names a CUDA plugin.
   return (isExternal ? device === 'gpu' : existsSync(plugin)) && existsSync(addon);
 }
 
@@ -61,7 +61,7 @@ export function filesOfAddon(directory: string): string[] {
   return files.map((file) => path.relative(directory, path.join(file.parentPath, file.name))).sort();
 }
 
-/** The name has a hash of the sources, so an addon that was built from other sources is never loaded. */
+/** The addon's file name. It has a hash of the C++ sources, so that an outdated addon is never loaded. */
 export function addonFileName(): string {
   const hash = createHash('sha256').update(JSON.stringify([directoryOf('', headerWheels), xlaCompilerFlags]));
   for (const name of filesOfAddon(xlaSourceDirectory)) {
@@ -74,7 +74,7 @@ export interface CudaFiles {
   /** A path, or a soname for the dynamic linker to resolve. */
   nccl: string;
   nvrtcBuiltins: string[];
-  /** The files besides the plugin that determine an executable's kernels. They may not exist. */
+  /** The files other than the plugin that affect the code that XLA generates. Some may not exist. */
   codeGenerators: string[];
 }
 

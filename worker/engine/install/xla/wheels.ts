@@ -29,7 +29,7 @@ const ffiHeader: PartialWheel = {
   unpackedBytes: 31_053,
 };
 
-/** XLA needs ptxas and libdevice to compile. It does not need cuFFT, cuSOLVER, cuSPARSE or CUPTI for our kernels. */
+/** The CUDA wheels. XLA needs ptxas and libdevice to compile, but not cuFFT, cuSOLVER, cuSPARSE or CUPTI. */
 const cudaWheels: readonly PartialWheel[] = [
   {
     ...tags,

@@ -80,7 +80,7 @@ function batchNormGrad(
   return outputs;
 }
 
-/** Uses two passes, because the one-pass formula loses the variance to cancellation when the mean is large. */
+/** The mean and variance by channel. Uses two passes, since one pass loses precision if the mean is large. */
 function statisticsOf(x: Float32Array, channels: number): { mean: Float64Array; variance: Float64Array } {
   const rows = x.length / channels;
   const mean = new Float64Array(channels);

@@ -27,7 +27,7 @@ export const elementwise: Kernels<WasmDevice> = {
   // Casts every nonzero value to true. The stock kernel truncates to the lowest byte.
   Cast: (device, { x }: Inputs<'x'>, { dtype }: { dtype: DType }) => {
     if (dtype === x.dtype) return device.alias(x);
-    // The stock kernel converts in JavaScript, even in a dry run.
+    // Avoid the stock kernel in a dry run, where it would still convert every element in JavaScript.
     if (dtype !== 'bool' && device.computes) return device.call('Cast', { x }, { dtype });
     return map(device, x, dtype, (value) => Number(value !== 0));
   },

@@ -9,7 +9,7 @@ import { copyRow, transpose } from './permute.ts';
 /** Up to this many input channels, {@link byPatches} is faster and uses less memory than {@link byConvolution}. */
 const fewChannels = 4;
 
-/** The batch is split into groups whose temporaries fit in `bytes`. For speed, a group has at least `images`. */
+/** The batch is processed in groups of images. A group's temporaries fit in `bytes`, but it has at least `images`. */
 const limits = { patches: { bytes: 2 ** 20, images: 1 }, convolution: { bytes: 2 ** 23, images: 16 } };
 
 /**
@@ -111,7 +111,7 @@ function byPatches(device: WasmDevice, { x, dy }: Inputs<'x' | 'dy'>, w: Window)
   return reshaped(product, w.filterShape);
 }
 
-/** Writes one row of the patch matrix, from element `at`: what filter tap [kh, kw] reads of channel `c`. */
+/** Writes one row of the patch matrix at `at`: the pixels of channel `c` that the filter tap [kh, kw] reads. */
 function readTap(x: Float32Array, w: Window, kh: number, kw: number, c: number, target: HostData, at: number): void {
   const { outWidth, strideWidth } = w;
   const left = kw - w.padInfo.left;

@@ -5,8 +5,9 @@ import type { GroupedLinearAttrs } from '../layers/grouped-linear.ts';
 import { transpose } from './permute.ts';
 
 /*
- * An assignment is an index into `groups`: one token and one of its k matrices. Each group is multiplied in blocks of
- * equally many assignments, so the temporaries do not depend on the routing and the memory plan stays exact.
+ * An assignment pairs a token with one of its k matrices, and is an index into `groups`. The assignments of each matrix
+ * are multiplied in blocks of a fixed size. The temporaries thus do not depend on the routing, as the memory plan
+ * needs.
  */
 
 function groupedLinear(

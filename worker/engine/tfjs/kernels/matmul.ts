@@ -11,8 +11,8 @@ type Factors = Inputs<'a' | 'b'>;
 const smallProduct = 4096;
 
 /**
- * The stock kernels are only fast for one pair of untransposed matrices, so this materializes transposes and loops over
- * the batch.
+ * Wraps a stock matmul kernel, which is only fast for a single pair of untransposed matrices. The wrapper transposes
+ * the operands first, and loops over the batch.
  */
 function matmul(kernel: string) {
   return (device: WasmDevice, inputs: Factors, attrs: { transposeA?: boolean; transposeB?: boolean }) => {
@@ -40,7 +40,7 @@ function product(device: WasmDevice, kernel: string, inputs: Factors, attrs: Ker
     return reshaped(multiply(device, kernel, flat, attrs), [rows, columns]);
   }
   const out = device.allocate([...outer, rows, columns]);
-  // Each product allocates the same, so a dry run needs only one.
+  // A dry run computes only one product, because all products allocate the same memory.
   for (let i = 0; i < (device.computes ? count : Math.min(count, 1)); i++) {
     const part = device.withSlice(a, matrixIndex(a, outer, i) * rows * inner, [1, rows, inner], (left) =>
       device.withSlice(b, matrixIndex(b, outer, i) * inner * columns, [1, inner, columns], (right) =>
@@ -53,7 +53,7 @@ function product(device: WasmDevice, kernel: string, inputs: Factors, attrs: Ker
   return out;
 }
 
-/** The index of the operand's matrix that broadcasting puts at the row-major `position` in `batchShape`. */
+/** For the flat index `position` in the broadcast `batchShape`, returns the index of the operand's matrix. */
 function matrixIndex({ shape }: TensorInfo, batchShape: readonly number[], position: number): number {
   let index = 0;
   let stride = 1;
@@ -68,8 +68,8 @@ function matrixIndex({ shape }: TensorInfo, batchShape: readonly number[], posit
 }
 
 /**
- * Runs the stock kernel on untransposed operands. XNNPACK caches packed right operands by tensor id and ignores
- * reshapes, so a reshaped one gets a temporary id.
+ * Runs the stock kernel on untransposed operands. A reshaped `b` gets a temporary tensor id, because XNNPACK caches its
+ * packed copy of `b` by id, and would reuse the copy with the old shape.
  */
 export function multiply(device: WasmDevice, kernel: string, inputs: Factors, attrs: KernelAttrs): TensorInfo {
   const plain = { ...attrs, transposeA: false, transposeB: false };

@@ -12,7 +12,7 @@ export interface LayerOptions {
   inputShape?: Shape;
 }
 
-/** A layer that is saved as its options and propagates the Keras mask of its first input. */
+/** A base class for layers that serialize as their options object. It passes on its first input's Keras mask. */
 export abstract class ConfiguredLayer<Options extends LayerOptions> extends layers.Layer {
   protected readonly options: Options;
 

@@ -10,11 +10,11 @@ export interface AttentionCall {
   v: tf.Tensor4D;
   /** Boolean `[batchSize, keys]`, false for padding. */
   mask: tf.Tensor | undefined;
-  /** Int32 `[batchSize, queries]`: each query's position in its document. It sees no key before that document. */
+  /** Int32 `[batchSize, queries]`: each query's position in its document. Keys of earlier documents are hidden. */
   positions?: tf.Tensor;
   /** The most documents in a sample, that is, how often `positions` may be 0. */
   maxDocuments?: number | undefined;
-  /** `[heads]`. A head's attention sink is one more score in its softmax. It is not scaled and has no value. */
+  /** `[heads]`: each head's attention sink, an extra unscaled logit in the softmax with no value vector. */
   sinks?: tf.Tensor | undefined;
   /** Query i attends to keys 0 to i. */
   causal: boolean;
@@ -25,7 +25,7 @@ export interface AttentionCall {
   layerName: string;
 }
 
-/** Returns undefined to fall back to plain ops. */
+/** A fused implementation of attention. It returns undefined to fall back to plain ops. */
 export type FusedAttention = (call: AttentionCall) => tf.Tensor | undefined;
 
 let fused: FusedAttention | undefined;
@@ -47,8 +47,8 @@ export function dotProductAttention(call: AttentionCall): tf.Tensor {
 }
 
 /**
- * Causal attention of a chunk to itself and to the cached tokens before it. Keys are cached without their rotation:
- * scores depend only on distances, so every chunk can be rotated as if it followed a full cache.
+ * Causal attention of a chunk to itself and to the cached tokens before it. Keys are cached before their rotary
+ * embedding. Scores depend only on relative positions, so each chunk is rotated as if it followed a full cache.
  */
 export function cachedAttention(
   cache: DecodingCache,
@@ -71,7 +71,7 @@ function plainAttention(call: AttentionCall, past = 0): tf.Tensor {
   const { q, k, v, mask, sinks, scale, dropout } = call;
   const [batchSize, queries, heads, headDim] = q.shape;
   const [, keys, keyValueHeads] = k.shape;
-  // The queries of a group are rows of one matrix, so keys and values are never repeated.
+  // Stack the query heads that share a key head into one matrix, so that keys and values need not be repeated.
   const grouped = (x: tf.Tensor) => tf.reshape(x, [batchSize * keyValueHeads, -1, x.shape.at(-1) as number]);
   const swapHeads = (x: tf.Tensor) => tf.transpose(x, [0, 2, 1, 3]);
   const products = tf.matMul(grouped(swapHeads(tf.mul(q, scale))), grouped(swapHeads(k)), false, true);

@@ -75,7 +75,7 @@ type Three = [tf.Tensor, tf.Tensor, tf.Tensor];
 function deltaRule(chunks: Chunks, [q, k, v, beta]: [...Three, tf.Tensor]): tf.Tensor {
   const { decay, fromStart, toEnd } = chunks;
   const keysAtEnd = tf.mul(k, toEnd);
-  // Given the state S before a chunk, its tokens write the values `written + read · S`.
+  // The values that a chunk's tokens write to the state are `written + read · S`, where S is the state before it.
   const inverse = unitLowerInverse(tf.mul(tf.matMul(k, k, false, true), tf.mul(decay, beta)));
   const written = tf.matMul(inverse, tf.mul(v, beta));
   const read = tf.matMul(inverse, tf.mul(k, tf.neg(tf.mul(fromStart, beta))));
@@ -87,8 +87,8 @@ function deltaRule(chunks: Chunks, [q, k, v, beta]: [...Three, tf.Tensor]): tf.T
 }
 
 /**
- * Inverts I + L, where L is the part of `x` below the diagonal, by doubling the size of the inverted diagonal blocks.
- * The power series of L takes as many matmuls, but its terms reach 1e17 if a token repeats.
+ * Inverts I + L, where L is the part of `x` below the diagonal. Each round doubles the size of the inverted diagonal
+ * blocks. A power series in L would be no faster, and is unstable: its terms reach 1e17 if a token repeats.
  */
 function unitLowerInverse(x: tf.Tensor): tf.Tensor {
   const size = x.shape.at(-1)!;

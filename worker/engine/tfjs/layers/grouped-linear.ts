@@ -23,7 +23,7 @@ export function groupedLinear(x: tf.Tensor, weights: tf.Tensor, groups: tf.Tenso
   return sums ? tf.sum(products, 1) : products;
 }
 
-/** Plain TensorFlow.js has no such kernel, and multiplies each token with all matrices. */
+/** The fallback for backends without the GroupedLinear kernel. It multiplies each token with all matrices. */
 function denseProducts(x: tf.Tensor, weights: tf.Tensor, groups: tf.Tensor): tf.Tensor {
   const [numGroups, outputs, inputs] = weights.shape as [number, number, number];
   const [tokens, k] = groups.shape as [number, number];

@@ -10,8 +10,8 @@ export function kerasMaskOf(output: Tensor): Tensor | undefined {
 }
 
 /**
- * Attaches masks to the outputs of layers, as Keras does. TensorFlow.js passes a layer only the mask of its first
- * input, or that of an unrelated earlier layer if there is none, and drops masks at the boundaries of a model.
+ * Patches tf.layers to attach a mask to each layer's output, as Keras does. TensorFlow.js passes a layer only its first
+ * input's mask, or even the mask of an unrelated layer. It also drops masks at the boundaries of a model.
  */
 export function trackKerasMasks(): void {
   const merge = Object.getPrototypeOf(Object.getPrototypeOf(layers.add())) as layers.Layer;

@@ -27,7 +27,7 @@ export class LatentAttention extends CausalAttention {
     const [forOwnKeys, forSharedKey] = tf.split(q, [ownKeyDim, sharedKey.shape[2]], 3);
     const [ownKeys, values] = tf.split(kv, [ownKeyDim, valueDim], 3);
     const sharedKeys = tf.tile(tf.expandDims(sharedKey, 2), [1, 1, heads, 1]);
-    // The shared key goes first, where rotary embeddings apply. Reordering queries and keys alike changes no score.
+    // Put the shared key's features first, where rotary embeddings apply. Queries are reordered to match.
     const queries = tf.concat([forSharedKey!, forOwnKeys!], 3);
     const keys = tf.concat([sharedKeys, ownKeys!], 3);
 

@@ -83,7 +83,7 @@ export class Mamba2 extends ConfiguredLayer<Mamba2Options> {
     return maxTimeStep === undefined ? raised : tf.minimum(raised, maxTimeStep);
   }
 
-  /** The features of x, of B, and of the convolution, which reads x, B and C. */
+  /** The number of features in x, in B, and in the convolution's input, which joins x, B and C. */
   private get sizes() {
     const { numHeads, headDim, stateSize, numGroups = 1 } = this.options;
     const units = numHeads * headDim;
@@ -95,14 +95,14 @@ export class Mamba2 extends ConfiguredLayer<Mamba2Options> {
 type Three = [tf.Tensor, tf.Tensor, tf.Tensor];
 
 /**
- * For each head, S ← α S + x Bᵀ and y = S C, in chunks (Dao and Gu, 2024, "Transformers are SSMs", section 6). The
- * second axis counts heads in x and y, and groups in B and C.
+ * For each head, S ← α S + x Bᵀ and y = S C, in chunks (Dao and Gu, 2024, "Transformers are SSMs", section 6). Axis 1
+ * is the head in x and y, and the group of heads in B and C.
  */
 function selectiveScan(chunks: Chunks, [x, b, c]: Three): tf.Tensor {
   const [batch, groups, size, stateSize] = b.shape as [number, number, number, number];
   const transposed = (matrices: tf.Tensor) => tf.transpose(matrices, [0, 1, 3, 2]);
   const asRow = (column: tf.Tensor) => tf.reshape(column, [batch, -1, 1, size]);
-  // With a column for each token, the heads of a group form one matrix, so B and C are not repeated for each head.
+  // Stack the heads of a group into one matrix with a column per token, so that B and C need not be repeated.
   const byGroup = (matrices: tf.Tensor) => tf.reshape(matrices, [batch, groups, -1, matrices.shape[3]!]);
   const columns = transposed(x);
 

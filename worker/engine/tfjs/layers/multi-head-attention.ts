@@ -49,8 +49,8 @@ export interface MultiHeadAttentionOptions extends LayerOptions {
    */
   outputGate?: boolean;
   /**
-   * Whether each query head has a learned logit, `sinks`, that joins its softmax and has no value, as in gpt-oss. A
-   * head can then attend to nothing. Default: false.
+   * Whether each query head has an attention sink, as in gpt-oss: a learned logit in the softmax, with no value vector.
+   * It lets a head attend to no token. The weight is named `sinks`. Default: false.
    */
   useSinks?: boolean;
   /** Whether the projections have biases. Default: true. */

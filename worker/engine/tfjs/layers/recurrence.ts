@@ -2,8 +2,8 @@ import * as tf from '@tensorflow/tfjs-core';
 import { decodingCache } from './decoding-cache.ts';
 
 /*
- * What the gated delta rule and Mamba-2 have in common: a short convolution, and then a state for each head that decays
- * with each token. Both restart where `positions` does, and continue from the cache while a model decodes.
+ * The code that the gated delta rule and Mamba-2 share: a short convolution, and a decaying state for each head. The
+ * convolution and the state restart at each packed document, and continue from the cache during decoding.
  */
 
 /**
@@ -24,7 +24,7 @@ export function causalConvolution(x: tf.Tensor, kernel: tf.Tensor, positions: tf
   return tf.addN(terms);
 }
 
-/** During decoding, zeroes the padding of `[batchSize, length, heads]`, so that it leaves the state unchanged. */
+/** During decoding, zeroes the padding in a `[batchSize, length, heads]` tensor, so it cannot change the state. */
 export function zeroForPadding(x: tf.Tensor): tf.Tensor {
   const cache = decodingCache();
   return cache === undefined ? x : tf.mul(x, tf.expandDims(cache.isToken, 2));
@@ -38,18 +38,18 @@ const maxChunkLength = 64;
  * tensors are `[count × batchSize, heads, size, features]`. The state is reset wherever a new document begins.
  */
 export class Chunks {
-  /** The share of one token's write (a column) that is left at another token (a row). It has `size` features. */
+  /** Entry [i, j] is the factor by which token j's update has decayed at token i. The last axis has length `size`. */
   readonly decay: tf.Tensor;
-  /** The share of the state before the chunk that is left at each token. It has one feature. */
+  /** The factor by which the chunk's initial state has decayed at each token. The last axis has length 1. */
   readonly fromStart: tf.Tensor;
-  /** The share of each token's write that is left at the end of the chunk. It has one feature. */
+  /** The factor by which each token's update has decayed at the end of the chunk. The last axis has length 1. */
   readonly toEnd: tf.Tensor;
   readonly #batchSize: number;
   readonly #length: number;
   readonly #size: number;
   readonly #count: number;
 
-  /** @param logDecay `[batchSize, length, heads]`: the logarithm of the share of the state that each token keeps */
+  /** @param logDecay `[batchSize, length, heads]`: the logarithm of the factor by which each token decays the state */
   constructor(logDecay: tf.Tensor, positions: tf.Tensor | undefined) {
     const [batchSize, length, heads] = logDecay.shape as [number, number, number];
     const size = Math.min(length, maxChunkLength);
@@ -66,7 +66,7 @@ export class Chunks {
     this.toEnd = tf.reshape(lastRow(this.decay), total.shape);
   }
 
-  /** Converts `[batchSize, length, heads, features]` to chunks. Without the last axis, there is one feature. */
+  /** Converts `[batchSize, length, heads, features]` to chunks. A 3D input is treated as having one feature. */
   split(x: tf.Tensor): tf.Tensor {
     const heads = x.shape[2]!;
     const padded = padTokens(x, 0, this.#count * this.#size - this.#length);
@@ -82,7 +82,7 @@ export class Chunks {
   }
 
   /**
-   * The state S before each chunk, in the shape of `offset`. A chunk lets S decay, and adds `matrix` · S + `offset`.
+   * The state S before each chunk, in the shape of `offset`. Each chunk maps S to decay · S + `matrix` · S + `offset`.
    * @param offset `[count × batchSize, heads, rows, columns]`
    * @param matrix `[count × batchSize, heads, rows, rows]`. Default: 0.
    */
@@ -127,9 +127,7 @@ function chunkMasks(size: number, positions: tf.Tensor | undefined) {
   };
 }
 
-/**
- * S ← decay · S + matrix · S + offset. The decay is not added to the matrix, because bfloat16 would round 0.999 to 1.
- */
+/** The update S ← decay · S + matrix · S + offset. `decay` is separate since bfloat16 would round 0.999 to 1. */
 interface Update {
   decay: tf.Tensor;
   matrix: tf.Tensor | undefined;
@@ -146,8 +144,8 @@ function applyUpdate({ decay, matrix, offset }: Update, state: tf.Tensor): tf.Te
 }
 
 /**
- * The state before each of the updates, which are listed along the first axis. Merging neighbors recursively (Blelloch,
- * 1990) takes a few large ops where a loop would take hundreds of small ones.
+ * Returns the state before each update along the first axis. It is a parallel prefix scan (Blelloch, 1990), which takes
+ * a few large ops where a loop would take hundreds of small ones.
  */
 function scan(updates: Update, initial: tf.Tensor | undefined): tf.Tensor {
   const [count, groups, ...shape] = updates.offset.shape as [number, number, number, number];

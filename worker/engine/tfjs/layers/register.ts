@@ -57,6 +57,6 @@ for (const serializable of [...Object.values(layerClasses), SquaredRelu])
   serialization.registerClass<serialization.Serializable>(serializable);
 trackKerasMasks();
 
-// TensorFlow.js converts the name of GPT-2's activation to camel case when it loads a model, and then cannot find it.
+// Also register `gelu_new` as `geluNew`, since TensorFlow.js converts the name to camel case when it loads a model.
 const { classNameMap } = serialization.SerializationMap.getMap();
 if (classNameMap['gelu_new']) classNameMap['geluNew'] = classNameMap['gelu_new'];

@@ -35,7 +35,6 @@ export class RmsNormalization extends ConfiguredLayer<RmsNormalizationOptions> {
 
 export type Normalization = (x: tf.Tensor) => tf.Tensor;
 
-/** Normalizes the last axis. */
 export function createRmsNorm(
   { epsilon = 1e-6, zeroCentered = false, useScale = true, numGroups = 1 }: RmsNormalizationOptions,
   createGamma: (initializer: Initializer) => LayerVariable,

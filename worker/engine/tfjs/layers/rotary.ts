@@ -2,9 +2,9 @@ import * as tf from '@tensorflow/tfjs-core';
 import { immutableData } from '../../tensor.ts';
 
 /**
- * `theta` is Hugging Face's `rope_theta`. Scaled variants such as Llama 3's give `frequencies` instead: its `inv_freq`,
- * in radians per position. With fewer than `headDim / 2` frequencies, the last features are not rotated. `scale`
- * multiplies the rotated features.
+ * The settings of rotary embeddings. Give either `theta`, Hugging Face's `rope_theta`, or for scaled variants such as
+ * Llama 3's, `frequencies` (`inv_freq`, in radians per position). With fewer than `headDim / 2` frequencies, the last
+ * features are not rotated. `scale` multiplies the rotated features.
  */
 export type Rotary = ({ theta: number } | { frequencies: readonly number[]; scale?: number }) & {
   /** Whether adjacent features are paired, as in GLM-4, instead of the two halves. Default: false. */
@@ -13,8 +13,8 @@ export type Rotary = ({ theta: number } | { frequencies: readonly number[]; scal
 
 /**
  * Rotary position embedding (Su et al., 2021) of `[batchSize, length, heads, headDim]`. As in Hugging Face's
- * `rotate_half`, the first half of the rotated features is paired with the second. The result has that order for
- * interleaved pairs too, which changes no product of a query and a key.
+ * `rotate_half`, the first half of the rotated features is paired with the second. Interleaved pairs are also returned
+ * as two halves. Queries and keys are reordered alike, so scores do not change.
  * @param first the position of the first token
  */
 export function rotate(x: tf.Tensor4D, rotary: Rotary, first = 0): tf.Tensor4D {
@@ -47,7 +47,7 @@ function splitPairs(x: tf.Tensor4D, pairs: number): tf.Tensor[] {
   return [...tf.split(tf.reshape(halves, x.shape.with(3, 2 * pairs)), 2, 3), ...rest];
 }
 
-/** The two latest pairs of tables. A model's layers share them, and recomputing them would dominate tracing. */
+/** The two most recent pairs of cosine and sine tables. Recomputing them for each layer would dominate tracing. */
 let cached: { key: string; tables: Float32Array[] }[] = [];
 
 function tablesOf(rotary: Rotary, length: number, pairs: number): Float32Array[] {

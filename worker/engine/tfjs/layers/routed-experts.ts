@@ -13,7 +13,7 @@ export interface RoutingOptions {
   scale?: number;
   /** Whether a learned `expert_scale`, `[numExperts]`, multiplies the weights too, as in Gemma 4. Default: false. */
   useExpertScale?: boolean;
-  /** Whether a frozen `selection_bias`, `[numExperts]`, is added to the scores for the choice only. Default: false. */
+  /** Whether a frozen `selection_bias`, `[numExperts]`, is added to the scores, only for ranking. Default: false. */
   useSelectionBias?: boolean;
   /**
    * Splits the experts into `count` groups, and chooses only among the `topK` groups whose two best scores have the
@@ -84,7 +84,7 @@ type Activation = { apply: (x: tf.Tensor) => tf.Tensor };
 
 export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
   static readonly className = 'RoutedExperts';
-  /** The field has the same name as in `tf.layers.dense`, because tracing looks there for a GELU. */
+  /** This field must be named as in `tf.layers.dense`, because tracing looks for a GELU under that name. */
   private activation!: Activation;
   private logits!: (rows: tf.Tensor) => tf.Tensor;
   private selectionBias: LayerVariable | undefined;
@@ -129,7 +129,7 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
     const rowsOf = (tensor: tf.Tensor) => tf.reshape(tensor, [-1, tensor.shape.at(-1) as number]);
     const { experts, weights } = this.route(rowsOf(routerInput));
     const gateUp = this.withGateUpBias(this.up(rowsOf(x), experts), experts);
-    // The weights multiply the input of the last projection, so the backward pass needs no output of a single expert.
+    // Apply the routing weights before the down projection, so that the backward pass needs no per-expert outputs.
     const hidden = tf.mul(this.activate(gateUp), tf.expandDims(weights, 2));
     return tf.reshape(this.withDownBias(this.down(hidden, experts), experts, weights), x.shape);
   }
@@ -149,14 +149,14 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
     return tf.mul(tf.add(tf.clipByValue(up!, -limit, limit), 1), tf.mul(capped, tf.sigmoid(tf.mul(capped, alpha))));
   }
 
-  /** A matmul selects the biases, since the gradient of a gather is not deterministic on GPUs. */
+  /** Adds each expert's bias. Uses a matmul, since the gradient of a gather is not deterministic on GPUs. */
   private withGateUpBias(gateUp: tf.Tensor, experts: tf.Tensor): tf.Tensor {
     if (this.biases === undefined) return gateUp;
     const isChosen = tf.oneHot(tf.reshape(experts, [-1]), this.options.numExperts, 1, 0, 'float32');
     return tf.add(gateUp, tf.reshape(tf.matMul(isChosen, this.biases.gate_up.read()), gateUp.shape));
   }
 
-  /** The bias is part of an expert's output, so the expert's weight multiplies it too. */
+  /** Adds the down projection's bias of each chosen expert, multiplied by that expert's routing weight. */
   private withDownBias(sums: tf.Tensor, experts: tf.Tensor, weights: tf.Tensor): tf.Tensor {
     if (this.biases === undefined) return sums;
     const isChosen = tf.oneHot(experts, this.options.numExperts, 1, 0, 'float32');

@@ -10,7 +10,7 @@ export interface TiedOutputHeadOptions<Embedding = layers.Layer> extends LayerOp
   useBias?: boolean;
 }
 
-/** Computes logits with an embedding layer's table. A saved head finds that layer among its ancestors by name. */
+/** Computes logits with an embedding layer's table. After loading, it finds that layer among its ancestors by name. */
 export class TiedOutputHead extends ConfiguredLayer<TiedOutputHeadOptions<{ name: string }>> {
   static readonly className = 'TiedOutputHead';
   private embedding!: layers.Layer;
@@ -34,7 +34,7 @@ export class TiedOutputHead extends ConfiguredLayer<TiedOutputHeadOptions<{ name
   }
 
   override getConfig(): tf.serialization.ConfigDict {
-    // TensorFlow.js changes the case of every saved string, unless its key is `name`.
+    // Save the name under the key `name`, because TensorFlow.js changes the case of strings under any other key.
     return { ...super.getConfig(), embedding: { name: this.options.embedding.name } };
   }
 

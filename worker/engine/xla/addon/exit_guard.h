@@ -10,7 +10,7 @@
 
 namespace hayate {
 
-// Exists for as long as a plugin's threads may be working.
+// While an ExitGuard exists, exit() skips static destructors. Hold one while a plugin's threads may be working.
 class ExitGuard {
  public:
   ExitGuard() { count_++; }

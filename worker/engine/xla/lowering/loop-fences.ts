@@ -9,8 +9,8 @@ const minIterations = 3;
  * Keeps XLA from fusing across the iterations of an unrolled loop. It would recompute an LSTM's cell state from all
  * earlier time steps, in a different and ever larger kernel for each. With fences, all steps share a few kernels.
  *
- * An iteration begins at each matmul or convolution that reuses a weight. What it computes from that product is
- * materialized for later iterations.
+ * An iteration begins at each matmul or convolution that reuses a weight. Values that depend on its product are
+ * materialized before a later iteration reads them.
  */
 export class LoopFences {
   readonly #tensorOf: (id: number) => Tensor;
@@ -30,7 +30,7 @@ export class LoopFences {
 
   /** Call this for each kernel call, before reading the call's inputs. */
   enter(call: KernelCall): void {
-    // Restart the count at a barrier. The chunks of a loss share a weight too, but already have their own barriers.
+    // Reset the counts at a barrier, so that the chunks of a loss, which also share a weight, do not look like a loop.
     if (call.kernel === 'Barrier') this.#weightUses.clear();
     const begins = this.#countWeightUse(call) >= minIterations;
     if (begins) this.#iteration += 1;
@@ -38,7 +38,7 @@ export class LoopFences {
       .flat()
       .map((id) => this.#carried.get(id));
     const source = operands.find((operand) => operand?.iteration === this.#iteration);
-    // The slices of an Unpack are the inputs of the next loop, and are read in place.
+    // Do not fence the slices of an Unpack. They are the inputs of the next loop, which reads them in place.
     if ((!begins && source === undefined) || call.kernel === 'Unpack') return;
     const view = call.kernel === 'Reshape' ? source : undefined;
     for (const id of call.outputs) this.#carried.set(id, view ?? { iteration: this.#iteration, root: id });
@@ -54,7 +54,7 @@ export class LoopFences {
   #countWeightUse({ kernel, inputs, attrs }: KernelCall): number {
     const weight = kernel.endsWith('MatMul') && !attrs['transposeA'] ? inputs['b'] : inputs['filter'];
     if (typeof weight !== 'number') return 0;
-    // Equal ops have one name, so this also finds a weight that each iteration reshapes or splits again.
+    // Identify the weight by its SSA name, which stays the same if each iteration reshapes or splits it again.
     const key = `${kernel} ${String(attrs['transposeB'])} ${this.#tensorOf(weight).name}`;
     const uses = (this.#weightUses.get(key) ?? 0) + 1;
     this.#weightUses.set(key, uses);

@@ -19,10 +19,10 @@ import { ncclProblem, reachAdvice } from './nccl-problems.ts';
 
 const bufferAlignmentBytes = 4096;
 
-/** Large enough to make the latency of a broadcast and of its two copies negligible. */
+/** The size of a broadcast's buffer. It is large enough to make the latency of each piece negligible. */
 const broadcastBufferBytes = 64 << 20;
 
-/** Keeps the cancellation flags that addon threads poll from being garbage collected. */
+/** Addon threads poll these watchdogs' cancellation flags, so the flags must not be garbage collected. */
 const watched = new Set<AllReduceWatchdog>();
 
 /** A {@link DeviceAllReduce} with NCCL's collectives. A single rank needs neither NCCL nor {@link connect}. */
@@ -132,7 +132,7 @@ export class NcclAllReduce implements DeviceAllReduce {
     this.#attempt(() => {
       this.#native.allocate(broadcastBufferBytes);
       for (const array of arrays) this.#native.broadcast(array);
-      // The plan does not count this buffer, so it must be gone before the weights are uploaded.
+      // Free the broadcast buffer before the weights are uploaded, because the memory plan does not count it.
       this.#native.allocate(0);
     });
   }
@@ -194,7 +194,7 @@ export function translateError(
     case 'CANCELLED':
       return new AllReduceError('peerLost', `rank ${rank} aborted the all-reduce: ${message}`, { cause: error });
     case 'DEADLINE_EXCEEDED': {
-      // Blame no rank: the first to time out is not the cause.
+      // Do not name a failed rank, because the first rank to time out is waiting for another.
       const seconds = (membership?.watch.timeoutMs ?? 0) / 1000;
       const advice = message.includes('connect')
         ? `${reachAdvice}, or raise communication.timeoutSeconds`

@@ -12,7 +12,7 @@ interface Problem {
 /** The errors of verbs and libfabric when memory cannot be pinned. */
 export const memlockFailure = /(?:ibv_\w+ failed with error|Unable to register memory.*) Cannot allocate memory/;
 
-/** The limit must be raised on the node: Kubernetes has no field for it, and capabilities only help root. */
+/** Advice for a low memlock limit. It must be raised on the node, since a pod spec cannot set it. */
 export const memlockAdvice =
   "set LimitMEMLOCK=infinity in the systemd unit of the node's container runtime (docker run: --ulimit memlock=-1)";
 
@@ -77,7 +77,7 @@ const problems: readonly Problem[] = [
 /** Advice for ranks that are running but cannot connect to each other. */
 export const reachAdvice = 'let workers reach each other on all ports, and check NCCL_SOCKET_IFNAME';
 
-/** Failures of the network itself. A process that has exited closes or refuses connections instead. */
+/** Errors that point to the network. A peer that has exited would close or refuse connections instead. */
 const networkErrors = [
   {
     pattern: /NET\/(?:IB|OFI)|ibv_\w+/,
@@ -94,9 +94,9 @@ const localErrors = /unhandled cuda error|invalid (?:argument|usage)/;
  * Converts an NCCL failure into an actionable error.
  * @param output NCCL's result text, last error and warnings
  * @param rank the calling rank
- * @returns EngineError if this rank is at fault. Otherwise AllReduceError `networkFailed` or `peerLost` with no blamed
- *   rank: NCCL does not identify a lost peer, and over RDMA one looks like a broken link. If the group has lost a rank,
- *   that takes precedence.
+ * @returns EngineError if this rank is at fault. Otherwise AllReduceError `networkFailed` or `peerLost`, which blames
+ * no rank, because NCCL does not identify a lost peer. Over RDMA, a lost peer looks like a broken link, so the group's
+ * own report of a lost rank takes precedence.
  */
 export function ncclProblem(output: string, rank: number): EngineError | AllReduceError {
   const detail = output.trim().replaceAll(/\s*\n\s*/g, '; ');

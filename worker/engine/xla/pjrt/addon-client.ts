@@ -21,7 +21,7 @@ const freeMemoryIntervalMs = 1000;
 /** Compilations are polled, so that a worker thread can terminate without waiting for them. */
 const compilePollMs = 4;
 
-/** Keeps the targets of downloads in flight from being garbage collected with their client. */
+/** Keeps open clients from being garbage collected, because their downloads may still write to their arrays. */
 const openClients = new Set<AddonClient>();
 
 export class AddonClient implements PjrtClient {

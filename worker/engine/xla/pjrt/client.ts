@@ -24,7 +24,7 @@ export interface PjrtClient extends Pick<Diagnostics, 'mark' | 'between' | 'clea
   readonly deviceName: string;
   /** For example 9.0. It is 0 on the CPU. */
   readonly computeCapability: number;
-  /** Everything besides its text and options that an executable depends on: plugin, libraries, device, XLA_FLAGS. */
+  /** Identifies the plugin, libraries, device and XLA_FLAGS, on which a compiled executable depends. */
   readonly fingerprint: string;
   /** Undefined on the CPU. */
   readonly pool: MemoryPool | undefined;
@@ -39,7 +39,7 @@ export interface PjrtClient extends Pick<Diagnostics, 'mark' | 'between' | 'clea
   /** Enqueues an execution. The caller must still destroy donated buffers. Errors may surface only in a download. */
   execute(executable: Executable, parameters: readonly BufferId[]): BufferId[];
 
-  /** `data`, which may be shared memory, can be reused on return. Does not wait for enqueued executions. */
+  /** Copies `data`, which may be shared memory, to the device. It can be reused at once. Does not synchronize. */
   upload(data: ArrayBufferView, type: TensorType): BufferId;
   /** Starts copying the whole buffer, which may be destroyed or donated at once. `target` may be shared memory. */
   download(buffer: BufferId, target: ArrayBufferView): Transfer;

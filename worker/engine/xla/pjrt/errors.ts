@@ -1,6 +1,6 @@
 import { EngineError, outOfMemory } from '../../../errors/engine-error.ts';
 
-/** Messages are cut to this length, because XLA appends whole modules to some. The error's `cause` keeps it all. */
+/** The longest error message, since XLA appends whole modules to some. The error's `cause` has the full text. */
 const maxMessageLength = 800;
 
 /** Runs an addon call and converts its error to an {@link EngineError} that names `operation`. */
@@ -15,7 +15,7 @@ export function attempt<T>(operation: string, body: () => T): T {
 export function engineErrorOf(operation: string, error: unknown): EngineError {
   if (error instanceof EngineError) return error;
   const { code, message } = error as NodeJS.ErrnoException;
-  // Dependent executions and the autotuner report a failed allocation under other codes.
+  // Also check the message, because later executions and the autotuner report a failed allocation with other codes.
   if (code === 'RESOURCE_EXHAUSTED' || /out.of.memory/i.test(message)) return outOfMemory(operation, error);
   return new EngineError('kernelFailed', `${operation} failed: ${message.trim().slice(0, maxMessageLength)}`, {
     cause: error,

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { closeSync, existsSync, fstatSync, openSync, readFileSync, readSync } from 'node:fs';
 
-/** Only this prefix of a library is hashed. It covers the ELF headers and build ID; all of it would take seconds. */
+/** The bytes of a library that are hashed, which cover its ELF headers and build ID. A full hash takes seconds. */
 const headBytes = 65_536;
 
 /** A SHA-256 of `facts` and of the identity of those `binaries` that exist. It does not depend on their paths. */

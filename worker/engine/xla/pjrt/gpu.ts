@@ -52,7 +52,7 @@ export function warmUpGpu(native: NativeClient): void {
     native.finishCompile(id);
     return id;
   };
-  // Initialize cuDNN now. With only cached executables, its first use would be during stream capture, which fails.
+  // Initialize cuDNN now. If all executables are cached, it would initialize during CUDA graph capture, which fails.
   native.unload(compile(convolution));
   const probe = compile(streamProbe);
   const input = native.upload(new Uint8Array(4), 'f32', []);

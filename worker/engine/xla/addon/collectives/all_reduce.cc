@@ -89,7 +89,7 @@ void GpuAllReduce::Broadcast(std::span<char> memory) {
     Start({0, Collective::kBroadcast, buffer.data(), bytes, nccl::kUint8});
     WaitFor(0);
     cuda::Check(driver_.stream_synchronize(compute_), what);
-    // Check before copying: an aborted broadcast must not corrupt memory that this rank may broadcast after a restart.
+    // Check before copying, so that a failed broadcast cannot corrupt the state that this rank may restart from.
     communicator().ThrowIfFailed();
     if (!is_root) cuda::Check(driver_.to_host(&memory[first], address, bytes, compute_), what);
   }

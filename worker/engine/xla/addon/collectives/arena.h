@@ -1,5 +1,5 @@
-// The memory on which collectives run. It is one buffer in XLA's pool, of which executions only get views, so XLA never
-// moves or reuses it.
+// The memory on which collectives run. It is one buffer in XLA's pool. Executions only get views of that buffer, so XLA
+// never moves or reuses it.
 #pragma once
 
 #include <functional>
@@ -11,7 +11,7 @@
 
 namespace hayate {
 
-// Limits of the buckets that start and end on the host.
+// The size and number of host buckets, which all-reduce a few values from host memory.
 inline constexpr size_t kHostBucketBytes = 4096, kHostBuckets = 8;
 
 // Zero-initialized device memory, and page-locked memory for the host buckets. No stream may be using the arena when it
@@ -21,7 +21,7 @@ class Arena {
   Arena(Client& client, size_t gradient_bytes);
 
   std::span<char> gradients() const { return {device_.get() + kHostBucketBytes, gradient_bytes_}; }
-  // The device memory of the host buckets. They can all share it, because their collectives run in stream order.
+  // The device memory through which host buckets pass. They share it, since their collectives run one after another.
   char* staging() const { return device_.get(); }
   // Throws Failure unless `slot` is below kHostBuckets.
   char* pinned(size_t slot) const;

@@ -102,8 +102,8 @@ void Communicator::Run() {
   }
 }
 
-// Aborts from a second thread if the thread of Run is stuck in the driver. While XLA loads a kernel, the driver blocks
-// other threads until all running kernels end, and a collective whose peer is lost never ends unless it is aborted.
+// Aborts the collectives if the thread of Run is stuck in the driver. That can happen while XLA loads a kernel: the
+// driver then blocks other threads until all running kernels end, and a collective that has lost a peer never ends.
 void Communicator::WatchThread() {
   Lock lock(mutex_);
   while (!failure_.has_value()) {
@@ -124,7 +124,7 @@ void Communicator::Fail(const Failure& failure) {
     failure_.emplace(failure);
   }
   changed_.notify_all();
-  // Aborted collectives complete with undefined results, so the failure must be visible first.
+  // Abort only after recording the failure, because aborted collectives complete normally with undefined results.
   Abort();
 }
 
@@ -142,7 +142,7 @@ void Communicator::Split(int color, nccl::Communicator* child) {
 }
 
 void Communicator::Abort() {
-  // Abort all communicators concurrently, since one abort may wait for a stream on which another's kernel hangs.
+  // Abort all communicators in parallel, since one abort may wait for a hung kernel of another communicator.
   std::vector<std::thread> threads;
   for (nccl::Communicator* const group : {&within_pod_, &between_pods_}) {
     if (const nccl::Communicator child = __atomic_load_n(group, __ATOMIC_ACQUIRE))
@@ -228,7 +228,7 @@ nccl::Result Communicator::AllToAll(const Launch& launch, nccl::Communicator gro
     if (has_failed(result)) break;
     result = nccl_.receive(received + peer * row_bytes, row_elements, launch.type, peer, group, stream);
   }
-  // The group must end even after a failure, or it would capture this thread's later calls.
+  // End the NCCL group even after a failure. Otherwise this thread's later calls would become part of it.
   const nccl::Result ended = nccl_.group_end();
   return has_failed(result) ? result : ended;
 }

@@ -1,5 +1,5 @@
-// NCCL's communicators, their streams, and the thread that enqueues collectives in the order of their launch. If a rank
-// is lost, that thread aborts all pending GPU waits. A watchdog thread aborts them if the driver blocks the first.
+// NCCL's communicators, their streams, and a thread that enqueues collectives in launch order. If a rank is lost, that
+// thread aborts all pending GPU waits. If that thread is blocked in the driver, a watchdog thread aborts them instead.
 #pragma once
 
 #include <chrono>
@@ -21,7 +21,7 @@ namespace hayate {
 struct Membership {
   nccl::UniqueId unique_id;
   int rank, world_size;
-  // If positive, the collectives of shards run within pods of this many consecutive ranks, or between them.
+  // If positive, sharded collectives run either within a pod or between pods. A pod has this many consecutive ranks.
   int ranks_per_pod;
   // Set to 1 by another JavaScript thread to cancel all collectives.
   const volatile int32_t* cancelled;
@@ -94,14 +94,14 @@ class Communicator {
   // Records the first failure, and aborts the communicators.
   void Fail(const Failure& failure);
   void Abort();
-  // The watchdog thread. It reports a failure when the thread of Run is blocked in the driver and cannot.
+  // The watchdog thread. It aborts the collectives if the thread that enqueues them is blocked in the driver.
   void WatchThread();
   nccl::Result StateOf(nccl::Communicator communicator);
   // Polls a nonblocking NCCL call to completion. Throws Failure if it fails.
   void Await(nccl::Communicator communicator, nccl::Result result);
   // Throws Failure on a lost rank, cancellation or timeout.
   void Watch();
-  // Throws if no collective has completed within the timeout. A whole queue on a slow link may take far longer.
+  // Throws if no collective has completed within the timeout. The timeout is per collective, not for the whole queue.
   void WatchProgress();
   void ThrowIfCancelled();
   void ThrowIfTimedOut(Clock::time_point since, const char* what) const;
@@ -117,13 +117,13 @@ class Communicator {
   std::deque<Queued> queue_;
   bool is_connected_ = false, is_closed_ = false;
   std::optional<Failure> failure_;
-  // When the thread of Run last checked for cancellation.
+  // When the thread that enqueues collectives last checked for cancellation.
   Clock::time_point checked_;
 
   // With two levels, collectives within a pod have their own stream, so that they overlap with those between pods.
   Channel main_, local_;
   GpuEvents progress_events_;
-  // When a collective last completed, or none was pending.
+  // The last time that a collective completed, or that no collective was pending.
   Clock::time_point progressed_;
   nccl::Communicator communicator_ = nullptr;
   // Null unless there are two levels.

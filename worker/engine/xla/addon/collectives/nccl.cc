@@ -11,7 +11,7 @@ namespace {
 constexpr int kOldest = 22600;
 
 Library FindAll(const std::string& name) {
-  // This variable overrides Config::blocking, and a blocking call could not be aborted when a rank is lost.
+  // Force nonblocking calls, which can be aborted when a rank is lost. This variable overrides Config::blocking.
   SetEnvironment("NCCL_COMM_BLOCKING", "0");
   const DynamicLibrary library(name, "NCCL");
   Library l{};

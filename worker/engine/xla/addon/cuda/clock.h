@@ -10,7 +10,7 @@
 
 namespace hayate {
 
-// A timing event. The thread that will record it shares its ownership, so that it cannot be destroyed too early.
+// A timing event. It is shared with the thread that will record it, so that it is not destroyed before then.
 using TimingEvent = std::shared_ptr<void>;
 
 class GpuClock {
@@ -25,8 +25,8 @@ class GpuClock {
     cuda::Check(driver_.event_record(event, stream_), "recording a timing event");
     return marks_.size() - 1;
   }
-  // Like Mark, but also returns the `event` for the caller to record again on another stream. Recording it here first
-  // keeps the mark readable even if a failed communicator never records it.
+  // Like Mark, but also returns the `event`, which the caller records again on another stream. The event is recorded
+  // here as well, so that the mark can be read even if the caller fails.
   size_t Share(TimingEvent* event) {
     const size_t mark = Mark();
     *event = marks_[mark];

@@ -31,7 +31,6 @@ class GpuEvents {
   GpuEvents(const GpuEvents&) = delete;
 
   cuda::Event Take();
-  // Records an event on the stream.
   cuda::Event Record(cuda::Stream stream);
   void Release(cuda::Event event) { spare_.push_back(event); }
   bool IsComplete(cuda::Event event) const;

@@ -23,7 +23,7 @@ struct ClientState {
   Client client;
   // GPU only.
   std::optional<GpuClock> clock;
-  // Declared last, so that it aborts before the client waits for the GPU.
+  // Declared last, so that it is destroyed first: it must abort before the client's destructor waits for the GPU.
   std::optional<GpuAllReduce> all_reduce;
 };
 

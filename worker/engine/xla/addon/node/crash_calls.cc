@@ -32,7 +32,7 @@ struct {
 
 void AppendJson(std::string_view json) { crash.size += json.copy(crash.json + crash.size, json.size()); }
 
-// Appends to the JSON string and to stderr. Text that exceeds the message goes only to stderr.
+// Appends text to the JSON termination message and to stderr. Once the message is full, text goes only to stderr.
 void Print(std::string_view text) {
   [[maybe_unused]] const ssize_t written = write(STDERR_FILENO, text.data(), text.size());
   for (const char c : text) {
@@ -92,7 +92,7 @@ void Report(int number, const void* trampoline) {
 }
 
 void OnCrash(int number, siginfo_t* info, void* context) {
-  // WebAssembly detects an out-of-bounds access by its SIGSEGV, and throws a RuntimeError.
+  // Let V8 handle the SIGSEGV of an out-of-bounds access in WebAssembly, which it turns into a RuntimeError.
   if (number == SIGSEGV && crash.handle_wasm_trap != nullptr && crash.handle_wasm_trap(number, info, context)) return;
   // The threads of a pool often crash together. Only the first reports.
   if (int none = 0; !crash.first_signal.compare_exchange_strong(none, number)) {
@@ -103,7 +103,7 @@ void OnCrash(int number, siginfo_t* info, void* context) {
   Report(number, __builtin_return_address(0));
   signal(number, SIG_DFL);
   raise(number);
-  // A container's first process ignores the raised signal. A real fault recurs on return; for other signals, exit.
+  // PID 1 in a container survives raise(). A hardware fault recurs on return and kills it. Otherwise, exit here.
   if (info->si_code <= 0) _exit(128 + number);
 }
 

@@ -13,7 +13,7 @@ Napi::Object OpenClient(Call call) {
   if (plugin.is_gpu) cuda::UsePrimaryContext();
   auto* const slot = new ClientSlot(std::in_place, plugin);
   if (plugin.compute_stream != nullptr) (*slot)->clock.emplace(plugin.compute_stream);
-  // Cleanup hooks run before a thread's heap is freed, so downloads in flight still have their targets.
+  // Destroy the client in a cleanup hook, which runs while the target arrays of its downloads still exist.
   env.AddCleanupHook([slot] { delete slot; });
   const Exports exports{Napi::Object::New(env), slot};
   AddClientCalls(exports);

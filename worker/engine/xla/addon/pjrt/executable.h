@@ -15,7 +15,7 @@ class Executable {
 
   // Compiles StableHLO on a new thread. `options` is a serialized CompileOptionsProto. The future may be abandoned.
   static Future Compile(const Plugin& plugin, std::string text, std::string options);
-  // Compiles like Compile for a plugin's topology, and keeps only the size of the scratch memory.
+  // Like Compile, but without a GPU. Returns only the size of the executable's scratch memory.
   static std::future<int64_t> CompileDeviceless(const Plugin& plugin, std::string text, std::string options);
   static std::unique_ptr<Executable> Deserialize(const Plugin& plugin, std::string_view bytes);
 

@@ -26,7 +26,7 @@ struct FfiExtension {
   PJRT_Error* (*register_handler)(RegisterHandlerArgs*);
 };
 
-// Without the command buffer trait, the handler gets the compute stream itself rather than a capture stream.
+// Omit the command buffer trait. With it, XLA could pass a CUDA graph's capture stream instead of the compute stream.
 constexpr XLA_FFI_Handler_Traits kProbeTraits = 0;
 
 thread_local cuda::Stream probed_stream = nullptr;

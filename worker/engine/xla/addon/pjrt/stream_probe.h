@@ -9,8 +9,8 @@ namespace hayate {
 
 PJRT_Error* RegisterStreamProbe(const PJRT_Extension_Base* ffi_extension);
 
-// Returns the stream that the probe saw. Throws Failure unless the probe has run on this thread: events on the stream
-// are only ordered correctly if Execute enqueues its work before it returns.
+// Returns XLA's compute stream, as the probe recorded it. Throws Failure unless the probe ran on this thread. That
+// proves that Execute enqueues its work before it returns, which the ordering of events relies on.
 cuda::Stream TakeProbedStream();
 
 }  // namespace hayate

@@ -17,7 +17,7 @@ export type EpilogueInputs = Inputs<never, 'bias' | 'preluActivationWeights'>;
 
 export type EpilogueAttrs = { activation?: backend_util.Activation; leakyreluAlpha?: number };
 
-/** The bias and activation of a fused kernel. The bias takes the product's type, or XLA would not fuse it. */
+/** Applies a fused kernel's bias and activation. XLA fuses the bias only if it has the same type as the product. */
 export function epilogue(product: Tensor, inputs: EpilogueInputs, attrs: EpilogueAttrs): Tensor {
   const x = inputs.bias === undefined ? product : add(product, convert(inputs.bias, product.type));
   const { activation = 'linear', leakyreluAlpha = 0.2 } = attrs;

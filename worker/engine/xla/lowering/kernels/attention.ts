@@ -36,12 +36,12 @@ type AttentionAttrs = { causal: boolean; scale: number; window?: number; maxDocu
 /** The score of a hidden key. It is a finite power of two, so that cuDNN's online softmax rescales it exactly. */
 const maskedScore = -(2 ** 41);
 
-/** How far each key is before each query, with the queries and keys as the last two axes of `shape`. */
+/** The query index minus the key index. The last two axes of `shape` are the queries and the keys. */
 function distances({ builder }: Tensor, shape: readonly number[]): Tensor {
   return sub(builder.iota(shape, shape.length - 2), builder.iota(shape, shape.length - 1));
 }
 
-/** Hides the keys before each query's document: [B, T] to [B, T, T]. Every query still sees its own key. */
+/** From positions [B, T], builds a bias [B, T, T] that hides the keys of earlier documents from each query. */
 function documentBias(positions: Tensor): Tensor {
   const shape = [...positions.shape, sizeOf(positions, 1)];
   const isVisible = compare(distances(positions, shape), '<=', broadcast(positions, shape, [0, 1]));
@@ -138,8 +138,8 @@ function plainAttentionGrad(operands: AttentionOperands, backward: BackwardOpera
 }
 
 /**
- * Adds a sink for each head, [H], to the results of an attention without sinks. A sink only enlarges the denominator of
- * the softmax. With these results, the unchanged backward pass gives the exact gradients of q, k and v.
+ * Corrects the output and logSumExp of an attention for `sinks`, one logit per head. A sink only enlarges the softmax's
+ * denominator. Given the corrected results, the ordinary backward pass computes exact gradients of q, k and v.
  */
 function withSinks([y, logSumExp]: [Tensor, Tensor], sinks: Tensor): Tensor[] {
   const ofQueries = broadcast(f32(sinks), logSumExp.shape, [1]);

@@ -34,7 +34,7 @@ const shiftRightSigned = binary('shift_right_arithmetic');
 
 const wordBits = 32;
 const magnitudeMask = 0x7fff_ffff;
-/** Adding this to a small float32 rounds it to the nearest integer, and leaves that in the low bits. */
+/** Adding this to a small float32 rounds it to the nearest integer, which ends up in the sum's low bits. */
 const roundingOffset = 1.5 * 2 ** 23;
 /** The rounding error is measured on every 17th block. A prime stride does not keep hitting the same columns. */
 const errorSampleStride = 17;
@@ -47,9 +47,9 @@ function largestLevel(bits: QuantizedBits): number {
   return 2 ** (bits - 1) - 1;
 }
 
-/** From blocks of shape [rows, blocks, 64], returns [rows, blocks, 1]. */
+/** The scale of each block. The input is [rows, blocks, 64], and the result is [rows, blocks, 1]. */
 function scalesOf(blocks: Tensor, bits: QuantizedBits): Tensor {
-  // Magnitudes are compared as integers, among which NaN is the largest on every platform.
+  // Compare magnitudes by their bits as integers, so that NaN is the maximum on every platform.
   const largest = bitcast(reduce('max', and(bitcast(blocks, 'i32'), magnitudeMask), [2]), 'f32');
   const exact = div(largest, largestLevel(bits));
   // Use reduce_precision, because XLA would optimize away a conversion to bfloat16 and back.

@@ -99,7 +99,7 @@ function spaceToDepth(window: Window, precision: Precision): Algorithm {
   const columns = Math.ceil(width.filter / width.stride);
   const depth = height.stride * width.stride * inChannels;
   const aligned = Math.ceil(depth / channelAlignment) * channelAlignment;
-  /** From [n, height, width, c] to `shape`, by moving each cell of one stride into the last axis. */
+  /** Space-to-depth: moves each stride × stride cell of pixels into the channel axis. The result has `shape`. */
   const fold = (x: Tensor, top: number, left: number, shape: Shape) => {
     const [n, h, w, c] = shape as [number, number, number, number];
     const bottom = h * height.stride - top - sizeOf(x, 1);
@@ -147,7 +147,7 @@ function chooseAlgorithm(window: Window, isDepthwise: boolean, { precision }: Co
     ({ filter, extent, stride, before, after }) =>
       filter === stride && extent === stride && before === 0 && after === 0,
   );
-  // This includes 1 × 1 filters: cuBLAS is as fast as cuDNN for them, and cuDNN autotunes each shape for seconds.
+  // Use a matmul for 1 × 1 filters too. cuBLAS is as fast as cuDNN, which takes seconds to autotune each shape.
   if (isTiling) return patchMatMul(window, precision);
   const isStrided = spatialAxes(window).every(({ stride, dilation }) => stride > 1 && dilation === 1);
   if (isStrided && window.inChannels < channelAlignment) return spaceToDepth(window, precision);

@@ -88,7 +88,6 @@ function multinomial(
   return min(sum(compare(reshape(cumulative, [rows, 1, classes]), '<=', samples), [2]), classes - 1);
 }
 
-/** Constants, sequences and random numbers. */
 export const creations: Lowerings = {
   Constant: (_, { shape, dtype = 'float32', values }: Typed & { values: number[] }, { builder }) =>
     builder.constant(values.length === 1 ? (values[0] as number) : values, elementTypes[dtype], shape),

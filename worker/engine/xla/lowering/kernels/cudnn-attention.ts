@@ -9,7 +9,7 @@ import type { PackedDocuments } from './packed-documents.ts';
 /** q is [B, T, H, D]; k and v are [B, S, Hkv, D]. `bias` is added to the scaled scores and broadcasts to [B, T, S]. */
 export type AttentionOperands = Inputs<'q' | 'k' | 'v'> & {
   bias: Tensor | undefined;
-  /** Confines causal attention to each document, instead of a bias. Only cuDNN takes it. */
+  /** Confines causal attention to each packed document without a bias. Only the cuDNN kernel supports this. */
   documents?: PackedDocuments;
   causal: boolean;
   /** A causal query attends to at most this many keys, including its own. */
@@ -50,7 +50,7 @@ function dotDimensions(lhsContracting: number, rhsContracting: number, lhsHeads:
 /** Returns y and logSumExp. */
 export function cudnnAttention(attention: AttentionOperands): Tensor[] {
   const { q, k, documents } = attention;
-  // Too many documents make the output NaN. cuDNN skips the excess ones, and would leave their outputs uninitialized.
+  // If there are too many documents, make the output NaN. cuDNN would silently leave their outputs uninitialized.
   const v = documents ? select(documents.overflows(), NaN, attention.v) : attention.v;
   const operands = [...[q, k, v].map(bf16), ...biasOperands(attention), ...documentOperands(attention)];
   const sequences = sizeOf(q, 0) * (documents?.perSample ?? 1);
@@ -81,7 +81,7 @@ export function cudnnAttentionGrad(
   const workspaceBytes = isDeviceless ? cudnnWorkspaceBytes({ q, k }, documents?.perSample ?? 1) : 0;
   const results = [...[q, k, v].map(headsFirst), workspace(workspaceBytes)];
   return customCall('SoftmaxBackward', attention, operands, results, {
-    // Set this flag on every call. XLA sets it only on the first of equal calls, and then finds no kernel for the rest.
+    // Set this flag on every call. XLA would set it on only one of several equal calls, and fail on the others.
     ...(deterministic && { force_deterministic: true }),
     bmm1_grad_gemm1_dot_dimension_numbers: dotDimensions(2, 1, 1),
     bmm1_grad_gemm2_dot_dimension_numbers: dotDimensions(3, 1, 1),
@@ -124,7 +124,7 @@ function customCall(
     api_version: '2 : i32',
     backend_config: JSON.stringify(JSON.stringify({ cudnn_fmha_backend_config: config })),
     operand_layouts: `[${operands.map(rowMajor).join()}]`,
-    // The heads-first results are stored as [B, T, H, D], so their transposes are free.
+    // Store the [B, H, T, D] results in the memory order [B, T, H, D], so that transposing them costs nothing.
     result_layouts: `[${types.map((type) => (type.shape.length === 4 ? layout([3, 1, 2, 0]) : rowMajor(type))).join()}]`,
   });
   return results.slice(0, -1).map((result) => (result.shape.length === 4 ? transpose(result, [0, 2, 1, 3]) : result));

@@ -28,10 +28,10 @@ import { oneHotMask } from './indexing.ts';
 import type { Context, Inputs, Lowerings } from './lowering.ts';
 
 /*
- * The grouped matmul from ordinary ops, because XLA expands `ragged_dot` to a product with all groups. An assignment is
- * an index into `groups`: one token and one of its k matrices. The assignments are sorted by group and cut into blocks;
- * see grouped-blocks.ts. A CPU loops over the blocks in use. A GPU multiplies all blocks at once, because a loop of
- * unknown length would wait for the host in each iteration.
+ * Builds the grouped matmul from ordinary ops, because XLA's `ragged_dot` would multiply each token with every matrix.
+ * An assignment pairs a token with one of its k matrices, and is an index into `groups`. Assignments are sorted by
+ * group and cut into blocks; see grouped-blocks.ts. A CPU loops over the blocks in use. A GPU multiplies all blocks at
+ * once, because a loop of unknown length would wait for the host in each iteration.
  */
 
 interface Sorted {
@@ -49,10 +49,10 @@ function sortByGroup(groups: Tensor, numGroups: number): Sorted {
   return { order: argsort(groupOf), starts: sub(scan('sum', sizes, 0), sizes), sizes };
 }
 
-/** `[blocks, rows]`, or `[rows]` for one block. */
+/** Blocks of assignments. Both tensors have the shape `[blocks, rows]`, or `[rows]` for a single block. */
 interface Blocks {
   assignments: Tensor;
-  /** False for padding, whose assignments are valid but arbitrary. */
+  /** False for the rows that pad a block. Their entries in `assignments` are arbitrary valid indices. */
   isUsed: Tensor;
 }
 
@@ -81,11 +81,11 @@ type GradientInputs = Inputs<'x' | 'dy' | 'groups'>;
 interface Group {
   index: Tensor;
   inner: Capture;
-  /** Replaces `initial` by the result of `body` for each block of the group. */
+  /** Reduces over the group's blocks: starts from `initial`, and passes each result of `body` to the next call. */
   forEachBlock(initial: Tensor, body: (block: Blocks, carried: Tensor, inner: Capture) => Tensor): Tensor;
 }
 
-/** Replaces `initial` by the result of `body` for each group that has rows, in ascending order. */
+/** Reduces over the nonempty groups in order: starts from `initial`, and passes each result of `body` to the next. */
 function forEachGroup(
   groups: Tensor,
   numGroups: number,
@@ -135,7 +135,7 @@ function linearOnCpu(
     return group.forEachBlock(before, ({ assignments, isUsed }, current, inner) => {
       const equation = transposed ? 'ri,io->ro' : 'ri,oi->ro';
       const product = einsum(equation, rowsOf(inner(x), k, assignments), inner(matrix), precision, 'f32');
-      // Padding goes to a row that does not exist. A CPU scatters sequentially, so the sums are deterministic.
+      // Scatter padding out of bounds, which drops it. A CPU scatters sequentially, so the sums are deterministic.
       const targets = select(isUsed, sums ? div(assignments, k) : assignments, rows);
       return scatter(current, [targets], product, add);
     });
@@ -162,7 +162,7 @@ interface GpuLayout {
   extra: Blocks;
   /** The group of each extra block, `[maxExtraBlocks]`. */
   groupOfExtra: Tensor;
-  /** The row of each assignment, counting through all first blocks and then through all extra blocks. */
+  /** The row that holds each assignment, if all groups' first blocks and then all extra blocks are concatenated. */
   slots: Tensor;
 }
 

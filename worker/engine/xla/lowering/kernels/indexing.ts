@@ -20,11 +20,11 @@ import {
 import { isFloat, widen } from '../stablehlo/types.ts';
 import { axisOf, type Inputs, type Lowerings } from './lowering.ts';
 
-/** An executable cannot throw, so an index that is out of bounds gives NaN, as in JAX, and fails the step. */
+/** A gather. An executable cannot throw, so an out-of-bounds index gives NaN, as in JAX, which fails the step. */
 function gatherV2({ x, indices }: Inputs<'x' | 'indices'>, attrs: { axis: number; batchDims?: number }): Tensor {
   const axis = axisOf(attrs.axis, x.shape.length);
   const batchDims = axisOf(attrs.batchDims ?? 0, indices.shape.length);
-  // Batch axes are indexed with their own positions, and so are the axes between them and `axis`.
+  // With `batchDims`, index every axis before `axis` with an iota, so that the gather leaves those axes in place.
   const leading = range(batchDims === 0 ? 0 : axis);
   const shape = [...x.shape.slice(0, leading.length), ...indices.shape.slice(batchDims)];
   const index = broadcast(indices, shape, range(shape.length).toSpliced(batchDims, leading.length - batchDims));

@@ -8,7 +8,7 @@ type MatMulAttrs = EpilogueAttrs & { transposeA?: boolean; transposeB?: boolean;
 
 const minSwappedElements = 2 ** 18;
 
-/** Whether a weight is larger than both the rows `x` and their product with it. */
+/** Whether `w` is a large weight that has more elements than both the input `x` and the output. */
 const isMuchLarger = (w: Tensor, x: Tensor) =>
   elementsOf(w.shape) >= minSwappedElements && sizeOf(x, 0) < Math.min(...w.shape);
 

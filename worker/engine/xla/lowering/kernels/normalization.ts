@@ -33,7 +33,7 @@ const batchAxes = (x: Tensor) => range(x.shape.length - 1);
 const countOf = (x: Tensor) => elementsOf(x.shape.slice(0, -1));
 const inverseDeviation = (variance: Tensor, epsilon: number) => rsqrt(add(f32(variance), epsilon));
 
-/** Sums both tensors in one reduction. XLA reduces in two stages, and would fuse only the first if they were apart. */
+/** Sums two tensors by channel in one reduction. XLA would only partly fuse two separate reductions. */
 function channelSums(a: Tensor, b: Tensor): [Tensor, Tensor] {
   return reduceTogether([a, b], [0, 0], batchAxes(a), (a1, b1, a2, b2) => [add(a1, a2), add(b1, b2)]) as [
     Tensor,
@@ -42,8 +42,8 @@ function channelSums(a: Tensor, b: Tensor): [Tensor, Tensor] {
 }
 
 /**
- * Mean and biased variance by channel. The one-pass formula E[x²] − E[x]² loses precision if the mean is large, so
- * float32 input is first shifted by its first sample. bf16 input is not, since its own rounding is the larger error.
+ * Mean and biased variance by channel. The one-pass formula E[x²] − E[x]² loses precision if the mean is large, so the
+ * first sample is subtracted from float32 input. For bf16 input, rounding causes the larger error anyway.
  */
 function statistics({ x }: Inputs<'x'>, _: unknown, { precision }: Context): [Tensor, Tensor] {
   const axes = batchAxes(x);
@@ -83,7 +83,7 @@ function batchNormTraining(
   return [normalize(all, attrs), ...batch, ...movingAverages(all, attrs)];
 }
 
-/** With `y`, also differentiates a ReLU whose output is clipped at `limit`. */
+/** The gradient of batch normalization. If `y` is given, it includes the gradient of a ReLU clipped at `limit`. */
 function batchNormGrad(
   inputs: Inputs<'dy' | 'x' | 'gamma', 'y' | 'beta'> & Statistics,
   attrs: { epsilon: number; limit?: number },
@@ -92,8 +92,8 @@ function batchNormGrad(
   const inverse = inverseDeviation(inputs.variance, attrs.epsilon);
   const scale = mul(gamma, inverse);
   const centered = sub(f32(x), inputs.mean);
-  // Both passes over x derive the ReLU's mask from x, which they read anyway. They apply the mask with different ops,
-  // because XLA would otherwise store the masked gradient between the passes.
+  // The gradient makes two passes over x, and each recomputes the ReLU's mask from x. The passes apply the mask with
+  // different ops. With the same op, XLA would compute the masked gradient once and store it.
   const masked = (applyMask: (margin: Tensor) => Tensor) => {
     if (y === undefined) return f32(inputs.dy);
     if (beta === undefined) return f32(reluGrad({ dy: inputs.dy, y }, attrs));

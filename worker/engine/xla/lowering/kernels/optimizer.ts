@@ -100,7 +100,7 @@ function applyOptimizer(
   if (step.clipValue !== undefined) gradient = clamp(gradient, -step.clipValue, step.clipValue);
   if (step.l2) gradient = add(gradient, mul(variable, step.l2));
   const [change, ...newSlots] = updateRule({ slots, gradient, learningRate, corrections }, step);
-  // The decay is added to the change, because 1 − learningRate × weightDecay would lose most of its digits in float32.
+  // Add the decay to the change. The factor 1 − learningRate × weightDecay would lose too many digits in float32.
   const decay = step.weightDecay ? mul(variable, mul(learningRate, step.weightDecay)) : 0;
   return [select(finite(unclipped), sub(variable, add(change, decay)), NaN), ...newSlots];
 }

@@ -53,12 +53,12 @@ export class PackedDocuments {
     return reshape(sub(ends!, starts!), [sizeOf(this.#documentOf, 0), this.perSample]);
   }
 
-  /** The offsets of the documents in the elements of `x`, which is [B, T, H, D], with the shape [B, M + 1]. */
+  /** The offset at which each document starts in the flattened `x`, [B, T, H, D]. The result is [B, M + 1]. */
   offsetsIn(x: Tensor): Tensor {
     return reshape(mul(this.#starts, sizeOf(x, 2) * sizeOf(x, 3)), [sizeOf(x, 0), this.perSample + 1]);
   }
 
-  /** Converts softmax statistics from [B · M, H, T] to [B, H, T], so that packing saves no extra activations. */
+  /** Converts softmax statistics from per document, [B · M, H, T], to the smaller form per sample, [B, H, T]. */
   toSamples(statistics: Tensor): Tensor {
     const { builder, shape } = this.#documentOf;
     const tokens = reshape(builder.iota([shape[0]! * shape[1]!], 0), shape);

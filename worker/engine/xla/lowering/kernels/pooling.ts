@@ -67,7 +67,7 @@ function maxPool({ x }: Inputs<'x'>, attrs: KernelAttrs): Tensor {
   return reduceWindow('max', x, sliding(window));
 }
 
-/** The maximum of each window, and the label of the first tap that has it. */
+/** The maximum of each window, and the entry of `labels` for the first position in the window with that maximum. */
 function firstMaximum(x: Tensor, window: Window, labels: readonly Tensor[]): { value: Tensor; label: Tensor } {
   return taps(x, window, -Infinity)
     .map((value, at) => ({ value, label: broadcast(labels[at] as Tensor, value.shape) }))
@@ -86,9 +86,8 @@ function maxPoolWithArgmax({ x }: Inputs<'x'>, attrs: { includeBatchInIndex?: bo
 }
 
 /**
- * Sends each window's gradient to its first maximum without a scatter, which needs atomics or runs serially. The image
- * is cut into cells of one stride. Each element of a cell checks the few windows over that cell for whether it won
- * them.
+ * The gradient of max pooling, without a scatter, which would need atomics or run serially. Each input element looks at
+ * the few windows that cover it, and sums the gradients of the windows in which it is the first maximum.
  */
 function gatherGradient(x: Tensor, dy: Tensor, window: Window, hasRelu: boolean): Tensor {
   const { builder } = x;
@@ -117,7 +116,7 @@ function gatherGradient(x: Tensor, dy: Tensor, window: Window, hasRelu: boolean)
     }),
   );
   const padded = reshape(terms.reduce(add), [batchSize, rows * height.stride, columns * width.stride, inChannels]);
-  // Fix the result's type, or XLA would store it in float32 for a batch normalization gradient, which reads it twice.
+  // Materialize the result in dy's type. Otherwise XLA would store it in float32 for a following batch norm gradient.
   return materialize(convert(slice(padded, [0, height.before, width.before, 0], x.shape), dy.type));
 }
 

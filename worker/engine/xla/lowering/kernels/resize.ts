@@ -64,7 +64,7 @@ function resizeGrad(method: Method): Lowering {
       const selector = (name: keyof Sample) => oneHotMask(field(builder, samples, name), sizeOf(images, axis));
       return lerp(selector('low'), selector('high'), stack([field(builder, samples, 'weight')], 1));
     };
-    // XLA would fuse the transposes into Triton matmuls, some of which it cannot compile without autotuning.
+    // Materialize the transposes. If XLA fuses them into Triton matmuls, some of those fail without autotuning.
     const permuted = (x: Tensor, axes: Shape) => materialize(transpose(x, axes));
     const rows = einsum('yh,ynxc->hnxc', matrix(1), permuted(dy, [1, 0, 2, 3]), precision);
     return einsum('xw,xnhc->nhwc', matrix(2), permuted(rows, [2, 1, 0, 3]), precision);

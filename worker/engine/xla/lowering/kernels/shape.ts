@@ -39,7 +39,7 @@ function split({ x }: Inputs<'x'>, attrs: Axis & { numOrSizeSplits: number | num
 /** An Unpack with this many slices is taken to feed an unrolled loop. */
 const minLoopLength = 8;
 
-/** The offsets of a loop's slices are hidden from XLA, so that all iterations can share their compiled kernels. */
+/** Unstacks a tensor. For a loop, it hides the slice offsets from XLA, so that all iterations share their kernels. */
 function unpack({ value }: Inputs<'value'>, attrs: Axis, { builder }: Context): Tensor[] {
   const axis = axisOf(attrs.axis, value.shape.length);
   if (sizeOf(value, axis) < minLoopLength) return unstack(value, axis);
@@ -105,14 +105,14 @@ function updateRow(
   { platform, builder }: Context,
 ): Tensor {
   if (platform !== 'cpu') return builder.op('dynamic_update_slice', [x, row, index, builder.constant(0, 'i32')], x);
-  // Update the flat vector that `x` was reshaped from. Otherwise XLA's CPU plugin would copy it before and after.
+  // Update `x` as a flat vector, which is how it is stored. Otherwise XLA's CPU plugin would copy it twice.
   const [whole, part] = [x, row].map((each) => reshape(each, [elementsOf(each.shape)])) as [Tensor, Tensor];
   return reshape(builder.op('dynamic_update_slice', [whole, part, mul(index, part.shape[0]!)], whole), x.shape);
 }
 
 /**
- * XLA's CPU plugin fuses the producers of a concatenation into one scalar loop, which is many times slower than a copy.
- * A gradient buffer is therefore written one part at a time.
+ * Concatenates tensors. On a CPU, a large vector such as a gradient buffer is written one part at a time. XLA would
+ * otherwise fuse the producers of all parts into one scalar loop, which is many times slower than copying.
  */
 function concat({ tensors }: List, { axis }: Axis, { platform, builder }: Context): Tensor {
   const length = tensors.reduce((sum, { shape }) => sum + shape[0]!, 0);
@@ -134,7 +134,6 @@ function concat({ tensors }: List, { axis }: Axis, { platform, builder }: Contex
 
 const minCopiedElements = 2 ** 16;
 
-/** Shape and data movement kernels. */
 export const shapes: Lowerings = {
   BatchToSpaceND: batchToSpace,
   BroadcastArgs: broadcastArgs,

@@ -39,7 +39,7 @@ export function softmax(x: Tensor): Tensor {
   return div(exp(sub(x, perRow(maximum, x))), perRow(total, x));
 }
 
-/** Log-probabilities of `selected`, which is all logits or one per row. A loss and its gradient share the sums. */
+/** The log-probabilities of the `selected` logits, which are either all of `logits` or one logit per row. */
 function logSoftmax(logits: Tensor, selected: Tensor): Tensor {
   const [maximum, total] = softmaxStatistics(logits);
   return sub(sub(selected, perRow(maximum, selected)), perRow(log(total), selected));

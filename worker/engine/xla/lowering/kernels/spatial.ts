@@ -34,7 +34,7 @@ export function forwardPadding(window: Window): Padding {
   return spatialAxes(window).map(({ before, after }) => [before, Math.max(0, after)]);
 }
 
-/** The padding that the stride-dilated output gradient needs for a window to slide over every input position. */
+/** The padding of the output gradient, after dilation by the stride, for computing the gradient of the input. */
 export function backwardPadding(window: Window): Padding {
   return spatialAxes(window).map(({ extent, before, after }) => [extent - 1 - before, extent - 1 - after]);
 }

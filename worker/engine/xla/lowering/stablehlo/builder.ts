@@ -20,7 +20,7 @@ export class Builder {
     this.#prefix = prefix;
   }
 
-  /** A builder for a nested region. The region can read this block's values, so its names get another prefix. */
+  /** A builder for a nested region. Its names get another prefix, because this block's names are also visible there. */
   nested(): Builder {
     return new Builder(`${this.#prefix}n`);
   }
@@ -29,7 +29,7 @@ export class Builder {
     return types.map(({ shape, type }, index) => ({ builder: this, name: `${this.#prefix}p${index}`, shape, type }));
   }
 
-  /** `kind` defaults to the dialect `stablehlo`. */
+  /** Appends an op with one result. A `kind` without a dialect is taken from `stablehlo`. */
   op(
     kind: string,
     operands: readonly Tensor[],
@@ -130,7 +130,7 @@ function attributeText(value: Attributes[string]): string {
 
 function literal(value: number, type: ElementType): string {
   if (type === 'i1') return String(Boolean(value));
-  // Saturates, so that ±Infinity is the identity of an integer minimum or maximum too.
+  // Clamp to the int32 range, so that ±Infinity also works as the initial value of an integer minimum or maximum.
   if (type === 'i32') return String(Math.max(-(2 ** 31), Math.min(2 ** 31 - 1, value)) | 0);
   if (type === 'ui32' || type === 'ui8') return String(value >>> 0);
   const rounded = Math.fround(value);

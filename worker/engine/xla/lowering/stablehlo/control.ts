@@ -6,7 +6,7 @@ import { add, compare, reshape } from './ops.ts';
 /** Makes a tensor from outside a loop usable in its body. */
 export type Capture = (outer: Tensor) => Tensor;
 
-/** Replaces `initial` by the result of `body` for each index from 0 to `count` − 1, which are i32 scalars. */
+/** A loop that passes a value, starting with `initial`, through `body` `count` times. Indices are i32 scalars. */
 export function forLoop(
   count: Tensor,
   initial: Tensor,

@@ -69,7 +69,6 @@ export function compare(a: Operand, relation: keyof typeof directions, b: Operan
   return left.builder.op('compare', [left, right], { shape: left.shape, type: 'i1' }, attributes);
 }
 
-/** 0 ≤ index ≤ size − 1. */
 export function inBounds(index: Tensor, size: number): Tensor {
   return and(compare(index, '>=', 0), compare(index, '<=', size - 1));
 }
@@ -127,8 +126,8 @@ export function einsum(
 }
 
 /**
- * Indexes each of `axes` with one of `indices`, which have equal shapes. The result has that shape in place of the
- * first of `axes`. Indices are clamped.
+ * Indexes `x` with one index tensor per axis in `axes`. The index tensors have one shape, which replaces those axes in
+ * the result, at the position of the first. Indices are clamped.
  */
 export function gather(x: Tensor, indices: readonly Tensor[], axes = range(indices.length)): Tensor {
   const { shape: indexShape } = indices[0] as Tensor;
@@ -172,7 +171,7 @@ function coordinates(indices: readonly Tensor[]): Tensor {
 
 export type Shape = readonly number[];
 
-/** Elements before and after each axis. Negative amounts crop. */
+/** The number of elements to add before and after each axis. Negative numbers crop. */
 export type Padding = readonly (readonly [number, number])[];
 
 export function range(length: number, first = 0): number[] {
@@ -244,7 +243,7 @@ export function stack(tensors: readonly Tensor[], axis: number): Tensor {
   return concatenate(expanded, axis);
 }
 
-/** Trailing axes that `padding` omits are unchanged. With `dilations`, the elements are first spaced that far apart. */
+/** Pads `x`. `padding` may omit trailing axes. A dilation of d first inserts d − 1 values between elements. */
 export function pad(x: Tensor, padding: Padding, value = 0, dilations: Shape = []): Tensor {
   const axes = x.shape.map((size, axis) => {
     const [low, high] = padding[axis] ?? [0, 0];
