@@ -257,7 +257,6 @@ function defineCommands(program: Command) {
   };
 }
 
-/** The name and the help of each command. */
 export function helpTexts(): [string, string][] {
   const commands = defineCommands(new Command('hayate').configureHelp({ helpWidth: 80 }));
   return Object.entries(commands).map(([name, command]) => [name, command.helpInformation()]);
@@ -276,7 +275,6 @@ type NamedArgument<Args> = Args extends [string[]]
         : { target: Value }
     : unknown;
 
-/** The argument and options of one command. */
 export type CommandOf<Name extends keyof Commands> = NamedArgument<Commands[Name]['processedArgs']> &
   ReturnType<Commands[Name]['opts']>;
 

@@ -1,6 +1,5 @@
 import type { DelayCause } from '@hayate/worker/inspect/recording.ts';
 
-/** Human-readable descriptions of the causes of step delays. */
 export const delayCauseLabels: Readonly<Record<DelayCause, string>> = {
   straggler: 'straggler rank',
   slowLink: 'link slower than at calibration',

@@ -16,7 +16,7 @@ import { plainScreen, terminalScreen } from './progress/screen.ts';
 /** A program function that runs longer than this gets a warning. */
 const warnAfterMs = 4000;
 
-/** Dry-runs a job with the environment variables and program files of its pod. Problems name the manifest. */
+/** Dry-runs a job with the environment variables and program files of its pod. Errors name the manifest file. */
 export async function dryRunJob<Task extends DryRunTask>(
   job: Manifest,
   configuration: readonly Configuration[],
@@ -53,7 +53,7 @@ export async function dryRunJob<Task extends DryRunTask>(
   }
 }
 
-/** Dry-runs an elastic job as if it had shrunk to `replicas` workers. Problems do not name the manifest. */
+/** Dry-runs an elastic job as if it had shrunk to `replicas` workers. Errors omit the file and job name. */
 export async function dryRunAtSize<Task extends DryRunTask>(
   replicas: number,
   ...[job, ...rest]: Parameters<typeof dryRunJob<Task>>

@@ -21,8 +21,8 @@ export function displayPath(path: string, cwd: string): string {
 }
 
 /**
- * Formats the log tail that follows the report of a failed job. If the worker logged an error, only the program's
- * output is printed, since the report shows the error. Worker 0's output is omitted, since it was streamed.
+ * Formats the log tail of a failed worker. If the worker logged an error, the job's report already shows it. The tail
+ * then has only the program's own output, and none for worker 0, whose output was streamed.
  */
 export function logTail(pod: string, lines: readonly string[], path?: string): string[] {
   if (lines.length === 0) return [];

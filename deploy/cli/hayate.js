@@ -42,7 +42,6 @@ if (Number(process.versions.node.split('.')[0]) >= 24) {
   }
 }
 
-/** Path of the Node binary installed by npm, if any. */
 function installedNode() {
   try {
     const target = `${process.platform}-${process.arch}`;
@@ -54,9 +53,9 @@ function installedNode() {
 }
 
 /**
- * PIDs of the npm (or yarn, pnpm) ancestor and of the shells in between, nearest first. Empty without /proc, or if this
- * process was detached on purpose: setsid and interactive shells create a new process group, and `&` in a script
- * redirects stdin to /dev/null.
+ * Returns the PIDs of the package manager (npm, yarn or pnpm) that started this process and of the shells in between,
+ * nearest first. Empty without /proc, or if the process was detached on purpose. A detached process has a new process
+ * group (setsid, an interactive shell) or reads stdin from /dev/null (`&` in a script).
  */
 function launchersOf(pid) {
   const found = [];
@@ -70,7 +69,7 @@ function launchersOf(pid) {
       else if (!next.isShell) break;
     }
   } catch {
-    // PID 1 has no parent.
+    // The loop went past PID 1, or there is no /proc.
   }
   return found.slice(0, last);
 }

@@ -25,9 +25,8 @@ export function watchLaunchers(launchers: readonly number[], onGone: () => void)
 }
 
 /**
- * Whether `nohup` started this process. Node resets the SIGHUP disposition, so this checks two other signs: the
- * variable `_`, which most shells set to the command's path, and stdin, which nohup redirects from a terminal to a
- * write-only /dev/null.
+ * Whether `nohup` started this process. Node resets the SIGHUP disposition, so this checks two other signs. Most shells
+ * set the variable `_` to the command's path. And nohup redirects stdin from a terminal to a write-only /dev/null.
  */
 export function isUnderNohup(env: NodeJS.ProcessEnv): boolean {
   if (env['_']?.endsWith('/nohup') === true) return true;

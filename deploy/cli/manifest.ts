@@ -45,7 +45,6 @@ export interface Configuration extends KubeObject {
   stringData?: Record<string, string>;
 }
 
-/** All objects in the manifest files. */
 export interface Manifests {
   jobs: Manifest[];
   configuration: Configuration[];
@@ -178,7 +177,7 @@ function resolveParameters(
 
 /** Displayed in place of the random suffix that the API server appends to metadata.generateName. */
 const generated = '…';
-/** Same length as that suffix, to validate the length of the full name. */
+/** As long as the random suffix of generateName, so that the length of the full name can be validated. */
 const suffixPlaceholder = 'xxxxx';
 
 /** Finds errors that the API server would report for the job or for its future pods. */

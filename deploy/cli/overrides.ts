@@ -34,7 +34,7 @@ function fieldOf({ path }: Pick<Override, 'path'>): string {
   return parts.join('').replace(/^\./, '');
 }
 
-/** Whether `field` is within the override's value, or within an object that its path has added to `original`. */
+/** Whether the override sets `field`. If its path adds an object to `original`, all fields of that object count. */
 export function isSetBy({ path }: Override, field: string, original: unknown): boolean {
   let found = original;
   const added = path.findIndex((key) => {
@@ -45,7 +45,7 @@ export function isSetBy({ path }: Override, field: string, original: unknown): b
   return field === root || field.startsWith(`${root}.`) || field.startsWith(`${root}[`);
 }
 
-/** Why the path does not fit the object, so that setting it would discard a value or change another element. */
+/** Says why the override's path cannot be set in `object`, such as an index into a map. Undefined if it can be set. */
 export function pathProblem(object: unknown, { path }: Override): string | undefined {
   let found = object;
   for (const [at, key] of path.entries()) {

@@ -26,13 +26,12 @@ export function readSavedStep(directory: string, jobUid: string): number | undef
   return steps.length === 0 ? undefined : Math.max(...steps);
 }
 
-/** Resolves symlinks in the model's path, since the next job of this name replaces the model on the shared volume. */
+/** Resolves symlinks in the model's path. On the shared volume, they will later lead to the next job of this name. */
 function withRealModelPath(report: FinalReport): FinalReport {
   const { model } = report;
   return model !== undefined && existsSync(model) ? { ...report, model: realpathSync(model) } : report;
 }
 
-/** Longer log lines are truncated for display. */
 const shownCharacters = 400;
 
 /** Returns the last lines of a pod's log and the path of the log file. */

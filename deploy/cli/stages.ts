@@ -40,9 +40,9 @@ export function orderProblems(jobs: readonly Manifest[]): ManifestProblem[] {
 }
 
 /**
- * Finds stages that continue an adapter with another rank or alpha than an earlier manifest states. Such a stage would
- * fail only after the earlier stage has trained.
- * @param jobs without {@link orderProblems}
+ * Finds jobs that continue an earlier job's LoRA adapter, but set a different rank or alpha. Without this check, the
+ * job would fail only after the earlier job has trained.
+ * @param jobs must have no {@link orderProblems}
  */
 export function adapterProblems(jobs: readonly Manifest[]): ManifestProblem[] {
   const loraOf = ({ object }: Manifest) => Object(object.spec.training.parameters?.['lora']) as Record<string, unknown>;
@@ -61,8 +61,8 @@ export function adapterProblems(jobs: readonly Manifest[]): ManifestProblem[] {
 }
 
 /**
- * Sorts each job after its dependencies. A job that was created first would report them as missing.
- * @param jobs without {@link orderProblems}
+ * Sorts each job after its dependencies. A job that is created before its dependencies reports them as missing.
+ * @param jobs must have no {@link orderProblems}
  */
 export function inDependencyOrder(jobs: readonly Manifest[]): Manifest[] {
   const ordered = new Set<Manifest>();
@@ -75,7 +75,7 @@ export function inDependencyOrder(jobs: readonly Manifest[]): Manifest[] {
   return [...ordered];
 }
 
-/** Warns if a stage would look for an earlier stage's model in other storage, and so fail only after waiting for it. */
+/** Warns if a job uses an earlier job's model but different checkpoint storage. The job would not find that model. */
 export function storageWarnings(jobs: readonly Manifest[]): string[] {
   const checkpointOf = ({ object }: Manifest) => trainingJobSpec.parse(object.spec).checkpoint;
   const stages = jobs.flatMap((job) => earlierStages(job, jobs).map(({ earlier }) => ({ job, earlier })));
@@ -96,16 +96,16 @@ const modelParameters = ['revision', 'config', 'chatTemplate', 'addedTokens'];
 
 interface StandIn {
   job: Manifest;
-  /** Tells the user about the replacement. Undefined if `job` is unchanged. */
+  /** Tells the user which model replaces `job:NAME` in the dry run. Undefined if `job` is unchanged. */
   note?: string;
-  /** Whether the earlier stage exports a whole model, even if the model that stands in for it is an adapter. */
+  /** Whether the earlier job exports a whole model and not an adapter. The substitute may still be an adapter. */
   isWholeModel?: boolean;
 }
 
 /**
- * Makes a stage ready for a dry run before the earlier stage among `jobs` has run. `model: job:NAME` is replaced with
- * the model that the earlier stage starts from, which has the same architecture, tokenizer and adapter sizes.
- * @param jobs without {@link orderProblems}
+ * Lets a job with `model: job:NAME` be dry-run before the job NAME has run, by substituting the model that NAME starts
+ * from. The substitute has the same architecture, tokenizer and adapter sizes.
+ * @param jobs must have no {@link orderProblems}
  */
 export function withStandInModel(job: Manifest, jobs: readonly Manifest[]): StandIn {
   const earlier = stageOfModel(job, jobs);
@@ -126,7 +126,7 @@ export function withStandInModel(job: Manifest, jobs: readonly Manifest[]): Stan
   return { job: { ...job, object }, note, isWholeModel: !first['lora'] };
 }
 
-/** The job among `jobs` whose result is the `model` of `job`, if their parameters have the same meaning. */
+/** The job that `job` names in `model: job:NAME`, if it is among `jobs` and its program has compatible parameters. */
 function stageOfModel(job: Manifest, jobs: readonly Manifest[]): Manifest | undefined {
   const { earlier } = earlierStages(job, jobs).find(({ parameter }) => parameter === 'model') ?? {};
   return earlier !== undefined && haveCompatiblePrograms(job, earlier) ? earlier : undefined;

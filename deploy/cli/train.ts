@@ -104,8 +104,8 @@ export async function train(
 }
 
 /**
- * Gives a job a long grace period unless it sets its own, so that a large checkpoint can be saved after Ctrl-C. The
- * default of 30 s only protects a cluster's nodes, and a user who does not want to wait can press Ctrl-C again.
+ * Sets a long termination grace period unless the job has one, so that a large checkpoint can be saved after Ctrl-C.
+ * Kubernetes' default of 30 s is not needed locally, where a second Ctrl-C ends the wait.
  */
 function withTimeToSave(job: TrainingJob): TrainingJob {
   if (gracePeriodSecondsOf(job) !== undefined) return job;
@@ -120,7 +120,7 @@ const gracePeriodSecondsOf = ({ spec }: TrainingJob) => spec.workers.template?.s
 const savingMs = (training: readonly FollowedJob[]) =>
   1000 * Math.max(...training.map(({ job }) => Number(gracePeriodSecondsOf(job))));
 
-/** What each interrupted job has saved, and how to go on from there. */
+/** The lines that name the checkpoint of each interrupted job, and say how to resume from it. */
 function resumeLines(
   { args = [], jobs }: TrainRequest,
   run: string,

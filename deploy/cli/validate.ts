@@ -57,8 +57,8 @@ export async function validate(
 }
 
 /**
- * Checks an elastic job at two of its smaller sizes: the minimum, which needs the most memory, and the one with the
- * most padding. The job stays valid if one fails, since the operator then skips that size.
+ * Validates an elastic job at two smaller sizes: `minReplicas`, which needs the most memory, and the size whose batches
+ * need the most padding. A failure is only a warning, since the operator skips a size that cannot run.
  */
 async function reducedSizeWarnings(
   job: Manifest,
@@ -82,7 +82,7 @@ async function reducedSizeWarnings(
   return warnings;
 }
 
-/** Warns of a problem that only a real cluster has: its pods do not share files, unless its defaults add storage. */
+/** Warns if the job needs shared storage and sets none. Local pods share files, but pods of a real cluster do not. */
 export function clusterWarnings({ name, namespace, object }: Manifest): string[] {
   const spec = trainingJobSpec.parse(object.spec);
   const problem = sharedStorageProblem({ name, namespace, uid: 'uid', generation: 1, spec });

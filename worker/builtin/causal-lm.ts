@@ -86,7 +86,7 @@ async function completions(parameters: Parameters): Promise<CompletionOptions> {
   if (documents[0]?.kind !== 'chat') return options;
   const template = new ChatTemplate(tokenizer.chatTemplate!, tokenizer);
   const encode = (content: string) => {
-    // A prompt from the data keeps the system prompt and the tools of its row.
+    // If the prompt comes from a row of the data, render it with that row's system prompt and tools.
     const chat = documents.find((each) => each.kind === 'chat' && promptOf(each) === content) as Chat | undefined;
     const { turns = [], variables = {} } = chat ?? {};
     const system = turns.slice(0, 1).flatMap(({ message }) => (/system|developer/.test(message.role) ? message : []));
@@ -108,8 +108,8 @@ function promptOf(document: Document): string {
 }
 
 /**
- * The first three validation documents of the first source. They are all of one kind, because the chat template is
- * applied to all prompts or to none.
+ * The first three validation documents of the first source. They all have the same `kind`, because the chat template is
+ * applied either to all prompts or to none.
  */
 async function validationDocuments(parameters: Parameters): Promise<Document[]> {
   const [source] = parameters.validationData ?? parameters.data;

@@ -32,7 +32,7 @@ export default defineTraining<Parameters, Targets, Logits>({
   model: async (tf, parameters) => {
     const { build, isAdapter } = await openLanguageModel(parameters);
     const options = { ...(await data.describe(parameters)).shape, packed: true, ...buildOptions(parameters) };
-    // The reference model also keeps a continued adapter unmerged, so that both models share the frozen weights.
+    // If an adapter is continued, keep it unmerged in the reference too, so that both models share the frozen weights.
     const referenceLora = isAdapter && options.lora ? { ...options.lora, dropout: 0 } : undefined;
     const reference = build(tf, { ...options, lora: referenceLora });
     const policy = build(tf, options);

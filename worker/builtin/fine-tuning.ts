@@ -96,12 +96,12 @@ export const validationSchedule = ({ validationSplit, validationEverySteps, vali
 export type Split = 'training' | 'validation';
 
 /**
- * Holds out one sample of each block, which stratifies sorted data. A hash of the block chooses it, because a fixed
- * place would find only one class in periodic data. Sample 0 is always held out.
+ * Assigns one sample of every `blockSize` consecutive samples to validation, which stratifies sorted data. A hash picks
+ * that sample, because a fixed offset would find only one class in periodic data. Sample 0 is always in validation.
  * @param blockSize above 1, and not necessarily an integer
  */
 export function splitOf(index: number, blockSize = 10): Split {
-  // Rounding must not move the last sample out of the last block.
+  // The 1e-6 keeps floating-point error from moving the last sample out of the last block.
   const startOf = (block: number) => Math.ceil(block * blockSize - 1e-6);
   const block = Math.floor((index + 1e-6) / blockSize);
   const mixed = Math.imul(block, 0x9e3779b1);

@@ -48,7 +48,7 @@ async function openImageModel(parameters: Parameters) {
   throw modelError(parameters.model, `image-classification needs a model of type vit or resnet, not ${type}`);
 }
 
-/** If the folder has the classes of the pretrained head, returns them in the head's order, so that the head is kept. */
+/** The class names. If the folder has the pretrained head's classes, they get the head's order to keep the head. */
 async function classesOf(parameters: Parameters): Promise<string[] | undefined> {
   if (parameters.classes !== undefined) return parameters.classes;
   const known = pretrainedLabels((await openImageModel(parameters)).config);

@@ -56,8 +56,8 @@ export function locationOf({ path, subset, split }: Source): string {
 }
 
 /**
- * Numbers the distinct rows of some sources in the order in which they first occur. Equal rows get the same number.
- * @param sources the hash of each row. A row with the hash 0 equals no other.
+ * Gives each distinct row an id, counting up in the order of first occurrence. Equal rows get the same id.
+ * @param sources for each source, the hashes of its rows. A row with the hash 0 counts as unique.
  */
 export function numberRows(sources: readonly Float64Array[]): Uint32Array {
   const total = sources.reduce((sum, { length }) => sum + length, 0);

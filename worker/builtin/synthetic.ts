@@ -27,7 +27,6 @@ export function imageParameters({ smallest, learningRate }: { smallest: number; 
   });
 }
 
-/** Applies the width multiplier. */
 export function widened(channels: number, width: number): number {
   return Math.max(1, Math.round(channels * width));
 }

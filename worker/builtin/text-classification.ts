@@ -21,7 +21,7 @@ const schema = textParameters.extend({
 });
 type Parameters = z.output<typeof schema>;
 
-/** GLUE, SNLI and IMDB give this label to rows without a class. In other data, -1 is a real class, next to 0 and 1. */
+/** The label of unlabelled rows in GLUE, SNLI and IMDB. In other datasets, -1 can be a real class. */
 const noLabel = '-1';
 
 const data = textData<Parameters>({
@@ -47,7 +47,7 @@ const data = textData<Parameters>({
     const values = labelled.every((label) => names.includes(label)) ? names : indicesOf(classes);
     const classOf = corpus.labels.map((label) => {
       if (values.includes(label)) return values.indexOf(label);
-      // The label -1 means "no class" only if all classes have rows. Otherwise it probably is the missing class.
+      // -1 means "unlabelled" only if every class occurs in the data. Otherwise -1 is probably the absent class.
       if (label === noLabel && labelled.length === classes.length) return -1;
       const problem = `column ${parameters.labelColumn} of the ${options.name} has ${textOf(label)}, and not ${textOf(values)}`;
       throw new ProgramError('badBatch', `${problem}; correct it, or list all classes in classes`);

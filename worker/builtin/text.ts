@@ -39,7 +39,7 @@ interface TextTask<P> {
   ) => IndexedDataset | Promise<IndexedDataset>;
 }
 
-/** Upper bounds of the default `sequenceLength`. Plain text has the lower one, as it loses nothing by being split. */
+/** Upper bounds of the default `sequenceLength`. The bound for plain text is lower, since text can be split freely. */
 const maxTextLength = 1024;
 const maxRowLength = 4096;
 
@@ -48,7 +48,7 @@ interface DataDescription {
   shape: SampleShape;
   /** The distinct labels of the training data. `labels` and `splitAt` are missing if the data cannot be read. */
   labels?: readonly string[];
-  /** The split of a row of `data`, counted across its sources. */
+  /** Whether a row of `data` is for training or validation. Rows are numbered across all sources. */
   splitAt?: (row: number) => Split;
   /** Whether the first source of validation rows has chats. */
   hasChats?: boolean;
@@ -120,8 +120,8 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
 
   async function describe(parameters: P): Promise<DataDescription> {
     const withoutData = async (error: unknown) => {
-      // Errors are ignored: a job must also be validated on a machine without its data, and `data` reports them. But
-      // after an outage a worker must restart, or its model would differ from the models of its peers.
+      // Ignore errors, so that `hayate validate` works without the data. The program's `data` reports them later. The
+      // exception is unavailable data in a worker: it must restart, or it would build another model than its peers.
       if (error instanceof DataUnavailableError && configVariable in dataScope().host.env) throw error;
       const sequenceLength = parameters.sequenceLength ?? (await withinContext(maxTextLength, parameters));
       return { shape: { sequenceLength } };
@@ -151,12 +151,12 @@ function splitRows(parameters: Parameters, corpora: readonly Corpus[], dataRows:
   const key = JSON.stringify(['row numbers', corpora.map(({ checksum, numRows }) => [checksum, numRows])]);
   const numbers = sharedAcrossThreads(key, () => numberRows(corpora.map(({ rowHashes }) => rowHashes)));
   const distinct = numbers.subarray(0, dataRows).reduce((count, number) => Math.max(count, number + 1), 0);
-  // If all rows are equal, they can only be split by position. The summary then says that validation rows are trained.
+  // If all rows are equal, split them by position. The data summary then reports the overlap of the two splits.
   const isByPosition = distinct === 1;
   const splitOfNumber = splitterOf(parameters, isByPosition ? dataRows : distinct);
   return {
     splitAt: (row: number) => splitOfNumber(isByPosition ? row : numbers[row]!),
-    /** Whether a row of the validation split equals a trained one. */
+    /** Whether a validation row also occurs in the training split. */
     isTrained: (row: number) => (row < dataRows ? isByPosition : numbers[row]! < distinct),
   };
 }

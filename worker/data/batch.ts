@@ -85,7 +85,7 @@ export function feedsOf(specs: readonly FeedSpec[], batch: Batch, which: string)
   return feeds;
 }
 
-/** Reports inputs or targets whose structure differs from the model's, and sample weights the first batch lacked. */
+/** Reports an `x` or `y` with another structure than the model's, and a `sampleWeight` that the first batch lacked. */
 function* problemsOfParts(feeds: readonly FeedSpec[], batch: Batch): Iterable<string> {
   for (const part of ['x', 'y'] as const) {
     const own = feeds.filter((feed) => feed.part === part);
@@ -130,7 +130,7 @@ function problemsOf(feed: FeedSpec, data: unknown): string[] {
     const wrong = `${name} has ${data.length} values, but shape [${shape.join(', ')}] needs ${elements}`;
     return [wrong + adviceOn(feed, data.length / elements)];
   }
-  // Scaled labels may exceed [0, 1] a little and are accepted. A class such as 2 or -1 would make the loss unbounded.
+  // Accept labels slightly outside [0, 1], as scaling can produce them. A label of 2 or -1 makes the loss unbounded.
   const outside = feed.isProbability && data.find((label) => label <= -1 || label >= 2);
   if (outside !== undefined) {
     const advice = 'number two classes 0 and 1, or for more, write sparseSoftmaxCrossEntropy';
@@ -162,7 +162,7 @@ function adviceOn({ part, shape, classes }: FeedSpec, ratio: number): string {
   return ratio * (shape.at(-1) ?? 1) === 1 ? '; for class indices, write sparseSoftmaxCrossEntropy' : '';
 }
 
-/** The valid labels, if the program passes `value` to tf.oneHot, which encodes an ignored label as zeros. */
+/** The class count and the ignored label, if the program passes `value` to tf.oneHot. */
 function oneHotLabels(graph: Graph, value: number): Pick<FeedSpec, 'classes' | 'ignoreIndex'> {
   const root = (id: unknown) => graph.values[id as number]?.aliasOf ?? id;
   const node = graph.nodes.find(({ kernel, inputs }) => kernel === 'OneHot' && root(inputs['indices']) === value);

@@ -46,8 +46,7 @@ export class DataThread implements DataSource {
     this.#timeouts = timeouts;
     this.#thread = new Worker(new URL('./thread.ts', import.meta.url), { name: 'data', workerData: request });
     this.#thread.on('message', (message: FromData) => this.#onMessage(message));
-    // There is no 'error' handler: uncaught program errors also terminate the compute thread, and the worker reports
-    // them.
+    // No 'error' handler is needed. An uncaught error also terminates the compute thread, and the worker reports it.
     this.#thread.on('exit', (code) => {
       this.#report(new ProgramError('threw', exitMessage(code)));
       this.#hasExited = true;

@@ -7,7 +7,7 @@ import { gather, isMapStyle, peekSample } from './samples.ts';
 import type { DataSummary } from './scope.ts';
 import { ShardedDataset } from './shards/sharded-dataset.ts';
 
-/** Digests of some fixed samples. Each is empty if it could not be read, or differs between two reads. */
+/** Digests of a fixed set of samples. A digest is empty if the samples are unreadable or differ between two reads. */
 export interface SampleDigests {
   inputs: string;
   targets: string;
@@ -31,7 +31,7 @@ export interface DataFingerprint {
   tokenizer: string;
   /** Set if the program's use of random numbers may give ranks the same batches, or leak validation samples. */
   randomnessProblem: string | undefined;
-  /** Set if the program's own iterator has to allow for padding. */
+  /** A warning, set if batches need padding and the program's own iterator must provide it. */
   paddingProblem?: string | undefined;
   /** The summaries of the text datasets. They are reported, but not compared. */
   summaries: readonly DataSummary[];
@@ -54,11 +54,11 @@ export function digestBatches(batches: readonly (Batch | undefined)[]): SampleDi
 }
 
 /**
- * Digests all arrays of a dataset in memory, some samples of an indexed one, or the first batch of any other. Reads
- * twice, so that a program's own random augmentation is not mistaken for other data. Never throws: training reports
- * unreadable data, with the step and the program's tolerance for corrupt samples.
+ * Computes the digests of a dataset. They cover a whole in-memory dataset, some samples of an indexed dataset, or the
+ * first batch of a stream. It reads twice, to detect random augmentation. It never throws, because training reports
+ * unreadable data later.
  * @param open returns the dataset; a stream must start again
- * @returns also whether reading called Math.random, and whether both reads had the same inputs
+ * @returns the digests, whether reading called Math.random, and whether both reads had the same inputs
  */
 export async function probe(
   open: () => Dataset | Promise<Dataset>,
@@ -92,7 +92,7 @@ async function firstBatchOf(dataset: IterableDataset | TfDataset): Promise<Batch
 /** Shorter inputs are not compared, because they may be equal by chance. */
 const minComparedValues = 16;
 
-/** Whether two datasets begin with the same inputs. False if one is unreadable, which training reports. */
+/** Whether two datasets begin with the same inputs. False if a dataset is unreadable. */
 export async function beginAlike(...datasets: [Dataset, Dataset]): Promise<boolean> {
   try {
     const [a = [], b = []] = await Array.fromAsync(datasets, leadingInputs);

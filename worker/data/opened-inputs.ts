@@ -3,8 +3,8 @@ import { basename } from 'node:path';
 import { crc32 } from 'node:zlib';
 
 /*
- * A program may wrap, split or concatenate what `imageFolder` and the other dataset functions return, or call them when
- * its module loads. They therefore register what they open with the thread, for the fingerprint of its data.
+ * Dataset functions such as `imageFolder` register the files that they open here, for the fingerprint of the data. The
+ * result of a program's `data` is not enough, since the program may wrap, split or concatenate datasets.
  */
 
 /** Dataset functions register `files` and `tokenizer`. The built-in text programs also register each split's `rows`. */

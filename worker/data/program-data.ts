@@ -50,7 +50,7 @@ interface ReadOptions {
   pool?: PoolOptions;
 }
 
-/** Whether the program called Math.random in a `data` function, and for the first batch of its result. */
+/** Whether the program used Math.random while its `data` function ran, and while the first batch was read. */
 interface Randomness {
   isCallRandom: boolean;
   isReadRandom: boolean;
@@ -150,7 +150,7 @@ export class ProgramData implements DataSource {
       const { worldSize, batchSize, globalBatchSize = worldSize * batchSize } = this.#context;
       const isPadded = globalBatchSize < worldSize * batchSize;
       return {
-        // A stream's files are not compared, because each rank may open different ones.
+        // The files of a stream are left out of the fingerprint, because each rank may open different files.
         training: {
           inputs: samples.inputs,
           targets: samples.targets,
@@ -182,7 +182,7 @@ export class ProgramData implements DataSource {
     });
   }
 
-  /** Whether training and validation data begin alike, as when both generate samples from the same random numbers. */
+  /** Whether training and validation data begin with the same inputs, as when both use the same random numbers. */
   async #beginsLikeValidation(): Promise<boolean> {
     const first = this.#opened?.first ?? this.example;
     const training = isMapStyle(this.#dataset) ? this.#dataset : first && [first];

@@ -161,7 +161,6 @@ export function gather(data: ArrayDataset, chosen: readonly number[]): Batch {
   });
 }
 
-/** Concatenates single-sample batches. */
 function collate(parts: readonly Batch[]): Batch {
   return mapBatch(parts[0] as Batch, (first, feed) => {
     const arrays = parts.map((part) => dataOf(part, feed) ?? emptyLike(first, 0));

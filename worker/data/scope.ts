@@ -3,7 +3,7 @@ import { availableParallelism } from 'node:os';
 import { withoutSeed } from '../program/seeded-random.ts';
 import { SkipBudget } from './sample-error.ts';
 
-/** What became of the rows of a text dataset. */
+/** Tells the user how the rows of a text dataset were turned into samples. */
 export interface DataSummary {
   /** The rows kept, cut and dropped, and the share of padding. */
   message: string;
@@ -27,15 +27,15 @@ export interface Host {
 }
 
 /**
- * A number counts the rows that have been tokenized, and `reading` stands for any other progress. `waiting` means that
- * the data makes no progress, but waits for something that has its own timeout.
+ * The number of rows tokenized so far, or `reading` for any other progress. `waiting` means that loading is blocked on
+ * an operation that has its own timeout.
  */
 export type DataProgress = number | 'reading' | 'waiting';
 
 /** What the loader offers to dataset functions such as `imageFolder`, which programs call without a context. */
 export interface DataScope {
   host: Host;
-  /** Skips a corrupt sample of a stream or an index scan. An indexed dataset's `getItem` throws SampleError instead. */
+  /** Skips a corrupt sample while streaming or indexing files. A `getItem` function throws SampleError instead. */
   skip: SkipBudget['skip'];
   /** Logs a warning once per rank. */
   warn: (message: string) => void;
@@ -79,21 +79,21 @@ export function withScope<T>(scope: DataScope, body: () => T): T {
   return storage.run(scope, body);
 }
 
-/** The scope of the running `data` or `validation.data`. Get it when a dataset is created, not when it is read. */
+/** The scope of the running `data` or `validation.data`. Call this while creating a dataset, and not in `getItem`. */
 export function dataScope(): DataScope {
   return storage.getStore() ?? createScope();
 }
 
 /**
- * Computes a value, such as an index, once per rank. Every loader thread calls the program's `data` again, and gets a
- * structured clone here, so large values belong in a SharedArrayBuffer. If `create` is async, await the result.
+ * Computes a value, such as an index, once per rank. Loader threads get a structured clone of the value when they call
+ * the program's `data` again, so put large values in a SharedArrayBuffer. If `create` is async, await the result.
  */
 export function sharedAcrossThreads<T>(key: string, create: () => T): T | Awaited<T> {
   const { shared } = dataScope();
   if (!shared.has(key)) {
     const value = withoutSeed(create);
     shared.set(key, value);
-    // A failed value is forgotten: the program may catch the error, which then must not reach the loader threads.
+    // Do not cache a rejection. The program may catch the error, and the loader threads must then not receive it.
     if (value instanceof Promise) value.catch(() => shared.delete(key));
   }
   return shared.get(key) as T;

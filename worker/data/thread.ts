@@ -52,7 +52,7 @@ process.once('beforeExit', () =>
 );
 serveData().catch(failed);
 
-/** Drops x, which may be large. Capture needs it only to count the samples in a `tf.data` element. */
+/** Drops x, which may be large. Graph capture needs x only to count the samples in a `tf.data` element. */
 function withoutInput(example: Example): Example {
   return example.isElement === true ? example : { ...example, x: new Float32Array() };
 }

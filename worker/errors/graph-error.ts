@@ -14,7 +14,6 @@ export class GraphError extends Error {
   }
 }
 
-/** Suggested alternatives to unsupported ops. */
 const alternatives: Readonly<Record<string, string>> = {
   Complex: 'compute spectra in data',
 };

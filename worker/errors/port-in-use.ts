@@ -1,4 +1,3 @@
-/** This worker cannot listen on a port that it needs. */
 export class PortInUseError extends Error {
   override readonly name = 'PortInUseError';
   readonly code = 'portInUse';

@@ -8,7 +8,7 @@ export interface Termination {
   message: string;
   step?: number | undefined;
   blamedRank?: number | undefined;
-  /** For a lost peer: the class of its own failure, if it reported one. */
+  /** If this worker lost a peer: the failure class that the peer reported, if any. */
   rootClass?: FailureClass | undefined;
   startupPlan?: StartupPlan | undefined;
 }

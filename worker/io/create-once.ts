@@ -45,8 +45,8 @@ export async function createByRename(
 }
 
 /**
- * If an entry of a cache is missing, one of the processes that ask for it calls `create`, and the others wait. The lock
- * only saves work: `create` must use {@link createByRename}, so that the entry is complete even if two write it.
+ * Creates a missing cache entry. One process calls `create` while the others wait. The lock only avoids duplicate work,
+ * and two processes may still write at once, so `create` must use {@link createByRename}.
  * @param clock milliseconds since 1970
  * @param onWait called repeatedly while another process has the lock
  */

@@ -16,7 +16,7 @@ export interface HttpResponse {
   redirect: Redirect | undefined;
 }
 
-/** The URL that redirects have led to, and the address ranges that its server must not be in. */
+/** The final URL of a chain of redirects, and the IP ranges that requests to this URL must not reach. */
 export interface Redirect {
   url: URL;
   forbidden: readonly string[];
@@ -67,7 +67,7 @@ export async function httpGet(
     const next = URL.parse(received.location!, nameOf(current));
     if (next === null || !/^https?:$/.test(next.protocol)) throw new RequestError('it redirects to an invalid URL');
     if (next.origin !== url.origin) own = undefined;
-    // The forbidden ranges also apply to the same origin, whose name may resolve to another address the next time.
+    // Forbid these ranges even for a redirect to the same origin, because DNS may give another address next time.
     if (redirects === 0)
       forbidden = [metadataRanges, loopbackRanges].filter((each) => !isInRanges(address, each)).flat();
     current = next;
@@ -79,7 +79,7 @@ function basicAuthorization({ username, password }: URL): string {
   return `Basic ${Buffer.from(unescape(`${username}:${password}`), 'latin1').toString('base64')}`;
 }
 
-/** Also returns the server's `address`. Behind a proxy, that is the URL's host, as only the proxy resolves names. */
+/** Sends one request. `address` is the server's IP address, or behind a proxy the host name of the URL. */
 async function send(
   url: URL,
   given: Headers,
@@ -123,7 +123,7 @@ async function send(
   return { response, address: (isDirect ? response.socket?.remoteAddress : undefined) ?? host };
 }
 
-/** Decompresses the body. An object store sends a file as it was uploaded, whatever encoding the request accepts. */
+/** Decompresses the body. An object store ignores Accept-Encoding, and sends a compressed upload as it is. */
 function decoded(response: IncomingMessage): Readable {
   const encoding = response.headers['content-encoding']?.toLowerCase() ?? '';
   if (!/^((x-)?gzip|deflate|br)$/.test(encoding)) return response;

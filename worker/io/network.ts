@@ -111,7 +111,7 @@ export function settingsAdvice(error: unknown): string | undefined {
   return undefined;
 }
 
-/** These addresses always bypass the proxy. Otherwise the AWS SDK would get the credentials of the proxy's host. */
+/** The cloud metadata services. They bypass the proxy, or the AWS SDK would get the credentials of the proxy's host. */
 const metadataServices = '169.254.169.254,[fd00:ec2::254]';
 
 /**

@@ -51,7 +51,7 @@ export async function matchPretrainedWeights(
   const job = jobIn(source);
   const location = job === undefined ? source : await exportedWeights(job, context.earlier);
   const file = await readWeights(location, context.program, baseOpener({ onProgress: onDownload }));
-  // A checkpoint's weights may be quantized already. They are then vectors, and must not be quantized again.
+  // A checkpoint stores quantized matrices as vectors. Do not quantize those again.
   for (const { name, shape } of file) if (shape.length === 1) quantized.delete(name);
   return matchQuantized(layout, quantized, (each) => matchWeights(each, weights, file));
 }

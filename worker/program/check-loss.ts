@@ -46,7 +46,6 @@ const withOptions = options({
 
 const single = select((loss) => (isObject(loss) ? withOptions : fn));
 
-/** Schema of a program's `loss`. */
 export const lossSchema = select((loss) => {
   if (typeof loss !== 'object' || loss === null || 'fn' in loss) return single;
   if (Object.keys(loss).length === 0) return z.never('must have a loss for at least one output');

@@ -44,7 +44,6 @@ const list = z
     if (unknown.length > 0) context.addIssue({ code: 'custom', message });
   });
 
-/** Schema of a program's `validation`. */
 export const validationSchema = options({
   data: callable('must be a function that returns the validation data'),
   everySteps: integer(1).optional(),

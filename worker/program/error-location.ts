@@ -17,7 +17,7 @@ export function withLocation(message: string, error: unknown, module?: string): 
   return location === undefined ? message : `${message} (at ${location})`;
 }
 
-/** The location of the innermost cause that has one, or else of the program property that the message mentions. */
+/** Where the error arose: the innermost cause with a location, or else the program property that the message names. */
 function locationOf(error: unknown, module: string | undefined): string | undefined {
   const causes: Error[] = [];
   for (let each = error; each instanceof Error; each = each.cause) causes.unshift(each);

@@ -23,7 +23,7 @@ export interface ProgramSource {
   architecture?: string | undefined;
 }
 
-/** Absolute path of the user's module: the program's, or the architecture of a built-in program if it has one. */
+/** Absolute path of the user's module: the program itself, or the `architecture` module of a built-in program. */
 export function moduleFile(source: ProgramSource, workingDirectory: string): string | undefined {
   const module = source[codeFieldOf(source)];
   return module === undefined ? undefined : path.resolve(workingDirectory, module);

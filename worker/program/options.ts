@@ -28,7 +28,7 @@ export const integer = (min: number) =>
 /** Runs an object's refinement even if a field is invalid, so that all problems are reported at once. */
 export const always = { when: ({ value }: { value: unknown }) => isObject(value) };
 
-/** A union that reports only the issues of the branch that `choose` returns; `z.union` reports those of all. */
+/** A union that validates with the schema that `choose` returns. `z.union` would report the issues of all branches. */
 export const select = (choose: (value: unknown) => z.ZodType) =>
   z.unknown().superRefine((value, context) => {
     for (const { path, message } of choose(value).safeParse(value).error?.issues ?? [])

@@ -46,7 +46,7 @@ function withNullPrototypes(value: unknown): unknown {
   return copy;
 }
 
-/** The parts of a zod schema that contain others. A program may bring its own copy of zod. */
+/** The fields of a zod schema that hold nested schemas. They are duck-typed, since a program may bring its own zod. */
 interface Schema {
   shape?: Readonly<Record<string, Schema>>;
   def?: { catchall?: unknown; innerType?: Schema; element?: Schema; in?: Schema };

@@ -44,13 +44,13 @@ export interface WeightMapping {
   scale?: number;
   /** For the adapter of trainable tokens, the rows that it replaces in the adapted weight. */
   tokenIds?: readonly number[];
-  /** Set if the weight starts with the update of the source's adapter added to it. */
+  /** Set if the initial adapter's update is merged into this weight while it is loaded. */
   isMerged?: boolean;
-  /** Set if the source's adapter was trained while this weight was quantized to NF4. */
+  /** Set if the initial adapter was trained while this weight was quantized to NF4. */
   wasQuantized?: boolean;
-  /** The key to load instead, for an output head that is tied in the pretrained model but not in this one. */
+  /** For an output head that LoRA has untied: the key of the embedding, from which the head is loaded. */
   tiedTo?: string;
-  /** The second key of a weight that the pretrained model ties, such as the head's for the embedding. */
+  /** For a tied weight, its second key. For example, a tied embedding also has the key of the output head. */
   tiedKey?: string;
   /** Set for the weights of a frozen second copy of the model, which are loaded but not exported. */
   isReference?: boolean;
@@ -58,7 +58,7 @@ export interface WeightMapping {
   quantized?: readonly number[];
 }
 
-/** Infers a missing `origin` from the role. Checkpoints of 0.5 and plans made from config.json alone lack it. */
+/** Infers a missing `origin` from the role. Hayate 0.5 saved none, and config.json alone gives none. */
 export function originOf({ origin, role, isMerged }: WeightMapping): Origin {
   if (origin !== undefined) return origin;
   if (isMerged) return 'adapter';
@@ -149,7 +149,7 @@ export interface StoredDtypes {
   others: Readonly<Record<string, Dtype>>;
 }
 
-/** Whether the default export is a LoRA adapter. If a frozen weight has no base model, the export is merged instead. */
+/** Whether the default export is a LoRA adapter. It is merged instead if a frozen weight was initialized randomly. */
 export function exportsAdapter({ adapterConfig, weights }: PretrainedInfo): boolean {
   return adapterConfig !== undefined && weights.every((each) => each.role !== 'backbone' || originOf(each) !== 'new');
 }
@@ -165,13 +165,13 @@ export interface PretrainedInfo {
   source: PretrainedSource | undefined;
   /** The size of the source's weight files, if it is known. */
   weightsBytes?: number | undefined;
-  /** Set if `vocab_size` may differ from the rows of the source's embeddings, for added tokens or an adapter. */
+  /** Set if added tokens or an adapter may make `vocab_size` differ from the row count of the stored embeddings. */
   growsEmbeddings?: boolean;
   config: Readonly<Record<string, unknown>>;
   /** PEFT's adapter_config.json. */
   adapterConfig: Readonly<Record<string, unknown>> | undefined;
   weights: readonly WeightMapping[];
-  /** The modules that the config of the source's adapter selects, and that its file must therefore have. */
+  /** The modules that the initial adapter's config selects. The adapter's file must have tensors for each of them. */
   adapterModules?: { adapted: readonly string[]; saved: readonly string[] } | undefined;
   /** See `Architecture.unusedModules`. */
   unusedModules?: readonly string[] | undefined;
@@ -180,15 +180,15 @@ export interface PretrainedInfo {
   /** The files with the tensors that an export copies, such as a vision tower. Undefined if they were not listed. */
   copiedFrom?: readonly string[] | undefined;
   /**
-   * The adapter's tensors for the modules that an export copies, by their keys in its file. The state holds them as
-   * frozen weights of no layer, so that an export does not depend on that file.
+   * The adapter's tensors for modules that are not trained, such as a vision tower, by their keys in the adapter's
+   * file. The training state holds them as extra frozen weights, so that an export does not need that file.
    */
   carried?: readonly { name: string; shape: readonly number[] }[] | undefined;
   /** Tokenizer and preprocessor files by name, gzipped and in base64. */
   files: Readonly<Record<string, string>>;
 }
 
-/** The program's `initialWeights`, or else the Hugging Face model. Throws ProgramError if its function throws. */
+/** The program's `initialWeights`, or else the Hugging Face model. Throws ProgramError if `initialWeights` throws. */
 export function initialWeightsSource<P>(
   { initialWeights: source }: TrainingProgram<P>,
   parameters: P,
@@ -203,7 +203,7 @@ export function withNewWeights(info: PretrainedInfo): PretrainedInfo {
   return { ...info, carried: undefined, weights: info.weights.map((mapping) => ({ ...mapping, origin: 'new' })) };
 }
 
-/** Keyed by layer instead of by model, because a program may reuse the layers in a model of its own. */
+/** The pretrained model of each layer. The key is the layer, because a program may reuse layers in its own model. */
 export const pretrainedLayers = new WeakMap<object, PretrainedInfo>();
 
 /** The shapes of the quantized matrices, by name. */

@@ -12,7 +12,7 @@ export interface ProgramFile {
   /** The path, with symbolic links resolved. */
   file: string;
   text: Buffer;
-  /** Imports of local files, with `.ts` where `.js` stands for it. `target` is undefined if the file does not exist. */
+  /** Imports of local files. A `.js` that means a `.ts` file is rewritten. `target` is undefined for a missing file. */
   imports: { specifier: string; target: string | undefined }[];
   /** Specifiers of imported npm packages that Hayate does not provide. */
   packages: string[];

@@ -4,7 +4,6 @@ import { parse } from 'es-module-lexer';
 import { override } from '../engine/override.ts';
 import type { Reference } from './resolution.ts';
 
-/** The dependencies found in one source file. */
 export interface References {
   modules: { reference: Reference; specifier: string }[];
   /** Paths of data files and scripts, resolved against the source file's directory. They may not exist. */
@@ -26,7 +25,7 @@ export function referencesIn(file: string, source: string): References {
   const code = stripTypes(file, source);
   const [imports = []] = lex(code) ?? [];
   const imported = [...imports.flatMap(constantSpecifier), ...firstArguments(code, /\bimport\.meta\.resolve\b/g)];
-  // The pattern consumes a leading `...`, which would make the lexer treat the call as a method call.
+  // The pattern includes a leading `...`, because the lexer would take `...require(` for a method call.
   const required = firstArguments(code, /(?:\.\.\.\s*)?\brequire(?:\.resolve)?(?=\s*\()/g);
   const modules = [
     ...imported.map((specifier) => ({ reference: 'import' as const, specifier })),
@@ -65,8 +64,8 @@ function constantSpecifier(record: Lexed[0][number]): string[] {
 }
 
 /**
- * Returns the constant first argument of each call to `callee` whose remaining arguments match `rest`. The lexer only
- * reports imports, so the calls are rewritten to `import(…)`. It then skips those in strings and comments.
+ * Returns the constant first argument of each call to `callee` whose remaining arguments match `rest`. The calls are
+ * rewritten to `import(…)` and passed to the import lexer, which skips strings and comments.
  */
 function firstArguments(code: string, callee: RegExp, rest = /^/): string[] {
   const offsets = new Set([...code.matchAll(callee)].map(({ index }) => index));

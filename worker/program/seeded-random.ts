@@ -12,7 +12,7 @@ const storage = new AsyncLocalStorage<{ random: () => number }>();
 const original = Math.random;
 const dispatch = () => (storage.getStore()?.random ?? original)();
 
-/** `data` and `validation.data` start from the same state, so that a shuffle that both repeat gives the same order. */
+/** `data` and `validation.data` share one random stream, so that the same shuffle in both gives the same order. */
 const streams = { module: -1, data: -2, probe: -3, secondProbe: -4 };
 
 /**
@@ -37,7 +37,7 @@ export async function withMathRandom<T>(
     const value = await storage.run(store, body);
     return { value, isRandom };
   } finally {
-    // Timers and sockets that `body` has started keep this store, and must not go on drawing seeded numbers.
+    // Restore the original generator, because timers and sockets that `body` has started still see this store.
     store.random = original;
   }
 }

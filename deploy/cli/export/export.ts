@@ -41,7 +41,7 @@ export async function exportModels(
     const { job } = checkpoints;
     const directory = join(resolve(terminal.cwd, request.output), job);
     const shown = displayPath(directory, terminal.cwd);
-    // A retry with an earlier checkpoint may replace this export's own files, since damage can show only midway.
+    // Once this export has written a file, allow overwriting: a retry with an earlier checkpoint must replace it.
     let mayReplace = request.overwrite;
     const beforeReplacing = (names: readonly string[]) => {
       if (mayReplace) return;
@@ -91,7 +91,7 @@ function whyBaseIsUnused(model: Model['model'], request: CommandOf<'export'>): s
   return isAdapter ? 'only the adapter was exported; use --merge to export the whole model' : undefined;
 }
 
-/** As in transformers, `owner/name` is a model on the Hub unless such a folder exists. */
+/** Resolves `--base-model`. As in transformers, `owner/name` is a Hub model unless a folder of that name exists. */
 function baseLocation(given: string | undefined, { cwd }: Terminal) {
   if (given === undefined) return undefined;
   const folder = resolve(cwd, given);
@@ -142,7 +142,7 @@ async function withNewestIntact(
   }
 }
 
-/** Yields the checkpoints of each job. They can be read only until the generator is resumed. */
+/** Yields the checkpoints of each job. A job's checkpoints are readable only until the next job is requested. */
 async function* checkpointsOf(
   request: Source,
   step: CheckpointSelector,

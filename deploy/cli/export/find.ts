@@ -83,7 +83,7 @@ export function runsOf(job: string, directory: string): string[] {
   return found.toSorted((a, b) => b.createdMs - a.createdMs).map(({ run }) => run);
 }
 
-/** Whether the latest job of this name under `directory` has succeeded. Only then does rank 0 leave a final report. */
+/** Whether the latest job of this name under `directory` has succeeded, which rank 0's final report shows. */
 export function hasSucceeded(namespace: string, job: string, directory: string): boolean {
   const workDirectories = runsOf(job, directory).map((run) => join(runDirectory(run).work, namespace, job));
   const latest = workDirectories.find((each) => existsSync(each));
@@ -123,7 +123,6 @@ function s3DirectoryOf(workDirectory: string, uid: string): string | undefined {
 
 const namesIn = (directory: string) => listOptional(directory).filter((name) => !name.startsWith('.'));
 
-/** Base name of a symlink's target. */
 function targetOf(link: string): string | undefined {
   try {
     return basename(readlinkSync(link));

@@ -20,7 +20,7 @@ import { loadRemoteModel } from '@hayate/worker/inspect/model.ts';
 import { CommandError } from '../command-error.ts';
 import { type CheckpointSelector, noCheckpoint, selectCheckpoints } from './find.ts';
 
-/** How long a reader pod may wait for a node, and for its start in total, which includes pulling the image. */
+/** Timeouts of a reader pod: for its scheduling, and for its whole startup, including the image pull. */
 const schedulingSeconds = 120;
 const startSeconds = 600;
 /** The limit on reader pods per export. A lost reader is replaced, since it may have run on a spot node. */
@@ -94,7 +94,7 @@ export async function openVolume(
     }
   };
   const close = async () => {
-    // A reader that did not start is already deleted, and `run` has thrown its error.
+    // If the reader pod failed to start, it is already deleted, and `run` has thrown the error.
     const last = await current.catch(() => worker);
     if (last !== worker) await deleteReader(client, last);
   };
@@ -129,7 +129,7 @@ export async function findOnVolume(run: Run, { metadata, spec }: TrainingJob, se
 
 /** True if the worker writes its checkpoints to a volume that is deleted with the pod. */
 export function hasEphemeralCheckpoints({ spec }: TrainingJob, worker: Pod): boolean {
-  // Check for the mount first, because the pods of a local cluster mount nothing.
+  // Pods of a local cluster have no mount but keep their checkpoints, so check for the mount first.
   const hasVolume = worker.spec.containers[0]?.volumeMounts?.some(
     ({ mountPath }) => posix.resolve(mountPath) === volumePath,
   );

@@ -143,8 +143,8 @@ export function checkpointsInPod({ volumeClaimName, directory, keep }: TrainingJ
 const scratchBytes = 2 ** 30;
 
 /**
- * An upper estimate of what rank 0 writes to its node: the download of the weights and, without a volume, the
- * checkpoints with Adam's two moments, one more that is being written, and the last and the best model.
+ * An upper estimate of the bytes that rank 0 writes to its node. It always counts the downloaded weights. Without a
+ * volume, it adds `keep` + 1 checkpoints with Adam's two moments, and the exports of the last and the best model.
  */
 function diskBytes({ parameters, frozenParameters, baseModel }: Prediction, keep: number): number {
   const modelBytes = 4 * (parameters + frozenParameters);
@@ -170,7 +170,6 @@ function deviceText({ settings, engine, gpu }: Prediction): string {
 /** Smaller amounts are negligible next to the overhead of a process. */
 const minReportedBytes = 8 << 20;
 
-/** Describes the memory that the predicted peak excludes. */
 function excludedMemory({ engine, gpu, readAheadBytes }: Prediction): string[] {
   const unknown: string[] = [];
   if (readAheadBytes > minReportedBytes)

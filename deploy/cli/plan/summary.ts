@@ -95,7 +95,7 @@ function fewerPodsText(
   const speedup = ((computeSeconds + exposedSeconds) / updateSeconds).toFixed(1);
   const batch = `globalBatchSize: ${(globalBatchSize * pods) / workers}`;
   const accumulation = `gradientAccumulationSteps: ${gradientAccumulationSteps}`;
-  // `steps` counts batches, so smaller batches need more steps for the same updates. `epochs` needs no change.
+  // With a smaller batch, `steps` must grow to keep the number of updates. A job that sets `epochs` needs no change.
   const hasFixedSteps = steps !== undefined && duration === undefined;
   const settings = hasFixedSteps
     ? `${batch}, ${accumulation} and steps: ${(steps * workers) / pods}`

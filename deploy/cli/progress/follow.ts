@@ -23,7 +23,7 @@ export interface FollowedJob {
   job: TrainingJob;
   state: JobState;
   gone: boolean;
-  /** The name of a dependency that cannot run on this machine, and for which the job would wait forever. */
+  /** Set if the job would wait forever: the name of its dependency that cannot run on this machine. */
   strandedBy?: string;
 }
 
@@ -74,9 +74,9 @@ export async function followJobs(options: FollowOptions): Promise<FollowedJob[]>
   };
   const pollRankZero = async (entry: FollowedJob) => {
     const report = await options.readReport(entry.job, rankZeroPod(entry.job));
-    // During a restart, ignore steps: they may be the previous attempt's, and would hide the steps that are repeated.
+    // During a restart, ignore a report with steps. It may be from the previous attempt, and hide the repeated steps.
     if (report === undefined || hasEnded(entry) || (entry.state.phase === 'Restarting' && report.step > 0)) return;
-    // Take validations from the log while it streams. A report has only the latest, so earlier ones would be skipped.
+    // While the log streams, take validations from the log. It has all of them, and a report has only the latest.
     const shown = logs.get(entry)?.isStreaming ? { ...report, validation: undefined } : report;
     take(entry, observeReport(entry.state, entry.job.metadata.uid, shown));
   };

@@ -7,7 +7,6 @@ import { type ReportedWarning, warningConditions } from '@hayate/crds/warnings.t
 import type { LoggedValidation, Network, WorkerReport } from '@hayate/crds/worker-config.ts';
 import type { LogLine } from './worker-log.ts';
 
-/** The observed state of a running job. */
 export interface JobState {
   name: string;
   namespace: string;
@@ -74,7 +73,6 @@ export interface Observation {
   events: JobEvent[];
 }
 
-/** State of a job that has just been applied. */
 export function initialState(job: TrainingJob): JobState {
   return {
     name: job.metadata.name,
@@ -113,14 +111,14 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
   }
   const resizes = status.elastic?.resizes ?? [];
   const { lastResize } = before;
-  // Also compare times, because the last printed entry is replaced if its growth did not get its workers.
+  // Find the last printed resize. Also compare times, because the operator rewrites the entry of a failed scale-up.
   const printed = resizes.findIndex(
     (each) => isDeepStrictEqual(each, lastResize) || each.time < (lastResize?.time ?? ''),
   );
   for (const { from, to, message } of resizes.slice(0, printed < 0 ? undefined : printed).toReversed())
     events.push({ event: 'resize', job: state.name, from, to, message });
   if (resizes[0] !== undefined) state.lastResize = resizes[0];
-  // Take the event from the status if the job ended before any poll of rank 0 saw its first step.
+  // If the job ended before a poll of rank 0 saw its first step, take the time to that step from the job's status.
   const { timeToFirstStep } = status.progress ?? {};
   if (state.phase === 'Succeeded' && timeToFirstStep && state.report?.timeToFirstStep === undefined)
     events.push({ event: 'firstStep', job: state.name, secondsByPhase: numbersOf(timeToFirstStep) });
@@ -133,7 +131,7 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
   delete state.blockedBy;
   if (blockedBy !== undefined) {
     state.blockedBy = blockedBy;
-    // Skip a message about compilation if rank 0's reports arrive, since they already show its progress.
+    // Skip the operator's message about compilation if rank 0's reports already show the compilation's progress.
     const isShown = state.report !== undefined && status.conditions?.some(({ reason }) => reason === 'Compiling');
     if (blockedBy !== before.blockedBy && !isShown)
       events.push({ event: 'waiting', job: state.name, message: blockedBy });
@@ -214,7 +212,7 @@ export function observeReport(before: JobState, jobUid: string, report: WorkerRe
 
 const warningTypes = new Set<string>([...Object.values(warningConditions), 'CheckpointOverdue', 'MemoryBudgetLowered']);
 
-/** Returns the unprinted warnings, and marks them in `state`. Each arrives twice: in a report and in a condition. */
+/** Returns the new warnings and records them in `state`. A warning arrives both in a report and in a condition. */
 function newWarnings(state: JobState, warnings: readonly ReportedWarning[] = []): JobEvent[] {
   const { warned = [] } = state;
   const added = warnings.filter(
@@ -269,7 +267,6 @@ function blockedReason({ status }: TrainingJob): string | undefined {
   return (rejected ?? blocked)?.message;
 }
 
-/** Message of the condition that corresponds to the phase. */
 function phaseMessage(job: TrainingJob): string {
   const phase = job.status?.phase;
   const condition = job.status?.conditions?.find((c) => c.type === phase && c.status === 'True');

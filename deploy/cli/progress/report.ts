@@ -32,7 +32,6 @@ export function resultOf(
   return { state: ended, seconds, message, ranks };
 }
 
-/** Exit status of a command that trained these jobs. */
 export function exitStatus(results: readonly JobResult[]): number {
   return results.every(({ state }) => state.phase === 'Succeeded') ? 0 : 1;
 }
@@ -106,7 +105,7 @@ function dataRows(ranks: readonly FinalReport[]): string[] {
   return [row('data', `rank ${rank} waited ${time}`)];
 }
 
-/** The first message is the summary. The others are included only if they were not printed during the run. */
+/** The report rows about the initial weights. If the messages were printed during the run, only the first is shown. */
 function startRows(state: JobState, { initialWeights = [] }: FinalReport): string[] {
   const messages = state.initialWeights === undefined ? initialWeights : initialWeights.slice(0, 1);
   return messages.map((message, at) => row(at === 0 ? 'start' : '', message));
@@ -211,7 +210,7 @@ function memoryRows(first: FinalReport, ranks: readonly FinalReport[]): string[]
   ];
 }
 
-/** The peak host memory per rank, and the pod's request: as predicted, or 10 % above the peak if that is more. */
+/** Peak host memory per rank, and the memory request for a pod: the larger of the prediction and 110 % of its peak. */
 function hostMemory(ranks: readonly FinalReport[]): { peakBytes: number; podRequestBytes: number } | undefined {
   const hosts = ranks.flatMap(({ memory }) => memory.host ?? []);
   if (hosts.length === 0) return undefined;

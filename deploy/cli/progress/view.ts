@@ -53,8 +53,8 @@ function cut(line: string, columns: number): string {
 }
 
 /**
- * The progress line without a bar, for logs and pipes. Undefined if the job only waits. Rank 0 may report steps before
- * the phase is Running, but they must not precede the line that announces it.
+ * The progress line without a bar, for logs and pipes. Undefined if the job only waits. Steps are shown only in the
+ * phase Running, so that an early report of rank 0 does not precede the line that announces this phase.
  */
 export function plainProgress(state: JobState): string | undefined {
   const { step = 0, lossStep = step, firstStepSeconds = 0, validationSeconds = 0 } = state.report ?? {};
@@ -121,7 +121,7 @@ function startupOf(
     activities.push([`loading the weights, ${tensors}/${total} tensors${timeLeft(remainingSeconds)}`, tensors / total]);
   }
   const slowest = describeSlowest(startup);
-  // Name the slowest rank only if it has joined. Before that, the state of its pod is more informative.
+  // Name the slowest rank only after it has joined. Until then, the state of that rank's pod tells more.
   const isOtherAtWork = startup?.slowestRank !== 0 && startup?.phase !== 'starting' && blockedBy === undefined;
   if (slowest !== undefined && isOtherAtWork) activities.push([slowest]);
   if (activities.length === 0) return undefined;
@@ -155,7 +155,6 @@ function waitingText(state: JobState): string {
   }
 }
 
-/** Formats an event as permanent lines. Transient events produce none. */
 export function eventLines(event: JobEvent, state: JobState): string[] {
   switch (event.event) {
     case 'phase':
@@ -203,7 +202,7 @@ export function networkText({ name, nodes = 1, busBytesPerSecond }: Network): st
 
 function phaseLines(event: Extract<JobEvent, { event: 'phase' }>, state: JobState): string[] {
   const { job, phase, attempt, message } = event;
-  // The event `waiting` names the jobs that a job waits for.
+  // Pending and Waiting get no line here, because the separate `waiting` event says what the job waits for.
   if (isFinished(phase) || phase === 'Pending' || phase === 'Waiting') return [];
   const again = attempt > 1 ? ` (attempt ${attempt})` : '';
   switch (phase) {

@@ -44,7 +44,7 @@ export class WorkerLog {
   readonly #open: (sinceTime: string | undefined) => AsyncIterable<string>;
   readonly #onLine: (line: LogLine) => void;
   readonly #ended: Promise<void>;
-  /** The latest timestamp, and how many lines had it. */
+  /** The timestamp of the last line that was read, and the number of lines with that timestamp. */
   #last: { time: string; lines: number } | undefined;
 
   constructor(client: Pick<KubeClient, 'followLog'>, job: TrainingJob, pod: string, onLine: (line: LogLine) => void) {
@@ -77,7 +77,7 @@ export class WorkerLog {
     }
   }
 
-  /** Reads the stream and skips lines already shown, which recur because the API server rounds `sinceTime` down. */
+  /** Reads the log stream. The API server rounds `sinceTime` down, so lines that were already shown are skipped. */
   async #read(): Promise<void> {
     let shown = this.#last && { ...this.#last };
     for await (const line of this.#open(shown?.time)) {

@@ -3,7 +3,6 @@ import path from 'node:path';
 import type { ProgramSpec } from '@hayate/crds/program.ts';
 import type { ProgramFile } from '@hayate/worker/program/program-files.ts';
 
-/** A program packed for a ConfigMap. */
 export interface Packed {
   /** Changes whenever a file changes. */
   digest: string;
@@ -58,7 +57,6 @@ function digestOf(keys: ReadonlyMap<string, string>, texts: ReadonlyMap<string, 
   return hash.digest('hex').slice(0, 10);
 }
 
-/** Deepest common ancestor of the directories. */
 function commonDirectory([first = '/', ...directories]: readonly string[]): string {
   let common = first;
   while (!directories.every((directory) => `${directory}/`.startsWith(common === '/' ? '/' : `${common}/`))) {

@@ -8,18 +8,15 @@ import type { ProgramFile } from '@hayate/worker/program/program-files.ts';
 import type { Manifest } from '../manifest.ts';
 import { type Packed, pack } from './pack.ts';
 
-/** A ConfigMap that holds the program of a job. */
 export interface ProgramMap extends KubeObject {
   data: Record<string, string>;
   immutable: true;
 }
 
-/** One job, ready to be applied to a cluster. */
 export interface Submission {
   job: TrainingJob;
   /** Created before the job and deleted with it; undefined if the program is in the workers' image. */
   program: ProgramMap | undefined;
-  /** Messages to show to the user. */
   notices: string[];
 }
 

@@ -5,7 +5,6 @@ import { isNamespaceMissing, isQuotaExceeded } from '@hayate/operator/trainingjo
 import { CommandError } from '../command-error.ts';
 import { isFinished } from '../progress/job-state.ts';
 
-/** The object that the API server rejected. */
 export interface RejectedObject {
   kind: string;
   name: string;

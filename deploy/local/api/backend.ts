@@ -3,7 +3,6 @@ import type { KubeObject } from './kinds/object.ts';
 import type { ResourceType } from './kinds/resources.ts';
 import type { Store } from './store.ts';
 
-/** State shared by all request handlers. */
 export interface Backend {
   store: Store;
   types: readonly ResourceType[];

@@ -58,7 +58,6 @@ export function qualifiedResource(resource: ResourceName): string {
   return resource.group === '' ? resource.plural : `${resource.plural}.${resource.group}`;
 }
 
-/** Details of an error about one object. */
 export function details(resource: ResourceName, name: string): StatusDetails {
   return { name, ...(resource.group === '' ? {} : { group: resource.group }), kind: resource.plural };
 }

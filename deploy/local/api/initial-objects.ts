@@ -6,7 +6,6 @@ import { coreDefaults } from './kinds/core-kinds.ts';
 import type { KubeObject } from './kinds/object.ts';
 import { permanentNamespaces } from './write/delete.ts';
 
-/** The cluster's only node. */
 const nodeName = 'local';
 
 /** Creates the default namespaces, the CRDs, and the node. `devices` is the node's capacity by extended resource. */

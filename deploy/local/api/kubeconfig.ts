@@ -15,8 +15,8 @@ export function kubeconfig(url: string): string {
 }
 
 /**
- * Writes a kubeconfig with mode 0600. It replaces `path` by rename, so an existing file's mode or a symlink cannot
- * expose it.
+ * Writes a kubeconfig with mode 0600. It renames a new file to `path`, so that neither the mode of an existing file nor
+ * a symlink can expose the secret.
  */
 export function writeKubeconfig(path: string, text: string): void {
   const fresh = `${path}.${process.pid}.new`;

@@ -209,7 +209,6 @@ function serveWatch(call: Call, view: View): void {
   response.once('close', watch.stop);
 }
 
-/** The context of a resource request, common to all verbs. */
 interface Call {
   backend: Backend;
   target: ResourceTarget;
@@ -225,12 +224,10 @@ interface Call {
   warnings: string[];
 }
 
-/** Renders an object in the requested representation. */
 function objectDocument(view: View, object: KubeObject): object {
   return view.isTable ? listDocument(view, [object], object.metadata.resourceVersion ?? '') : object;
 }
 
-/** Renders a list in the requested representation. */
 function listDocument(view: View, items: readonly KubeObject[], resourceVersion: string): object {
   const metadata = { resourceVersion };
   if (view.isTable) return tableDocument(view, items, metadata);

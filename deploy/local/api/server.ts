@@ -16,12 +16,10 @@ import { Store, type StoreLimits } from './store.ts';
 
 export { kubeconfig, writeKubeconfig } from './kubeconfig.ts';
 
-/** A running API server. */
 export interface EmbeddedApi {
   /** Base address for clients, secret included: http://127.0.0.1:PORT/SECRET. */
   readonly url: string;
   readonly port: number;
-  /** Sets the source of pod logs. */
   setLogSource(source: LogSource): void;
   /** Closes all watches and connections, frees the port, and discards all objects. */
   close(): Promise<void>;

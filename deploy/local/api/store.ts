@@ -52,8 +52,8 @@ export class Store {
   #pending: StoreEvent[] | undefined;
 
   /**
-   * @param firstVersion should be the current Unix time in ms, so that resource versions from before a restart are
-   *   expired rather than in the future
+   * @param firstVersion should be the current Unix time in ms. A resource version from before a restart then counts as
+   *   expired, and not as a future version.
    */
   constructor(firstVersion: number, limits: StoreLimits) {
     this.#version = firstVersion;
@@ -61,7 +61,6 @@ export class Store {
     this.#limits = limits;
   }
 
-  /** Version of the newest change. */
   get version(): number {
     return this.#version;
   }

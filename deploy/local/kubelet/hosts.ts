@@ -22,8 +22,8 @@ export class HostsFile {
   }
 
   /**
-   * Adds a pod's address to a name. The newest pod gets the name, since a new attempt may start before the old pod is
-   * gone. A pod without a controller never takes the name from another pod.
+   * Adds a pod's address to its DNS name. The name resolves to the newest pod, since a new attempt may start before the
+   * old pod is gone. A pod without a controller never takes the name from another pod.
    */
   add(pod: Pod, hostPorts: HostPorts): void {
     const isOwned = controllerOf(pod) !== undefined;

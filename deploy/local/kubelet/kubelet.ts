@@ -156,7 +156,7 @@ class PodRunner {
       const grant = grantGpus(record.pod, this.#host.gpus, this.#gpus);
       const plan = planSync(pod, record.process, this.#host.nodeName, this.#host.steadyMs(), grant);
       try {
-        // No other pod can be granted the same GPUs, because #start records the allocation before its first await.
+        // `grant` cannot go stale, because #start records the GPU allocation before its first await.
         for (const action of plan.actions) await this.#execute(record, action, grant.ok ? grant.gpus : []);
         if (plan.wakeInMs !== undefined) this.#wake(record, plan.wakeInMs);
       } catch (error) {
@@ -227,7 +227,7 @@ class PodRunner {
       record.hung = `the process hung: ${reason}, so it was killed`;
       started.signal('SIGKILL');
     };
-    // Watch for SIGSTOP only until the container is ready. Its livenessProbe then decides how long a pause may last.
+    // Watch for SIGSTOP only until the container is ready. After that, the livenessProbe detects a paused process.
     const probed = new AbortController();
     void watchStopped(started.pid, AbortSignal.any([record.probe.signal, probed.signal]), kill);
     const container = pod.spec.containers[0];

@@ -73,7 +73,7 @@ export function workDirectory(directory: RunDirectory, ownerUid: string): string
 }
 
 /**
- * Names that are safe as part of a path. The API server checks the names of objects, but not those in owner references.
+ * Matches names that are safe in a path. The API server validates object names, but not the names in owner references.
  */
 const pathSegment = /^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$/i;
 

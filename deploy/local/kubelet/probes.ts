@@ -71,8 +71,8 @@ const stoppedPollMs = 1000;
 const maxStoppedPolls = 3;
 
 /**
- * Calls `onHung` when a process was stopped (SIGSTOP) and does not continue. A probe cannot tell a process that was
- * stopped early from one that starts slowly, so this asks the kernel. Does nothing on systems without /proc.
+ * Calls `onHung` if a process stays stopped by SIGSTOP. It reads /proc, because during startup an HTTP probe cannot
+ * tell a stopped process from a slow one. Does nothing on systems without /proc.
  */
 export async function watchStopped(pid: number, signal: AbortSignal, onHung: (reason: string) => void): Promise<void> {
   for (let polls = 0; polls < maxStoppedPolls; polls = isStopped(pid) ? polls + 1 : 0) {

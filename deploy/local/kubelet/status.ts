@@ -52,7 +52,6 @@ export function podStatus(pod: Pod, process: ProcessState, previous: PodStatus |
   };
 }
 
-/** Returns the status of an unschedulable pod. */
 export function unscheduledStatus(message: string, previous: PodStatus | undefined, nowMs: number): PodStatus {
   const old = previous?.conditions.find(({ type, status }) => type === 'PodScheduled' && status === 'False');
   const lastTransitionTime = old?.lastTransitionTime ?? timestamp(nowMs);

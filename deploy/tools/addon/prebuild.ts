@@ -26,7 +26,6 @@ type Log = (line: string) => void;
 
 const zig = { package: 'ziglang', version: '0.15.2', pythonVersion: '3.12' };
 
-/** The Zig wheel for each platform that can run the build. */
 const zigWheels: Readonly<Record<string, Wheel>> = {
   'linux-x64': {
     ...zig,
@@ -59,7 +58,7 @@ const versionScript = path.join(import.meta.dirname, 'exports.map');
 
 const licenseFile = 'jaxlib-0.11.2.dist-info/licenses/LICENSE.txt';
 
-/** The header wheels, plus jaxlib's license. It covers the plugins in the images, whose own wheels have none. */
+/** The wheels with XLA's headers. jaxlib's license is added, because the wheels of the XLA plugins include none. */
 const inputs: WheelSet = {
   name: 'xla-release',
   wheels: headerWheels.wheels.map((wheel) =>

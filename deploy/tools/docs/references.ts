@@ -41,7 +41,7 @@ export function referencePages(helmValues: Schema): Record<string, string> {
 /** One section per export of `file`. Each unexported type follows the first section that uses it. */
 function apiSections(file: string): string[] {
   const exported = exportsOf(file).toSorted((a, b) => a.name.localeCompare(b.name, 'en'));
-  // The keyword keeps the anchors of `imageFolder` and `ImageFolder` apart.
+  // An unexported type's title begins with its keyword, so that `ImageFolder` and `imageFolder` get different anchors.
   const titleOf = (each: Declaration) =>
     exported.includes(each) ? each.name : `${each.signature.split(' ')[0]} ${each.name}`;
   const link = (each: Declaration) => `[${code(each.name)}](#${titleOf(each).toLowerCase().replace(' ', '-')})`;

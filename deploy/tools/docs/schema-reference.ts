@@ -17,7 +17,7 @@ export const notation =
   'In a type such as `{ name: string, value?: string, … }`, `?` marks an optional field, and `…` allows the other ' +
   'fields of the Kubernetes type.';
 
-/** Renders a section with a table of fields for each object in `schema` that is not inline. `name` is its path. */
+/** Renders one section with a table of fields per object in `schema`. `name` is the path of `schema`. */
 export function schemaSections(schema: Schema, name = ''): string[] {
   if (schema.items !== undefined) return schemaSections(schema.items, `${name}[]`);
   const fields = Object.entries(schema.properties ?? {});

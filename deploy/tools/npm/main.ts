@@ -18,7 +18,7 @@ const read = (file: string) => readFileSync(path.join(root, file), 'utf8');
 const readPackageJson = (folder: string) => JSON.parse(read(path.join(folder, 'package.json'))) as PackageJson;
 
 const programApi = 'worker/api.ts';
-/** Copied verbatim: examples, and the addon's sources, whose hash is in its file name. */
+/** Files that are copied verbatim. They include the addon's sources, because the addon's file name has their hash. */
 const copiedVerbatim = [
   'LICENSE',
   'crds/trainingjob.schema.json',

@@ -37,8 +37,8 @@ export function forPackage(file: string, text: string, sources: ReadonlySet<stri
 }
 
 /**
- * Removes types and comments, which would only enlarge the package, since editors read the type declarations. Both are
- * first overwritten with spaces. Runs of spaces are then collapsed, except the source's own, which may be in strings.
+ * Removes types and comments, to make the package smaller. Editors read both from the type declarations. They are first
+ * overwritten with spaces, which are then collapsed. The source's own spaces stay, since they may be in a string.
  */
 function toJavaScript(source: string): string {
   const code = stripTypeScriptTypes(source);

@@ -25,8 +25,8 @@ export function crop(image: Bitmap, { top, left, height, width }: Region, into?:
 export function flipHorizontally(image: Bitmap): Bitmap {
   const { channels, data: source } = image;
   const rowBytes = image.width * channels;
-  // One 32-bit move per pixel is faster than one move per channel. The next pixel overwrites the extra bytes, and both
-  // buffers have three bytes of padding for the last pixel.
+  // Copy each pixel with one 32-bit move, which is faster than a move per channel. The next pixel overwrites the
+  // surplus bytes. Both buffers have three bytes of padding for the last pixel's move.
   const data = new Uint8Array(source.length + 3);
   const row = new Uint8Array(rowBytes + 3);
   const input = new DataView(row.buffer);

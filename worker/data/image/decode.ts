@@ -3,7 +3,7 @@ import { type Bitmap, maxPixels, toRgb } from './bitmap.ts';
 import type { Size } from './geometry.ts';
 import { imageRs, libvips } from './libraries.ts';
 
-/** {@link decodePlain} takes only images up to this size, because its library makes several copies of the pixels. */
+/** The largest image for {@link decodePlain}, whose library makes several copies of the pixels. */
 const maxPlainPixels = 2 ** 24;
 /** The longest side that JPEG allows. It applies to all formats, because decoders keep tables per row and column. */
 const maxSide = 65_535;
@@ -76,7 +76,7 @@ function plainHeader(file: Buffer): Size | undefined {
 /** The JPEG markers of ITU-T T.81, table B.1. */
 const markers = { baseline: 0xc0, progressive: 0xc2, startOfScan: 0xda, app1: 0xe1 };
 
-/** Whether a marker could make a decoder see another size: it starts another kind of frame, or has no length field. */
+/** Matches unusual JPEG markers, such as other frame types, after which a decoder might read a different size. */
 const isOtherFrame = (marker: number) => ![0xc0, 0xc2, 0xc4, 0xdb, 0xdd, 0xfe].includes(marker) && marker >> 4 !== 0xe;
 
 function jpegHeader(file: Buffer): Size | undefined {
@@ -95,7 +95,7 @@ function jpegHeader(file: Buffer): Size | undefined {
   return undefined;
 }
 
-/** Whether an EXIF segment has an Orientation tag (0x0112), in either byte order, with any entry but "upright". */
+/** Whether an EXIF segment has an Orientation tag (0x0112) other than "upright". Handles both byte orders. */
 function mayBeRotated(segment: Buffer): boolean {
   const upright = segment.toString('latin1', 10, 12) === 'II' ? '12010300010000000100' : '01120003000000010001';
   const at = segment.indexOf(upright.slice(0, 8), 0, 'hex');

@@ -18,7 +18,7 @@ import { applyTransforms, checkTransforms, toPixels } from './pipeline.ts';
 export interface ImageFolderOptions {
   /** Applied in order. All images must end up with the size of the model's input. Default: none. */
   transforms?: readonly Transform[];
-  /** Class names by label; other subdirectories are ignored. Default: those of the program's first folder, sorted. */
+  /** Class names by label; other subdirectories are ignored. Default: the sorted classes of the first folder opened. */
   classes?: readonly string[];
   /** Memory per rank for caching images, which are stored before the first random transform. Default: 0, no cache. */
   cacheBytes?: number;

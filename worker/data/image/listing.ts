@@ -56,7 +56,7 @@ export function pathAt({ paths, offsets }: Listing, index: number): string {
   return Buffer.from(paths).toString('utf8', offsets[index], offsets[index + 1]);
 }
 
-/** Limits visits per directory: if each of n nested directories has two links to the next, the last gets 2^n visits. */
+/** The most visits to one directory. Symbolic links can make the number of paths to a directory grow exponentially. */
 const maxVisits = 16;
 
 /** Yields each directory with its files. Follows symbolic links, except those that form a cycle. */

@@ -47,7 +47,7 @@ function narrowed(image: Bitmap, width: number, region: Region): Bitmap {
 function dropChannels(rgba: Uint8Array, channels: number): Uint8Array {
   const { length } = rgba;
   const view = new DataView(rgba.buffer, rgba.byteOffset, length);
-  // Each four-byte write ends before the next read begins, and the next write overwrites its extra bytes.
+  // Copy four bytes per pixel. The next write overwrites the surplus bytes, and no write reaches an unread pixel.
   for (let from = 0, to = 0; from < length; from += 4, to += channels)
     view.setInt32(to, view.getInt32(from, true), true);
   return rgba.subarray(0, (length / 4) * channels);

@@ -52,7 +52,7 @@ export class LoaderPool {
     const { response } = await this.#dispatched;
     const { batch, skipped = [] } = (await response) ?? {};
     for (const sample of skipped) this.#scope.skip(sample);
-    // A chunk that failed on a thread is repeated here, which raises the error with its class and stack.
+    // If a loader thread failed, load the chunk again on this thread, to raise the error with its class and stack.
     return batch ?? loadChunk(dataset, chunk, this.#scope.skip);
   }
 
@@ -73,7 +73,7 @@ export class LoaderPool {
     }
   }
 
-  /** Also opens `part` on the threads that do not have it yet. */
+  /** The thread with the fewest pending chunks that has `part` open. Starts to open `part` on the other threads. */
   #idlestThread(dataset: IndexedDataset, part: DataPart): LoaderThread | undefined {
     let idlest: LoaderThread | undefined;
     for (const thread of this.#threads) {
@@ -137,8 +137,8 @@ export class LoaderPool {
   }
 
   /**
-   * Falls back to the calling thread with a warning. Loader threads start depending on timing, so a program that cannot
-   * run on them must not fail.
+   * Stops the loader threads with a warning, and loads on the calling thread from now on. Their failure must not fail
+   * the job, because timing decides whether they start at all.
    */
   #disable(reason: string): void {
     if (this.#options === undefined) return;

@@ -2,7 +2,7 @@ import { localRankCount } from '../../engine/threads.ts';
 
 type Variables = Record<string, string | undefined>;
 
-/** The container's core count. A rank sets it before binding to a NUMA node, after which it sees only some cores. */
+/** Holds the container's core count. A rank sets the variable before NUMA binding hides some of the cores. */
 export const containerCoresVariable = 'HAYATE_CONTAINER_CORES';
 
 export interface LoaderLimits {
@@ -30,7 +30,6 @@ export function sizeLibuvPool(env: Variables, cores: number): void {
   env['UV_THREADPOOL_SIZE'] ??= String(Math.min(128, Math.max(4, loaderLimits(env, cores).cores)));
 }
 
-/** Measurements of the loader over a short interval. */
 export interface LoaderLoad {
   threads: number;
   /** Fraction of the time in which the batch queue had room but no batch was ready. */
@@ -46,7 +45,7 @@ export interface LoaderLoad {
 /** Samples that load faster than this cost more to pass between threads than to load. */
 const minMsPerSample = 0.02;
 
-/** Doubles the pool if training waits for data and JavaScript is the bottleneck, within half of the free memory. */
+/** Doubles the pool if training waits for busy threads. New threads may take up to half of the free memory. */
 export function threadsToAdd(load: LoaderLoad, { cores, ranks }: LoaderLimits): number {
   if (load.starved < 0.5 || load.utilization < 0.6 || load.msPerSample < minMsPerSample) return 0;
   const threadsThatFit = Math.floor(load.availableBytes / 2 / ranks / load.threadBytes);

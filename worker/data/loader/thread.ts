@@ -43,7 +43,7 @@ async function respond(request: LoaderRequest): Promise<LoaderResponse> {
 let turn = Promise.resolve();
 
 async function serve(request: LoaderRequest): Promise<LoaderResponse> {
-  // Decoded images are freed by finalizers, which need an event loop turn. A busy port would never allow one.
+  // Yield to the event loop before each request. Otherwise the finalizers that free decoded images would never run.
   turn = turn.then(() => setImmediate());
   await turn;
   return await respond(request).catch((error: unknown): LoaderResponse => ({ error: textOf(error) }));

@@ -19,7 +19,7 @@ export type LoadedBlock = (offset: number) => RawSample;
 
 const maxPrefetchBytes = 16 << 20;
 
-/** Keeps the current and the next block of each stream. A stream has one read in flight. */
+/** Reads blocks, and caches the current and the next block of each stream. Each stream reads one block at a time. */
 export class BlockReader {
   readonly #blocks: readonly Block[];
   readonly #streams = new Map<number, { loaded: Map<number, Promise<LoadedBlock>>; idle: Promise<void> }>();

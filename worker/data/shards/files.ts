@@ -100,7 +100,7 @@ export async function openFiles(files: DataFiles, extensions: RegExp, options: F
 const originOf = (location: string | URL) =>
   /^https?:/i.test(String(location)) ? URL.parse(String(location))?.origin : undefined;
 
-/** The options for reading an index or a tokenizer. Headers may hold credentials, so another origin gets none. */
+/** The options for an index or tokenizer file. Headers may hold credentials, so only the data's origin gets them. */
 export function optionsFor(location: string | URL, files: readonly DataFile[], options: FileOptions): FileOptions {
   return files.some(({ name }) => originOf(name) === originOf(location)) ? options : {};
 }
@@ -135,7 +135,7 @@ function matches(pattern: string, extensions: RegExp): Match[] {
   try {
     statSync(folder);
   } catch (cause) {
-    // The cause tells `hayate validate` that the folder is missing, and may be on a volume that only the workers have.
+    // `cause` tells `hayate validate` that the folder is missing. The folder may exist on the workers' volume.
     throw new ProgramError('badBatch', problem, { cause });
   }
   throw new ProgramError('badBatch', problem);

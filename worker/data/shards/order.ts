@@ -49,7 +49,8 @@ interface Rank {
 const minStreams = 8;
 
 /**
- * The number of streams. A resumed job keeps the number in its state, and a new job gets at least one per rank.
+ * The number of streams that the data is cut into. A resumed job keeps its saved number, and a new job gets at least
+ * one per rank.
  * @param worldSize the job's full size, also if it starts with fewer ranks
  */
 export function streamCount(state: { dataStreams?: number | undefined }, worldSize: number): number {
@@ -81,7 +82,7 @@ export function* trainingOrder(
     const layout = new BlockLayout(Array.from(blocks, (block) => counts[block] as number));
     return { epoch, blocks, layout, current: new Map<number, { block: number; offsets: Uint32Array }>() };
   };
-  // An aligned rank gets different streams in each epoch. New streams reuse the old readers, which frees their blocks.
+  // A rank's streams can change between epochs. Give the new streams the old streams' ids, to free the cached blocks.
   const readerOf = (stream: number) => (isAligned(shard, streams) ? Math.floor(stream / shard.worldSize) : stream);
   let shuffled: ReturnType<typeof shuffle> | undefined;
   for (const position of positionsOf(shard, streams, streamOf)) {
@@ -109,8 +110,8 @@ function isAligned({ worldSize, globalBatchSize = worldSize }: TrainingShard, st
 }
 
 /**
- * Deals the positions of each step to the ranks, so that a rank reads few streams: every `worldSize`-th position if the
- * job is aligned, and otherwise a run of the positions sorted by stream. Padding repeats a sample of the step.
+ * Yields this rank's positions in the global order, chosen so that the rank reads few streams. If {@link isAligned}, it
+ * takes every `worldSize`-th position. Otherwise it takes a slice of each step's positions, sorted by stream.
  */
 function* positionsOf(
   shard: TrainingShard,

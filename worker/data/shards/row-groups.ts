@@ -94,7 +94,7 @@ export function* rowGroups(file: DataFile, footer: Footer | undefined): Generato
   }
 }
 
-/** The limits are generous for valid data. `decodedBytes` is only the file's own claim, so its effect is capped. */
+/** The limits for decoding a row group. The file itself declares `decodedBytes`, so the memory limit caps it. */
 function limitsOf(storedBytes: number, decodedBytes: number): DecodeLimits {
   return {
     memoryBytes: 256 * MiB + 4 * storedBytes + Math.min(4 * decodedBytes, 1024 * MiB),

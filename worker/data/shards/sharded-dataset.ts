@@ -8,7 +8,7 @@ import type { DataShard } from '../source.ts';
 import { type Block, BlockReader, type RawSample } from './block-reader.ts';
 import { BlockLayout, type SampleAddress, trainingOrder, validationOrder } from './order.ts';
 
-/** Converts a stored sample to a batch of one, with `random` as in `getItem`. If it throws, the sample is corrupt. */
+/** Converts a stored sample to a batch of one. `random` is as in `getItem`. An error marks the sample as corrupt. */
 export type MapFunction<T> = (sample: T, random: () => number) => Batch | Promise<Batch>;
 
 export function checkMap(caller: string, options: { map?: unknown } | undefined): void {
@@ -50,7 +50,7 @@ export class ShardedDataset implements SampleSource {
     return this.#decode(await this.#randomAccess.read(address), random);
   };
 
-  /** All replacements for a block come from one block per epoch, or a corrupt row group would cost a read per row. */
+  /** In each epoch, all corrupt samples of a block are replaced from the same block. This saves a read per sample. */
   readonly replacementRange: NonNullable<SampleSource['replacementRange']> = (index, { seed, epoch, attempt }) => {
     const layout = this.#layout;
     const { block: own } = layout.locate(index);

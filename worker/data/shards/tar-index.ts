@@ -58,7 +58,7 @@ export async function loadIndex(
 }
 
 async function readIndex(file: DataFile, shards: readonly DataFile[]): Promise<ShardIndex[]> {
-  // The limit allows shards of 100 GiB in a dataset with few shards, and shards of 4 GiB in any dataset.
+  // This limit fits an index of 4 GiB shards, or of 100 GiB shards if there are only a few.
   const maxValues = 500_000 + 4096 * shards.length;
   const document = await readAtMost(file.stream(), 16 * maxValues)
     .then((bytes) => parseBoundedJson(bytes.toString(), maxValues))

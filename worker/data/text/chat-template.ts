@@ -8,10 +8,10 @@ import { maxRowBytes } from './rows.ts';
 import { sourceOf } from './tokenizer.ts';
 
 /*
- * A turn is trained as it is generated. Its prompt is the rendering of the messages before it, with the generation
- * prompt, and its completion is what the template adds for the turn when that is the last message. A turn shares the
- * sequence of the next one if that one's prompt begins with its prompt and completion. If the template has rewritten
- * it, as Qwen3's removes earlier reasoning, it gets a sequence of its own.
+ * Each assistant turn is trained on the text that the model sees at inference. The turn's prompt is the rendering of
+ * the earlier messages, with the generation prompt. Its completion is what the template adds when the turn is the last
+ * message. Two turns share a sequence if the second prompt begins with the first prompt and completion. Some templates
+ * rewrite earlier turns, as Qwen3's does by removing their reasoning. A rewritten turn gets a sequence of its own.
  *
  * With ChatML, a chat of two messages has these parts:
  *
@@ -19,7 +19,7 @@ import { sourceOf } from './tokenizer.ts';
  *   └──────────────────────── prompt ────────────────────┘└─ completion ──┘
  *                                   └─ generation prompt ┘     └terminator┘
  *
- * Templates do not tell where they write a message. To find out, it is rendered with a sentinel character in its text.
+ * A template does not report where it writes a message, so a sentinel character in the message marks the position.
  */
 
 /** Offsets into a text. The end is exclusive. */
@@ -41,7 +41,7 @@ interface ChatInDialect extends Pick<Chat, 'turns' | 'variables'> {
 
 interface Generation {
   prompt: string;
-  /** The completion ends with a stop token, which white space may follow. */
+  /** What the model generates for the turn. It ends with a stop token and optional white space. */
   completion: string;
   /** What the template writes after a whole chat, such as the EOS of Phi. */
   suffix: string;
@@ -52,7 +52,7 @@ interface Dialect {
   /** What the template writes after a turn's content, such as `<|im_end|>\n`. */
   terminator: string;
   suffix: string;
-  /** The terminator's last token, if that is a special one. */
+  /** The id of the last token of `terminator`, if that token is special. */
   endId: number | undefined;
   /** The special token that ends a turn with tool calls, such as Harmony's `<|call|>`. */
   callEndId: number | undefined;
@@ -77,7 +77,7 @@ const hiddenThinkEnd = '\ufdd1';
 /** A word that no template contains. Unlike the sentinel, it is never escaped. */
 const probeWord = 'qzprobezq';
 const thinkingOn = { enable_thinking: true, thinking: true };
-/** Bounds the quadratic cost of a chat: each trained turn, and each repeated text, renders all messages before it. */
+/** Limits the work for one chat, which is quadratic: each trained turn renders all messages before it again. */
 const maxRenderedMessages = 1_000_000;
 /** The most characters that all sequences of one chat may have together. */
 const maxTotalLength = 4 * maxRowBytes;
@@ -162,9 +162,9 @@ export class ChatTemplate {
   }
 
   /**
-   * The sequences in which each trained turn of the assistant is labelled once.
-   * @param trainsAllRoles whether the trained messages that lead to such a turn are labelled with it
-   * @throws ProgramError if the template can render no chat, and Error if it cannot render all of this one
+   * Renders a chat as sequences, in which each trained assistant turn is labelled exactly once.
+   * @param trainsAllRoles whether to also label the trained messages of other roles that lead to such a turn
+   * @throws ProgramError if the template is unusable, and Error if it cannot render all of this chat
    */
   sequences({ turns, variables }: Chat, trainsAllRoles: boolean): LabelledText[] {
     const dialect = (this.#dialect ??= this.#probe(variables));
@@ -205,7 +205,7 @@ export class ChatTemplate {
     const last = sequences.at(-1);
     const trailingTurns = turns.slice(coveredMessages);
     if (last === undefined || trailingTurns.some(isAnswer)) return sequences;
-    // The text after the last answer stays, as in transformers.
+    // As in transformers, keep the text that follows the last answer.
     const wholeText = trailingTurns.length === 0 ? last.text + suffix : this.render(chat.messages, variables);
     const isTrained = trainsAllRoles && trailingTurns.every((turn) => turn.isTrained);
     return [...sequences.slice(0, -1), extendedTo(wholeText, last, isTrained)];
@@ -218,12 +218,12 @@ export class ChatTemplate {
     if (firstCall >= 0 && firstCall <= answer) throw leftOut(`the tool_calls of message ${firstCall + 1}`);
   }
 
-  /** Throws if the prompt of the turn `answer` lacks a message of another role, from message `first` on. */
+  /** Throws if `prompt` omits a non-assistant message with an index from `first` up to `answer`. */
   #checkPrompt(chat: ChatInDialect, first: number, answer: number, prompt: string): void {
     const { turns } = chat;
     for (let index = first; index < answer; index++) {
       if (isAnswer(turns[index]!) || occursVerbatim(turns, index, answer, prompt)) continue;
-      // The sentinel costs a rendering, but also finds a message that the template has escaped or edited.
+      // Render again with the sentinel. This is slower, but finds a message that the template has escaped or edited.
       if (this.#offsetInPrompt(chat, index, answer) < 0)
         throw leftOut(`message ${index + 1} (${turns[index]!.message.role})`);
     }
@@ -234,7 +234,7 @@ export class ChatTemplate {
     return this.render(withSentinel(messages.slice(0, answer), index), variables, true).indexOf(sentinel);
   }
 
-  /** Tries the ways to render message `at` until one keeps all of `original`. */
+  /** Renders message `at` in several ways, and returns the first result that keeps all content of `original`. */
   #generation(messages: readonly Message[], at: number, original: Message, variables: Variables): Generation {
     const { reasoning, answer } = splitReasoning(original.content);
     const thoughts = [original.reasoning_content ?? '', reasoning];
@@ -263,11 +263,11 @@ export class ChatTemplate {
     throw leftOut(`the ${lostPart} of message ${at + 1}`);
   }
 
-  /** The prompt and completion of message `at`. Undefined if the turn has reasoning, and the prompt rules that out. */
+  /** The prompt and completion of message `at`. Undefined if the turn has reasoning, but its prompt allows none. */
   #renderTurn(messages: readonly Message[], at: number, variables: Variables, hasReasoning: boolean) {
     const renderBoth = (all: readonly Message[]) =>
       [this.render(all.slice(0, at), variables, true), this.render(all.slice(0, at + 1), variables)] as const;
-    // An answer before any user message needs its own rendering, because many templates raise an error for its prompt.
+    // Treat an answer before any user message separately. Many templates throw for a prompt without a user message.
     const isGreeting = !messages.slice(0, at).some(({ role }) => role === 'user');
     if (isGreeting && typeof messages[at]!.content === 'string') {
       const text = this.render(messages.with(at, { role: 'assistant', content: sentinel }), variables);
@@ -276,8 +276,8 @@ export class ChatTemplate {
     }
     const [prompt, whole] = renderBoth(messages);
     if (beginsWith(whole, prompt)) return { prompt, completion: whole.slice(prompt.length) };
-    // The two renderings may differ much earlier: Mistral 7B writes the system prompt only into the last message. They
-    // are therefore compared from the previous message on.
+    // Compare the two renderings only from the previous message on. They may already differ before it: Mistral 7B
+    // writes the system prompt only into the last message.
     const [promptTail, wholeTail] = renderBoth(withSentinel(messages, at - 1)).map((text) =>
       text.slice(text.lastIndexOf(sentinel) + 1),
     );
@@ -329,7 +329,7 @@ export class ChatTemplate {
     const withCalls = this.#tryRender([user, { ...assistant, content: '', tool_calls: [call, call] }], variables) ?? '';
     const calls = withCalls.split(probeWord).slice(1).join('');
     const lastId = endIdOf(calls);
-    // A token that follows each call does not end the turn.
+    // The probe has two tool calls. A token that occurs twice ends each call, and not the turn.
     const isEnd = tokenizer.encode(calls, { addSpecialTokens: false }).filter((id) => id === lastId).length === 1;
     const callEndId = isEnd && endId !== undefined ? lastId : undefined;
     const { eosTokenId, stopTokenIds = [] } = this.#tokens;
@@ -372,14 +372,14 @@ function includesText(text: string, part: string): boolean {
 
 const isAnswer = ({ message }: Turn) => message.role === 'assistant';
 
-/** Extends the sequence to all of `text`, unless the template has rewritten it, so that `text` begins differently. */
+/** Extends `sequence` to all of `text`. Returns `sequence` unchanged if `text` does not begin with it. */
 function extendedTo(text: string, sequence: LabelledText, isRestTrained: boolean): LabelledText {
   if (!beginsWith(text, sequence.text)) return sequence;
   const rest: Span = [sequence.text.length, text.length];
   return { text, spans: isRestTrained ? [...sequence.spans, rest] : sequence.spans };
 }
 
-/** Whether the prompt of the turn `answer` has the text of message `index`, and no other message has it too. */
+/** Whether `prompt` contains the text of message `index`. False if another message before `answer` has that text. */
 function occursVerbatim(turns: readonly Turn[], index: number, answer: number, prompt: string): boolean {
   const text = turns[index]!.message.content.trim();
   if (text === '') return true;
@@ -387,7 +387,7 @@ function occursVerbatim(turns: readonly Turn[], index: number, answer: number, p
   return !isRepeated && prompt.lastIndexOf(text) >= 0;
 }
 
-/** The index of the first of the trained messages of other roles that directly precede the turn `answer`. */
+/** The index at which the run of trained non-assistant messages directly before `answer` begins. */
 function firstLeadingMessage(turns: readonly Turn[], answer: number): number {
   const interrupts = (turn: Turn) => isAnswer(turn) || !turn.isTrained;
   return turns.slice(0, answer).findLastIndex(interrupts) + 1;
@@ -403,12 +403,11 @@ function toolCallWords(message: Message): string[] {
   });
 }
 
-/** Puts the sentinel at the start of message `index`. */
 function withSentinel(messages: readonly Message[], index: number): Message[] {
   return messages.map((each, at) => (at === index ? { ...each, content: sentinel + each.content } : each));
 }
 
-/** The common prefix, without the start of a marker such as `<|end|>` in which the texts differ. */
+/** The common prefix of two texts. It never ends inside a marker such as `<|end|>`. */
 function commonStart(a: string, b: string): string {
   return a.slice(0, commonLength(a, b)).replace(/<[^<>\s]*$|\[[^[\]\s]*$/, '');
 }

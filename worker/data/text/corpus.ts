@@ -55,7 +55,7 @@ interface Description {
   unused: string[];
   /** CRC-32 of the tokens, the sequences' lengths and the labels. */
   checksum: number;
-  /** The distinct classes of classified texts. The last token of such a row is an index into them. */
+  /** The distinct class labels of a classification corpus. Each row's last token holds an index into this list. */
   labels: string[];
   /** Corrupt rows. */
   skipped: SkippedSample[];
@@ -112,7 +112,7 @@ export async function loadCorpus(request: CorpusRequest): Promise<Corpus> {
     });
   }
   const { id } = JSON.parse(readFileSync(join(folder, manifestName), 'utf8')) as TokenManifest;
-  // The offer is not awaited, because a worker that has survived a failure gets the answer only in the next attempt.
+  // Do not await the offer. After a peer has failed, the answer arrives only in the next attempt.
   void askRank0('offerTokens', id, folder);
   const description = JSON.parse(readFileSync(join(folder, 'corpus.json'), 'utf8')) as Description;
   for (const row of description.skipped) dataScope().skip(row);
@@ -121,9 +121,9 @@ export async function loadCorpus(request: CorpusRequest): Promise<Corpus> {
 }
 
 /**
- * Returns the folder of the files' entry in the token cache. The entry's key depends on the timestamps of local files,
- * which are cheap to check at every start. Timestamps differ between the copies of two pods, so the id under which a
- * job shares the entry depends on the files' content instead.
+ * Returns the folder of the files' entry in the token cache. The local cache key depends on file timestamps, which are
+ * cheap to check at every start. The id that pods use to share an entry depends on the files' content instead, because
+ * timestamps differ between pods.
  */
 async function openEntry(request: CorpusRequest, setup: EncoderSetup, bytes: number): Promise<string> {
   const { files, columns } = request;
@@ -138,7 +138,7 @@ async function openEntry(request: CorpusRequest, setup: EncoderSetup, bytes: num
   const versions = new Map(await mapFiles(files, async (file) => [file, await versionOf(file, onRead)] as const));
   const key = digestOf([...versions.values()]);
   const identify = async () => {
-    // Hashing all files could take far longer than tokenizing their first rows.
+    // With `maxRows`, do not hash the files: that could take far longer than tokenizing their first rows.
     if (columns.maxRows !== undefined) return key;
     const portableVersionOf = async (file: DataFile) =>
       isRemote(file.name) ? versions.get(file)! : [basename(file.name), await hashFile(file, onRead)].join();
@@ -147,7 +147,7 @@ async function openEntry(request: CorpusRequest, setup: EncoderSetup, bytes: num
 
   const root = tokenCacheDirectory(host.env);
   const knownId = existsSync(join(root, key)) ? undefined : await identify();
-  // This rank must not hold the entry's lock while it waits, since rank 0 may use the same cache.
+  // Wait for rank 0 before locking the cache entry, since rank 0 may use the same cache and need the lock.
   if (knownId !== undefined) await whileWaiting(askRank0('awaitTokens', knownId));
   const fill = async (folder: string) => {
     const id = knownId ?? (await identify());
@@ -190,7 +190,7 @@ async function tokenizeInto(folder: string, request: CorpusRequest, setup: Encod
   }
 }
 
-/** Suspends the data's timeout while waiting for the main thread, which has its own timeouts. */
+/** Awaits an answer of the main thread, and keeps the data timeout from expiring meanwhile. */
 async function whileWaiting<T>(answer: Promise<T>): Promise<T> {
   const { progress } = dataScope();
   const timer = setInterval(() => progress('waiting'), waitingIntervalMs);
@@ -211,7 +211,7 @@ function throttledProgress(): DataScope['progress'] {
   };
 }
 
-/** The file's size, or 0 if its server sends none. Most errors of a server are left for reading the file to report. */
+/** The file's size, or 0 if its server reports none. Most server errors are ignored here, and surface on reading. */
 async function sizeOf(file: DataFile): Promise<number> {
   try {
     return await file.size();
@@ -221,7 +221,7 @@ async function sizeOf(file: DataFile): Promise<number> {
   }
 }
 
-/** A string that changes with the file's content. A file without a version, such as a strong ETag, is hashed. */
+/** A string that changes with the file's content: its version, such as a strong ETag, or else its hash. */
 async function versionOf(file: DataFile, onRead?: () => void): Promise<string> {
   return [file.name, (await file.version?.()) ?? (await hashFile(file, onRead))].join();
 }
@@ -339,7 +339,7 @@ async function tokenize(
           return [];
         }
         const label = ofRows === 'classification' ? labelOf(new Cells(value, columns), columns.labels!) : undefined;
-        // The index of a class differs between sources, so the hash has its name instead.
+        // Hash the class name and not its index, because the index differs between sources.
         const hash = hashOf(each, label);
         if (label !== undefined) each.sequences[0]![each.sequences[0]!.length - 1]! += labelIndexOf(label);
         for (const name of each.unused) if (unused.size < maxUnusedNames) unused.add(name);
@@ -409,7 +409,7 @@ async function tokenize(
 
 const mayBeChat = (format: TextFormat) => format === 'prompt-completion' || format === 'preference';
 
-/** Whether any prompt-completion or preference row is a chat. This reads ahead, as one chat makes all rows chats. */
+/** Whether any prompt-completion or preference row is a chat. If so, all rows get the chat template. */
 async function findChat(files: readonly DataFile[], columns: RowFormat): Promise<boolean> {
   // Corrupt rows are reported when they are tokenized.
   const options = { columns: columnsOf(columns), sampleBy: 'line', skip: () => {} } as const;

@@ -6,7 +6,7 @@ import { entriesOf, isDict, toJson, unboxed } from './python-values.ts';
 import { maxRowBytes } from './rows.ts';
 
 export const textFormats = ['messages', 'prompt-completion', 'text', 'alpaca'] as const;
-/** Only built-in programs read `preference` and `classification`, which are not for next-token prediction. */
+/** The format of a file's rows. `preference` and `classification` are available only to built-in programs. */
 export type TextFormat = (typeof textFormats)[number] | 'preference' | 'classification';
 
 export interface DocumentOptions {
@@ -26,7 +26,7 @@ export interface RowFormat extends Omit<DocumentOptions, 'format'> {
   columns?: Readonly<Partial<Record<string, string | null>>> | undefined;
   /** Reads only this many rows from the start. Default: all rows. */
   maxRows?: number | undefined;
-  /** Whether prompts and answers that are plain text get the chat template, because other rows need it. */
+  /** Whether other rows are chats. Plain-text prompts and answers then get the chat template too. */
   hasChats?: boolean | undefined;
   /** For `classification`: the column of the class, and the values that it may have. */
   labels?: { column: string; allowed: readonly string[] | undefined };
@@ -83,7 +83,7 @@ export class Cells {
     this.#columns = columns;
   }
 
-  /** The file's name for a standard column. A column that is mapped to another standard name loses its own meaning. */
+  /** The file's name for a standard column. If `text` is mapped to the file's `prompt`, then `prompt` is undefined. */
   #nameOf(column: string): string | undefined {
     if (Object.hasOwn(this.#columns, column)) return this.#columns[column] ?? undefined;
     return Object.values(this.#columns).includes(column) ? undefined : column;
@@ -151,7 +151,7 @@ export function detectFormat(row: unknown, options: RowFormat): TextFormat {
   if (cells.has('chosen') && cells.has('rejected'))
     throw new ProgramError('badBatch', 'the rows are preference pairs; use the program dpo');
   const expected = 'messages, prompt and completion, instruction and output, or text';
-  // Only the sources of built-in programs have this option.
+  // Suggest `columns` only to built-in programs, since `textDataset` has no such option.
   const advice = 'columns' in options ? '; to use other names, set data: { path, columns: { prompt: NAME, … } }' : '';
   throw new Error(`the row has the columns ${textOf(cells.names)}, but needs ${expected}${advice}`);
 }
@@ -215,8 +215,8 @@ export function labelOf(cells: Cells, { column, allowed }: NonNullable<RowFormat
 }
 
 /**
- * Reads a preference pair. As in TRL, the prompt is the common beginning of both answers, unless a prompt column has
- * the same type (text or messages) as the answers.
+ * Reads a preference pair. As in TRL, the prompt column is used only if it has the same type (text or messages) as the
+ * answers. Otherwise the prompt is the common prefix of both answers.
  */
 function preferenceOf(cells: Cells, hasChats: boolean): Example {
   if (isDeepStrictEqual(cells.peek('chosen'), cells.peek('rejected')))
@@ -242,7 +242,6 @@ function preferenceOf(cells: Cells, hasChats: boolean): Example {
   return pair((name) => ({ kind: 'completion', prompt, text: cells.text(name).slice(prompt.length) }));
 }
 
-/** The length of the common prefix of `a` and `b`. */
 export function commonLength<T>(a: ArrayLike<T>, b: ArrayLike<T>): number {
   let length = 0;
   while (length < a.length && a[length] === b[length]) length++;
@@ -267,7 +266,7 @@ function chatOf(cells: Cells, prompt: Turn[], completion: Turn[]): Chat {
   if (!completion.some(({ message }) => message.role === 'assistant')) throw new Error('the row has no assistant turn');
   const turns = [...prompt.map(({ message }) => ({ message, isTrained: false })), ...completion];
   const { message: first, isTrained } = turns[0]!;
-  // A chat's own system prompt takes precedence, and the column is then reported as unused.
+  // A system message in the chat overrides the `system` column. The column counts as used only if both are equal.
   if (first.role === 'system' && first.content === cells.peek('system')) cells.get('system');
   else if (first.role !== 'system' && cells.peek('system'))
     turns.unshift({ message: { role: 'system', content: cells.text('system') }, isTrained });
@@ -286,7 +285,7 @@ function chatOf(cells: Cells, prompt: Turn[], completion: Turn[]): Chat {
   };
 }
 
-/** Words are limited, because a tokenizer needs hundreds of bytes for each character of the word that it merges. */
+/** The longest word allowed. A tokenizer needs hundreds of bytes of memory for each character of a word. */
 const maxWordLength = 1 << 20;
 
 /** Throws if a text is too large to tokenize. */

@@ -33,13 +33,13 @@ export interface EncodedRow {
   unused: string[];
 }
 
-/** A text from one special token to the next. No tokens merge across its ends. */
+/** The text from one special token to the next. It can be tokenized on its own, since no token spans its ends. */
 interface Piece {
   text: string;
   ids: number[];
 }
 
-/** The characters of text after which the cache of tokenized pieces is emptied. */
+/** The cache of tokenized pieces is emptied when it holds this many characters. */
 const maxCachedLength = 1 << 21;
 
 /** Gives documents the token ids and labels of TRL's `SFTTrainer`, except that BOS and EOS are never doubled. */
@@ -62,7 +62,7 @@ export class Encoder {
   }
 
   /**
-   * The tokens of a classified text are followed by a place for its label.
+   * Tokenizes a row. For classification, one extra token at the end is reserved for the class index.
    * @throws ProgramError if the chat template is missing or unusable, and Error if the row is invalid
    */
   encodeRow(row: unknown, format: TextFormat, columns: RowFormat): EncodedRow {
@@ -81,7 +81,7 @@ export class Encoder {
     for (const each of documents) if (each.kind === 'chat') unused.push(...new Set(this.#template!.unusedKeys(each)));
     if (example.kind !== 'preference') return { sequences: chosen, rejected: 0, unused };
     if (chosen.length === 0 || rejected.length === 0) return { sequences: [], rejected: 0, unused };
-    // A token may span the end of the prompt in only one answer. Both answers are then labelled from that token on.
+    // Start the labels of both answers at the same token. In only one of them, a token may span the end of the prompt.
     const pair = [chosen[0]!, rejected[0]!];
     const first = Math.min(...pair.map(firstLabelOf));
     const [chosenStart, rejectedStart] = documents.map(promptLengthOf);
@@ -149,7 +149,7 @@ export class Encoder {
       offset += piece.text.length;
       kept.push(piece);
     }
-    // The last matching piece is tokenized again, because it may be longer in this text.
+    // Tokenize the last reused piece again, because in this text the piece may continue.
     const rest = text.slice(offset - (kept.pop()?.text.length ?? 0));
     const boundary = sourceOf(this.#tokenizer)?.boundary;
     return kept.concat(
@@ -190,7 +190,7 @@ export class Encoder {
   #withEos(ids: number[]): number[] {
     const { eosTokenId: eosId } = this.#settings;
     if (eosId === undefined) return ids;
-    // A final EOS is set aside, because the post-processor may have added it after the text's own EOS.
+    // Ignore a final EOS in this check, because the post-processor may have added it after the text's own EOS.
     const text = ids.at(-1) === eosId ? ids.slice(0, -1) : ids;
     const tail = text.slice(-4);
     const at = tail.lastIndexOf(eosId);

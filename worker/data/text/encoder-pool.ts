@@ -10,7 +10,7 @@ export interface EncodeRequest {
   columns: RowFormat;
 }
 
-/** For each row, its token sequences or what is wrong with it. `problem` applies to all rows. */
+/** For each row, its tokens or an error message. `problem` is an error that affects all rows. */
 export type EncodeResult = { rows: (EncodedRow | string)[] } | { problem: string };
 
 export function encodeRows(encoder: Encoder, { rows, format, columns }: EncodeRequest): EncodeResult {

@@ -38,7 +38,7 @@ export function lookUp<Entry>(entries: ReadonlyMap<string, Entry>, kind: string,
   return entry;
 }
 
-/** Passes the arguments in the order of `names`, whether they were given by position or by keyword. */
+/** Wraps `body` as a Python method with the parameters `names`, which can be passed by position or by keyword. */
 function taking<Self>(names: string, body: (self: Self, ...values: unknown[]) => unknown): Method<Self> {
   const all = names.split(' ').filter((name) => name !== '');
   return (self, positional, keywords) => {

@@ -79,7 +79,7 @@ function tokensOf(source: string): Token[] {
     if (type === 'OpenParen') depth++;
     if (type === 'CloseParen') depth--;
     const previous = tokens.at(-1);
-    // The parser would replace these two words with a token that has no depth.
+    // Merge `not in` into one token here. The parser would merge it too, but would lose `depth`.
     const isNotIn = type === 'Identifier' && value === 'in' && previous?.type === type && previous.value === 'not';
     if (isNotIn) tokens[tokens.length - 1] = { type: 'ComparisonBinaryOperator', value: 'not in', depth };
     else tokens.push({ type, value, depth });
@@ -280,7 +280,7 @@ function evaluateBinary(node: Binary, scope: Scope): unknown {
   return bounded(lookUp(operators, 'operator', operator)(left, evaluate(node.right, scope)));
 }
 
-/** The left operand, if it is one of the operations `names` and has no parentheses of its own. */
+/** Returns the left operand if it is a binary operation in `names` and is not in parentheses. */
 function precedingOperation({ left, operator }: Binary, names: readonly string[]): Binary | undefined {
   if (left.type !== 'BinaryExpression' || left.operator.depth !== operator.depth) return undefined;
   return names.includes(left.operator.value) ? left : undefined;

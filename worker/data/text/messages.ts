@@ -46,7 +46,7 @@ const flags = new Map<unknown, boolean>([
   ...[false, 0, 'false', '0', '0.0'].map((value) => [value, false] as const),
 ]);
 
-/** Separates a leading `<think>` block from an answer. Some models leave its opening tag to the prompt. */
+/** Splits a leading `<think>` block from an answer. The opening tag is optional: some models put it in the prompt. */
 export function splitReasoning(text: string): { reasoning: string; answer: string } {
   const end = text.indexOf('</think>');
   if (end < 0) return { reasoning: '', answer: text };
@@ -79,7 +79,7 @@ export function turnOf(given: unknown, name: string): Turn {
     if (flag === undefined)
       throw new Error(`the ${key} of ${name} is ${textOf(fields[key])}, and not 0, 1 or a boolean`);
     isTrained &&= flag;
-    // A flag cannot turn on training for a role other than assistant. Such a flag is kept, and reported as unused.
+    // A flag cannot make a non-assistant message trained. Leave such a flag in place, to be reported as unused.
     if (role === 'assistant' || !flag) take(key);
   }
 
@@ -114,7 +114,7 @@ function contentOf(content: unknown = '', name: string): { text: string; thought
   const result = { text: '', thought: '', calls: [] as unknown[] };
   for (const part of [content].flat()) {
     const { type = 'text', text, thinking, value } = isObject(part) ? part : ({ text: part } as Fields);
-    // An object without a type, such as the result of a tool, is refused, because only one of its fields would remain.
+    // Refuse an object without a type, such as a tool's result. All but one of its fields would be lost.
     if (isObject(part) && !('type' in part) && Object.keys(part).join() !== 'text')
       throw new Error(`the content of ${name} has an object without a type; write it as a string of JSON`);
     const body = text ?? thinking ?? value;

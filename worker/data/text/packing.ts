@@ -6,7 +6,7 @@ export interface SequenceIndex {
   firstLabels: Uint32Array;
 }
 
-/** Plain text may continue in another sample. `rejected` is the second answer of a preference pair. */
+/** Kinds of sequence. Only `text` may be split across samples. `rejected` is the worse answer of a preference pair. */
 export const sequenceKinds = { text: 0, answers: 1, rejected: 2 };
 
 /** A row is usually one sequence. A chat may become several sequences, and a row that is not trained has none. */
@@ -21,7 +21,7 @@ export interface PackingRequest {
   sequenceLength: number;
   /** The most sequences, or parts of sequences, in a sample. 1 turns packing off. Default: no limit. */
   maxDocuments?: number | undefined;
-  /** Whether a sequence that is too long continues in other samples, or else is cut. */
+  /** Whether an overlong sequence is split across samples. Otherwise it is truncated. */
   splits: (sequence: number) => boolean;
   /** Selects sequences by index. */
   includes: (sequence: number) => boolean;
@@ -40,9 +40,9 @@ export interface SequenceCounts {
   positions: number;
 }
 
-/** A piece of n + 1 consecutive tokens takes n positions of a sample, since its last token is only a label. */
+/** Assigns pieces (sequences or parts of them) to samples. A piece of n + 1 tokens fills n positions of a sample. */
 export interface PackingPlan extends SequenceCounts {
-  /** The offset of each piece's first token, and its positions. The pieces of a sample are adjacent. */
+  /** Each piece's token offset, and its length in positions. The pieces of one sample are listed consecutively. */
   starts: Float64Array;
   lengths: Uint32Array;
   /** The index after each sample's last piece. */
@@ -74,12 +74,12 @@ export function planPacking(rows: SequenceIndex, request: PackingRequest): Packi
 
 /** Above this `maxDocuments`, the workspace of cuDNN's packed attention costs more than a mask. */
 const maxUsefulLimit = 16;
-/** The share of padding that is not worth avoiding. */
+/** A padding share up to this value is accepted. */
 const maxPadding = 0.03;
-/** A length must leave this many samples. With fewer, padding costs only seconds, and there would be too few steps. */
+/** A sequence length must yield this many samples. Fewer would give too few steps, and their padding costs little. */
 const minSamples = 100;
 
-/** The shortest of 1 to 4 times the requested length that leaves little padding, or else the length that pads least. */
+/** Picks 1 to 4 times the requested length: the shortest that meets `maxPadding`, or else the one that pads least. */
 export function chooseSequenceLength(rows: SequenceIndex, request: PackingRequest, maxLength: number): number {
   let best = { sequenceLength: request.sequenceLength, padding: 1 };
   for (const factor of [1, 2, 3, 4]) {
@@ -95,8 +95,8 @@ export function chooseSequenceLength(rows: SequenceIndex, request: PackingReques
 }
 
 /**
- * The smallest `maxDocuments` that leaves little padding or adds none, or undefined if the rows are too short for a
- * useful limit. A small limit matters, because the time and memory of packed attention on a GPU grow with it.
+ * The smallest `maxDocuments` that meets `maxPadding` or adds no padding, or undefined above `maxUsefulLimit`. Smaller
+ * is better, because the time and memory of packed attention on a GPU grow with `maxDocuments`.
  */
 export function chooseMaxDocuments(rows: SequenceIndex, request: PackingRequest): number | undefined {
   const { counts, lengths } = piecesOf(rows, request);
@@ -196,10 +196,10 @@ function forEachPiece(
 const binCount = (binOf: Uint32Array) => binOf.reduce((most, bin) => Math.max(most, bin + 1), 0);
 
 /**
- * The bin of each item. Fills one bin after the other with the items that fit best, that is, the longest that fit.
+ * Returns the bin of each item. Fills one bin at a time, with the longest item that still fits.
  *
- * That alone would leave the shortest items for the last bins, which reach `maxItems` while they are nearly empty.
- * After its first item, a bin therefore takes such short ones, but keeps its last place for the best fit.
+ * That rule alone would leave the shortest items for the last bins, which would reach `maxItems` while nearly empty. A
+ * bin therefore takes very short items first, except as its first and its last item.
  */
 function fillBins(lengths: Uint32Array, capacity: number, maxItems: number): Uint32Array {
   const binOf = new Uint32Array(lengths.length);

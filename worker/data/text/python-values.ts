@@ -77,7 +77,7 @@ export function checkLength(length: number, kind: 'str' | 'list'): void {
     throw new RangeError('it builds a value that is too large');
 }
 
-/** Joins the items and checks the length after each one, because a short list can hold one long text many times. */
+/** Joins the items. Checks the length limit after each item, because a list can repeat one long text many times. */
 export function join<Item>(items: readonly Item[], separator: string, textOf: (item: Item) => string): string {
   let text = '';
   for (const [at, item] of items.entries()) {

@@ -179,7 +179,6 @@ class RowBuffer {
   }
 }
 
-/** Yields each line, or the whole input. */
 async function* lines(chunks: Chunks, byLine: boolean): AsyncGenerator<RawRow> {
   const buffer = new RowBuffer();
   let line = 1;

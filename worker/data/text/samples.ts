@@ -28,9 +28,9 @@ export interface SampleOptions {
   maxDocuments?: number | undefined;
   /** Selects rows by index. `name` must identify the selection. Default: all. */
   includes?: (row: number) => boolean;
-  /** Whether these rows are held out from a training corpus. Their summary then omits the sample and unused columns. */
+  /** Whether the rows are split off for validation. Their summary then omits the sample and the unused columns. */
   isHeldOut?: boolean;
-  /** For validation data, how many of the selected rows are also trained. Default: none. */
+  /** For validation data, how many of the selected rows also occur in the training data. Default: none. */
   trainedRows?: number;
 }
 
@@ -43,8 +43,8 @@ export function paddedSamples(corpus: Corpus, options: SampleOptions): SequenceD
 }
 
 /**
- * Samples of as many whole sequences as fit. Positions restart at 0 with each sequence. Padding continues the last
- * sequence's positions, so that it does not count as a document. That sequence cannot attend to the padding after it.
+ * Packs as many whole sequences as fit into each sample. Positions restart at 0 with each sequence. Padding continues
+ * the positions of the last sequence, so that it does not count as a document. Causal attention hides the padding.
  */
 export function packedSamples(corpus: Corpus, options: SampleOptions): PackedDataset {
   return packed(corpus, plan(corpus, options), options);
@@ -77,7 +77,7 @@ function packed(corpus: Corpus, { starts, lengths, sampleEnds }: PackingPlan, op
 
 export type SampleShape = Pick<SampleOptions, 'sequenceLength' | 'maxDocuments'>;
 
-/** The shape that suits these rows in packed samples. Its length is from `options.sequenceLength` to `maxLength`. */
+/** Chooses `sequenceLength` and `maxDocuments` for packing. The length may grow up to `maxLength`. */
 export function packedShape(corpus: Corpus, options: SampleOptions, maxLength: number): SampleShape {
   if (corpus.formats[0] === 'preference')
     return { sequenceLength: options.sequenceLength, maxDocuments: pairPlan(corpus, options).maxDocuments };
@@ -104,7 +104,7 @@ export function concatenatedSamples(corpus: Corpus, options: SampleOptions): Seq
 
 export interface Classes {
   names: readonly string[];
-  /** An index into `names` for each of `corpus.labels`, or -1 to drop its rows as unlabelled. */
+  /** For each of `corpus.labels`, its index in `names`. With -1, the rows with that label are dropped. */
   classOf: readonly number[];
   warning?: string | undefined;
 }
@@ -198,7 +198,7 @@ function reported<Plan extends PackingPlan>(corpus: Corpus, options: SampleOptio
 
 const count = (number: number, noun: string) => `${formatInteger(number)} ${noun}${number === 1 ? '' : 's'}`;
 
-/** Tells the user what became of the rows. Throws ProgramError if none is left. */
+/** Records a summary of the kept, truncated and dropped rows. Throws ProgramError if no row is left. */
 function report(
   corpus: Corpus,
   options: SampleOptions,
@@ -263,14 +263,14 @@ function report(
 
 const maxShownCharacters = 400;
 
-/** The text of a row as a JSON string, with its labels in ⟦brackets⟧. Long runs lose their middle. */
+/** Formats a row as a JSON string, with its labelled tokens in ⟦brackets⟧. Long passages are abridged. */
 function marked(tokens: Uint32Array, tokenizer: Tokenizer): string {
   const ids = Array.from(tokens, idOf);
   const isLabel = (at: number) => at > 0 && tokens[at]! >= labelBit;
   const runs: string[] = [];
   for (let end = 1, shown = 0; end <= ids.length && runs.length < 8; end++) {
     if (end < ids.length && isLabel(end) === isLabel(end - 1)) continue;
-    // Each run is decoded together with all tokens before it, because SentencePiece strips a leading space.
+    // Decode from the start of the row, because SentencePiece strips the leading space of whatever it decodes.
     const text = tokenizer.decode(ids.slice(0, end));
     let run = text.slice(shown);
     if (run.length > maxShownCharacters)

@@ -29,7 +29,7 @@ export function tokenCacheDirectory(env: Readonly<Record<string, string | undefi
 export const entryFiles = ['tokens.bin', 'rows.bin', 'corpus.json'] as const;
 export const manifestName = 'manifest.json';
 
-/** Lets another pod verify its copy of an entry. Unlike the entry's key, `id` is the same in all pods. */
+/** Lets a pod verify its copy of a cache entry. `id` is the same in all pods, unlike the local cache key. */
 export const tokenManifest = z.object({
   id: z.string(),
   files: z

@@ -22,7 +22,7 @@ export interface TokenDatasetOptions extends FileOptions {
   dtype: 'uint8' | 'uint16' | 'uint32';
 }
 
-/** Samples are limited, because an epoch's order takes four bytes per sample and a server can report any file size. */
+/** Limits the number of samples. An epoch's order takes four bytes per sample, and a server can claim any file size. */
 const maxSamples = 2 ** 28;
 
 /**

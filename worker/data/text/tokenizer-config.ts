@@ -42,7 +42,7 @@ export interface TokenizerConfig {
 }
 
 interface TokenizerClass {
-  /** Whether the class can use the vocabulary of a file. Otherwise the file's own steps remain. */
+  /** Whether this tokenizer class can use the file's vocabulary. If not, the steps in tokenizer.json are kept. */
   suits: (json: TokenizerJson) => boolean;
   /** The defaults of the special tokens. */
   tokens: Readonly<Record<string, string>>;
@@ -202,7 +202,7 @@ function addedTokens(json: TokenizerJson, config: TokenizerConfig): TokenizerJso
     if (content !== '') added.set(content, { ...token, id: known ?? nextId++ });
   };
   if (classOf(json, config) === undefined) json.added_tokens.forEach(add);
-  // An object lists integer keys in ascending order.
+  // This adds the tokens in the order of their ids, because an object lists integer keys in ascending order.
   Object.values(byId as Record<string, AddedToken>).forEach(add);
   for (const token of specials) if (!added.has(token.content)) add(token);
   return [...added.values()];

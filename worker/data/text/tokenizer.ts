@@ -74,11 +74,11 @@ export interface TokenizerSource {
   config: TokenizerConfig | undefined;
   /** The special tokens that no other text can produce, by id. */
   specials: ReadonlyMap<number, string>;
-  /** Matches before each special token that does not affect the text before it. A text can be split at a match. */
+  /** Matches the positions, just before special tokens, at which a text can be split without changing its tokens. */
   boundary: RegExp;
 }
 
-/** Keyed by `encode`, which a copy of a tokenizer shares unless it encodes differently. */
+/** Keyed by the `encode` function, so that a copy such as `{ ...tokenizer }` is found too. */
 const sources = new WeakMap<object, TokenizerSource>();
 
 /** The source of a tokenizer that Hayate has loaded, or undefined for a program's own tokenizer. */
@@ -172,7 +172,7 @@ export async function parseTokenizer(
   }
   registerInput('tokenizer', () => [...vocabulary].sort(([, a], [, b]) => a - b));
   const encode: Tokenizer['encode'] = (input, { addSpecialTokens = true } = {}) => {
-    // The library ignores `single_word`, with which Python's tokenizers does not recognize a token within a word.
+    // Refuse a `single_word` token inside a word. Python's tokenizers does not match it there, but this library would.
     const [embedded] = embeddedWord?.exec(input) ?? [];
     if (embedded !== undefined)
       throw new Error(`the token in ${textOf(embedded)} is part of a word; turn off its single_word in the tokenizer`);

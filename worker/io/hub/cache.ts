@@ -20,7 +20,7 @@ export interface HubFile {
   oid: string;
 }
 
-/** huggingface_hub ignores this folder of a repository, and deletes it with the repository. */
+/** Hayate's own folder in a cached repository. huggingface_hub ignores the folder, but deletes it with the rest. */
 const notesFolder = '.hayate';
 
 /**
@@ -60,8 +60,8 @@ export class HubCache {
   }
 
   /**
-   * Verifies and adds a file, and returns its path. Of the processes that share the cache, only one downloads a file,
-   * and none does if another commit has the same file.
+   * Verifies and adds a file, and returns its path. Only one of the processes that share the cache downloads the file.
+   * There is no download if another cached commit has the same file.
    * @param download writes the file to a path
    * @param onVerifying called repeatedly while the download is hashed
    */

@@ -75,7 +75,7 @@ export class HubClient {
     return this.#open(`${kinds[this.#kind].urlPrefix}${this.#name}/resolve/${encoded}`, warn);
   }
 
-  /** Resolves a revision of a dataset, and lists all its files. It retries, since no cache could answer instead. */
+  /** Resolves a revision of a dataset, and lists all its files. It retries, because datasets have no local cache. */
   async listDataset(revision: string, warn: (message: string) => void): Promise<{ commit: string; names: string[] }> {
     const file = this.#open(this.#apiPath('revision', revision), warn);
     try {
@@ -89,9 +89,9 @@ export class HubClient {
   }
 
   /**
-   * Resolves a revision of a model, and lists the files in its root. It gives up quickly, so that the cache can answer.
-   * @param waits whether to wait for the end of a rate limit, which the ranks of a large job reach together, and in a
-   * worker also for the end of a short outage
+   * Resolves a revision of a model, and lists the files in its root.
+   * @param waits whether to wait out a rate limit and, in a worker, a short outage. Otherwise the call fails quickly,
+   *   so that the caller can use the cache.
    */
   async listModel(revision: string, waits: boolean): Promise<{ commit: string; files: HubFile[] }> {
     const retries = waits ? rateLimitRetries : 0;
@@ -173,7 +173,7 @@ export class HubClient {
     }
   }
 
-  /** Explains a refused download as a gated model, whose files anyone may list. Other errors are rethrown unchanged. */
+  /** Turns a 401 or 403 on a download into an error that says the model is gated. Rethrows other errors. */
   #throwIfGated(error: unknown): never {
     if (!(error instanceof HttpStatusError && [401, 403].includes(error.status))) throw error;
     throw this.#denied(`is gated; request access at ${this.#endpoint}/${this.#name}`);
@@ -221,7 +221,7 @@ export class HubClient {
       throw new DataUnavailableError(`${this.#name} is not in the cache, and ${why}; ${advice}`, { cause, isOutage });
     }
     if (waitMs > 0) {
-      // This logs to the console, which works on every thread, because a model is also opened outside of `data`.
+      // Log to the console and not to the data scope, because a model can also be opened outside of `data`.
       console.error(`waiting ${waitMs / 1000} s for the rate limit of ${this.#endpoint}; ${this.#limitAdvice}`);
       await sleep(waitMs);
       return await this.#get(route, revision, schema, retries - 1);

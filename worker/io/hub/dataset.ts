@@ -29,8 +29,8 @@ export function openDatasetFile(location: string, env: Env, warn: Warn): HttpFil
 }
 
 /**
- * Returns a function that expands the glob of an `hf://` location, and replaces its branch or tag by the job's commit.
- * It asks the Hub once per dataset and revision.
+ * Returns a function that expands the glob of an `hf://` location, and pins its branch or tag to the job's commit. The
+ * function queries the Hub once per dataset and revision.
  */
 export function datasetResolver(env: Env, pin: PinRevision, warn: Warn) {
   const listPinned = (repository: string, revision: string) => {

@@ -2,15 +2,15 @@ import { randomUUID } from 'node:crypto';
 import { BroadcastChannel, getEnvironmentData, setEnvironmentData, type Worker } from 'node:worker_threads';
 
 /*
- * Every thread of every rank and attempt opens a program's models and datasets, and all must see the same files. So a
- * thread asks its main thread, which has the answers of rank/start/rank0.ts. The channel is ambient, because a program
- * calls `fromPretrained` without a context.
+ * Lets any thread ask rank 0 which files to use, so that all threads, ranks and attempts see the same models and
+ * datasets. A request goes to the process's main thread, which answers through rank/start/rank0.ts. The channel is
+ * global to the thread, because a program calls `fromPretrained` without a context.
  */
 
 /** What rank 0 decides for a job. */
 export interface Rank0Questions {
   /**
-   * Returns the job's commit for a revision, or undefined if the job has none yet and the caller proposes none.
+   * Returns the commit that the job has pinned a revision to. If there is none yet, pins and returns `proposed`.
    * @param revision `owner/name@branch`, or `datasets/owner/name@branch`
    */
   pinRevision: (revision: string, proposed: string | undefined) => Promise<string | undefined>;
@@ -22,9 +22,9 @@ export interface Rank0Questions {
 
 /** How a thread shares the entries of its token cache with the job. See rank/start/tokens.ts. */
 export interface TokenQuestions {
-  /** Resolves once rank 0 has the entry, or has opened its data without it. */
+  /** Resolves once rank 0 has the cache entry `id`, or has finished opening its data without that entry. */
   awaitTokens: (id: string) => Promise<undefined>;
-  /** Fills the folder with a verified copy, and returns its source. Undefined if the caller must tokenize. */
+  /** Copies the cache entry into `folder`, and says where it came from. Undefined if the caller must tokenize. */
   fetchTokens: (id: string, folder: string) => Promise<string | undefined>;
   /** Lets rank 0 serve and store the complete entry in the folder. */
   offerTokens: (id: string, folder: string) => Promise<undefined>;
@@ -45,7 +45,7 @@ function answeringChannel(answers: Partial<Questions>): BroadcastChannel {
   channel.unref();
   channel.addEventListener('message', (event) => {
     const { replyTo, question, parameters } = (event as MessageEvent).data as Request;
-    // If an answer fails, so does the attempt, which ends the thread.
+    // Ignore a rejection. It also fails the attempt, which ends the thread that is waiting for the reply.
     Promise.resolve(answers[question]?.(...parameters)).then(
       (answer) => {
         const reply = new BroadcastChannel(replyTo);
@@ -58,12 +58,12 @@ function answeringChannel(answers: Partial<Questions>): BroadcastChannel {
   return channel;
 }
 
-/** Answers the questions of this thread, and of those that it starts. */
+/** Answers the `askRank0` calls of this thread and of its child threads. */
 export function answerOwnQuestions(answers: Partial<Questions>): void {
   setEnvironmentData(channelKey, answeringChannel(answers).name);
 }
 
-/** Starts a thread, and until it exits answers its questions and the questions of the threads that it starts. */
+/** Starts a thread. Until it exits, answers the `askRank0` calls of that thread and of its child threads. */
 export function answeringQuestions(answers: Partial<Questions>, start: () => Worker): Worker {
   const channel = answeringChannel(answers);
   // A thread inherits a copy of the environment data.

@@ -1,8 +1,8 @@
 import { askRank0, type Rank0Questions } from './rank0.ts';
 
 /*
- * A branch on the Hub may move while a job runs. So each thread proposes the commit that it finds to rank 0, where the
- * job's first proposal wins.
+ * Pins each Hub revision to one commit per job, because a branch may move while the job runs. Each thread resolves the
+ * revision and proposes its commit to rank 0, which keeps the first proposal.
  */
 
 export type PinRevision = Rank0Questions['pinRevision'];
@@ -10,9 +10,9 @@ export type PinRevision = Rank0Questions['pinRevision'];
 export const isCommit = (revision: string) => /^[0-9a-f]{40}$/.test(revision);
 
 /**
- * Opens the commit that the job has resolved a revision to, even if the revision has since moved or was deleted.
+ * Opens the commit that the job has pinned a revision to, even if the revision has since moved or was deleted.
  * @param repository `owner/name`, or `datasets/owner/name`
- * @param open its second argument is the commit that the revision has moved to, if any
+ * @param open gets as `movedTo` the revision's current commit, if that differs from the pinned commit
  */
 export async function openPinned<T>(
   repository: string,
@@ -28,6 +28,6 @@ export async function openPinned<T>(
   return await (pinned === undefined || pinned === current ? opening : open(pinned, current));
 }
 
-/** Outside a job, as in `hayate validate`, the proposal always wins. */
+/** Asks rank 0 for the job's commit. Outside a job, as in `hayate validate`, returns the proposed commit. */
 export const pinRevision: PinRevision = async (revision, proposed) =>
   (await askRank0('pinRevision', revision, proposed)) ?? proposed;

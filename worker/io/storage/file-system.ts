@@ -28,11 +28,10 @@ const readFlags = constants.O_RDONLY | constants.O_NONBLOCK;
 const maxCallBytes = 8 << 20;
 const maxUnsyncedBytes = 256 << 20;
 
-/** A timeout is not retried: the call cannot be cancelled, and each retry would block another libuv thread. */
+/** The errors that are retried. A timeout is not: the hung call keeps its libuv thread, and so would each retry. */
 const transientCodes = new Set(['EIO', 'ESTALE', 'EAGAIN', 'EBUSY', 'EINTR', 'EMFILE', 'ENFILE', 'ENOTCONN']);
 const maxTries = 5;
 
-/** Storage on a local or network file system. */
 export class FileSystemStorage implements Storage {
   readonly #options: StorageOptions;
   readonly #calls: SystemCalls;
@@ -172,7 +171,7 @@ export class FileSystemStorage implements Storage {
   async #withHandle<T>(file: string, flags: number, use: (handle: FileHandle) => Promise<T>): Promise<T> {
     const handle = await this.#timed(this.#calls.open(file, flags, 0o644));
     const result = await use(handle).catch((error: unknown) => {
-      // The close is not awaited, because it would wait for a call that hangs.
+      // Do not await the close. If the error was a timeout, the close would wait for the hung call.
       handle.close().catch(() => {});
       throw error;
     });

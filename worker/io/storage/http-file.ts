@@ -16,7 +16,7 @@ export interface RetryPolicy {
   random: () => number;
 }
 
-/** Retries avoid Math.random, which is seeded while a program runs, possibly even while this module is loaded. */
+/** Random numbers for the retry jitter. Math.random is avoided, because it is seeded while a program runs. */
 const unseeded = () => crypto.getRandomValues(new Uint32Array(1))[0]! / 2 ** 32;
 export const defaultRetry: RetryPolicy = { attempts: 8, backoffMs: 250, timeoutMs: 15_000, random: unseeded };
 const maxRetryAfterMs = 30_000;
@@ -153,8 +153,8 @@ export class HttpFile {
   }
 
   /**
-   * Requests the target of the last redirect directly, because the Hub limits the requests that it redirects to its
-   * CDN. If that signed URL has expired or is valid for one range only, the file's own URL gives a new one.
+   * Sends the request directly to the last redirect target, because the Hub rate-limits redirects to its CDN. If that
+   * signed URL fails, for example because it has expired, requests the file's own URL again.
    */
   async #get(requests: TimedRequests, headers: Headers): Promise<HttpResponse> {
     let response = this.#redirect && (await requests.get(this.#url, headers, this.#redirect));
@@ -163,7 +163,7 @@ export class HttpFile {
     return response;
   }
 
-  /** Returns the file offset of the response body. Only a ProgramError is permanent. */
+  /** Checks a response, and returns the file offset of its body. Any error other than a ProgramError is retried. */
   #accept({ status, headers }: HttpResponse, offset: number): number {
     if (isTransientStatus(status)) throw new Error(`HTTP ${status}`);
     if (![200, 206, 416].includes(status)) throw new HttpStatusError(this.name, status);

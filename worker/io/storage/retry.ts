@@ -5,8 +5,8 @@ export async function enforceDeadline<T>(operation: Promise<T>, timeoutMs: () =>
   const expired = Promise.withResolvers<never>();
   let waitedMs = 0;
   let timer: NodeJS.Timeout | undefined;
-  // After a process was paused, e.g. by SIGSTOP, one long timer would fire at once and blame the storage. With timers
-  // of at most a second, a pause counts as only one of them.
+  // Count the time in ticks of at most a second, so that a pause of the process (SIGSTOP) counts as only one tick. A
+  // single long timer would fire right after the pause, and blame the storage.
   const tick = () => {
     const intervalMs = Math.min(timeoutMs() - waitedMs, 1000);
     if (intervalMs <= 0) {

@@ -101,7 +101,7 @@ async function createHandler(): Promise<Pick<NodeHttpHandler, 'handle'>> {
 
 const errnoCodes: Readonly<Record<string, string>> = { NoSuchKey: 'ENOENT', NotFound: 'ENOENT' };
 const errnoCodesByStatus: Readonly<Record<number, string>> = { 401: 'EACCES', 403: 'EACCES', 507: 'ENOSPC' };
-/** Transient errors by name, as CompleteMultipartUpload may report one with status 200. The last two come from STS. */
+/** Transient errors of S3 and STS. They are matched by name, since CompleteMultipartUpload can fail with status 200. */
 const transientNames = new Set([
   'RequestTimeout',
   'RequestTimeTooSkewed',

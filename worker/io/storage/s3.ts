@@ -117,7 +117,7 @@ export class S3Storage implements Storage {
     return keys.map((key) => key.slice(Prefix.length));
   }
 
-  /** One page of 1,000 uploads is enough, since every attempt and every checkpoint cleans up. */
+  /** Aborts unfinished multipart uploads. It lists only the first 1,000, since cleanup runs at every checkpoint. */
   async #abortUploads(directory: string, recursive: boolean): Promise<void> {
     const { Bucket, Key: Prefix } = parseS3(joinLocation(directory, '/'));
     const page = await this.#requests.send(directory, (s3, options) =>

@@ -25,7 +25,7 @@ export class StorageError extends Error {
   }
 }
 
-/** Wraps an error of a Storage operation in a StorageError with advice. `setting` selects the directory. */
+/** Wraps an error in a StorageError with advice. `setting` is the option that the user set the directory with. */
 export function storageError(
   directory: string,
   action: string,

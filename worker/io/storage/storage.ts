@@ -42,7 +42,7 @@ export interface Storage {
   freeBytes(directory: string): Promise<number>;
 }
 
-/** What a rank needs for its shards of a checkpoint. Rank 0 can provide it to ranks that lack its volume. */
+/** The file operations for a rank's checkpoint shards. Rank 0 can serve them to ranks that lack its volume. */
 export type FileAccess = Pick<Storage, 'stat' | 'read' | 'write'>;
 
 export interface StorageOptions {

@@ -54,14 +54,14 @@ import {
   shardPattern,
 } from './safetensors-format.ts';
 
-/** Whether an export replaces or removes this file. transformers might otherwise load an old adapter instead. */
+/** Whether an export replaces or removes this old file. If an old adapter stayed, transformers might load it. */
 export function isReplaced(name: string): boolean {
   return (
     /^(adapter_|base_)?(config\.json|model\.safetensors)$/.test(name) || name === indexName || shardPattern.test(name)
   );
 }
 
-/** Whether `folder` holds a base model that `model` needs, because `model` is an adapter or lacks some weights. */
+/** Whether `folder` holds the base model that `model` depends on, as an adapter or for weights that it lacks. */
 export function holdsBaseModel(folder: string, { layers: { pretrained }, base: referenced }: TrainedModel): boolean {
   const isPartial = pretrained !== undefined && (pretrained.adapterConfig !== undefined || copiesTensors(pretrained));
   const base = referenced?.location ?? (isPartial ? pretrained?.source?.name : undefined);
@@ -99,7 +99,7 @@ export async function huggingFaceFormat(model: TrainedModel, given: HuggingFaceO
   const options = { ...given, dtype, keepsDtypes, convertsCopies: given.dtype !== undefined && !keepsDtypes };
   const isAdapter = exportsAdapter(pretrained) && !given.merge;
   const copies = Object.entries(pretrained.files)
-    // A checkpoint from elsewhere must not write other files, such as code, or unpack to any size.
+    // The checkpoint may be untrusted, so allow only known file names and limit the unpacked size.
     .filter(([name]) => copiedFiles.includes(name))
     .map(([name, packed]) => ({
       name,
@@ -127,24 +127,24 @@ const floatSetting =
 function jsonFile(name: string, value: unknown): ModelFile {
   const withFloats = (setting: string, key: string) =>
     floatSetting.test(key) ? setting.replaceAll(/ -?\d+(?=,?$)/gm, '$&.0') : setting;
-  // A setting is the rest of its line, or the numbers with which a list begins.
+  // The pattern matches a key with the rest of its line, or with the leading numbers of a list.
   const text = JSON.stringify(value, null, 2).replaceAll(/^ +"(\w+)": (\[[^\]{"]*|.*)/gm, withFloats);
   return { name, content: [Buffer.from(`${text}\n`)] };
 }
 
-/** The base model's usual dtype. If its files were not listed, as for a checkpoint of 0.5, the config names it. */
+/** The base model's main dtype. A checkpoint of Hayate 0.5 lists no dtypes, so the config is the fallback. */
 function baseDtypeOf({ dtypes: listed, config }: PretrainedInfo): Dtype | undefined {
   const text = textConfig(config);
   const named = lineageOf(config).dtype ?? config['dtype'] ?? text['dtype'] ?? text['torch_dtype'];
   return listed?.usual ?? dtypes.find((dtype) => dtype === named);
 }
 
-/** The origin of a weight's present values, which alone decides what each kind of export does with the weight. */
+/** Returns a function that tells where a weight's current values come from. This decides how the weight is exported. */
 function originIn({ frozen, base }: TrainedModel): (mapping: WeightMapping) => Origin | 'trained' {
   const referenced = new Set(namesOf(base?.tensors ?? []));
   return (mapping) => {
     if (!frozen?.has(mapping.name)) return 'trained';
-    // A checkpoint that refers to its base model stores only the frozen weights that differ from the base model.
+    // If the checkpoint refers to its base model but stores a frozen weight itself, an adapter has changed that weight.
     const isStored = referenced.size > 0 && !referenced.has(mapping.name);
     return isStored && originOf(mapping) === 'base' ? 'adapter' : originOf(mapping);
   };
@@ -164,12 +164,12 @@ async function adapterFiles(model: TrainedModel, pretrained: PretrainedInfo, opt
   const keyInAdapter = peftKeys(weights);
   const entries: ModelTensor[] = [];
   for (const mapping of weights.filter((each) => each.role !== 'backbone' || origin(each) !== 'base')) {
-    // A checkpoint of 0.5 has no adapterKeys for frozen weights.
+    // A checkpoint of Hayate 0.5 has no adapterKeys for frozen weights.
     const parameters = mapping.adapterKeys ?? mapping.keys.map(parameterOfSavedKey);
     const keys = mapping.role === 'adapter' ? parameters : parameters.map(keyInAdapter);
     const stored = tensors.get(mapping.name)!;
     entries.push(...(await toStateDict({ ...mapping, keys }, stored)));
-    // PEFT also looks for the tied head's copy of a saved embedding.
+    // If a saved embedding is tied to the output head, PEFT also expects it under the head's key.
     const isSharedWithHead = adapterConfig!['ensure_weight_tying'] && mapping.tiedKey !== undefined;
     if (isSharedWithHead) entries.push({ ...stored, name: 'lm_head.weight' });
   }
@@ -180,7 +180,7 @@ async function adapterFiles(model: TrainedModel, pretrained: PretrainedInfo, opt
   return [
     // The adapter is a single file, because PEFT cannot read shards.
     safetensorsFile('adapter_model.safetensors', stateDict, { format: 'pt' }, options),
-    // transformers would take an adapter's folder for a full model if it had a config.json.
+    // Not named config.json, because transformers would then take the adapter's folder for a full model.
     jsonFile('base_config.json', withLineage(config, { ...lineageOf(config), quantization, baseFiles })),
     jsonFile('adapter_config.json', exportedAdapterConfig(pretrained)),
   ];
@@ -196,7 +196,7 @@ function peftKeys(weights: readonly WeightMapping[]): (parameter: string) => str
   return (parameter) => {
     let module = moduleOfParameter(parameter);
     const name = parameter.slice(module.length);
-    // Experts are wrapped once for each of their two parameters.
+    // This is a loop, because PEFT wraps a module of experts twice: once for each of its two parameters.
     while (wrappers.has(module)) module += `.${wrappers.get(module)}`;
     return module + name;
   };
@@ -209,8 +209,8 @@ function carriedTensors({ layers, tensors }: TrainedModel): ModelTensor[] {
 async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, options: ResolvedOptions) {
   const { dtype, keepsDtypes } = options;
   const weights = pretrained.weights.filter(({ isReference }) => !isReference);
-  // The base model is opened now, so that a failure comes before any file is replaced. DPO's reference model is not
-  // exported, so it needs no base model.
+  // Open the base model now, so that a failure comes before any file is replaced. Skip it if only DPO's reference model
+  // needs it, since that model is not exported.
   const referenced = new Set(namesOf(model.base?.tensors ?? []));
   const baseFiles = weights.some(({ name }) => referenced.has(name)) ? await model.base!.open() : [];
   const adapters = Map.groupBy(weights, ({ adapts }) => adapts);
@@ -218,7 +218,7 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
     referenced.has(name) && quantized === undefined && !adapters.has(name);
   const packed = options.convertsCopies ? undefined : packedExperts(pretrained, baseFiles, weights.filter(isUnchanged));
   const origin = originIn(model);
-  // The weights of the base model may have been trained by an earlier stage.
+  // If the base model is an earlier job's export, its weights count as trained.
   const isOfEarlierJob = lineageOf(pretrained.config).dtype !== undefined;
 
   const stateDict: ExportedTensor[] = [...(packed?.values() ?? [])].flat().map((copyOf) => ({ ...copyOf, copyOf }));
@@ -246,8 +246,8 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
 }
 
 /**
- * The codes and the scales of the weights in MXFP4, by the name of each weight. Undefined if there are none, or if one
- * of them has changed: readers expect one format for all experts, and quantizing again would erase most of an update.
+ * The base model's MXFP4 codes and scales, by weight name. Undefined if there are none, or if any MXFP4 weight changed.
+ * Readers expect one format for all experts, and quantizing a changed weight would erase most of its update.
  */
 function packedExperts(info: PretrainedInfo, base: readonly FileTensor[], unchanged: readonly WeightMapping[]) {
   const { files } = new StateDict(info, base, new TensorTable(base));
@@ -260,7 +260,7 @@ function packedExperts(info: PretrainedInfo, base: readonly FileTensor[], unchan
 /** The dtype of a weight in the base model's files, if it differs from the usual dtype there. */
 async function unusualDtypeOf(info: PretrainedInfo, weight: ModelTensor, isTrained: boolean) {
   if (info.dtypes !== undefined) return info.dtypes.others[weight.name];
-  // A checkpoint of 0.5 records no dtypes. Its models keep only vectors in float32, which their values reveal.
+  // A checkpoint of Hayate 0.5 records no dtypes. Only vectors can be float32, and their values show whether they are.
   const dtype = baseDtypeOf(info)!;
   if (isTrained || weight.shape.length > 1 || dtype === 'float32') return undefined;
   const values = await loadTensor(weight);
@@ -271,7 +271,7 @@ async function unusualDtypeOf(info: PretrainedInfo, weight: ModelTensor, isTrain
 
 /**
  * The entries of a weight, with their low-rank updates or the rows of trainable tokens.
- * @param adapters by what they adapt
+ * @param adapters keyed by the weight that they adapt
  */
 function withAdapters(
   mapping: WeightMapping,
@@ -284,7 +284,7 @@ function withAdapters(
   const lowRankOf = (adapter: readonly WeightMapping[]): LowRank => {
     const [a, b] = adapter.map(({ name }) => tensors.get(name)!) as [ModelTensor, ModelTensor];
     const scale = adapter[0]!.scale ?? usualScale;
-    // The adapters of experts and routers have the output axis first, and embeddings and Conv1D the input axis.
+    // Return the update in the axis order of the exported entry. Embeddings and Conv1D have the input axis first.
     if (adapter[0]!.layout !== 'transposed') return { left: b, right: a, scale };
     if (mapping.layout !== 'transposed') return { left: a, right: b, scale };
     return transposedUpdate({ left: a, right: b, scale });
@@ -312,10 +312,10 @@ function transposedUpdate({ left, right, scale }: LowRank): LowRank {
 }
 
 /**
- * The tensors that training does not use, such as those for images. They stay in the files of the base model, and are
- * in no checkpoint. They keep their bytes, unless they are quantized, the adapter changes them, or the user has asked
- * for another dtype.
- * @returns also the original dtypes of the changed tensors, which an export of a later stage restores
+ * The tensors that training does not use, such as a vision tower. They are in no checkpoint, and are read from the base
+ * model's files. A tensor is copied byte for byte, unless it is quantized, the adapter changes it, or the user has
+ * asked for another dtype.
+ * @returns the tensors, and the original dtypes of the changed tensors, so that a later job's export can restore them
  */
 async function copiedTensors(model: TrainedModel, { keepsDtypes, convertsCopies, onDownload }: ResolvedOptions) {
   const pretrained = model.layers.pretrained!;

@@ -73,7 +73,7 @@ export function publicRecipe(pretrained: PretrainedInfo | undefined, history: Hi
 export function modelCard(pretrained: PretrainedInfo, history: History | undefined, { merge = false } = {}): string {
   const isAdapter = exportsAdapter(pretrained) && !merge;
   const recipe = publicRecipe(pretrained, history);
-  // The adapter of an earlier job's model does not fit the model on the Hub that the job started from.
+  // An adapter that was trained on an earlier job's export must not name the Hub model as its base.
   const fitsHubModel = !isAdapter || pretrained.source?.commit !== undefined;
   const base = fitsHubModel ? hubBaseOf(pretrained)?.name : undefined;
   const metadata = {

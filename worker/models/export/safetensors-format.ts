@@ -106,8 +106,8 @@ export function shardedSafetensors(
 type TypedTensor = ExportedTensor & { exportDtype: Dtype };
 
 /**
- * A range of a tensor, about one chunk large. With an update, the range has whole rows of the matrix that starts at
- * `offset`. For a tensor with `copyOf`, the range counts bytes instead of elements.
+ * A range of a tensor, about the size of one chunk. If `update` is set, the range covers whole rows of one matrix,
+ * which starts at `offset`. If the tensor has `copyOf`, the range counts bytes instead of elements.
  */
 interface Part extends ElementRange {
   tensor: TypedTensor;
@@ -133,12 +133,12 @@ async function* storedValues(tensors: readonly TypedTensor[]): AsyncIterable<Uin
   using borrowed = new DisposableStack();
   const buffers: SharedArrayBuffer[] = [];
   const bufferOf = (slot: number) => (buffers[slot] ??= borrowed.use(borrowShared(bufferBytes)).buffer);
-  // Besides the parts that threads compute, one is being read and one written.
+  // One buffer per pool thread, plus one for the part that is being read and one for the part being written.
   const slots = poolFor(totalBytes(tensors)).threads + 2;
   yield* mapInOrder(parts, slots, (part, slot) => encode(part, bufferOf(slot)));
 }
 
-/** Encodes a part into `buffer`, and returns its bytes. bfloat16 values are widened only within the CPU's cache. */
+/** Encodes a part into `buffer`, and returns its bytes. */
 async function encode(part: Part, buffer: SharedArrayBuffer): Promise<Uint8Array> {
   const { tensor, offset, first, end } = part;
   const { name, exportDtype: dtype, isTrained, copyOf, mayBeInfinite } = tensor;

@@ -20,7 +20,7 @@ import { indexName, type SafetensorsOptions, safetensorsFile } from './safetenso
 /** `tfjs` is for `tf.loadLayersModel`, and `page` is the HTML report. */
 export type ModelFormat = 'tfjs' | 'safetensors' | 'huggingface' | 'page';
 
-/** A Hugging Face model is exported only in its own format, which with LoRA does not repeat the frozen weights. */
+/** A Hugging Face model is exported only in Hugging Face format. With LoRA, that format omits the frozen weights. */
 export function defaultFormats({ layers }: TrainedModel): ModelFormat[] {
   return exportProblem(layers) === undefined ? ['huggingface'] : ['tfjs', 'safetensors'];
 }

@@ -17,7 +17,7 @@ export interface WeightMatch {
   missingFrozen: readonly string[];
   /** Weights in the file that the model does not have. */
   unused: readonly string[];
-  /** The subset of `matched` that the files of a Hugging Face model determine without any adapter. */
+  /** The subset of `matched` that comes from a Hugging Face base model, unchanged by any adapter. */
   ofBaseModel?: readonly string[];
   /** Names the source in messages, if it has a better name than its location. */
   origin?: string;
@@ -68,11 +68,10 @@ export function matchWeights(
   return result;
 }
 
-/** What the user is told about a match. */
 export interface MatchSummary {
   messages: readonly string[];
   isPoor: boolean;
-  /** The frozen weights that were not read, since they go from the base model straight to the device. */
+  /** The frozen weights that were not read here, since they go from the base model's files straight to the device. */
   referenced: readonly string[];
 }
 

@@ -9,7 +9,7 @@ import { textOf } from '../../errors/program-error.ts';
 import type { ModelMetadata } from '../../graph/saved-model.ts';
 import type { Preprocessing } from '../../program/pixels.ts';
 
-/** A row's cells by column. This is not a `Record`, because TypeScript does not assign an interface to one. */
+/** A row's cells by column. `Record` is avoided, because a row that is typed as an interface would not match it. */
 type RowOf<Row> = object & { [Column in keyof Row]: string | number | boolean | null | undefined };
 
 /** The result of {@link loadModel}. */
@@ -77,7 +77,7 @@ function valuesOf(sample: unknown, index: number, size: number, csv: CsvEncoding
   try {
     const isList = Array.isArray(sample) || ArrayBuffer.isView(sample);
     if (csv === undefined && !isList) throw new TypeError('it is not a list of numbers');
-    // A list is refused, because a row's raw values can have the length of the model's input and would skip scaling.
+    // For CSV data, refuse a list of numbers. It could be a row's raw values, which would then not be scaled.
     if (csv !== undefined && (isList || !isObject(sample)))
       throw new TypeError(`it must be a row with the columns ${csv.features.map(({ name }) => name).join(', ')}`);
     const values = csv ? encodeFeatures(sample as Cells, csv) : Array.from(sample as ArrayLike<number>);

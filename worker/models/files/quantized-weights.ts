@@ -14,7 +14,7 @@ import { inParts, transposed } from './weight-edits.ts';
  */
 
 /**
- * Calls `match` with the shapes of the matrices, and marks what it finds for them to be quantized.
+ * Matches quantized weights by their unquantized shapes, and marks the matched tensors for quantization.
  * @param shapes see {@link quantizedShapes}
  */
 export function matchQuantized(

@@ -18,7 +18,6 @@ import { StorageError } from '../../io/storage/storage-error.ts';
 import type { BaseWeights, TrainedModel } from './layers-format.ts';
 import type { ModelTensor, StreamedTensor } from './source-tensor.ts';
 
-/** The model in a checkpoint. */
 export interface CheckpointModel {
   jobUid: string;
   step: number;

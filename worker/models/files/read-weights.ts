@@ -78,7 +78,7 @@ export const isFloatType = (dtype: string): dtype is FloatType => floatTypes.inc
 /** The limit of the safetensors format. */
 const maxHeaderBytes = 100_000_000;
 const maxManifestBytes = 32 << 20;
-/** Tensors are limited, because every shard of an index may be a link to the same large header. */
+/** Limits the number of tensors, because all shards of an index could be links to one file with a huge header. */
 const maxTensors = 200_000;
 /** Headers are read concurrently, because each takes two round trips on the Hub or in S3. */
 const concurrentHeaders = 4;

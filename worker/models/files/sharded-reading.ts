@@ -8,13 +8,14 @@ import type { HostTensor, Shard } from '../../graph/saved-model.ts';
 import { bfloat16ReaderOf, readTensor, type SourceTensor } from './source-tensor.ts';
 
 /**
- * The ranks divide the reading of sharded initial weights by position in the files, and not by which rank holds a
- * value. Each rank thus reads about its share of the bytes in a few large requests, whatever the layout of the files. A
- * rank has several reads in progress. Its own thread only reads, while the thread pool converts and places the values.
- * Values that are stored in bfloat16 are not widened until they are placed, unless they are quantized.
+ * Loads sharded initial weights. The ranks divide the reading by position in the files, and not by which rank holds a
+ * value. Each rank thus reads its share of the bytes in a few large requests, whatever the layout of the files.
+ *
+ * A rank runs several reads at once, and a thread pool converts the values and copies them to their targets. bfloat16
+ * values are widened only in that copy, unless they are to be quantized.
  */
 
-/** A range of a tensor's stored values. For a transposed tensor, it has whole stored rows and whole NF4 blocks. */
+/** A range of a tensor's stored values. For a transposed tensor, the range covers whole stored rows and NF4 blocks. */
 export interface Read extends ElementRange {
   /** The weights that start from these values. */
   sources: readonly SourceTensor[];
@@ -45,7 +46,7 @@ function rangesOf(group: readonly SourceTensor[], maxElements: number): readonly
   const quantized = group.filter(({ isQuantized }) => isQuantized);
   if (!quantized.every(hasNf4Order)) return [{ first: 0, end: elements }];
   if (transposed === undefined && ranges !== undefined && quantized.length === 0) {
-    // A checkpoint fetches the blocks of one read concurrently.
+    // Group several blocks into one read, because a checkpoint fetches the blocks of a read concurrently.
     const groups = Map.groupBy(ranges(), ({ first }) => Math.floor(first / (4 * maxElements)));
     return [...groups.values()].map((group) => ({ first: group[0]!.first, end: group[group.length - 1]!.end }));
   }
@@ -66,8 +67,8 @@ export interface LoadOptions {
   targets: readonly HostTensor[];
   peers?: Peers | undefined;
   /**
-   * For a load that consists of many calls: its size in float32, which selects the number of threads, and the buffers
-   * of its earlier calls. They are reused, because V8 does not count shared memory and would let new buffers pile up.
+   * State that the calls of one load share. `totalBytes` is the load's size in float32, and sets the number of threads.
+   * `buffers` are reused, because V8 does not count shared memory and would let new buffers pile up.
    */
   series?: { totalBytes: number; buffers: SharedArrayBuffer[] };
 }
@@ -116,14 +117,14 @@ const noop = () => {};
 
 const isBfloat16 = ({ data }: HostTensor) => data instanceof Uint16Array;
 
-/** The part of `target` that a range can be read into directly, if it keeps its order and this rank holds all of it. */
+/** The slice of `target` to read a range into. Undefined if the range is converted, or is partly on another rank. */
 function directTargetOf(source: SourceTensor, target: HostTensor, { first, end }: ElementRange): Floats | undefined {
   const held = rangeOf(target);
   if (source.transposed || source.isQuantized || first < held.first || end > held.end) return undefined;
   return target.data.subarray(first - held.first, end - held.first);
 }
 
-/** Converts the stored `values` from `first` on to pieces of the weight, which are views of `values` or of `data`. */
+/** Transposes or quantizes `values`, which start at element `first`. The results are views of `values` or `data`. */
 async function convert(
   source: SourceTensor,
   values: Floats,

@@ -11,16 +11,16 @@ export interface StreamedTensor extends TensorSpec {
   chunks: ((range?: ElementRange) => AsyncIterable<Float32Array>) & {
     /** A fast path for bfloat16 files. It is attached to `chunks`, so that replacing `chunks` also drops it. */
     readBfloat16?: ReadBfloat16;
-    /** The stack whose matrices these values transpose, if any. Transposing them back then costs nothing. */
+    /** Set if these values are a transposed stack of matrices: the original stack, which saves transposing back. */
     transposeOf?: ModelTensor;
   };
-  /** Set if the tensor is stored in blocks, and returns their ranges. Reading part of a block reads all of it. */
+  /** Set if the tensor is stored in blocks: returns their ranges. A read always fetches whole blocks. */
   ranges?: (() => ElementRange[]) | undefined;
   /** Known for the tensors of a checkpoint. */
   sha256?: string;
-  /** Set if the tensor is computed from values in PyTorch's order. Returns those, which are cheaper to read. */
+  /** Set if the tensor is converted from PyTorch's axis order: returns the unconverted tensor, which reads faster. */
   inPyTorchOrder?: () => Promise<ModelTensor>;
-  /** Set if reading the tensor may download a model, so that one rank should read it for all. */
+  /** Set if reading the tensor may download the base model. One rank should then read the tensor for all ranks. */
   isOfBaseModel?: true;
 }
 
@@ -45,7 +45,7 @@ export type SourceTensor = ModelTensor & {
   transposed?: { outputs: number; inputs: number };
   /** The state holds this matrix in NF4. */
   isQuantized?: boolean;
-  /** Equal for the weights that start from the same stored values, such as those of a model and its reference. */
+  /** Identifies the stored values. Weights with the same id, as in DPO's policy and reference, are read only once. */
   storedAs?: string;
   addend?: ModelTensor | undefined;
   ranges?: StreamedTensor['ranges'];
@@ -59,7 +59,7 @@ export function valuesOf(
   return 'data' in tensor ? [range ? tensor.data.subarray(range.first, range.end) : tensor.data] : tensor.chunks(range);
 }
 
-/** Undefined unless the stored values of a tensor are in bfloat16. */
+/** The fast path that reads a tensor as bfloat16. Undefined if the tensor is not stored in bfloat16. */
 export function bfloat16ReaderOf(source: SourceTensor): ReadBfloat16 | undefined {
   return 'data' in source || source.addend !== undefined ? undefined : source.chunks.readBfloat16;
 }
@@ -79,7 +79,6 @@ export async function readTensor(source: SourceTensor, target: Float32Array, fir
   for await (const chunk of valuesOf(addend, range)) for (const value of chunk) (target[at++] as number) += value;
 }
 
-/** Reads all stored values of a tensor into memory. */
 export async function loadTensor(tensor: ModelTensor): Promise<Float32Array> {
   const values = new Float32Array(elementsOf(tensor.shape));
   await readTensor(tensor, values);

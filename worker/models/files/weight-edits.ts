@@ -32,8 +32,8 @@ export interface LowRank {
 }
 
 /**
- * The update of each matrix in a weight. For a stack, `left` and `right` have an additional first axis.
- * @param splits divides the rows of each matrix into this many
+ * Splits the update of a weight into one update per matrix. For a stack, `left` and `right` have an extra first axis.
+ * @param splits the number of parts into which each matrix is further divided, by rows
  */
 export function lowRanksOf({ left, right, scale }: LowRank, splits = 1): LowRank[] {
   const leftShape = [left.shape.at(-2)! / splits, left.shape.at(-1)!];
@@ -49,7 +49,7 @@ export function lowRanksOf({ left, right, scale }: LowRank, splits = 1): LowRank
 
 export const shapeOfUpdate = ({ left, right }: LowRank) => [left.shape[0]!, right.shape[1]!] as const;
 
-/** Reads what a kernel needs for a range of whole rows. */
+/** Reads the factors that update a range of whole rows: the matching rows of `left`, and all of `right`. */
 export async function loadUpdate(
   { left, right, scale }: LowRank,
   { first, end }: ElementRange,
@@ -78,7 +78,7 @@ export function withLowRankUpdate(
   return concatenated(weight.name, weight.shape, matrices);
 }
 
-/** The values of a tensor from `start` on that fill `shape`. */
+/** A view of a tensor that has `shape` and begins at the element `start`. */
 export function partOf(tensor: ModelTensor, start: number, shape: readonly number[]): StreamedTensor {
   const chunks: StreamedTensor['chunks'] = async function* ({ first, end } = wholeRange({ shape })) {
     yield* valuesOf(tensor, { first: start + first, end: start + end });
@@ -88,9 +88,9 @@ export function partOf(tensor: ModelTensor, start: number, shape: readonly numbe
   return { name: tensor.name, shape, chunks };
 }
 
-/** The values of `parts` in sequence. They can be read in bfloat16 if those of all parts can. */
+/** Concatenates the values of `parts`. The result has the bfloat16 fast path if all parts have it. */
 export function concatenated(name: string, shape: readonly number[], parts: readonly StreamedTensor[]): StreamedTensor {
-  /** Each part that overlaps `range`, with the overlap in its own elements. */
+  /** Yields each part that overlaps `range`. `first` and `end` are relative to the part. */
   function* partsIn(range: ElementRange) {
     let start = 0;
     for (const part of parts) {
@@ -126,7 +126,7 @@ export function transposedStack(stack: ModelTensor): StreamedTensor {
   const shape = [count, columns, rows];
   if ('chunks' in stack && stack.chunks.transposeOf) return partOf(stack.chunks.transposeOf, 0, shape);
   const size = rows * columns;
-  // Matrices are cached only weakly: the ranks divide a stack anywhere, so a reader may never reach a matrix's end.
+  // Cache matrices weakly. A rank's range may end inside a matrix, so no read marks the time to free the matrix.
   const recent = new Map<number, WeakRef<Promise<Float32Array>>>();
   const transpose = (at: number) => {
     const matrix = { name: stack.name, shape: [columns, rows] };
@@ -146,7 +146,7 @@ export function transposedStack(stack: ModelTensor): StreamedTensor {
   return { name: stack.name, shape, chunks };
 }
 
-/** A weight after the transposition or quantization that its source asks for. It is held in memory. */
+/** A weight that is transposed or quantized as its `SourceTensor` specifies. The result is held in memory. */
 export function converted({ name, shape }: TensorSpec, open: () => Promise<SourceTensor>): StreamedTensor {
   return computed(name, shape, async () => await loadConverted({ name, shape }, await open()));
 }
@@ -224,7 +224,7 @@ export function roundedToNf4(weight: ModelTensor): StreamedTensor {
 
 /**
  * A tensor that is computed in parts of at most a chunk, in shared memory.
- * @param unit a part starts at a multiple of these elements, and ends at one or with the tensor
+ * @param unit parts are aligned to multiples of this many elements
  * @param fill computes the values from `first` on
  */
 export function inParts(
@@ -254,7 +254,7 @@ export function buffered(tensor: ModelTensor): ModelTensor {
 
 const held = (tensor: ModelTensor) => computed(tensor.name, tensor.shape, () => loadTensor(tensor));
 
-/** A tensor that is computed on first use. Its values are held until the last one is read, and weakly after that. */
+/** A tensor that is computed on first use. After its last element is read, only a weak reference keeps the values. */
 function computed(name: string, shape: readonly number[], compute: () => Promise<Float32Array>): StreamedTensor {
   let kept: Promise<Float32Array> | undefined;
   let recent: WeakRef<Promise<Float32Array>> | undefined;

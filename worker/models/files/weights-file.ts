@@ -41,7 +41,7 @@ export class ModelFiles {
   /** Opens `location` or a sibling for ranged reads. */
   async open(location = this.location): Promise<ReadableFile> {
     if (isHttp(location)) return await openHttp(location, this.#timeoutMs, this.#buffered);
-    // Throws ENOENT, from which `hayate validate` concludes that only the workers may have the file.
+    // A missing file throws ENOENT here. `hayate validate` then assumes that the file may exist only on the workers.
     const target = isS3(location) ? location : confine(location, path.dirname(this.location));
     const file = await openFile(target, defaultStorage);
     if (file.ok) return file;

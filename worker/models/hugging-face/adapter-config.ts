@@ -57,7 +57,7 @@ export function parseAdapterConfig(name: string, json: Json): AdapterConfig {
   const { data, error } = supported.safeParse(json);
   const unknown = Object.keys(json).filter((key) => !(key in supported.shape) && !ignored.test(key));
   const given = data?.trainable_token_indices ?? [];
-  // A plain list is for the embedding.
+  // A plain list of token ids applies to the embedding.
   const { lm_head: head = [], ...byEmbedding } = Array.isArray(given) ? { embedding: given } : given;
   const [ids = [], ...others] = Object.values(byEmbedding);
   const problems = [
@@ -89,7 +89,7 @@ export function parseAdapterConfig(name: string, json: Json): AdapterConfig {
 
 const layerOf = ({ name }: WeightMapping) => name.split('/')[0]!;
 
-/** The adapter_config.json of what LoRA trains. An adapter that is continued keeps its rank, alpha and scaling. */
+/** Builds adapter_config.json for the trained adapter. A continued adapter keeps its rank, alpha and scaling. */
 export function adapterConfigOf(
   { source, weights, config }: Omit<PretrainedInfo, 'adapterConfig'>,
   lora: LoraTargets,
@@ -122,7 +122,7 @@ export function adapterConfigOf(
 }
 
 /**
- * The `exclude_modules` and `layers_to_transform` of an adapter that is continued, so that a later stage may repeat the
+ * Carries over `exclude_modules` and `layers_to_transform` from a continued adapter, so that a later job can repeat the
  * same `lora.targetModules`. A setting is left out if it could make PEFT skip one of `modules`.
  */
 function limitsOf(adapter: InitialAdapter, modules: readonly string[]) {

@@ -10,9 +10,9 @@ import { isCopied, isOfRouter } from './state-dict.ts';
 import type { Fate, TensorTable } from './tensor-table.ts';
 
 /**
- * What an adapter can hold for one parameter of its base model. PEFT loads the `original` into the parameter itself,
- * and so also into a parameter that is tied to it. A module of `modules_to_save` computes with its `saved` copy
- * instead. PEFT writes that copy twice for an embedding, and ignores the `duplicate`.
+ * The kinds of tensor that an adapter can hold for one parameter of its base model. PEFT loads `original` into the
+ * parameter itself, and so into any tied parameter. `saved` is the trained copy of a module in `modules_to_save`. For
+ * an embedding, PEFT writes that copy twice, and ignores the `duplicate` when it loads.
  */
 type Part = 'A' | 'B' | 'tokenRows' | 'original' | 'saved' | 'duplicate';
 
@@ -53,14 +53,14 @@ export function vocabularyOf(tensors: readonly FileTensor[]): number | undefined
   return undefined;
 }
 
-/** Strips the two prefixes that a vision tower's modules have in only some versions of transformers. */
+/** Normalizes a module name. Only some versions of transformers put `model.` and `vision_model.` in these names. */
 export const nameInEveryVersion = (name: string) => name.replace(/^model\./, '').replace('.vision_model.', '.');
 
 type AdapterInfo = Pick<PretrainedInfo, 'config' | 'unusedModules' | 'adapterModules'>;
 
 /**
- * The tensors of a PEFT adapter, by the key in the base model's files of the weight that they change. Each method
- * records the fate of the tensors that it uses.
+ * The tensors of a PEFT adapter. Each is looked up by the base model's key for the weight that it changes. The methods
+ * record in the {@link TensorTable} how each tensor is used.
  */
 export class AdapterWeights {
   readonly #source: AdapterSource;
@@ -85,7 +85,7 @@ export class AdapterWeights {
     const adaptedModules = new Set(adapted);
     for (const tensor of tensors) {
       const { parameter, part } = parseAdapterKey(tensor.name, modulesToSave);
-      // PEFT finds the weight of an adapted module only under base_layer.
+      // Skip an adapted module's weight that is not stored under `base_layer`, because PEFT would not load it.
       if (tensor.name.endsWith(parameter) && adaptedModules.has(moduleOfParameter(parameter))) continue;
       const key = this.#savedKey(parameter);
       if (part === 'duplicate') table.assign(tensor, 'replaced');
@@ -94,7 +94,7 @@ export class AdapterWeights {
     this.#requireModules(adapted, saved);
   }
 
-  /** The stored values of a matrix of the adapter that is continued. */
+  /** The stored LoRA matrix, A or B, from which a weight of the continued adapter starts. */
   matrix({ adapts, keys, layout }: WeightMapping): FileTensor | undefined {
     if (layout !== 'transposed') return this.#takeOfExperts(keys[0]!);
     return this.#take(adapts!, parseAdapterKey(keys[0]!).part);
@@ -111,7 +111,7 @@ export class AdapterWeights {
     return saved ?? original;
   }
 
-  /** A table with the rows of the tokens that the adapter has trained. Any other weight is returned as it is. */
+  /** Replaces the rows of an embedding or head by the adapter's trained token rows, if the adapter has any. */
   withTokenRows(key: string, table: StreamedTensor): StreamedTensor {
     const rows = this.#take(key, 'tokenRows');
     const { embedding, head } = this.#source.tokenIds;
@@ -120,7 +120,7 @@ export class AdapterWeights {
     return withRows(table, ids, rows);
   }
 
-  /** The entry `key` of a weight with its low-rank update. Without an update, it is returned as it is. */
+  /** Adds the adapter's low-rank update, if there is one, to the state dict entry `key`. */
   merged(mapping: WeightMapping, key: string, entry: StreamedTensor): StreamedTensor {
     // Embeddings and GPT-2's Conv1D are stored as [inputs, outputs].
     const isInputsFirst = mapping.layout !== 'transposed' && !isOfRouter(mapping);
@@ -173,7 +173,7 @@ export class AdapterWeights {
     }
   }
 
-  /** Call this after the model has taken its tensors. Each problem includes its advice. */
+  /** Returns error messages with advice. Call it after all weights of the model have been matched. */
   problems(): string[] {
     const problems: string[] = [];
     if (this.#lacking.length > 0) {
@@ -205,7 +205,7 @@ export class AdapterWeights {
 
   #mergedByExpert({ keys, otherKeys = [] }: WeightMapping, stack: StreamedTensor): StreamedTensor {
     const [experts, outputs, inputs] = stack.shape as [number, number, number];
-    // The adapter may name an expert as the files of the base model do, or as transformers 5 would.
+    // The adapter may name an expert either as the base model's files do or as transformers 5 does, so try each.
     const layouts = [keys, ...otherKeys].filter(([first]) => first!.includes('*'));
     const matricesPerExpert = layouts[0]!.length;
     const shape = [outputs / matricesPerExpert, inputs] as const;
@@ -250,7 +250,7 @@ export class AdapterWeights {
     return tensor;
   }
 
-  /** The adapters of experts are named after their module, and not after their parameter. */
+  /** Takes a LoRA matrix of experts. Its key names the module of the experts, and not the adapted parameter. */
   #takeOfExperts(adapterKey: string): FileTensor | undefined {
     const { parameter, part } = parseAdapterKey(adapterKey);
     return this.#take(this.#savedKey(parameter), part);

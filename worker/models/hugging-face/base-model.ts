@@ -26,13 +26,13 @@ import { copiesTensors } from './state-dict.ts';
 import { fetchFiles, fetchWeights } from './weight-files.ts';
 
 /**
- * A checkpoint stores neither the frozen weights that come from the files of its base model, nor the tensors that an
- * export copies from those files. It records the SHA-256 of each file, which depends on neither sharding nor location.
+ * A checkpoint omits the frozen weights of its base model and the tensors that an export only copies. Instead, it
+ * records the SHA-256 of each file of the base model. These digests depend on neither sharding nor location.
  */
 
 type OnProgress = ((progress: Transfer) => void) | undefined;
 
-/** If a smaller share of the model is frozen, storing that share costs less than fetching the model for each resume. */
+/** Below this frozen share of the model, storing the frozen weights costs less than fetching them for each resume. */
 const minFrozenShare = 0.1;
 
 /** The frozen weights that are unchanged from the files of the base model. */
@@ -41,7 +41,7 @@ export function frozenBaseWeights({ weights }: PretrainedInfo, { frozen = [] }: 
   return frozen.filter(({ name }) => ofBase.has(name));
 }
 
-/** Whether enough is frozen to refer to the base model. The selection biases of routers alone are too little. */
+/** Whether enough weights are frozen that checkpoints should refer to the base model instead of storing them. */
 export function isWorthReferring(info: PretrainedInfo, layout: StateLayout): boolean {
   const ofModel = new Map(info.weights.flatMap((each) => (each.role === 'adapter' ? [] : [[each.name, each]])));
   const elements = (tensors: readonly TensorSpec[]) =>
@@ -85,7 +85,7 @@ async function openIn(storages: readonly FileAccess[], path: string): Promise<Op
   return undefined;
 }
 
-/** Digests by file version, so that neither a pod that survives a restart nor the export hashes a file again. */
+/** Caches digests by file version, so that no file is hashed again after a restart or for the export. */
 const knownDigests = new Map<string | undefined, string>();
 /** Several files are read at once, because even one core hashes faster than one request to S3 delivers. */
 const minConcurrentFiles = 4;
@@ -115,7 +115,7 @@ export interface BaseOptions {
   onProgress?: OnProgress;
 }
 
-/** Opens base models for the readers of a checkpoint. The files are needed only once one of their tensors is read. */
+/** Returns a function that opens a checkpoint's base model. The files are fetched only when a tensor is first read. */
 export function baseOpener({ location, onProgress }: BaseOptions = {}): OpenBase {
   return ({ model, identity, referenced }, storage) => {
     const pretrained = model!.pretrained!;
@@ -157,7 +157,7 @@ interface Opening {
 /**
  * Finds the base model's files and verifies their digests. Throws StorageError, but never UnusableCheckpointError,
  * because an older checkpoint would not help.
- * @param expected undefined for a full fine-tuning of 0.5, which has not hashed the files that its export copies from
+ * @param expected undefined for a full fine-tuning by Hayate 0.5, which recorded no digests
  */
 async function openVerified(
   location: ModelLocation,

@@ -154,7 +154,7 @@ export function buildModel(
   const shapes = new Map(model.weights.map(({ originalName, shape }) => [originalName, shape as number[]]));
   const isMatrix = (mapping: WeightMapping) => isQuantizable(mapping, shapes.get(mapping.name));
   const weights = nn.weights.map((each): WeightMapping => {
-    // An adapter of experts or of a router refers to the weight by its name, which is no key of a file.
+    // For experts and routers, `adapts` is a weight name with a slash and not a state dict key, so it is not converted.
     if (each.adapts !== undefined) return each.adapts.includes('/') ? each : { ...each, adapts: savedKey(each.adapts) };
     const isNew = isRelabeled && classifier !== undefined && moduleOf(each) === moduleOf(classifier);
     return {
@@ -175,7 +175,7 @@ export function buildModel(
   return model;
 }
 
-/** Whether the adapter that is trained or merged has low-rank matrices or single rows for an embedding. */
+/** Whether the trained or merged adapter changes an embedding, through low-rank matrices or single token rows. */
 function adaptsEmbedding(
   module: string,
   weights: readonly WeightMapping[],

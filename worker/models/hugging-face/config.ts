@@ -92,7 +92,7 @@ export function parseConfig(name: string, json: Json): ParsedConfig {
 function unsupportedType(json: Json, type: unknown): string {
   const guide = 'docs/guides/hugging-face.md';
   const problem = `model_type ${JSON.stringify(type)} is not supported; choose a model from ${guide}#supported-models`;
-  // Only text models can be added, and not the multimodal models around them.
+  // Do not suggest defineArchitecture for a multimodal model, since it can add only text models.
   if ('vision_config' in json && type === json['model_type']) return problem;
   return `${problem}, or add the type with defineArchitecture (${guide}#add-an-architecture)`;
 }

@@ -32,13 +32,13 @@ export const folderDescription = z.union([
     /** The content of each small file, in base64. */
     files: z.partialRecord(z.enum(describedFiles), z.string()),
   }),
-  /** A model that is `missing` or `unavailable` here may exist where the job will run. */
+  /** `missing` and `unavailable` describe only this machine. The model may still exist where the job runs. */
   z.object({ problem: z.string(), kind: z.enum(['invalid', 'missing', 'unavailable']) }),
 ]);
 export type FolderDescription = z.output<typeof folderDescription>;
 
 /**
- * Reads the small files of a model. Returns its problems instead of throwing them, so that all ranks report the same.
+ * Reads the small files of a model. Returns errors instead of throwing them, so that all ranks can report them.
  * @param name `job:NAME`, an `s3://` URL or an absolute path
  * @param request undefined outside of a job
  */

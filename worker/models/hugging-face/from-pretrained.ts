@@ -172,9 +172,9 @@ async function list(repository: Repository, kind: WeightsKind): Promise<ListedWe
 const isTied = ({ settings }: ParsedConfig) => settings['tie_word_embeddings'] === true;
 
 /**
- * Takes `tie_word_embeddings` and `vocab_size` from the weight files, unless the user overrides them. transformers does
- * not tie a head that is stored with other values than the embedding, and PEFT needs a base model that is resized to
- * the tables of its adapter.
+ * Takes `tie_word_embeddings` and `vocab_size` from the weight files, unless the user overrides them. As in
+ * transformers, a stored head that differs from the embedding is not tied. As in PEFT, the base model is resized to the
+ * vocabulary of its adapter.
  */
 function withTablesOfFiles(
   config: ParsedConfig,
@@ -193,7 +193,7 @@ function withTablesOfFiles(
   return parseConfig(config.name, withOverrides(config.json, Object.fromEntries(changes)));
 }
 
-/** PEFT gives a tied head the tokens of the embedding, unless the adapter names others for the head. */
+/** The token rows to train. As in PEFT, a tied head trains the embedding's tokens unless the adapter lists its own. */
 function trainableTokensOf(
   config: ParsedConfig,
   ofAdapter: TrainableTokens = { embedding: [], head: [] },
@@ -222,7 +222,7 @@ async function openFiles(name: string, revision: string | undefined): Promise<Mo
   if (!names.includes('adapter_config.json')) return await wholeModelFiles(name, repository);
 
   const adapter = parseAdapterConfig(name, (await readJson(name, repository, 'adapter_config.json'))!);
-  // transformers applies an adapter to the whole model in its folder, if there is one. On the Hub, it never does.
+  // As in transformers, a whole model in the adapter's folder is its base model. This does not apply on the Hub.
   const holdsBase = source.commit === undefined && names.includes('config.json') && hasWeights(repository, 'model');
   const base = holdsBase ? await wholeModelFiles(name, repository) : await openBase(name, adapter.base);
   const ownPaths = await fetchAll(repository, copiedFiles);

@@ -19,7 +19,7 @@ import { hasWeights, haveEqualValues, listWeights, openStateDict, type WeightsKi
 
 const isPretrained = (role: WeightMapping['role']) => role === 'backbone' || role === 'saved';
 
-/** Smaller models skip {@link checkDeclaredSize}. The later comparison of shapes is soon enough, and more precise. */
+/** Smaller models skip {@link checkDeclaredSize}. They allocate little, and the later shape check is more precise. */
 const minCheckedParameters = 2 ** 24;
 
 /**
@@ -85,8 +85,8 @@ export async function checkListedWeights(info: PretrainedInfo, layout: StateLayo
 }
 
 /**
- * The sources of the frozen weights in `layout`, which a checkpoint has left to its base model. An initial adapter
- * changes none of these weights, so the adapter need not exist any more.
+ * Finds in the base model the frozen weights in `layout`, which a checkpoint has omitted. The initial adapter is not
+ * needed, since it changes none of these weights.
  * @throws ProgramError if the files lack one of the weights
  */
 export function matchBaseWeights(

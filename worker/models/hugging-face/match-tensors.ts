@@ -26,9 +26,9 @@ import { inLayoutOf, isOfExperts, StateDict, stateDictEntries } from './state-di
 import { TensorTable } from './tensor-table.ts';
 
 /**
- * Decides what becomes of each tensor in the files (its `Fate`), and where each weight of the model comes from (its
- * `Origin`). This reads only names, shapes and dtypes. Building, loading and exporting a model all use this one match,
- * so they cannot disagree about a tensor.
+ * Matches the tensors in a model's files with the model's weights. It records how each tensor is used (`Fate`), and
+ * where each weight comes from (`Origin`). It reads only names, shapes and dtypes. Building, loading and exporting a
+ * model all use this match, so they cannot disagree about a tensor.
  */
 
 /** The tensors in the files of a model, and in those of its adapter. */
@@ -50,9 +50,9 @@ interface MatchedWeight {
 
 export interface TensorMatch {
   table: TensorTable;
-  /** The matched weights by name. Weights that were given no shape are left out. */
+  /** The matched weights by name. Weights that are not in `shapes` are left out. */
   weights: ReadonlyMap<string, MatchedWeight>;
-  /** What an export copies. `values` is `stored` unless the adapter changes the tensor. */
+  /** The tensors that an export copies: as `stored` in the file, and as `values` with the adapter applied. */
   copies: readonly { stored: FileTensor; values: StreamedTensor }[];
   /** The entries of a head that the files do not provide. For a shape mismatch, both shapes follow the key. */
   missing: readonly string[];
@@ -122,11 +122,11 @@ class Matcher {
   readonly stateDict: StateDict;
   readonly adapter: AdapterWeights | undefined;
   readonly mappings: readonly WeightMapping[];
-  /** The entries that the files lack or have in another shape: `missing` for a head, `lacking` for other weights. */
+  /** The entries that are absent or have a wrong shape. `missing` lists those of heads, and `lacking` all others. */
   readonly missing: string[] = [];
   readonly lacking: string[] = [];
   readonly #info: MatchedInfo;
-  /** The keys of the tables whose trained rows are weights of their own. */
+  /** The keys of the embeddings and heads that have trainable token rows, which are separate weights. */
   readonly #tablesWithTokenRows: ReadonlySet<string | undefined>;
 
   constructor(info: MatchedInfo, { base, adapter }: ModelTensors) {
@@ -165,7 +165,7 @@ class Matcher {
     const mergesExperts = mapping.isMerged && isOfExperts(mapping);
     const values = (mergesExperts ? this.adapter?.mergedExperts(mapping, whole) : undefined) ?? whole;
     const isChanged = values !== whole || entries.some((entry) => entry.isChanged);
-    // A head that starts from a tied embedding shares its reads, unless the adapter changes either of them.
+    // A head and its tied embedding get the same id, and so are read once, unless the adapter changes one of them.
     const storedAs = JSON.stringify([parts.map(({ name }) => name), isChanged && [mapping.keys, mapping.isMerged]]);
     const unchangedOrigin = mapping.role === 'adapter' ? 'new' : 'base';
     return {
@@ -179,7 +179,7 @@ class Matcher {
   /** Follows the order of transformers and PEFT: load the base model, resize it, and then apply the adapter. */
   #entry(mapping: WeightMapping, key: string, rows: number | undefined): Entry {
     const { stateDict, table } = this;
-    // The entries of experts do not match the adapter's stacks, which are merged as a whole.
+    // Do not apply the adapter to single experts here. It is merged into the whole stack of experts later.
     const adapter = isOfExperts(mapping) ? undefined : this.adapter;
     const tiedKeys = [mapping.tiedTo, key, mapping.tiedKey].filter((each) => each !== undefined);
     const stored = table.tie(tiedKeys.map((each) => stateDict.find(each)));
@@ -204,7 +204,7 @@ class Matcher {
     return { values: trained && selectRows(trained, tokenIds!), isChanged: isChanged || trained !== table };
   }
 
-  /** Like `resize_token_embeddings`. A table shrinks only to the size that an adapter was trained with. */
+  /** Like `resize_token_embeddings`. Rows are removed only to match the vocabulary that an adapter was trained with. */
   #resized(tensor: FileTensor, rows: number | undefined, isOfBase: boolean): StreamedTensor {
     const [storedRows = 0] = tensor.shape;
     if (!this.#info.growsEmbeddings || rows !== this.#vocabSize) return tensor;
@@ -217,7 +217,7 @@ class Matcher {
     return Number(textConfig(this.#info.config)['vocab_size']);
   }
 
-  /** The values that QLoRA computed with. Fused projections are quantized as one matrix, so a block may span two. */
+  /** Rounds an entry to NF4 as QLoRA did. Fused projections are rounded as one matrix, since a block may span two. */
   #roundedToNf4({ layout, keys }: WeightMapping, entry: StreamedTensor): StreamedTensor {
     // GPT-2's Conv1D is stored as [inputs, outputs], in a single entry.
     if (layout !== 'transposed') return transposed(roundedToNf4(transposed(entry)));
@@ -235,7 +235,7 @@ function mismatchOf(key: string, shape: readonly number[], { values, stored }: E
   return [`${key} ([${shape.join(', ')}] here, [${values.shape.join(', ')}] in the file)`];
 }
 
-/** PyTorch's output axis is the first, as is that of the experts, so the entries of a weight are read in sequence. */
+/** The transposition from PyTorch's axis order to the model's axis order, if the weight needs one. */
 function transpositionOf({ layout }: WeightMapping, shape: readonly number[]): Pick<SourceTensor, 'transposed'> {
   if (layout === 'interleaved') return { transposed: { inputs: shape[0]!, outputs: elementsOf(shape.slice(1)) } };
   const [inputs = 1, outputs = 1] = shape.slice(-2);
@@ -243,8 +243,8 @@ function transpositionOf({ layout }: WeightMapping, shape: readonly number[]): P
 }
 
 /**
- * Adds what the files say to the description of a model: the origin and the dtype of each weight, and what an export
- * copies. Problems are left to loading, because a program's `initialWeights` may take the place of these files.
+ * Adds to `info` the origin and the dtype of each weight, and the tensors that an export copies. Mismatches are
+ * reported only by loading, because a program's `initialWeights` may replace these files.
  */
 export function withOrigins(
   info: PretrainedInfo,
@@ -272,7 +272,7 @@ const dtypeNames: Readonly<Record<string, Dtype>> = { BF16: 'bfloat16', F16: 'fl
 /** The dtype in which an export stores the values of a float tensor. */
 export const dtypeOf = ({ dtype }: FileTensor): Dtype => dtypeNames[dtype] ?? 'float32';
 
-/** The dtypes of the weights. A job's export is float32, so the original dtypes then come from its lineage. */
+/** The original dtypes of the weights. An earlier job's export is float32, and records them in its `Lineage`. */
 function dtypesOf(
   { config }: PretrainedInfo,
   weights: readonly MatchedWeight[],

@@ -12,7 +12,7 @@ import { modelError } from './config.ts';
 import { describeFolder, digestWeights, folderDescription } from './folder-description.ts';
 import { openRepository, type Repository } from './repository.ts';
 
-/** Described folders are cached by name, because a thread opens a model several times and must see the same files. */
+/** Caches folders by name, because a thread opens a model several times and must always see the same files. */
 const described = new Map<string, Repository>();
 
 /**

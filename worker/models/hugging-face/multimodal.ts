@@ -30,7 +30,6 @@ const unifiedKey = (name: string) =>
 export const parameterOfSavedKey = (key: string) =>
   key.replace(/^language_model\.model\./, 'model.language_model.').replace(/^language_model\.lm_head\./, 'lm_head.');
 
-/** The supported multimodal models, by `model_type`. */
 export const multimodalModels = new Map<unknown, Multimodal>(
   Object.entries({
     gemma3: { className: 'Gemma3ForConditionalGeneration', textType: 'gemma3_text', isTied: true, savedKey: llavaKey },

@@ -13,7 +13,7 @@ const objectAt = (json: Json, key: string): Json => (isObject(json[key]) ? json[
 const pick = (json: Json, isPicked: (key: string) => boolean): Json =>
   Object.fromEntries(Object.entries(json).filter(([key]) => isPicked(key)));
 
-/** Settings of a multimodal model are replaced in `text_config`, and also outside of it if they are read there. */
+/** Applies overrides to config.json. In a multimodal model, they change `text_config` and its top-level duplicates. */
 export function withOverrides(json: Json, overrides: Json = {}): Json {
   if (!multimodalModels.has({ ...json, ...overrides }['model_type'])) return withTextOverrides(json, overrides);
   const isOuter = (key: string) => key in json || /^(architectures|tie_word_embeddings)$/.test(key);
@@ -28,7 +28,7 @@ const formerRopeSettings = ['rope_theta', 'partial_rotary_factor', 'original_max
 /** These parameters describe the pretrained model, so they stay if the type of scaling is replaced. */
 const unscaledRopeParameters = /^(rope_theta|partial_rotary_factor|mrope_\w+)$/;
 
-/** Rotary settings have an old and a new spelling. An override in either changes the spelling that takes precedence. */
+/** Applies overrides to a text model. A rotary override, in old or new form, is written to the form that is read. */
 function withTextOverrides(json: Json, overrides: Json): Json {
   const merged = { ...json, ...overrides };
   const ropeKeys = [...formerRopeSettings, 'rope_scaling', 'rope_parameters', 'rope_local_base_freq'];
@@ -50,7 +50,7 @@ function withTextOverrides(json: Json, overrides: Json): Json {
     const rope = overriddenRope(scaling ?? own, overrides['rope_parameters'], overrides);
     return withFormerSettings({ ...withoutScaling, rope_parameters: rope }, rope);
   }
-  // In Gemma, the old settings are those of the layers with full attention.
+  // In Gemma, `rope_theta` and `rope_scaling` apply only to the layers with full attention.
   const full = { ...objectAt(own, 'full_attention'), ...scaling };
   const slidingOverrides = pick(
     { rope_theta: overrides['rope_local_base_freq'] },
@@ -75,7 +75,7 @@ function overriddenRope(current: Json, parameters: unknown, overrides: Json): Js
   return { rope_type: rope['type'] ?? 'default', ...pick(rope, (key) => rope[key] !== null) };
 }
 
-/** Phi reads `original_max_position_embeddings` outside of the parameters. Both places must agree. */
+/** Updates the top-level copies of rotary parameters. Phi reads `original_max_position_embeddings` from there. */
 function withFormerSettings(json: Json, rope: Json): Json {
   return { ...json, ...pick(rope, (key) => key in json && formerRopeSettings.includes(key)) };
 }
@@ -84,7 +84,7 @@ function withFormerSettings(json: Json, rope: Json): Json {
 const layerPatterns = /^(sliding_window_pattern|max_window_layers|full_attention_interval)$/;
 
 /**
- * One message for each override that another setting takes precedence over, or that the architecture does not read.
+ * One message per override without effect: another setting takes precedence, or the architecture does not read it.
  * @param settings the parsed settings of the text model, with the overrides
  */
 export function ineffectiveOverrides(overrides: Json, settings: Json, unusedSettings: RegExp | undefined): string[] {

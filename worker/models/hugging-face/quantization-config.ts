@@ -62,7 +62,7 @@ export function withoutQuantization(given: Json): Json {
 
 /**
  * The name of a model's format, if it is quantized and cannot be read.
- * @param files the names of its files, which tell the formats that config.json does not
+ * @param files the model's file names, which reveal formats that config.json does not declare
  */
 export function unreadableFormat(config: Json, files: readonly string[] = []): string | undefined {
   const quantization = quantizationOf(config) ?? undefined;

@@ -43,7 +43,7 @@ export class DequantizedFiles {
   readonly #byName: ReadonlyMap<string, FileTensor>;
   readonly #faults: string[] = [];
 
-  /** @param tensors have different names */
+  /** @param tensors must have unique names */
   constructor(config: Json, tensors: readonly FileTensor[], table: TensorTable) {
     this.#config = config;
     this.#blocks = fp8BlocksOf(config);
@@ -104,7 +104,7 @@ export class DequantizedFiles {
     // The blocks come from config.json. Dividing the shapes would give wrong blocks if the last ones are partial.
     const blocks = this.#blocks.map((block): BlockShape => [Math.min(rows, block[0]), Math.min(columns, block[1])]);
     const gridOf = (block: BlockShape) => [...stack, Math.ceil(rows / block[0]), Math.ceil(columns / block[1])];
-    // The single scale of a matrix may lack its two axes.
+    // If a matrix has a single scale, the file may store it as a scalar instead of `[1, 1]`.
     const hasOneScale = elementsOf(scales.shape) === elementsOf(stack);
     const fitting = blocks.filter((block) =>
       hasOneScale ? elementsOf(gridOf(block)) === elementsOf(stack) : hasShape(scales, gridOf(block)),

@@ -24,13 +24,13 @@ export interface Repository {
   names: readonly string[];
   /** The total size of the safetensors files. Unknown if the Hub is unavailable. */
   weightsBytes?: number;
-  /** Set if the folder was described by another thread, which may be the only one that can read the weights. */
+  /** Set if another thread has listed the folder, because this thread may be unable to read and hash the weights. */
   weightsDigest?: string;
   /** Set if the Hub is unavailable or refuses the commit, so that `names` has only the cached files. */
   unavailable?: Error;
   /**
    * Downloads the files that are not cached, and returns the paths of all. Throws ProgramError if one is unsafe.
-   * @param share this process among those that fetch the same files into one cache. Default: the only one
+   * @param share this process's index among the processes that fill the same cache. Default: a single process
    */
   fetch: (
     names: readonly string[],
@@ -126,7 +126,7 @@ function openFolder(folder: string): Repository {
 async function openHub(model: string, revision: string, env: Env): Promise<Repository> {
   const cache = new HubCache(model, env);
   const client = new HubClient('model', model, env);
-  // Only a cache with weights can stand in for the Hub. Without them, another rank may still be filling it.
+  // The cache can replace the Hub only if it has weights. If it has none, another rank may still be filling it.
   const cached = cache.commitOf(revision);
   const isCached = cached !== undefined && cache.list(cached).some(isWeights);
   const listing = await client.listModel(revision, !isCached).catch((error: unknown) => {

@@ -32,7 +32,7 @@ export const isOfExperts = ({ name }: Pick<WeightMapping, 'name'>) => /\/(gate_u
 /** Whether a weight is `[experts, features]`. */
 export const isOfRouter = ({ name }: Pick<WeightMapping, 'name'>) => name.endsWith('/router');
 
-/** Chooses the layout among `keys` and `otherKeys` that a file uses, even if the file lacks one expert. */
+/** Chooses the naming scheme, `keys` or one of `otherKeys`, that the files use. One missing expert is tolerated. */
 export function inLayoutOf(mapping: WeightMapping, hasKey: (key: string) => boolean): WeightMapping {
   if (mapping.otherKeys === undefined) return mapping;
   const layouts = [mapping.keys, ...mapping.otherKeys];
@@ -45,7 +45,7 @@ export function inLayoutOf(mapping: WeightMapping, hasKey: (key: string) => bool
 
 type UnusedWeights = Pick<PretrainedInfo, 'config' | 'unusedModules'>;
 
-/** Qwen's layers for multi-token prediction and for images, which its text models also have in their files. */
+/** Qwen's multi-token prediction and vision layers. The files of its text models contain these unused layers. */
 const ignoredByTextModels = /^(mtp|model\.visual)\./;
 
 /** Whether training does not use the tensor `key`, such as a weight for images. An export copies such tensors. */
@@ -73,7 +73,7 @@ export class StateDict {
   readonly files: DequantizedFiles;
   readonly #byKey = new Map<string, FileTensor>();
 
-  /** Records the fates that do not depend on the weights of the model. */
+  /** Indexes the tensors, and marks in `table` those whose use does not depend on the model's weights. */
   constructor(info: UnusedWeights, tensors: readonly FileTensor[], table: TensorTable) {
     const { savedKey = String } = multimodalModels.get(info.config['model_type']) ?? {};
     // transformers reads the shards in order and ignores the index, so the last tensor of a name wins.
@@ -94,8 +94,8 @@ export class StateDict {
   }
 
   /**
-   * Finds a tensor under any spelling of its key. The keys of a base model, such as GPT2Model, lack the first part.
-   * Qwen3.5's text model may have an extra part, and transformers 5 may save Nemotron-H's `backbone` as `model`.
+   * Finds a tensor under any spelling of its key. A headless model such as GPT2Model omits the first component. Qwen3.5
+   * may insert `language_model`, and transformers 5 may save Nemotron-H's `backbone` as `model`.
    */
   find(key: string): FileTensor | undefined {
     const withoutPrefix = key.slice(key.indexOf('.') + 1);

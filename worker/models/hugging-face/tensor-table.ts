@@ -13,7 +13,7 @@ import type { FileTensor } from '../files/source-tensor.ts';
  */
 export type Fate = 'loaded' | 'tied' | 'copied' | 'dequantized' | 'buffer' | 'replaced';
 
-/** The fate of each tensor in the files. A model is loaded only if no tensor is left without a fate. */
+/** Records how each tensor in the files is used. A model is loaded only if every tensor is accounted for. */
 export class TensorTable {
   readonly #fates: Map<FileTensor, Fate | undefined>;
   readonly #originals = new Map<FileTensor, FileTensor>();
@@ -26,12 +26,12 @@ export class TensorTable {
     return this.#fates.get(tensor);
   }
 
-  /** A tensor stays `loaded` if any weight starts from it. For example, a tied embedding also provides the head. */
+  /** Records a tensor's use. `loaded` is never overwritten, for example when an embedding also provides a tied head. */
   assign(tensor: FileTensor | undefined, fate: Fate): void {
     if (tensor !== undefined && this.#fates.get(tensor) !== 'loaded') this.#fates.set(tensor, fate);
   }
 
-  /** Returns the first of the tensors that exist, and ties the others to it. */
+  /** Returns the first tensor that is defined, and marks the remaining tensors as tied to it. */
   tie(names: readonly (FileTensor | undefined)[]): FileTensor | undefined {
     const [original, ...copies] = new Set(names.filter((tensor) => tensor !== undefined));
     for (const copy of copies) {
@@ -41,7 +41,7 @@ export class TensorTable {
     return original;
   }
 
-  /** In the order of the files. With undefined, returns the tensors that have no fate. */
+  /** The tensors with this use, in file order. With undefined, returns the tensors that are unaccounted for. */
   withFate(fate: Fate | undefined): FileTensor[] {
     return [...this.#fates].flatMap(([tensor, own]) => (own === fate ? [tensor] : []));
   }

@@ -25,8 +25,8 @@ const readJson = (model: string, paths: Paths, file: string) =>
   paths.has(file) ? parseJson(model, file, read(paths, file)) : {};
 
 /**
- * Adds tokens like `add_tokens` of transformers. A token that the tokenizer already has keeps its id. One that the
- * chat template writes is special, so that it can end a turn.
+ * Adds tokens like `add_tokens` of transformers. A token that the tokenizer already has keeps its id. A token that
+ * occurs in the chat template is marked as special, so that it can end a turn.
  * @returns the files with the tokens, and the ids of the tokens
  */
 export async function withAddedTokens(
@@ -70,7 +70,7 @@ export async function pretrainedTokenizer(paths: Paths, model: ParsedConfig): Pr
   const config = readJson(name, paths, configFile);
   const tokenizer = await openTokenizer(paths.get('tokenizer.json')!, {}, tokenizerConfigOf(paths, model));
   const rows = Number(settings['vocab_size']);
-  // Gemma 3 1B has no row for its image token. As in transformers, such a token fails only if the data has it.
+  // Allow trailing special tokens without an embedding row, as Gemma 3 1B has. They fail only if the data uses them.
   let needed = tokenizer.vocabSize;
   while (needed > rows && sourceOf(tokenizer)!.specials.has(needed - 1)) needed--;
   if (needed > rows) {
@@ -94,8 +94,8 @@ export async function pretrainedTokenizer(paths: Paths, model: ParsedConfig): Pr
 }
 
 /**
- * The tokenizer with its chat template replaced, if one is given, and the files that differ in an export. A server must
- * stop at every token with which training ends a text or a turn, which a base model's generation config often lacks.
+ * Returns the tokenizer with the `given` chat template, if any, and the files that an export must change. It adds the
+ * tokens that end a text or a turn to the generation config, because a base model's config often lacks them.
  */
 export function withChatTemplate(
   { name, json }: ParsedConfig,
@@ -144,7 +144,7 @@ function tokenizerConfigOf(paths: Paths, { name, json }: ParsedConfig): Tokenize
   };
 }
 
-/** The tokenizer class of each model type. It is `forced` if `AutoTokenizer` ignores the class that the model names. */
+/** The tokenizer class of each model type. With `forced`, `AutoTokenizer` ignores the class in the model's config. */
 const registeredClasses: [modelTypes: RegExp, className: string, forced?: 'forced'][] = [
   [/^(mistral|ministral|mixtral|granite|phi3|phimoe|olmo[23])/, 'TokenizersBackend', 'forced'],
   [/^qwen2$/, 'Qwen2Tokenizer', 'forced'],
@@ -169,8 +169,8 @@ function templateOf(paths: Paths, { chat_template: given }: Json): string | unde
     return typeof template === 'string' ? template : undefined;
   });
   if (plain === undefined || withTools === undefined) return plain;
-  // One template chooses between the two, as transformers does for each chat. The added line breaks and empty strings
-  // keep Jinja from trimming their white space.
+  // Combine the two templates, and choose by `tools` as transformers does. The added line breaks and empty strings keep
+  // Jinja from trimming the templates' white space.
   const branch = (template: string) => `\n${template.replace(/\r?\n$/, '')}{{ '' }}`;
   return `{% if tools is none %}${branch(plain)}{% else %}${branch(withTools)}{% endif %}`;
 }

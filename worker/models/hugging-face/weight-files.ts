@@ -148,7 +148,7 @@ export async function listWeights(repository: Repository, kind: WeightsKind): Pr
 /** What {@link listWeights} asks rank 0 about. */
 export const parseListRequest = (request: string) => JSON.parse(request) as ModelLocation & { kind: WeightsKind };
 
-/** Rank 0's part of {@link listWeights}. Returns problems instead of throwing, so that all ranks report the same. */
+/** Rank 0's part of {@link listWeights}. Returns errors instead of throwing them, so that all ranks can report them. */
 export async function answerListWeights(request: string): Promise<string> {
   try {
     const { kind, ...location } = parseListRequest(request);
@@ -169,7 +169,7 @@ function listedWeights({ tensors, hasOwnHead }: Listing): ListedWeights {
 
 const maxListingBytes = 64 << 20;
 
-/** A Hub commit's listing is cached, because a job that resumes from a full checkpoint needs none of the weights. */
+/** Lists the tensors. For a Hub commit the list is cached, since a resumed job may not download the weights at all. */
 async function readListing(location: ModelLocation, kind: WeightsKind, open: () => Promise<Repository>) {
   const cache = location.commit === undefined ? undefined : new HubCache(location.name, process.env);
   const note = `${location.commit}.${kind}.json`;
@@ -192,8 +192,8 @@ async function readListing(location: ModelLocation, kind: WeightsKind, open: () 
 }
 
 /**
- * Comparing two tables on the Hub in full would download them before the job is planned. A difference in their last
- * rows, which include those of new tokens, already proves that they are not tied. Loading compares the rest.
+ * On the Hub, only this many last rows of the embedding and the head are compared, to avoid an early download. These
+ * rows include new tokens, and a difference proves that the head is untied. Loading compares the other rows.
  */
 const rowsComparedOnHub = 512;
 

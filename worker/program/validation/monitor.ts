@@ -3,7 +3,6 @@ import type { ValidationOptions } from '../define.ts';
 
 /** The criteria for best-model selection and early stopping. */
 export interface Monitor {
-  /** Name of a metric. */
   metric: string;
   mode: 'min' | 'max';
   /** Stop after this many validations without improvement. Undefined disables early stopping. */

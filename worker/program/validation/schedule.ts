@@ -8,7 +8,7 @@ export interface ScheduleInputs {
   samples: number | undefined;
   /** The state that training resumes from, which may have been trained with another batch size. */
   start?: { step: number; samples?: number | undefined };
-  /** Validation must know this number, because it runs only directly after an optimizer update. */
+  /** Validation runs only after an optimizer update, which happens once in this many steps. */
   gradientAccumulationSteps: number;
 }
 

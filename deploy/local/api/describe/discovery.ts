@@ -24,7 +24,6 @@ function subresources(type: ResourceType): Subresource[] {
   return all;
 }
 
-/** Returns the distinct group versions, in order. */
 export function groupVersions(types: readonly ResourceType[]): { group: string; version: string }[] {
   const seen = new Map(types.map(({ group, version }) => [`${group}/${version}`, { group, version }]));
   return [...seen.values()];
@@ -36,7 +35,7 @@ const minor = 36;
 /** Response for /version. The `+hayate` suffix marks this as not being kube-apiserver. */
 export const serverVersion = { major: '1', minor: String(minor), gitVersion: `v1.${minor}.0+hayate` };
 
-/** Response for /api. Clients ask for aggregated discovery first, but accept these documents instead. */
+/** Response for /api. Aggregated discovery is not served, and clients fall back to this older format. */
 export function coreVersions(): object {
   return { kind: 'APIVersions', versions: ['v1'], serverAddressByClientCIDRs: [] };
 }

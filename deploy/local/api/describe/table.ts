@@ -2,7 +2,6 @@ import type { PrinterColumn } from '@hayate/crds/schema/apiextensions.ts';
 import type { KubeObject } from '../kinds/object.ts';
 import type { ResourceType } from '../kinds/resources.ts';
 
-/** Determines how objects are rendered in a response. */
 export interface View {
   type: ResourceType;
   isTable: boolean;

@@ -1,7 +1,6 @@
 import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 
-/** Server-wide limits. */
 export interface ConnectionLimits {
   /** Maximum number of unauthenticated connections. */
   unauthenticated: number;

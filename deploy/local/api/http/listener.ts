@@ -4,7 +4,6 @@ import type { Duplex } from 'node:stream';
 import { admittedPath } from '../access.ts';
 import { notImplemented, StatusError } from '../errors.ts';
 
-/** The server could not start. */
 class EmbeddedApiError extends Error {
   /** Code of the failed system call, for example EADDRINUSE. */
   readonly code: string;

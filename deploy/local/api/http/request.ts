@@ -16,7 +16,6 @@ import { extentOf, type Json, maxDepth } from '../kinds/object.ts';
 import { decodeProtobuf } from '../kinds/protobuf.ts';
 import { apiVersionOf, type ResourceType } from '../kinds/resources.ts';
 
-/** A parsed resource path. */
 export interface ResourceTarget {
   type: ResourceType;
   namespace: string | undefined;
@@ -115,7 +114,6 @@ export const objectTypes: readonly string[] = [
   'application/vnd.kubernetes.protobuf',
 ];
 
-/** Returns the request's media type without parameters. */
 export function contentType(request: IncomingMessage): string | undefined {
   return request.headers['content-type']?.split(';')[0]?.trim().toLowerCase();
 }
@@ -197,7 +195,6 @@ function warningHeaders(warnings: readonly string[]): string[] {
   });
 }
 
-/** Sends a JSON response with one Warning header per warning. */
 export function sendJson(
   response: ServerResponse,
   code: number,
@@ -228,7 +225,7 @@ export function sendError(
   warnings: readonly string[],
   report: (error: unknown) => void,
 ): void {
-  // Send nothing if the client has disconnected. A response destroyed by a stream error has `errored` set instead.
+  // Send nothing if the client has disconnected. If this error destroyed the response, it must still be reported.
   if (response.destroyed && response.errored !== error) return;
   if (!(error instanceof StatusError)) report(error);
   const message = `Internal error occurred: ${error instanceof Error ? error.message : String(error)}`;
@@ -273,7 +270,6 @@ function runFor<T>(timeout: number, work: () => T): T {
   }
 }
 
-/** CPU time of this thread. */
 function cpuTimeMs(): number {
   const { user, system } = process.threadCpuUsage();
   return (user + system) / 1000;

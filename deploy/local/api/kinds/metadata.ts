@@ -2,7 +2,6 @@ import { invalidValue, tooLong } from '../causes.ts';
 import { badRequest, type StatusCause } from '../errors.ts';
 import { isObject, type JsonObject, type KubeObject, type ObjectMeta } from './object.ts';
 
-/** All ObjectMeta fields, both client-set and server-set. */
 const known = new Set(
   (
     'name generateName namespace labels annotations finalizers ownerReferences uid resourceVersion generation ' +
@@ -10,7 +9,6 @@ const known = new Set(
   ).split(' '),
 );
 
-/** Returns the paths of unknown metadata fields. */
 export function unknownMetadata(object: JsonObject): string[] {
   const metadata = isObject(object['metadata']) ? object['metadata'] : {};
   return Object.keys(metadata)

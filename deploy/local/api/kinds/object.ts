@@ -26,7 +26,6 @@ export function isObject(value: unknown): value is JsonObject {
 /** Maximum nesting of bodies and stored objects, to keep recursive functions from overflowing the stack. */
 export const maxDepth = 128;
 
-/** Size of a JSON value. */
 export interface Extent {
   /** Serialized length, ignoring escapes. */
   bytes: number;

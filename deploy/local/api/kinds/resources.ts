@@ -6,7 +6,6 @@ import type {
   StructuralSchema,
 } from '@hayate/crds/schema/apiextensions.ts';
 
-/** Describes a served kind for discovery, routing, tables and validation. */
 export interface ResourceType {
   /** API group; empty for the core group. */
   group: string;

@@ -86,7 +86,6 @@ function find(root: JsonObject, path: Json | undefined, mayMiss = false) {
   return { holder, name: names.at(-1) ?? '', value };
 }
 
-/** Removes a value and returns it. */
 function take(root: JsonObject, path: Json | undefined): Json | undefined {
   const { holder, name, value } = find(root, path);
   if (Array.isArray(holder)) holder.splice(Number(name), 1);

@@ -5,7 +5,6 @@ import type { KubeObject } from '../kinds/object.ts';
 import type { StoreEvent } from '../store.ts';
 import { selection } from './selectors.ts';
 
-/** A watch event. */
 export type WatchLine =
   | { type: 'ADDED' | 'MODIFIED' | 'DELETED'; object: KubeObject }
   | { type: 'BOOKMARK'; version: string; endsInitialEvents: boolean }
@@ -24,7 +23,6 @@ export interface Watch {
   stop: () => void;
 }
 
-/** Options of a watch, from its query. */
 export interface WatchPlan {
   bookmarks: boolean;
   /** Undefined means no timeout. */

@@ -129,7 +129,6 @@ export function patchObject(backend: Backend, request: WriteRequest, mediaType: 
   return updateObject(backend, request, live, readObject(unversioned(patched, live, body), request));
 }
 
-/** Applies a JSON, merge or strategic merge patch. */
 export function patchDocument(document: JsonObject, mediaType: string, body: Json): Json {
   if (mediaType === 'application/json-patch+json') return jsonPatch(document, body);
   if (!isObject(body)) throw badRequest('the body of a merge patch must be one object');
@@ -139,8 +138,8 @@ export function patchDocument(document: JsonObject, mediaType: string, body: Jso
 }
 
 /**
- * Whether a patch needs strategic merging. kubectl sends a strategic merge patch for any change of a core kind, but one
- * without lists and `$` directives, as for a ConfigMap's data, is also a plain merge patch.
+ * Whether a patch has lists or `$` directives, and so needs a strategic merge. kubectl labels every patch of a core
+ * kind as strategic, but a patch without lists and directives can be applied as a plain merge patch.
  */
 function isStrategic(patch: Json): boolean {
   if (!isObject(patch)) return Array.isArray(patch);

@@ -45,7 +45,6 @@ function ignoredProbe(probe: Probe | null | undefined): Probe | undefined {
   return probe?.httpGet === undefined ? (probe ?? undefined) : undefined;
 }
 
-/** Returns a warning that lists the result of {@link ignoredFields}, unless it is empty. */
 export function ignoredFieldsWarning(
   { spec = {} }: { spec?: object | undefined } = {},
   exists: (path: string) => boolean,

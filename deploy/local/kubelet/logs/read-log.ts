@@ -13,7 +13,6 @@ export interface LogQuery {
   sinceMs?: number;
 }
 
-/** Polling interval when following a log. */
 const pollMs = 150;
 const chunkBytes = 65_536;
 

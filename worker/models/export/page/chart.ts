@@ -1,20 +1,17 @@
 import type { Scale } from './scale.ts';
 
-/** A chart on the report page. */
 export interface Chart {
   title: string;
   /** Short text next to the title. It is replaced by a reading while the user hovers over the chart. */
   summary: string;
   /** Horizontal position of each value, from 0 to 1. */
   positions: readonly number[];
-  /** Labels of the x axis. */
   labels: readonly { at: number; text: string }[];
   values: readonly number[];
   kind: 'line' | 'area';
   yScale: Scale;
   /** A second series on the same axes. */
   second?: { names: readonly [first: string, second: string]; positions: readonly number[]; values: readonly number[] };
-  /** Formats a y-axis value. */
   text: (value: number) => string;
   /** A horizontal reference line. */
   level?: { value: number; text: string } | undefined;

@@ -114,7 +114,6 @@ function validationHtml({ validations, stoppedEarly }: History): string {
   return stopped + better === '' ? '' : `<p>${escapeHtml(stopped + better)}</p>\n`;
 }
 
-/** Renders the most recently recorded step. */
 function timelineHtml({ timeline }: History): string {
   const step = timeline?.steps.at(-1);
   if (timeline === undefined || step === undefined) return '';

@@ -59,7 +59,7 @@ function stepsOf({ step, steps }: Span): string {
     : `steps ${formatInteger(step - steps + 1)} to ${formatInteger(step)}`;
 }
 
-/** Describes the first and the last value. It names the last steps, because a point of a long run is their mean. */
+/** Describes the first and the last value. If the last value is a mean of several steps, it also names these steps. */
 function describeTrend(spans: readonly Span[], values: readonly number[]): string {
   const first = threeDigits(values[0]!);
   const last = threeDigits(values.at(-1)!);
@@ -194,7 +194,6 @@ function memoryChart({ bytes, forward, peakIn, stockPeakBytes }: StepMemory): Ch
   };
 }
 
-/** Sum over all steps. */
 export function sumOver(spans: readonly Span[], of: (span: Span) => number): number {
   return spans.reduce((sum, span) => sum + span.steps * of(span), 0);
 }

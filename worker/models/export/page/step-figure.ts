@@ -92,7 +92,7 @@ function legend(y: number): string {
     .join('');
 }
 
-/** One row per bucket or, if there are too many, the first free row. */
+/** The figure row of each bucket. With more than `maxRows` buckets, each bucket takes the first row that is free. */
 function rowsOf(buckets: readonly ReducedBucket[]): number[] {
   if (buckets.length <= maxRows) return buckets.map((_, id) => id);
   const freeFrom: number[] = [];

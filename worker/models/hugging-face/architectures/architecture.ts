@@ -37,8 +37,8 @@ export interface Architecture<Schema extends z.ZodObject = z.ZodObject> {
   /** The default of `lora.targetModules`. Default: `q_proj` and `v_proj`. */
   loraTargets?: readonly string[];
   /**
-   * Whether the module `embed_tokens` of transformers normalizes its output. With PEFT, an adapter of that module then
-   * differs from its merged model, so LoRA may only train the module in full. Default: false.
+   * Whether `embed_tokens` normalizes its output in transformers. LoRA can then train this module only in full, because
+   * merging an adapter would change the model's results. Default: false.
    */
   hasNormalizedEmbedding?: boolean;
   /** Converts a parameter's name to its key in model.safetensors, if they differ. */
@@ -51,7 +51,6 @@ export interface Architecture<Schema extends z.ZodObject = z.ZodObject> {
   ): { inputs: SymbolicTensor | SymbolicTensor[]; outputs: SymbolicTensor };
 }
 
-/** The registered architectures, by `model_type`. */
 export const architectures = new Map<unknown, Architecture>();
 
 const architectureSchema = options({

@@ -34,7 +34,7 @@ export const layerTypes = z
   .max(256)
   .optional();
 
-/** The arguments of `refine` that check that a config's `layer_types` has one entry for each layer. */
+/** Arguments for zod's `refine`. They check that `layer_types` has one entry per layer. */
 export const oneTypePerLayer = [
   (config: { layer_types?: unknown[] | undefined; num_hidden_layers: number }) =>
     config.layer_types === undefined || config.layer_types.length === config.num_hidden_layers,

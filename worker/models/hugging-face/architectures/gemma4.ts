@@ -19,7 +19,7 @@ const gemma4Config = decoderConfig.extend({
   head_dim: headDim.default(256),
   global_head_dim: headDim.default(512),
   num_global_key_value_heads: width.optional(),
-  // transformers saves the two settings above in this form, by the index of the layer.
+  // transformers saves `global_head_dim` and `num_global_key_value_heads` in this form, keyed by layer index.
   per_layer_config: z
     .record(z.string().regex(/^\d+$/), z.strictObject({ head_dim: headDim, num_key_value_heads: width }).partial())
     .optional(),
@@ -84,7 +84,7 @@ const withChecks = (schema: typeof gemma4Config) =>
 
 /**
  * The text models of Gemma 4 (Gemma Team, 2026): Gemma 3 with larger heads in its full attention. The small models
- * share keys and values between layers and give each layer an input of its own, and one has experts beside its MLPs.
+ * share keys and values between layers and have per-layer embeddings. One model has experts beside its MLPs.
  */
 const gemma4 = defineArchitecture({
   modelType: 'gemma4_text',
@@ -111,7 +111,7 @@ const gemma4 = defineArchitecture({
   },
 });
 
-/** The text model of Gemma 4 12B, which has neither experts nor inputs for each layer. */
+/** The text model of Gemma 4 12B, which has neither experts nor per-layer embeddings. */
 defineArchitecture({
   ...gemma4,
   modelType: 'gemma4_unified_text',
@@ -202,11 +202,11 @@ function feedForward(nn: Modules, config: Config, path: string, layer: number): 
   };
 }
 
-/** Mixes in the layer's own input, if there is one, and scales the result. */
+/** The end of each decoder layer: it mixes in the per-layer embedding, if there is one, and scales the result. */
 function endOfLayer(nn: Modules, config: Config, task: Task): NonNullable<DecoderOptions['afterLayer']> {
   const { hidden_size_per_layer_input: units, num_hidden_layers: layers } = config;
   const { layers: tfLayers } = nn.tf;
-  // Each layer crops its input off the remaining ones. Slicing the whole tensor would give each a full-size gradient.
+  // Each layer crops its embedding off `remaining`. A slice of the whole tensor would have a full-size gradient.
   let remaining: SymbolicTensor | undefined;
   const crop = (before: number, after: number) =>
     tfLayers.cropping2D({

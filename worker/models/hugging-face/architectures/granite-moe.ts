@@ -27,6 +27,6 @@ defineArchitecture({
 
 export function graniteExperts(nn: Modules, config: z.output<typeof graniteMoeConfig>, path: string): Module {
   const { num_local_experts: numExperts, num_experts_per_tok: topK, intermediate_size: units } = config;
-  // The softmax of the top logits equals the top probabilities divided by their sum.
+  // Granite's softmax over the top-k logits equals the default routing, which renormalizes the top-k probabilities.
   return mixtureOfExperts(nn, config, `${path}.block_sparse_moe`, { numExperts, topK, units, router: 'router' });
 }

@@ -38,7 +38,7 @@ const mistral = defineArchitecture({
   },
 });
 
-/** Ministral 3 (Mistral AI, 2025): Mistral with queries that grow beyond the length of pretraining. */
+/** Ministral 3 (Mistral AI, 2025): Mistral with queries that are scaled up beyond the pretraining context length. */
 defineArchitecture({
   ...mistral,
   modelType: 'ministral3',

@@ -21,8 +21,8 @@ export const loraConfig = z.strictObject({
 export type LoraConfig = z.input<typeof loraConfig>;
 
 /**
- * An `attention` projection is part of a fused layer, `experts` are a parameter, and `other` modules have no adapter.
- * PEFT refuses an adapter for an `unadaptable` linear module, so `all-linear` leaves that module out.
+ * How LoRA can adapt a module. `attention` is a projection within a fused layer. `experts` is a stacked parameter.
+ * `unadaptable` is a linear module that PEFT refuses to adapt, and `all-linear` skips. `other` is never adapted.
  */
 export type ModuleKind = 'linear' | 'unadaptable' | 'attention' | 'embedding' | 'experts' | 'other';
 
@@ -141,7 +141,7 @@ export class LoraTargets {
   }
 
   /**
-   * Whether an output head that the model ties to its embedding needs a weight of its own.
+   * Whether LoRA must untie the output head from the embedding.
    * @param head undefined if LoRA cannot train the head
    * @param trainsTokens whether single rows of the embedding are trained
    */
@@ -244,7 +244,7 @@ export class LoraTargets {
     return [...problems, ...this.#refusals];
   }
 
-  /** Whether `targetModules` selects the adapter's modules, after its limits such as `layers_to_transform`. */
+  /** Whether `targetModules` selects the adapter's modules, once limits such as `layers_to_transform` are applied. */
   #isTargetedBy(targetModules: NonNullable<LoraConfig['targetModules']>): boolean {
     const own = this.#adapter!;
     // PEFT expands all-linear to a list, which layers_to_transform then limits.
@@ -253,9 +253,9 @@ export class LoraTargets {
     const adapted = this.modulesThatAre('adapted');
     const selected = this.#selectedBy({ ...own, targetModules: names }, 'adapted');
     const isSameSelection = [selected, asList].some((modules) => isDeepStrictEqual(modules, adapted));
-    // Whether PEFT's all-linear includes the experts depends on the model, so both cases count as a match.
+    // For all-linear, do not compare the experts: whether PEFT includes them depends on the model.
     if (targetModules === 'all-linear' || isSameSet(targetModules, own.targetModules)) return isSameSelection;
-    // A name may be meant for a shared expert alone, or be excluded. Other names must not ask for frozen experts.
+    // Ignore names that match an adapted or excluded module. The other names must not select any frozen experts.
     const excluded = Array.isArray(own.excludeModules) ? own.excludeModules : [];
     const others = targetModules.filter((name) => ![...adapted, ...excluded].some((module) => endsWith(module, name)));
     const given = this.#replayed({ targetModules: others });
@@ -265,7 +265,7 @@ export class LoraTargets {
   #isSavedBy(modulesToSave: string[]): boolean {
     const selected = this.#selectedBy({ modulesToSave }, 'saved');
     const listed = this.#selectedBy({ modulesToSave: this.#adapter!.modulesToSave }, 'saved');
-    // With a tied head, the adapter saves one module more than it lists.
+    // Accept both sets, because with a tied head the adapter saves one more module than its config lists.
     return [listed, this.modulesThatAre('saved')].some((modules) => isDeepStrictEqual(modules, selected));
   }
 
@@ -273,7 +273,7 @@ export class LoraTargets {
     return this.#replayed(config).modulesThatAre(treatment);
   }
 
-  /** What other settings would select among the modules of this model. */
+  /** Repeats the selection of this model's modules with a different LoRA config. */
   #replayed(config: LoraConfig | InitialAdapter): LoraTargets {
     const targets = new LoraTargets({ modulesToSave: this.modulesThatAre('saved'), ...config });
     for (const [module, { kind }] of this.#modules) targets.select(module, kind);
@@ -290,7 +290,7 @@ export class LoraTargets {
     if (namesExcept('other') === '') return ['LoRA needs linear modules, but the model has none; remove lora'];
     const isMatched = (target: string) =>
       [...this.#modules].some(([module, { kind }]) => isTarget(module, kind, target));
-    // The defaults of a hybrid architecture name all its kinds of layers, which not every model has.
+    // Of the default targets, one match is enough. A hybrid architecture's defaults name layers that a model may lack.
     const required = this.#hasDefaultTargets && this.#targets.some(isMatched) ? [] : this.#targets;
     return [
       ...required

@@ -144,8 +144,8 @@ export class Modules {
   }
 
   /**
-   * An output head that shares the weight of `embedding`. If LoRA trains one of the two, PEFT does not change the
-   * other. The head is then a linear layer that starts as a copy of the embedding.
+   * An output head that shares the weight of `embedding`. If LoRA trains only the head or only the embedding, PEFT
+   * unties them. The head is then a linear layer that starts as a copy of the embedding.
    * @param options `linear` names the `nn.Linear` with that weight, if it is a submodule of `name`
    */
   tiedHead(name: string, embedding: Layer, { useBias = false, linear = name } = {}): Layer {
@@ -162,7 +162,7 @@ export class Modules {
       mappingOf(`${name}/kernel`).tiedTo = `${embedding.name}.weight`;
       return head;
     }
-    // A head cannot share LoRA's matrices. Such a model is refused once it is built, together with its other problems.
+    // A tied head cannot share the embedding's LoRA matrices. Return a placeholder, and refuse the model later.
     if (lora?.tiesHead && lora.adapted.modules.includes(name))
       return this.tf.layers.dense({ name, units: Number(embedding.getConfig()['inputDim']) });
     if (useBias) this.#map(name, { bias: 'bias' });
@@ -274,7 +274,7 @@ export class Modules {
     const projections = [options.gated === false ? 'up' : 'gate_up', 'down'] as const;
     const targets = projections.filter((each) => (lora ?? mergedLora)?.selectExperts(`${name}.${each}_proj`));
     for (const projection of projections) {
-      // PEFT wraps the module once for each parameter, so the first adapter ends up within the second.
+      // PEFT wraps the module once per adapted parameter, so the first adapter's keys get an extra `.base_layer`.
       const wrapper = projection === targets.at(-1) ? name : `${name}.base_layer`;
       const updateKeys = [`${wrapper}.lora_A.weight`, `${wrapper}.lora_B.weight`] as const;
       const isAdapted = targets.includes(projection);
@@ -421,7 +421,7 @@ export class Modules {
       this.weights.push({ name: `${module}/${weight}`, keys: [`${module}.${key}`], layout, role });
   }
 
-  /** Single rows are trained only in a frozen table. LoRA trains all rows of any other, and PEFT cannot do both. */
+  /** Whether single token rows are trained. PEFT allows that only for an embedding or head that is otherwise frozen. */
   #trainsTokenRows(table: keyof TrainableTokens, treatment: string | undefined): boolean {
     return treatment === 'frozen' && this.#options.trainableTokens[table].length > 0;
   }

@@ -38,7 +38,7 @@ defineArchitecture({
   },
 });
 
-/** The outputs of each projection are ordered by key head, with that head's share of every part. */
+/** Splits the two fused projections. Their outputs are grouped by key head, and each group has a slice of each part. */
 function fusedInputs(
   nn: Modules,
   config: z.output<typeof qwen35Config>,

@@ -63,7 +63,7 @@ export const extendedRopeParameters = z.preprocess(
 /** The parameters of rotary embeddings. `rope_theta` defaults to 10,000. */
 export type RopeParameters = z.output<typeof extendedRopeParameters>;
 
-/** The rotary parameters without the two that only some classes of transformers read. */
+/** The rotary parameters for model types without `partial_rotary_factor` and `llama_4_scaling_beta`. */
 export const ropeParameters = extendedRopeParameters.refine(
   ({ partial_rotary_factor: share = 1, llama_4_scaling_beta: beta = 0 }) => share === 1 && beta === 0,
   'this model_type has no partial_rotary_factor or llama_4_scaling_beta',
@@ -75,7 +75,7 @@ export const yarnGain = (factor: number, slope: number) => 1 + 0.1 * slope * Mat
 /** `maxLength` is `max_position_embeddings`, and `length` is the sequence length of the samples. */
 type Sizes = Record<'headDim' | 'maxLength' | 'length', number>;
 
-/** Every kind of scaling but LongRoPE divides some share of each frequency by `factor`. */
+/** Computes the rotary frequencies. Most scalings blend each frequency f with f / `factor`, by a `share` of 0 to 1. */
 export function rotaryOf(parameters: RopeParameters, { headDim, maxLength, length }: Sizes): Rotary {
   const { rope_theta = 10_000, original_max_position_embeddings: pretrained = maxLength } = parameters;
   const features = Math.floor(headDim * (parameters.partial_rotary_factor ?? 1));
@@ -93,7 +93,7 @@ export function rotaryOf(parameters: RopeParameters, { headDim, maxLength, lengt
       return { frequencies };
     case 'linear':
       return { frequencies: scale(parameters.factor, () => 1) };
-    // All features are paired as in the default, but the slowest pairs do not turn.
+    // Features are paired as in the default type, but the pairs with the lowest frequencies are not rotated.
     case 'proportional': {
       const frequencyOf = (pair: number) => (2 * pair + 1 < features ? rope_theta ** ((-2 * pair) / headDim) : 0);
       return { frequencies: Array.from({ length: headDim / 2 }, (_, pair) => frequencyOf(pair) / parameters.factor) };
@@ -103,7 +103,7 @@ export function rotaryOf(parameters: RopeParameters, { headDim, maxLength, lengt
       const shareOf = (frequency: number) => (high - (pretrained * frequency) / (2 * Math.PI)) / (high - low);
       return { frequencies: scale(factor, shareOf) };
     }
-    // Peng et al., 2023. The share rises between the pairs that turn beta_fast and beta_slow times in the old context.
+    // Peng et al., 2023. `share` rises from the pair with beta_fast turns per context to the pair with beta_slow turns.
     case 'yarn': {
       const { factor, beta_fast, beta_slow, truncate, mscale, mscale_all_dim } = parameters;
       const pairWith = (turns: number) =>
