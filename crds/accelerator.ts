@@ -96,7 +96,7 @@ export function requestsGpu(workers: string): string {
   return `((${exist} && ${has(gpuResource)} && ${text(gpuResource)} != '0') || (${hasClaims}))`;
 }
 
-/** GPUs would stay idle if `resourceName` is empty. CEL sees only the GPU resources listed in {@link limits}. */
+/** Rejects a GPU limit that the worker would not use. CEL can check only the resources in {@link limits}. */
 export const noIdleGpus: Rule<Workers> = {
   rule: idleGpusRule(),
   message:

@@ -4,7 +4,6 @@ import { withRules } from './cel-rule.ts';
 /** Mount path of the checkpoint volume in the worker container. */
 export const volumePath = '/volume';
 
-/** Name of the checkpoint volume in the pod. */
 export const volumeName = 'worker-volume';
 
 export const defaultStorageTimeoutSeconds = 120;
@@ -14,7 +13,7 @@ export const sharedStorageAdvice =
 
 export const isS3Url = (location: string): boolean => location.startsWith('s3://');
 
-/** These patterns mean the same in RE2 and JavaScript. One slash counts as a URL, since `s3:/bucket` is a typo. */
+/** Both patterns work in RE2 and JavaScript. `urlPattern` needs only one slash, to catch the typo `s3:/bucket`. */
 const urlPattern = '^ *[A-Za-z][A-Za-z0-9+.-]*:/';
 const s3Pattern = '^s3://[a-z0-9][a-z0-9.-]+[a-z0-9](/|$)';
 

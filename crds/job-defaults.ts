@@ -158,7 +158,7 @@ const mergeRules = new Map<string, (defaults: never, own: never) => unknown>(
   }),
 );
 
-/** Applies default resources only to those that the job omits, since a default request could exceed the job's limit. */
+/** Adds the defaults of the resources that the job omits. A default request could exceed a limit that it sets. */
 function withDefaultResources(defaults: Resources, own: Resources): Resources {
   const mentioned = { ...own.requests, ...own.limits };
   const amounts = (kind: keyof Resources) => ({

@@ -1,6 +1,6 @@
 import { z } from 'zod';
 
-/** From the least sharding to the most. */
+/** The sharding strategies, ordered from the least sharding to the most. */
 export const shardingKinds = ['None', 'Optimizer', 'Hybrid', 'Full'] as const;
 export type ShardingKind = (typeof shardingKinds)[number];
 

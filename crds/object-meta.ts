@@ -1,4 +1,3 @@
-/** A reference from a dependent to its owner. */
 export interface OwnerReference {
   apiVersion: string;
   kind: string;

@@ -17,7 +17,7 @@ interface Attempts {
   recovery?: Recovery | undefined;
 }
 
-/** The last attempt that created all pods. It identifies the group, and its gang. */
+/** The last attempt that created all pods, and did not just replace some. Its number identifies the process group. */
 export function groupAttemptOf(status: Attempts): number {
   return status.recovery?.groupAttempt ?? status.attempt ?? 0;
 }
@@ -31,8 +31,8 @@ export function podAttemptOf(status: Attempts, index: number): number {
 export const replacement = z.strictObject({
   groupAttempt: z.int().min(1),
   /**
-   * The workers to announce the attempt to. One replacement gets all survivors, and the others only one. At the limit
-   * of `workers.replicas`, IPv6 addresses take 50 KiB of the 128 KiB that an environment variable can hold.
+   * The surviving workers to announce the attempt to. One replacement pod gets all addresses, and each other
+   * replacement gets one. Even the longest list takes only 50 KiB of the 128 KiB that an environment variable can hold.
    */
   survivors: z.array(z.string()).min(1),
   /** Set if rank 0 is a survivor. */

@@ -20,7 +20,6 @@ import type { WarningType } from './warnings.ts';
 import { hasCheckpointVolume, oneCheckpointVolume, workers } from './workers.ts';
 import { worldSizeOf } from './world-size.ts';
 
-/** API group, version and names of the custom resource. */
 export const resource = {
   group: 'hayate.dev',
   version: 'v1alpha1',
@@ -432,7 +431,6 @@ export const trainingJob = z.object({
   status: trainingJobStatus.optional(),
 });
 
-/** Rules at the root of the resource. */
 export const rootRules: readonly CelRule[] = [
   {
     rule: `size(self.metadata.name) <= ${maxNameLength}`,

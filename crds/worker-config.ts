@@ -26,7 +26,7 @@ export const labels = {
 
 const { gradientPrecision } = communication.unwrap().shape;
 
-/** Also accepts a value of `quantization` as `gradientPrecision`, which an operator of 0.4 sends. It has no effect. */
+/** `communication` as a worker reads it. A 0.4 operator may send a quantization as `gradientPrecision`. */
 const workerCommunication = communication
   .unwrap()
   .extend({
@@ -81,7 +81,6 @@ type WorkerDocument = z.output<typeof workerConfig>;
 /** The configuration as one process sees it: `rank` is its own rank, `peers[w]` the address of worker w. */
 export type WorkerConfig = WorkerDocument & { peers: string[] };
 
-/** Serializes a config. Inverse of {@link parseWorkerConfig}. */
 export function encodeWorkerConfig(config: WorkerDocument): string {
   return JSON.stringify({ version, ...config });
 }
@@ -168,15 +167,13 @@ export const loggedValidation = validation.extend({ isBest: z.boolean() });
 export type LoggedValidation = z.output<typeof loggedValidation>;
 
 const validations = {
-  /** The latest validation. */
   validation: validation.optional(),
   /** The best validation so far, according to the program's `monitor` metric. */
   best: validation.optional(),
-  /** Reason for early stopping, if any. */
   stoppedEarly: z.string().optional(),
 };
 
-/** Prefix of the first `initialWeights` message if the match is poor. A condition shows that by its status instead. */
+/** Prefix of the first `initialWeights` message if the match is poor. The job's condition omits the prefix. */
 export const weightMismatchPrefix = 'WARNING: ';
 
 /** Messages on how well the initial weights match the model. Set by rank 0 if this attempt loaded them. */

@@ -103,7 +103,7 @@ const celList = (items: readonly string[]) => `[${items.map((item) => `'${item}'
 const isReservedVariable = (name: string) =>
   name.startsWith(variablePrefix) && !userVariables.some((allowed) => allowed === name);
 
-/** Rejects the settings that the operator would otherwise have to replace. */
+/** Rules that reject the template fields that the operator sets itself, instead of silently overwriting them. */
 const templateRules: Rule<Template>[] = [
   {
     rule: `!has(self.spec) || !has(self.spec.containers) || self.spec.containers.all(c, !has(c.env) || c.env.all(e, !e.name.startsWith('${variablePrefix}') || e.name in ${celList(userVariables)}))`,

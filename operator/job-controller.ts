@@ -39,7 +39,6 @@ import { claimKeyOf } from './trainingjob/placement/volumes.ts';
 import { requeueJobsThatMayYield, wakeWaitingJobs } from './trainingjob/placement/wake-ups.ts';
 import { ReportReader } from './trainingjob/status/progress.ts';
 
-/** The operator's configuration. */
 export interface ControllerSettings extends Omit<PlanSettings, 'gangs' | 'kueue'> {
   /** Namespace to watch. Defaults to all namespaces. */
   namespace?: string | undefined;
@@ -58,7 +57,6 @@ export interface ControllerOptions extends ControllerSettings {
   isForeign: (namespace: string) => boolean;
 }
 
-/** The TrainingJob controller and its caches. */
 export interface Controller {
   isReady(): boolean;
   /** Resolves once the caches have synced and reconciliation has started. */
@@ -261,7 +259,7 @@ function unlessForeign({ isForeign }: ControllerOptions, parts: ControllerParts)
     isForeign(key.split('/')[0] ?? '') ? { requeueAfterMs: foreignRequeueMs } : reconcile(key, signal);
 }
 
-/** The key of the job that owns an object. An orphaned pod is found by its label, so its finalizer can be removed. */
+/** The key of the job that owns an object. A pod with a finalizer but no owner is matched by its job label. */
 function jobKeyOf(object: KubeObject): string | undefined {
   const { namespace = '', labels: own, finalizers } = object.metadata;
   const { kind, name } = controllerOf(object) ?? { kind: finalizers && 'TrainingJob', name: own?.[labels.job] };

@@ -22,7 +22,6 @@ export interface LeadershipOptions {
   problems: Problems;
 }
 
-/** Retry interval of failed preflight checks. */
 const preflightRetryMs = 3000;
 /** Interval at which the leader polls for namespaced operators. */
 const releasePollMs = 5000;

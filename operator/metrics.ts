@@ -66,7 +66,6 @@ export class OperatorMetrics {
     this.#rounds.inc({ resource, kind });
   }
 
-  /** Registers the leader gauge, which is evaluated on each scrape. */
   watchLeadership(leads: () => boolean): void {
     const gauge: Gauge = new Gauge({
       name: 'hayate_leader',
@@ -76,7 +75,6 @@ export class OperatorMetrics {
     });
   }
 
-  /** Registers the queue depth gauge, which is evaluated on each scrape. */
   watchQueue(name: string, depth: () => number): void {
     const gauge: Gauge<'name'> = new Gauge({
       name: 'hayate_workqueue_depth',

@@ -67,7 +67,6 @@ export class OtherReleases {
     return this.#options.namespace === undefined && this.#running.has(namespace);
   }
 
-  /** Namespaces managed by other releases. */
   get namespaces(): string[] {
     return [...this.#running.keys()].filter((namespace) => this.manages(namespace) && namespace !== allNamespaces);
   }

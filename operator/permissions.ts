@@ -1,6 +1,5 @@
 /** RBAC verbs that the operator needs on one resource. The chart's roles are generated from these. */
 export interface Permission {
-  /** API group. The core group is ''. */
   group: string;
   /** Plural resource name, optionally with a subresource: `trainingjobs/status`. */
   resource: string;

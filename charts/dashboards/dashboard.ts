@@ -4,7 +4,6 @@ import { datasource } from './panels.ts';
 /** Dashboard UIDs are fixed, so that links and bookmarks survive an upgrade. */
 export const uids = { fleet: 'hayate-fleet', job: 'hayate-job', operator: 'hayate-operator' } as const;
 
-/** A dashboard without panels, with links to the others. */
 export function emptyDashboard(
   name: keyof typeof uids,
   title: string,

@@ -6,7 +6,6 @@ const selector = 'namespace=~"$namespace"';
 const rate = (metric: string, labels = '') =>
   `rate(${metric}{${[selector, labels].filter((part) => part !== '').join(', ')}}[$__rate_interval])`;
 
-/** Dashboard of the operator, for cluster administrators. */
 export function operator(): DashboardBuilder {
   const dashboard = emptyDashboard(
     'operator',

@@ -9,7 +9,6 @@ import * as timeseries from '@grafana/grafana-foundation-sdk/timeseries';
 /** The data source selected at the top of the dashboard. */
 export const datasource = { type: 'prometheus', uid: '${datasource}' };
 
-/** Options common to all panel types. */
 interface Panel {
   title: string;
   /** Explains the metric, its healthy range, and the action to take outside that range. */
@@ -29,7 +28,6 @@ interface Panel {
   warnAt?: readonly [orange: number, red?: number];
 }
 
-/** Methods common to all panel builders. */
 interface Builder {
   title(title: string): this;
   description(description: string): this;
@@ -69,7 +67,6 @@ function fill<B extends Builder>(builder: B, panel: Panel, height: number, kind:
   return builder;
 }
 
-/** Grafana's name of a query: A, B, C, … */
 function refId(at: number): string {
   return String.fromCharCode('A'.charCodeAt(0) + at);
 }
@@ -124,7 +121,6 @@ export function timeSeriesPanel(panel: Panel & { stacked?: boolean; max?: number
   return builder;
 }
 
-/** One horizontal bar per series. */
 export function barGaugePanel(panel: Panel): bargauge.PanelBuilder {
   return fill(new bargauge.PanelBuilder(), panel, 6, 'instant')
     .min(0)
@@ -134,7 +130,6 @@ export function barGaugePanel(panel: Panel): bargauge.PanelBuilder {
     .reduceOptions(new common.ReduceDataOptionsBuilder().calcs(['lastNotNull']));
 }
 
-/** A column of a {@link tablePanel}. */
 interface Column {
   /** Field of Grafana's table: a label, or `Value #A` of the first query. */
   field: string;

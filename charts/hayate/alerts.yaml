@@ -39,7 +39,7 @@ groups:
           description: "A restart loses all steps since the last checkpoint that was written."
 
       - alert: HayateJobRestartingFrequently
-        # Prometheus extrapolates, so three restarts may be 2.99.
+        # Compare with 2.5, because increase() extrapolates, and may report three restarts as 2.99.
         expr: sum by (namespace, job_name) (increase(hayate_job_restarts_total[1h])) > 2.5
         labels:
           severity: warning

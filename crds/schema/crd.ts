@@ -63,7 +63,6 @@ const columns: PrinterColumn[] = [
   },
 ];
 
-/** Builds the TrainingJob CRD from its zod schema. */
 export function trainingJobCrd(): CustomResourceDefinition {
   const { group, version, kind, listKind, plural, singular, shortNames, categories } = resource;
   return {

@@ -326,8 +326,8 @@ export class KubeClient {
           connect: Object.fromEntries(tls),
           connectTimeout: 10_000,
           keepAliveTimeout: 30_000,
-          // With HTTP/2, undici crashes the process if it is closed during a watch, and all requests would share one
-          // connection that may be dead.
+          // Avoid HTTP/2: undici crashes the process if the agent is closed during a watch. All requests would also
+          // share one connection, which may be dead.
           allowH2: false,
         });
         this.#tlsFingerprint = fingerprint;

@@ -1,4 +1,3 @@
-/** Time source, injectable for tests. */
 export interface Clock {
   /** Wall clock in Unix milliseconds, for stored or displayed times. It may jump in either direction. */
   nowMs(): number;

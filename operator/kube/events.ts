@@ -4,7 +4,6 @@ import type { Clock } from './clock.ts';
 import { type CoreEvent, eventResource } from './core.ts';
 import type { KubeObject } from './object.ts';
 
-/** The user-visible fields of an Event. */
 export interface EventContent {
   type: 'Normal' | 'Warning';
   reason: string;

@@ -8,7 +8,6 @@ export interface ClusterAccess {
   /** Merged kubeconfig for KubeClient, with `context` as its current context. */
   kubeconfig: string;
   context: string;
-  /** Address of the API server. */
   server: string;
   /** Default namespace of the context, if set. */
   namespace: string | undefined;

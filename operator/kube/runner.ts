@@ -28,7 +28,6 @@ export interface RunnerOptions {
   reconcile: Reconcile;
   clock: Clock;
   observer: RunnerObserver;
-  /** Maximum number of concurrent reconciles. */
   concurrency: number;
 }
 

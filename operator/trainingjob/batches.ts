@@ -1,6 +1,6 @@
 import type { Action } from './decision.ts';
 
-/** Limits how many requests of one job wait in the rate limiter, where they delay other jobs and suspensions. */
+/** The most concurrent requests of one job. More would queue in the rate limiter, and delay other jobs. */
 const maxBatchSize = 16;
 /**
  * A reconcile runs at most this many actions of one kind, so that a large job does not block others. The watch events

@@ -11,12 +11,11 @@ export function isTrue(status: TrainingJobStatus, type: ConditionType): boolean 
   return conditionOf(status, type)?.status === 'True';
 }
 
-/** True if the job is in a terminal state. */
 export function isFinished(status: TrainingJobStatus): boolean {
   return isTrue(status, 'Succeeded') || isTrue(status, 'Failed');
 }
 
-/** Whether the job has completed a step. Before that, a silent service may be misspelled or blocked, not down. */
+/** Whether the job has completed a step. Until it has, a service that does not answer may just be misconfigured. */
 export function hasTrained({ progress }: TrainingJobStatus): boolean {
   return (progress?.step ?? 0) > 0;
 }
@@ -25,7 +24,10 @@ export function isBetweenAttempts(status: TrainingJobStatus): boolean {
   return (status.attempt ?? 0) === 0 || isTrue(status, 'Suspended') || status.restarts?.nextTime !== undefined;
 }
 
-/** Whether the last attempt ended for lack of pods. With Kueue, this stays true until the admission is given back. */
+/**
+ * Whether the last attempt ended because some of its pods were refused or could not be scheduled. With Kueue, this
+ * stays true until the job has given back its admission.
+ */
 export function hasGivenUp(status: TrainingJobStatus): boolean {
   const reason = conditionOf(status, 'Restarting')?.reason;
   return isBetweenAttempts(status) && (reason === 'PartiallyScheduled' || reason === 'PodsRefused');
@@ -52,7 +54,7 @@ export function startMessage(attempt: number, workers: number): string {
 
 export const maxMessageLength = 2048;
 
-/** Conditions that are informative when false, since they explain a blocked job or a risk. */
+/** The conditions that are added even when false, because they then explain a blocked job or a risk. */
 const reportedWhenFalse: ReadonlySet<ConditionType> = new Set<ConditionType>([
   'Accepted',
   'Admitted',
@@ -105,7 +107,6 @@ function kstatusOf(status: TrainingJobStatus, phase: Phase): Condition[] {
   return cause === undefined ? [] : [{ ...cause, type: stall ? 'Stalled' : 'Reconciling', status: 'True' }];
 }
 
-/** Summarizes the conditions as a phase. */
 function phaseOf(status: TrainingJobStatus): Phase {
   if (isTrue(status, 'Failed')) return 'Failed';
   if (isTrue(status, 'Succeeded')) return 'Succeeded';

@@ -47,7 +47,7 @@ export function trainingJobController(parts: ControllerParts): Reconcile {
     const shouldSkip = (action: Action) => isObsolete(action, observed.stored, caches);
     const { namespace } = observed.identity;
     const act = () => execute(plan.actions, namespace, api, signal, shouldSkip);
-    // Jobs that wait for quota create pods in turn. At the same time, they would split the quota and all yield again.
+    // Jobs that wait for quota create their pods one job at a time, or each would get only a part of the quota.
     const retriesQuota = observed.status.scheduling?.waitingFor === 'Quota' && plan.actions.some(createsPod);
     const rejection = failure ?? (await (retriesQuota ? runSerially(namespace, act) : act()));
     const { status, events, requeueAfterMs } = planOutcome(observed, plan, rejection);

@@ -9,7 +9,6 @@ import type { KubeObject, Resource } from '../kube/object.ts';
 import type { Job } from './desired/labels.ts';
 import type { GangIntegration } from './gang/scheduler.ts';
 
-/** A JSON merge patch of an object. */
 export interface Patch {
   metadata?: { resourceVersion?: string | undefined; [field: string]: unknown };
   [field: string]: unknown;

@@ -57,7 +57,7 @@ export function planDependencies(observed: Observed, job: Job): Plan | undefined
   return { actions: [], status, events: isNew ? [eventOf(reason, message)] : [], wait: { for: 'Job', message } };
 }
 
-/** The state of a dependency. An existing job wins over a recorded one, as `job:NAME` also means the latest job. */
+/** The state of a dependency. A job that exists now takes precedence over a recorded success under the same name. */
 function observeDependency(observed: Observed, name: string): Dependency {
   const stored = existingJob(observed, name);
   if (stored === undefined) {
@@ -97,7 +97,7 @@ function verdictOn(dependencies: readonly Dependency[], observed: Observed): Ver
   return { reason: 'DependenciesSucceeded', message: `${namesOf('Succeeded')} succeeded` };
 }
 
-/** Removes the TTL from a finished job while a job that depends on it has not recorded its outcome. */
+/** Removes the TTL of a finished job until all jobs that depend on it have recorded whether it succeeded. */
 export function withTtlDeferred({ jobs, stored }: Observed, job: Job): Job {
   const { ttlSecondsAfterFinished, ...cleanup } = job.spec.cleanup;
   if (ttlSecondsAfterFinished === undefined) return job;

@@ -9,7 +9,6 @@ import type { Action, Patch } from './decision.ts';
 
 export const jobResource: Resource = { group: resource.group, version: resource.version, plural: resource.plural };
 
-/** The client methods needed to execute a plan. */
 export type Api = Pick<KubeClient, 'get' | 'create' | 'mergePatch' | 'patchStatus' | 'delete'>;
 
 /**

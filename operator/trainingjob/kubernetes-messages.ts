@@ -168,7 +168,7 @@ const known: readonly (readonly [RegExp, string])[] = [
   ],
   [/failed calling webhook/, 'the job continues once the webhook responds: ask the administrator to restore it'],
   [/free ports/, 'jobs that share the host network of a node need different values of communication.port'],
-  // This entry comes first: if some nodes suit the pod, the taints and labels of other node pools do not matter.
+  // Keep this above the entries on taints and labels, which do not matter if suitable nodes are merely full.
   [/Insufficient \S/, 'no suitable node has enough room: wait for other jobs, add nodes, or lower the requests'],
   // Skip the taints that Kubernetes itself puts on nodes that are down, because pods must not tolerate those.
   [

@@ -3,7 +3,6 @@ import { type ConditionType, phases, type TrainingJobStatus } from '@hayate/crds
 import { conditionOf, isTrue } from './conditions.ts';
 import { goodputAt, goodputFields } from './status/status.ts';
 
-/** The job state from which metrics are computed. */
 export interface JobSnapshot {
   status: TrainingJobStatus;
   createdMs: number;
@@ -19,7 +18,6 @@ type Sample = [value: number, labels?: Record<string, string>];
 
 interface JobMetric {
   name: string;
-  /** Defaults to gauge. Prometheus interprets a decreasing counter as a reset. */
   type?: 'counter';
   help: string;
   labels?: readonly string[];
@@ -41,7 +39,7 @@ export const jobMetrics: readonly JobMetric[] = [
     read: (job) => [[waitingSeconds(job)]],
   },
   {
-    // A gauge, because a scrape between a transition and its status update overestimates the previous state.
+    // Not a counter, because the value can fall: a scrape just before a status update overestimates the old state.
     name: 'hayate_job_state_seconds',
     help: "Wall time since the job's creation, or since its dependencies succeeded, by state. Goodput is the fraction in the state Training.",
     labels: ['state'],

@@ -92,7 +92,7 @@ export interface Observed {
   preparation: Omit<NonNullable<TrainingJobStatus['preparation']>, 'time'> | undefined;
   /** The answers of the workers that the operator has polled in this attempt. */
   testimonies: readonly Testimony[];
-  /** If a pod of rank 0 was seen to succeed, the attempt that created that pod. The pod may be gone by now. */
+  /** The attempt that created rank 0's pod, if that pod was seen to succeed. The pod may be gone by now. */
   succeededAttempt?: number | undefined;
   nowMs: number;
   timeLeft: TimeLeft;
@@ -109,7 +109,7 @@ export interface Caches {
   networkPolicies: Cache<NetworkPolicy>;
 }
 
-/** What the operator has heard from a job's workers, and keeps only in memory. See status/progress.ts. */
+/** The workers' latest reports and answers, which the operator keeps only in memory. See status/progress.ts. */
 export interface Heard {
   report?: WorkerReport | undefined;
   poll?: Poll | undefined;
@@ -185,7 +185,7 @@ export function observe(
   };
 }
 
-/** An invalid status is treated as empty. The attempt is never lower than that of existing pods. */
+/** Returns the status, or an empty one, with `attempt` raised to that of the newest existing pod. */
 function readStatus(status: TrainingJobStatus = {}, pods: readonly Pod[] = []): TrainingJobStatus {
   const newest = Math.max(0, ...pods.map(attemptOf));
   return newest > (status.attempt ?? 0) ? { ...status, attempt: newest } : status;

@@ -98,7 +98,7 @@ export function planJob(given: Observed, settings: PlanSettings): Plan {
   return cleanupStages.reduce((amended, stage) => stage(observed, amended), plan);
 }
 
-/** Decides the status to write after a plan's actions have run. Only their `rejection` reveals an exhausted quota. */
+/** Decides the status to write after a plan's actions have run. `rejection` is the API error of a refused action. */
 export function planOutcome(observed: Observed, plan: Plan, rejection?: ApiError): Omit<Plan, 'actions' | 'wait'> {
   const executed = rejection === undefined ? plan : afterRejection(observed, plan, rejection);
   return outcomeStages.reduce((amended, stage) => stage(observed, amended), executed);

@@ -44,11 +44,11 @@ export function replacedIn(recovery: Recovery | undefined, attempt: number): num
 export function recoveryAfter(observed: Observed, job: Job, cause: Termination): Recovery | undefined {
   const { status, pods } = observed;
   const earlierFailures = isTrue(status, 'Running') ? 0 : (status.recovery?.consecutiveFailures ?? Infinity);
-  // Outages and unfit nodes do not count: no survivor causes them, and recreating survivors would lose the snapshot.
+  // Outages and unfit nodes do not count. They are not a survivor's fault, and recreating all pods loses the snapshot.
   const failures = earlierFailures + (isCausedByOutage(cause) || cause.class === 'nodeUnfit' ? 0 : 1);
   const isLinkDown = cause.reason === linkDown;
   if (failures > maxConsecutiveFailures || (groupCauses.has(cause.class) && !isLinkDown)) return undefined;
-  // Replace all pods of a node that seems cut off. Survivors name only one of its ranks, and Kubernetes notices late.
+  // If a node seems cut off, replace all its pods. Survivors blame only one rank, and Kubernetes notices much later.
   const isCutOff = cause.node !== undefined && (cause.class === 'unresponsive' || isLinkDown);
   const isNodeSuspect = isCutOff && pods.some(({ spec }) => spec.nodeName !== cause.node);
   const isFaulty = ({ metadata, spec }: Pod) =>
@@ -57,12 +57,12 @@ export function recoveryAfter(observed: Observed, job: Job, cause: Termination):
   return recovery && { ...recovery, consecutiveFailures: failures };
 }
 
-/** Between attempts: the recorded decision, updated for what has happened since. */
+/** Between attempts: the recovery in the status, updated for pods that have failed since it was recorded. */
 export function pendingRecovery(observed: Observed, job: Job): Recovery | undefined {
   return isPending(observed.status) ? keepRunningPods(observed, job) : undefined;
 }
 
-/** Between attempts: independent failures of the pods that the recorded decision keeps. */
+/** Between attempts: the failures of surviving pods, except those that another worker's failure has caused. */
 export function survivorFailures({ status, pods, nowMs }: Observed): Termination[] {
   if (!isPending(status)) return [];
   return pods.flatMap((pod) => {
@@ -79,7 +79,7 @@ function isPending(status: TrainingJobStatus): boolean {
   return replacedIn(status.recovery, (status.attempt ?? 0) + 1).length > 0 && !isTrue(status, 'Suspended');
 }
 
-/** Keeps the running pods and replaces all others, even unstarted ones, whose config lists outdated survivors. */
+/** Keeps the running pods and replaces all others. Even an unstarted pod goes, as its list of survivors is stale. */
 export function keepRunningPods({ status, pods, nowMs }: Observed, job: Job): Recovery | undefined {
   const { replicas } = job.spec.workers;
   if (job.spec.failurePolicy.restartStrategy === 'Recreate') return undefined;

@@ -22,10 +22,10 @@ const outageRetryMs = 10_000;
 const transientMs = 5000;
 
 /**
- * Pure function that adjusts a plan after the API server rejected one of its actions. A job that exceeds a quota, or
- * meets a transient error such as an unreachable admission webhook, keeps trying, but gives back its pods and its
- * admission `limits.startupSeconds` after the attempt started. If its pods are rejected for another reason, it fails at
- * that time. A rejected deletion never fails a job.
+ * Adjusts a plan after the API server rejected one of its actions. The job keeps trying until `limits.startupSeconds`
+ * after the attempt started. If the cause is a quota or a transient error, such as an unreachable admission webhook,
+ * the job then gives back its pods and its admission. For any other rejection of its pods, the job then fails. A
+ * rejected deletion never fails a job.
  */
 export function afterRejection(observed: Observed, planned: Plan, rejection: ApiError): Plan {
   const { job, status, nowMs } = observed;

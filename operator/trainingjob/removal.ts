@@ -10,7 +10,6 @@ import { scheduledMs } from './startup.ts';
 
 export type WithFailurePolicy = { spec: Pick<Job['spec'], 'failurePolicy'> };
 
-/** Plan for deleting a set of pods. */
 export interface Removal {
   actions: DeletePod[];
   requeueAfterMs?: number;
@@ -29,7 +28,7 @@ export function removePods(observed: Observed, job: WithFailurePolicy, pods: rea
   for (const pod of pods) {
     if (isTerminated(pod)) continue;
     const { name, uid = '', deletionTimestamp, deletionGracePeriodSeconds = 0, finalizers = [] } = pod.metadata;
-    // Delete a pod again to shorten a useless grace period, during which the pod would hold its quota and volumes.
+    // A terminating pod is deleted again to shorten a useless grace period, during which it holds quota and volumes.
     const grace = graceSeconds(observed, pod);
     const isGraceUseless = hasSilentKubelet(pod, observed.nodes) || !hasRun(pod);
     if (deletionTimestamp === undefined || (isGraceUseless && (grace ?? Infinity) < deletionGracePeriodSeconds)) {
@@ -88,7 +87,7 @@ const minGraceSeconds = 1;
 /** Kubernetes' default grace period. */
 const usualGraceSeconds = 30;
 
-/** A shorter grace period for deleting a pod whose own period would only delay the restart. Otherwise undefined. */
+/** The grace period with which to delete a pod that has nothing to save. Undefined to use the pod's own period. */
 function graceSeconds({ status, nodes }: Observed, pod: Pod): number | undefined {
   const own = pod.spec.terminationGracePeriodSeconds ?? usualGraceSeconds;
   const failure = status.failures?.find((each) => each.attempt === status.attempt || each.pod === pod.metadata.name);
@@ -96,8 +95,8 @@ function graceSeconds({ status, nodes }: Observed, pod: Pod): number | undefined
   // Neither a crash nor a lost node leaves a checkpoint to save.
   const hasCrashed = failure !== undefined && !isGracefulStop(failure);
   if (hasCrashed || hasSilentKubelet(pod, nodes)) return Math.min(shortGraceSeconds, own);
-  // A starting container has nothing to save either, and misses its SIGTERM. Without access to Nodes, a worker that is
-  // not ready may be on a lost node, so it gets no long grace period.
+  // A worker that is still starting has nothing to save either, so it gets at most the default grace period. Without
+  // access to Nodes, the same goes for any unready worker, because it may be on a lost node.
   const containers = pod.status?.containerStatuses ?? [];
   const maySave = containers.some(({ ready, started }) => ready || (started === true && nodes !== undefined));
   return !maySave && own > usualGraceSeconds ? usualGraceSeconds : undefined;

@@ -34,7 +34,6 @@ export type CauseClass =
   | 'imageUnavailable'
   | 'startupTimeout';
 
-/** An unsuccessful worker termination. */
 export interface Termination {
   class: CauseClass;
   rank: number;
@@ -59,7 +58,6 @@ export type WorkerState =
   | { kind: 'succeeded' }
   | { kind: 'failed'; termination: Termination };
 
-/** True if the worker is ready or has succeeded. */
 export function isUp(state: WorkerState): boolean {
   return state.kind === 'succeeded' || (state.kind === 'running' && state.ready);
 }
@@ -177,7 +175,7 @@ function terminationOf(pod: Pod, terminated: Terminated, nowMs: number): Termina
   const isTooLarge = exceedsArgumentLimit(terminated);
   const kind = isTooLarge ? 'configuration' : failureClass(terminated.exitCode);
   const logTail = reported === undefined ? logTailOf(terminated) : undefined;
-  // The log does not explain a signal, so omit it. Keep a single line, which may be the node's own explanation.
+  // After a signal, omit the log, which does not explain it. Keep a one-line message, which may come from the node.
   const isUnrelated = (kind === 'killed' || kind === 'terminated') && logTail?.includes('\n') === true;
   const excerpt = isUnrelated ? undefined : logTail?.slice(-excerptLength);
   return {
@@ -261,14 +259,14 @@ function withPodCause(pod: Pod, termination: Termination): Termination {
   return { ...termination, class: 'evicted', reason, message: withAdvice(message) };
 }
 
-/** False for a worker that was killed before its pod was deleted, for example by the OOM killer. */
+/** Whether the pod's deletion stopped the worker. False if the worker was killed earlier, as by the OOM killer. */
 function isStoppedByDeletion({ metadata }: Pod, { class: kind, reason, timeMs }: Termination): boolean {
   const deletedMs = Date.parse(metadata.deletionTimestamp ?? '') - (metadata.deletionGracePeriodSeconds ?? 0) * 1000;
   if (kind === 'terminated') return !Number.isNaN(deletedMs);
   return kind === 'killed' && reason !== 'OOMKilled' && deletedMs <= timeMs;
 }
 
-/** Also compares the times, because the kubelet may report the worker's exit before the reason DeadlineExceeded. */
+/** Whether the pod has exceeded its deadline. The kubelet may report the exit first, so the times are checked too. */
 function isPastDeadline({ spec, status }: Pod, { timeMs }: Termination): boolean {
   const activeSeconds = (timeMs - Date.parse(status?.startTime ?? '')) / 1000;
   return status?.reason === 'DeadlineExceeded' || activeSeconds >= (spec.activeDeadlineSeconds ?? Infinity);
@@ -310,7 +308,7 @@ function waitingProblem(pod: Pod, stuck: ReturnType<typeof stuckContainer>): str
     const { message, blamesHostPorts, blamesVolume } = parseSchedulingFailure(unscheduled.message ?? 'no node fits');
     const node = pod.spec.nodeSelector?.[hostnameLabel];
     const problem = `Unschedulable: ${node ? `it is pinned to node ${node}: ` : ''}${message}`;
-    // The message on a pinned pod also covers the other nodes, so advice on their GPUs, taints or labels would mislead.
+    // Add no advice on GPUs, taints or labels for a pinned pod. The scheduler's message also lists the other nodes.
     return node && !blamesHostPorts && !blamesVolume ? problem : withAdvice(problem, pod);
   }
   if (unscheduled?.reason === 'SchedulingGated') {

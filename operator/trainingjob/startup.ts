@@ -11,7 +11,6 @@ import { isPullError, schedulingFailureOf } from './kubernetes-messages.ts';
 import type { Observed } from './observe.ts';
 import { hasRun, isUp, podTermination, stuckContainer, type Termination, type WorkerState } from './restart.ts';
 
-/** A worker's pod and its state. */
 export interface Member {
   pod: Pod;
   state: WorkerState;
@@ -113,7 +112,7 @@ function findObstacle(observed: Observed, members: readonly Member[]): { obstacl
 
 const isScheduled = (pod: Pod) => scheduledMs(pod) !== undefined;
 
-/** What a pod waits for. A pull error blames the registry only if the job has trained: the name may be misspelled. */
+/** What a pod waits for. A pull error counts as a registry outage only if the job has trained with that image. */
 function waitCauseOf(pod: Pod, status: TrainingJobStatus): Obstacle['for'] {
   if (isScheduled(pod)) return isPullError(stuckContainer(pod)?.reason) && hasTrained(status) ? 'Registry' : 'Pod';
   if (pod.status?.conditions?.some(({ reason }) => reason === 'SchedulingGated')) return 'Queue';

@@ -43,15 +43,15 @@ export async function replicaDigest(state: TrainingState): Promise<string> {
   return sha256([JSON.stringify(countersOf(state)), ...tensors.map((tensor, at) => line(tensor, checksums[at]!))]);
 }
 
-/** Covers the shards among `tensors`. See {@link shardDigest}. */
+/** The digest of the sharded tensors among `tensors`. See {@link shardDigest}. */
 export async function digestShards(tensors: readonly StateTensor[]): Promise<string> {
   return shardDigest(sharded(tensors), await digestTensors(sharded(tensors)));
 }
 
 /**
- * {@link StateDigests.weights}, without hashing the rest of the state. If weights are sharded, it also depends on the
- * number of shards, and differs on a rank whose shards differ from those of its replicas.
- * @param gather returns the {@link digestShards} of the trained weights of every rank, given that of this one
+ * Computes {@link StateDigests.weights} without hashing the rest of the state. With sharded weights, the digest depends
+ * on the number of shards. A rank whose shards differ from their replicas on other ranks gets a different digest.
+ * @param gather takes this rank's {@link digestShards} of the trained weights, and returns those of all ranks
  */
 export async function digestWeights(
   { step, tensors }: TrainingState,

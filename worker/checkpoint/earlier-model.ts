@@ -15,7 +15,7 @@ export function modelDirectory(directory: string, { namespace, name }: Pick<JobF
   return joinLocation(directory, 'models', namespace, name);
 }
 
-/** The job that starts from an earlier one. */
+/** Describes the job that wants to start from the model of an earlier job. */
 export interface EarlierModelRequest {
   /** The job's checkpoint.directory. */
   directory: string;

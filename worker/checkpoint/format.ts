@@ -15,11 +15,11 @@ import { blockBytes, byteChunks, totalBytes } from './state-buffer.ts';
  * a space-padded JSON header, and the contiguous tensor data. Python can read it with
  * safetensors.torch.load_file('step-100.safetensors'). The metadata holds `sha256`, a digest of the length and header,
  * and `hayate`, JSON with the non-tensor state needed to resume. If frozen weights stay in the files of the base model,
- * `referenced` lists them. It is a key of its own because 0.4 would discard a checkpoint with an unknown field as
- * corrupt. It now refuses it as that of another model.
+ * `referenced` lists them. That key is outside `hayate`, where version 0.4 would take an unknown field for corruption.
+ * This way, 0.4 refuses the checkpoint as one of another model instead of discarding it.
  *
- * The file has the replicated tensors, and is the index of the sharded ones. Those are in one more file for
- * each shard, which has the same format and holds each part as a vector.
+ * The file stores the replicated tensors, and is the index of the sharded tensors. Each shard has a file of its own, in
+ * the same format, which stores that shard of each tensor as a vector.
  */
 const headerPrefix = '{"__metadata__":{"sha256":"';
 const lengthBytes = 8;
@@ -82,7 +82,6 @@ export interface TensorEntry extends TensorSpec {
   offset: number | undefined;
 }
 
-/** The decoded header of a checkpoint. */
 export interface Layout extends Omit<Metadata, 'state' | 'frozen'> {
   /** Tensors of the training state. */
   tensors: readonly TensorEntry[];

@@ -59,7 +59,6 @@ export const historySchema = z.object({
   time: z.iso.datetime(),
   spans: z.array(span).max(1000),
   validations: z.array(validationResult).max(1000),
-  /** Reason for early stopping, if any. */
   stoppedEarly: z.string().optional(),
   /** What changed or was lost when this job resumed. Later attempts keep reporting it. */
   warnings: reportedWarnings.optional(),
@@ -85,7 +84,6 @@ export function resizesAfter(earlier: History | undefined, step: number, ranks: 
 /** Maximum points per curve. Beyond that, adjacent points are merged and each new point covers twice as many steps. */
 const maxSpans = 256;
 
-/** Adds a step to a curve. */
 export function withStep(spans: readonly Span[], done: Omit<Span, 'steps'>): Span[] {
   const step = { ...done, steps: 1 };
   const last = spans.at(-1);

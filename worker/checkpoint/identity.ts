@@ -3,9 +3,10 @@ import { z } from 'zod';
 import type { Counters } from './state.ts';
 
 /*
- * The identity of a job is everything besides its counters that gives the tensors of a checkpoint their meaning. Ranks
- * compare it before the first step, and an attempt compares it with that of the state that it resumes from. What is not
- * listed here, such as the world size or the engine, may change freely. See docs/design/state-and-checkpoints.md.
+ * A job's identity is the settings and data that a checkpoint's tensors depend on, such as the seed and the datasets.
+ * Each of them is an "aspect". Ranks compare their identities before the first step, and a resumed job compares its own
+ * with the checkpoint's. Anything else, such as the world size or the engine, may change freely. See
+ * docs/design/state-and-checkpoints.md.
  */
 
 interface Rule {
@@ -19,7 +20,7 @@ interface Rule {
   setting: string;
   /** On resume, a change is refused with this failure reason, or reported with this warning. */
   onResume: { refuse: string } | { warn: 'SettingsChanged' | 'DatasetChanged' };
-  /** Validation results from before a change cannot be compared with later ones. */
+  /** Set if a change makes earlier validation results incomparable, so that the best result is reset. */
   resetsBest?: true;
   /** The value may differ between ranks. */
   isPerRank?: true;
@@ -113,7 +114,7 @@ export const identitySchema = z.object({
   encodingVersion: z.int().optional(),
   /** Set if frozen weights are read from these files instead of being stored. They may move, but not change. */
   baseFiles: z.array(baseFile).max(10_000).optional(),
-  /** Set instead if no frozen weight is read from the base model, but the export copies tensors from these files. */
+  /** Set instead of `baseFiles` if checkpoints store all frozen weights, but the export copies from these files. */
   copiedFiles: z.array(baseFile).max(10_000).optional(),
   /** The name of a built-in program, or empty. */
   builtin: text,
@@ -136,7 +137,7 @@ export const identitySchema = z.object({
 });
 export type JobIdentity = z.output<typeof identitySchema>;
 
-/** What all ranks must have in common, as parts of their plan. */
+/** The aspects that must be equal on all ranks, each with advice for when it differs. */
 export function sharedParts({ aspects }: JobIdentity): { name: string; digest: string; advice: string }[] {
   return allRules
     .filter(([, { isPerRank }]) => !isPerRank)
@@ -158,7 +159,7 @@ export interface Resumption {
   /** Why the best validation result no longer counts, if it does not. */
   bestReset?: string;
   decayShift: number;
-  /** If the training data or the program has changed, the reason of the warning that should suggest a new stage. */
+  /** Which warning should also suggest starting a new job. Set if the training data or the program has changed. */
   newStageWarning?: Warning['reason'];
 }
 
@@ -179,7 +180,7 @@ export function planResume(
   const decay = continueDecay(before, now, state);
   const refused = changes.find(({ onResume }) => 'refuse' in onResume);
   const isEncodedAnew = now.encodingVersion !== undefined && now.encodingVersion !== before.encodingVersion;
-  // A checkpoint does not record Hayate's version, but all since 0.4 list this aspect, even if its value is unknown.
+  // Checkpoints do not record Hayate's version. One from before 0.4 is recognized by its lack of `validationRows`.
   const isTooOld = 'validationRows' in now.aspects && !('validationRows' in before.aspects);
 
   let refusal: Resumption['refusal'];
@@ -204,7 +205,7 @@ export function planResume(
   ];
   const isChanged = (dataset: Rule['dataset']) => changes.some((change) => change.dataset === dataset);
   const dataChanges = warnedOf('DatasetChanged');
-  // The warning about the data already covers the parameters that name it.
+  // If a dataset has changed, leave out its parameter, since the warning about the dataset already reports it.
   const covered = [isChanged('training') && 'data', isChanged('validation') && 'validationData'];
   const otherParameters = parameterChanges(before, now, now.builtin === '' ? [] : covered);
   const warning = (reason: Warning['reason'], texts: readonly string[], effect: string): Warning[] =>
@@ -240,14 +241,14 @@ function changedAspects(before: JobIdentity, now: JobIdentity) {
   const isKnown = (aspect: Aspect) => Boolean(before.aspects[aspect] && now.aspects[aspect]);
   const differs = (aspect: Aspect) => isKnown(aspect) && before.aspects[aspect] !== now.aspects[aspect];
   const ignored = new Set<Aspect>();
-  // The base model's files are compared instead, once they are available.
+  // If the checkpoint has digests of the base model's files, those are compared later, instead of these aspects.
   if (before.baseFiles !== undefined) ignored.add('adapterBase').add('baseModel');
   const { batchSize, globalBatchSize } = before.schedule;
   if (batchSize !== now.schedule.batchSize || globalBatchSize !== now.schedule.globalBatchSize)
     ignored.add('firstBatch');
-  // Compare rows instead of files: a built-in text program opens the files of both datasets for each of them.
+  // Prefer rows to files. A built-in text program lists the training and validation files under both datasets.
   if (isKnown('dataRows')) ignored.add('dataFiles').add('validationFiles');
-  // New training rows can change the length of the validation samples, but not the metrics of unchanged rows.
+  // If only the training rows changed, keep the validation results, although the samples' length may have changed.
   if (differs('dataRows') && isKnown('validationRows') && !differs('validationRows'))
     ignored.add('validationSize').add('validationInputs').add('validationTargets');
 
@@ -276,8 +277,8 @@ export function baseFileChange(before: readonly BaseFile[], now: readonly BaseFi
 }
 
 /**
- * Whether a resize changes the batch size of the user's own iterator. Only an iterator has a `firstBatch`, and those of
- * the built-in programs do not depend on the number of ranks.
+ * Whether a resize changes the per-rank batch size of an iterator in the user's program. `firstBatch` is set only for
+ * iterators. Built-in programs are exempt, because their iterators do not depend on the number of ranks.
  */
 function isOwnIteratorResharded(
   { schedule: was }: JobIdentity,

@@ -48,7 +48,6 @@ export const jobFileName = 'job.json';
 export const resultName = 'result.json';
 export const bestName = 'best.safetensors';
 
-/** Name of the checkpoint after `step` steps. */
 export function checkpointName(step: number): string {
   return `step-${step}.safetensors`;
 }
@@ -95,7 +94,7 @@ export async function beginAttempt(
 ): Promise<LaterAttempts> {
   const { attempt } = location;
   const attemptPath = attemptDirectory(location);
-  // A guess in case the listing fails. Losing permissions briefly during a restart must not fail the job for good.
+  // Whether the job has written here before, guessed in case the listing fails. If it has, an error is retried.
   let existed = attempt > 1;
   try {
     existed = (await storage.list(jobDirectory(location))).length > 0;

@@ -11,7 +11,6 @@ import { jobDirectory, jobFileName, listCheckpoints } from './job-directory.ts';
 const jobFile = z.object({ namespace: z.string(), name: z.string(), uid: z.string() });
 export type JobFile = z.output<typeof jobFile>;
 
-/** Contents of job.json for the worker's job. */
 export const jobFileOf = ({ job: { namespace, name, uid } }: WorkerConfig): JobFile => ({ namespace, name, uid });
 
 /** Throws StorageError. */

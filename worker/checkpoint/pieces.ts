@@ -4,9 +4,9 @@ import type { HostTensor, Shard, TensorSpec } from '../graph/saved-model.ts';
 import { type ElementRange, rangeOf } from './shards.ts';
 
 /*
- * The smallest unit that a rank can read may span several shards: a checksum covers a whole block, and each row of a
- * PyTorch kernel has values of every shard. One rank then reads the unit, and sends the other ranks their pieces.
- * Pieces travel down a tree, so that a rank connects to only a few others.
+ * A piece is a run of tensor values that one rank has read and other ranks need. A rank cannot always read only its own
+ * shard: a checksum covers a whole block, and each row of a PyTorch kernel has values of every shard. One rank then
+ * reads all these values and sends them on. Pieces travel down a tree, so that a rank connects to only a few others.
  */
 
 /** The ranks from `first` up to, but excluding, `end`. */
@@ -25,7 +25,7 @@ export interface Piece {
   offset: number;
   /** The level of the routing tree at which the piece is split next. It is 0 on the rank that read the piece. */
   depth: number;
-  /** The ranks that get the piece. They hold whole copies of the tensor. Default: all. */
+  /** The ranks that get the piece. Together, they hold one or more whole copies of the tensor. Default: all ranks. */
   ranks?: RankRange | undefined;
   /** Values in bfloat16 are widened only when they are placed. */
   data: Floats;
@@ -84,12 +84,12 @@ export function placePiece(piece: Piece, target: HostTensor): void {
   }
 }
 
-/** The fewest consecutive ranks that together hold these tensors whole. Smaller shard counts divide the largest. */
+/** The number of consecutive ranks that together hold one copy of `tensors`, which is their largest shard count. */
 export function ranksPerCopy(tensors: readonly TensorSpec[]): number {
   return tensors.reduce((most, { shard }) => Math.max(most, shard?.count ?? 1), 1);
 }
 
-/** A rank's part in reading the values that a range of ranks needs. */
+/** Which values a rank reads, and for which ranks. */
 export interface ReadingShare {
   /** The rank's place among the readers for `ranks`. */
   reader: Shard;
@@ -97,9 +97,9 @@ export interface ReadingShare {
 }
 
 /**
- * Divides the ranks into groups that each read all values once, and exchange pieces only within the group. Each copy of
- * the sharded state is such a group if it has a reader, so that with Hybrid no value leaves its pod. A copy without a
- * reader joins the group before it.
+ * Divides the ranks into groups. Each group reads all values once, and exchanges pieces only among its own ranks. The
+ * ranks that hold one copy of the sharded state form a group, so with Hybrid sharding no value leaves its pod. If none
+ * of those ranks can read, they join the previous group.
  * @param canRead by rank. Rank 0 must be able to read.
  * @param shards the ranks of one copy
  * @returns undefined for a rank that cannot read
@@ -127,9 +127,9 @@ export interface Route {
 const fanOut = 4;
 
 /**
- * The routes from `own` to all other ranks. The ranks are divided into four equal groups, then the group of `own` is,
- * and so on. Every other group is reached through its member at the same position, so all ranks forward about equally
- * much. With n ranks, there are at most 3⌈log₄ n⌉ routes, and a value takes at most ⌈log₄ n⌉ hops.
+ * The routes from `own` to all other ranks. The ranks are divided into four equal groups. The group that contains `own`
+ * is divided again, and so on. Each other group is reached through the member with the same position as `own`, so all
+ * ranks forward about equally much. With n ranks, there are at most 3⌈log₄ n⌉ routes and ⌈log₄ n⌉ hops.
  */
 export function planRoutes(own: Shard): Route[] {
   const routes: Route[] = [];

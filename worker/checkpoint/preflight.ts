@@ -16,8 +16,8 @@ const permanentCodes: ReadonlySet<string | undefined> = new Set([
 ]);
 
 /**
- * Classifies a write failure at the start of an attempt. If the volume is full, the job waits. If the job has written
- * there before, the error may be transient and is retried. Otherwise a permanent error fails the job.
+ * Classifies a write failure at the start of an attempt. If the volume is full, the job waits. An error in
+ * `permanentCodes` fails the job, unless the job has written there before. Any other error is retried.
  */
 export function startError(error: StorageError, hasWritten: boolean): StorageError {
   if (error.code === 'full') return new StorageError('noSpace', error.message, error.cause);

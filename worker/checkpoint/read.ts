@@ -23,11 +23,11 @@ export interface CheckpointRequirements {
   jobUid: string;
   /** The state buffer. Names and shapes must match it. Reading overwrites it, even if the checkpoint is corrupt. */
   initial: TrainingState;
-  /** Total steps of the job, which may depend on where it resumes. A checkpoint beyond them is not used. */
+  /** The job's total steps, or a function of where it resumes. A checkpoint of a later step is not used. */
   steps: number | ((start: Pick<TrainingState, 'step' | 'samples'>) => number);
   /**
-   * Fills `initial` with the state of step 0, leaving out the base model's weights if `refersToBase`. The frozen
-   * weights of that state replace a corrupt file, if the digests match.
+   * Fills `initial` with the state of step 0, without the base model's weights if `refersToBase`. It is called to
+   * recreate the frozen weights if their file is corrupt.
    */
   initialize?: ((refersToBase: boolean) => Promise<unknown>) | undefined;
   /** Set if `initial` has shards. Runs a task on the other ranks, and returns their results in the order of ranks. */
@@ -48,7 +48,7 @@ export interface CheckpointSearch {
   skipped: readonly { file: string; reason: string; step: number; isBeyondEnd: boolean }[];
 }
 
-/** The most searches. Files can vanish meanwhile, since a worker of an earlier attempt may still be pruning. */
+/** How often to search at most. A file can vanish during a search, if an earlier attempt is still pruning. */
 const maxSearches = 5;
 
 /**
@@ -149,8 +149,8 @@ export async function loadState(
 }
 
 /**
- * Runs a task of rank 0 on the shards of another rank, whose replicated tensors come from rank 0 later.
- * @returns a digest; or for `load`, why the checkpoint is unusable, or an empty string
+ * Runs a task from rank 0 on this rank's shards. The replicated tensors come from rank 0 later.
+ * @returns for `digest`, the digest; for `load`, why the checkpoint is unusable, or an empty string
  * @throws StorageError
  */
 export async function runShardTask(
@@ -174,8 +174,8 @@ export async function runShardTask(
 }
 
 /**
- * Returns whether the frozen weights of step 0 are the checkpoint's. They differ if their source has changed, and
- * cannot be compared if they are sharded differently.
+ * Recreates the frozen weights of step 0, and returns whether they equal the checkpoint's. The result is false if their
+ * source has changed, or if they are sharded differently.
  */
 async function reinitializeFrozen(
   layout: Layout,

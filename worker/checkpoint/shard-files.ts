@@ -18,7 +18,7 @@ export interface ShardWriters {
   allGather: (channel: string, value: string) => Promise<readonly string[]>;
 }
 
-/** What the index needs to know about its tensors. */
+/** The digests and shard files that a checkpoint's index file lists. */
 export interface IndexEntries {
   /** In the order of the tensors. Only rank 0 computes the digests of the replicated tensors. */
   digests: string[];
@@ -26,9 +26,9 @@ export interface IndexEntries {
 }
 
 /**
- * Writes this rank's shards among `tensors`, unless a lower rank has the same, and waits for those of all ranks. They
- * are not part of any checkpoint until rank 0 has written the index. File names include a digest of the content, so
- * the shards of an existing index are never overwritten with other values.
+ * Writes this rank's shards of `tensors`, unless a lower rank holds the same shards, and waits until all ranks have
+ * written. The shards become part of a checkpoint only when rank 0 writes the index. File names include a digest of the
+ * content, so the shards of an existing index are never overwritten with other values.
  * @param stem the name of the index, without its extension or digest
  * @throws StorageError
  */
@@ -85,7 +85,7 @@ export async function removeOrphans(directory: string, storage: Storage): Promis
   const orphans = new Set(
     [...names].filter((name) => {
       const stem = shardFilePattern.exec(name)?.[1];
-      // A step's shards are in use if its index exists. It need not be read, as an attempt saves each step once.
+      // A step's shards are in use if its index file exists. An attempt saves each step once, so they cannot be stale.
       return stem === undefined ? name.startsWith(probeName) : !(stem !== 'best' && names.has(`${stem}.safetensors`));
     }),
   );

@@ -53,7 +53,7 @@ export function specOf({ name, shape, shard }: TensorSpec): TensorSpec {
   return { name, shape, ...(shard && { shard }) };
 }
 
-/** Views of the parts of `state` that `layout` holds. The tensors of `state` are whole, or those parts already. */
+/** Returns views of the shards that `layout` assigns to this rank. Tensors that are shards already stay unchanged. */
 export function takeShards(state: TrainingState, layout: StateLayout): TrainingState {
   if (shardCount(layout) === undefined) return state;
   const shards = new Map(allTensors(layout).map(({ name, shard }) => [name, shard]));
@@ -67,7 +67,7 @@ export function mapTensors<T extends TensorSpec, U extends TensorSpec>(
   return { tensors: tensors.map(convert), ...(frozen && { frozen: frozen.map(convert) }) };
 }
 
-/** Far below the 2 GiB that Node's hashes, reads and writes accept. */
+/** The most bytes to hash, read or write in one call. It is far below Node's limit of 2 GiB. */
 export const chunkBytes = 16 << 20;
 
 /** Checksums cover blocks of this size, so that a part of a tensor can be verified without reading all of it. */
@@ -81,7 +81,7 @@ export function byteChunks({ buffer, byteOffset, byteLength }: Floats, maxBytes 
   });
 }
 
-/** A tensor for postMessage, which truncates the offset and length of a typed array to 32 bits. */
+/** A tensor as postMessage can carry it. postMessage would truncate a typed array's offset and length to 32 bits. */
 export interface PackedTensor extends TensorSpec {
   buffer: ArrayBufferLike;
   byteOffset: number;

@@ -138,7 +138,8 @@ export async function loadTensors(
           const data = target.data.subarray(block.first - range.first, block.end - range.first);
           inner.push({ name: target.name, shape: [data.length], data, block });
           reads.push(() => readBlock(block, data));
-          // The ranks that share a block take turns, or the first would read all tensors that are smaller than a block.
+          // Rotate the reader among the ranks that share a block. Otherwise the first rank would read all small
+          // tensors.
         } else if (holders[source.position % holders.length] === peers!.rank) {
           const read = async () => pieceOf(target.name, await readVerified(block, block), block);
           reads.push(async () => await distribute(await read(), target, peers));

@@ -44,9 +44,8 @@ export async function writeCheckpoint(step: number, content: Content, options: W
 }
 
 /**
- * Selects the files to remove after a write. Retains the newest `keep` usable files, preferring later attempts. Files
- * beyond the written step are always retained: they were either corrupt at resume time or written since by a stale
- * worker.
+ * Selects the files to remove after a write. Retains the newest `keep` usable files, preferring later attempts. A file
+ * beyond the written step is never removed. Such a file was corrupt at resume time, or comes from a stale worker.
  */
 export function superseded(
   files: readonly CheckpointFile[],

@@ -24,7 +24,6 @@ export interface Arena {
   computeThread: ThreadSlots;
 }
 
-/** Size of a message header. */
 export const headerBytes = 32;
 
 /** Lays out the memory for `plan`. Throws if it exceeds the 4 GiB that WebAssembly can address. */

@@ -1,7 +1,6 @@
 import { createKernel, scratchBytes, sharedMemory } from './reduce/kernel.ts';
 import type { LinkConstants, Ranks } from './types.ts';
 
-/** Communication patterns that calibration times. */
 export interface Probe {
   /** Sends `count` messages of `bytes` to the next rank, and receives as many from the previous one. */
   next(count: number, bytes: number): void;

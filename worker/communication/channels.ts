@@ -83,7 +83,6 @@ const rootCauseTimeoutMs = 200;
 /** Holds a few hundred queued messages. */
 const queueBytes = 16 << 10;
 
-/** The active plan and the threads that execute it. */
 interface ActivePlan {
   state: SharedState;
   plan: AllReducePlan;
@@ -214,7 +213,6 @@ export class Channels {
     for (const listener of this.#listeners) listener(error);
   }
 
-  /** Notifies peers that this rank is leaving, and stops the threads. */
   async close(): Promise<void> {
     this.#isClosing = true;
     this.#broadcast({ kind: 'leaving' });
@@ -281,10 +279,10 @@ export class Channels {
     if (message.kind !== 'failed') return;
     const { code, message: text, blamedRank = rank } = message;
     const original = new AllReduceError(code, text, { blamedRank });
-    // Keep the code `nonFinite`. As a lost peer, the blamed rank would be fenced, and the job would restart in vain.
+    // Keep the code `nonFinite`. As `peerLost`, the failure would restart the job, which would only fail again.
     if (code === 'nonFinite') return this.abort(original);
-    // Reports of a lost, timed-out or corrupting rank are forwarded unchanged, even by the blamed rank. Any other
-    // failure is treated as the loss of the reporting rank.
+    // A report that a rank was lost, timed out or sent corrupt data is forwarded unchanged, even if it blames this
+    // rank. Any other failure is treated as the loss of the reporting rank.
     const isOfAllReduce = code === 'peerLost' || code === 'allReduceTimeout' || code === 'corruptFrame';
     const asPeerLost = new AllReduceError('peerLost', `rank ${rank} aborted the all-reduce: ${text}`, { blamedRank });
     const isBlamed = blamedRank === this.#options.rank;

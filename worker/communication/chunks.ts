@@ -11,7 +11,7 @@ export interface ChunkId {
   plan: number;
   step: number;
   bucket: number;
-  /** A `turn` has no payload. Rank 0 sends it to announce the next bucket. */
+  /** What the payload is. A `turn` has no payload: rank 0 sends it to announce which bucket is reduced next. */
   content: Content | 'turn';
   /** In elements. For a `turn`, the number of slices to reduce. */
   offset: number;
@@ -136,7 +136,6 @@ function describeMismatch(actual: Int32Array, expected: Int32Array, bucket: numb
 /** Time for the main thread to determine why a connection broke. */
 const rootCauseTimeoutMs = 5000;
 
-/** Identifies a blocked thread and the peer and bucket that it waits for. */
 export interface Waiting {
   state: SharedState;
   /** Thread index in `state`. */

@@ -90,7 +90,6 @@ export class CollectiveExecutor {
     throw nonFiniteError(culprits, ranks.length, plan.buckets[bucket]!.layer, this.state.firstStep + step);
   }
 
-  /** Address of the last message from a rank. */
   #received(from: number): number {
     return this.#slots.received + from * this.#slots.receivedStride;
   }

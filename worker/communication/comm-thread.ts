@@ -101,7 +101,7 @@ function slicesLeft({ slices, done }: Work): number {
   return slices.length - (done % slices.length);
 }
 
-/** Whether all higher-priority buckets have completed in this step. */
+/** Whether all buckets with a higher priority than this one have completed in the current step. */
 function isLast({ bucket, priority }: Work): boolean {
   const steps = state.submitted(bucket);
   return workItems.every((other) => other.priority >= priority || other.done >= steps * other.slices.length);

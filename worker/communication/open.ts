@@ -6,7 +6,7 @@ import { CollectiveExecutor } from './collective-executor.ts';
 import { fromRecord, type SharedState, toRecord } from './shared-state.ts';
 import { bucketWords } from './types.ts';
 
-/** The compute thread's fallback timeout is this much longer than the main thread's, which can name the rank. */
+/** How much later the compute thread times out than the main thread, whose error can name the stalled rank. */
 const graceMs = 5000;
 
 /** Opens the all-reduce on a thread that may block, usually the compute thread. Training starts at `firstStep`. */

@@ -16,8 +16,8 @@ export function* pipelineSlices(parts: readonly Part[]): Generator<{ operation: 
   for (const { offset, program } of parts) {
     const steps = program.map((operation) => ({ operation, offset }));
     const first = firstMessages(program);
-    // Moving a send ahead of a flush would deadlock: the flush would wait for the send, which the peer reads only after
-    // its own flush.
+    // Never move the next slice's sends ahead of this slice's flush. The flush would wait for those sends, which the
+    // peer reads only after its own flush, so both ranks would deadlock.
     const last = program.findLastIndex(({ kind }) => kind === 'send' || kind === 'flush');
     yield* steps.slice(0, first);
     yield* rest;

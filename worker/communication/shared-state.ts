@@ -78,7 +78,6 @@ export class SharedState {
     return Atomics.load(this.#words, this.#at(bucket, 'submitted'));
   }
 
-  /** Sequence number of the bucket's last submit. */
   ticket(bucket: number): number {
     return Atomics.load(this.#words, this.#at(bucket, 'ticket'));
   }

@@ -19,7 +19,6 @@ export function monotonicMs(): number {
 const fields = { startedMs: 0, endedMs: 1, rank: 2, waitedMs: 3, busyMs: 4, sinceMs: 5 } as const;
 const fieldsPerBucket = 6;
 
-/** Allocates the backing memory of {@link TransferTimes}. */
 export function timesMemory(buckets: number, threads: number): SharedArrayBuffer {
   return new SharedArrayBuffer(8 * fieldsPerBucket * buckets * threads);
 }

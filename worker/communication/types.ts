@@ -15,7 +15,7 @@ export type Collective = (typeof collectives)[number] | 'nccl';
 export const phases = ['reduce-scatter', 'all-gather', 'all-to-all'] as const;
 export type Phase = (typeof phases)[number];
 
-/** Among the ranks of one pod, or among the ranks that have the same place in their pods. */
+/** Where a collective runs: among the ranks of one pod, or among the ranks with the same local rank in all pods. */
 export type Level = 'withinPod' | 'betweenPods';
 
 /** In elements. Aligns parts, chunks and shards to 64 bytes, for vectorized loads. */
@@ -49,7 +49,7 @@ export interface Bucket {
   level?: Level | undefined;
   /** With {@link phase}: the number of ranks at that level. */
   shards?: number | undefined;
-  /** Buckets of one region share their memory. Each must be awaited and read before the next is filled. */
+  /** Buckets with the same region share one buffer. Each must be awaited and read before the next is filled. */
   region?: number;
   /** The mean number of times that a step runs the collective, if that is not 1. */
   repeats?: number;
@@ -135,5 +135,5 @@ export interface AllReducePlan extends Ranks {
   buckets: readonly ScheduledBucket[];
 }
 
-/** The part of a plan on which costs depend. Without `chunkBytes` a message carries a whole bucket. */
+/** The fields of a plan that the cost model reads. Without `chunkBytes`, a message carries a whole bucket. */
 export type RanksAndChunks = Ranks & Partial<Pick<AllReducePlan, 'chunkBytes'>>;

@@ -14,15 +14,15 @@ export interface Observed {
   node?: string | undefined;
   /** Number of completed steps. */
   step: number;
-  /** Whether the rank has missed heartbeats for a good part of their timeout. */
+  /** Whether the rank's heartbeats are well overdue, although they have not timed out yet. */
   isSilent: boolean;
   /** Undefined if the rank was not asked to check its links, or has not answered. */
   links?: LinkReport | undefined;
 }
 
 /**
- * Whether a broken link could have caused the failure that `rank` reports. That includes a rank that reports itself as
- * lost, as a CPU rank does after a peer's timeout has blamed it, since this report may arrive first.
+ * Whether a broken link could have caused the failure that `rank` reports. This includes a rank that reports itself as
+ * lost. A CPU rank does so when a peer's timeout blames it, and its report may reach rank 0 before the peer's.
  */
 export function mayBeOfNetwork({ class: cause, blamedRank }: Abort, rank: number): boolean {
   if (cause === 'peerLost') return blamedRank === undefined || blamedRank === rank;
@@ -43,7 +43,7 @@ export function blame(failure: Abort, members: readonly Observed[]): Abort {
     return { class: 'peerLost', blamedRank: silent, message: text };
   }
   if (cause === 'networkFailed') return failure;
-  // Blame a rank that is behind: either the others wait for it, or its own NaN stopped it one step earlier.
+  // Blame a rank that is behind the others. Either they are waiting for it, or a NaN of its own stopped it first.
   const maxStep = Math.max(...members.map(({ step }) => step));
   const behind = members.filter(({ step }) => step < maxStep).map(({ rank }) => rank);
   if (behind.length === 0) return failure;
@@ -55,7 +55,7 @@ type Fault = Omit<Abort, 'class'>;
 
 const advice = 'check the adapters, cables, switch ports and firewalls';
 
-/** Identifies a node. If the node is unknown, the rank serves, since only a worker's first rank checks links. */
+/** Identifies a rank's node. If the node is unknown, each worker counts as a node, named by its first rank. */
 const nodeOf = ({ rank, node }: Observed) => node ?? rank;
 
 function downAdapter(members: readonly Observed[]): Fault | undefined {
@@ -73,8 +73,8 @@ function downAdapter(members: readonly Observed[]): Fault | undefined {
 }
 
 /**
- * A probe fails if the link of either end is cut. A node is therefore blamed only if it is the one end that all failed
- * probes have in common, which takes at least three nodes.
+ * Finds the node whose network link is cut. A failed probe does not show which of its ends is at fault, so a node is
+ * blamed only if it is the only node that all failed probes have in common. That takes at least three nodes.
  */
 function cutLink(members: readonly Observed[]): Fault | undefined {
   // Probes to nodes that sent no link report are ignored, because those nodes are down rather than cut off.

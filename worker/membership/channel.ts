@@ -1,9 +1,7 @@
 import type { ChannelOptions } from '@grpc/grpc-js';
 import type * as proto from './generated/control.ts';
 
-/** A message from a member to rank 0. */
 export type MemberMessage = NonNullable<proto.MemberMessage['body']>;
-/** A message from rank 0 to a member. */
 export type CoordinatorMessage = NonNullable<proto.CoordinatorMessage['body']>;
 
 /** Fits a peer table of a few thousand ranks. Larger messages are rejected before they are read. */

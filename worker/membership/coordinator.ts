@@ -77,7 +77,6 @@ type FetchCall<Request> = grpc.ServerWritableStream<Request, Chunk>;
 
 type OnSent = (bytes: number) => void;
 
-/** Maximum payload of a Chunk. */
 export const chunkBytes = 512 << 10;
 
 /**
@@ -101,7 +100,7 @@ export class Coordinator {
   #quorum: Quorum = emptyQuorum;
   #lastTickMs: number;
   #state: { chunks: readonly Uint8Array[]; pendingRanks: Set<number>; onSent: OnSent } | undefined;
-  /** After NCCL's broadcast, another rank may ask for the state before rank 0 offers it. */
+  /** Resolves on {@link offerState}. After NCCL's broadcast, another rank may ask for the state before that call. */
   readonly #stateOffered = Promise.withResolvers<void>();
   readonly #stateSent = Promise.withResolvers<void>();
   readonly #executables = Promise.withResolvers<ReadonlyMap<string, Uint8Array>>();
@@ -141,12 +140,12 @@ export class Coordinator {
     this.#executables.resolve(entries);
   }
 
-  /** For rank 0's /status, from which the operator extends its own deadline. */
+  /** The startup progress of all ranks, for rank 0's /status. Progress extends the operator's startup deadline. */
   get startup(): GroupStartup {
     return { advances: this.#advances, ...lateRanks(this.#group, this.#quorum, this.#waitingRanks())?.slowest };
   }
 
-  /** Call for progress that no heartbeat reports. The progress in heartbeats restarts the timeout by itself. */
+  /** Call for progress that is not in a heartbeat. Progress in a heartbeat restarts the timeout automatically. */
   restartStartupTimeout(): void {
     this.#advances++;
     this.#group = { ...this.#group, startDeadlineMs: this.#options.clock() + this.#group.startupMs };
@@ -243,7 +242,7 @@ export class Coordinator {
     }
   }
 
-  /** Sends `message` to all ranks, or else a heartbeat. New losses go first, as a message may trigger a checkpoint. */
+  /** Sends `message`, or a heartbeat, to all ranks. New losses go first, as `message` may trigger a checkpoint. */
   #broadcast(message?: CoordinatorMessage): void {
     const value = this.#losses.take();
     for (const connection of this.#connections.values()) {

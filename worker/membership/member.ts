@@ -60,15 +60,15 @@ export interface MemberOptions extends DialOptions {
 const maxCharacters = 2048;
 
 /**
- * How long a rank whose all-reduce failed waits for the coordinator to name the cause, which may be a peer. This is
- * enough if a peer failed or exited. Waiting out a silent peer's heartbeat timeout would delay the restart.
+ * How long a rank whose all-reduce failed waits for rank 0 to name the root cause. This is long enough if a peer has
+ * failed or exited. It does not cover a silent peer's heartbeat timeout, which would delay the restart.
  */
 const maxBlameMs = 3000;
 
 /** One rank's side of the control protocol. Call the methods in declaration order. Requests wait for the join. */
 export class Member {
   readonly #options: MemberOptions;
-  /** Never rejects, even if the attempt ends, or a thread that waits for an executable would compile it in vain. */
+  /** Never rejects, even if the attempt ends. Otherwise a thread that waits for an executable would compile it. */
   readonly #joined = Promise.withResolvers<Link>();
   readonly #table = Promise.withResolvers<readonly PeerInfo[]>();
   readonly #constants = Promise.withResolvers<LinkConstants>();
@@ -233,9 +233,9 @@ export class Member {
   }
 
   /**
-   * Reports a failure and waits up to `rootCauseTimeoutMs` for the group's root cause, since another rank may have
-   * failed first. If `cause` blames no rank, first gives the others time to identify one. Also waits for a check of the
-   * links that rank 0 has started.
+   * Reports a failure, and waits up to `rootCauseTimeoutMs` for the group's root cause, since another rank may have
+   * failed first. If `cause` blames no rank, the report is delayed, so that a rank that knows more can report first. If
+   * rank 0 has started a check of the network links, this also waits for the result.
    */
   async abort(cause: Abort, rootCauseTimeoutMs: number): Promise<MembershipError> {
     const isOwn = cause.blamedRank === this.#options.hello.rank;
@@ -243,7 +243,7 @@ export class Member {
       ? new MembershipError(parseFailureClass(cause.class), cause.message, cause.blamedRank)
       : errorForRank(cause, -1);
     if (this.#link !== undefined) {
-      // Send the current step first. Rank 0 may blame a rank by its step, which in a large group is up to 2 s old.
+      // Send the current step first. Rank 0 may blame the rank that is behind, and its step counts can be 2 s old.
       if (this.#end === undefined && !this.#left) this.#sendHeartbeat();
       if (mayLearnRootCause(cause) && this.#options.hello.worldSize > 1)
         await this.#endWithin(Math.min(maxBlameMs, 1.5 * this.#options.heartbeatTimeoutMs));

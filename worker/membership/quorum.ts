@@ -77,7 +77,6 @@ interface Joined {
 
 type ByRank<T> = ReadonlyMap<number, T>;
 
-/** The coordinator's state. */
 export type Quorum = { joined: ByRank<Joined> } & (
   | { phase: 'joining' }
   | { phase: 'calibrating'; constants: ByRank<LinkConstants> }
@@ -303,7 +302,7 @@ function tick(group: Group, quorum: Quorum, nowMs: number, waiting: readonly num
 const phaseOrder = Object.keys(startupPhases);
 
 /**
- * The ranks for which the startup waits. The slowest is the first of those in the earliest phase.
+ * The ranks that hold up the startup. `slowest` is the one in the earliest phase, and the lowest rank in a tie.
  * @param waiting see the event `tick`
  */
 export function lateRanks(
@@ -362,7 +361,7 @@ function failed(group: Group, quorum: Quorum, rank: number, failure: Abort, nowM
   return advance({ phase: 'diagnosing', joined, failure, deadlineMs }, { $case: 'checkLinks', value: {} });
 }
 
-/** Waits for the link reports. The first failure remains the cause, unless a rank disappears without reporting one. */
+/** Collects the link reports. The first failure stays the root cause, unless a rank disappears without a report. */
 function diagnose(
   group: Group,
   quorum: Quorum & { phase: 'diagnosing' },

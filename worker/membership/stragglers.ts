@@ -2,19 +2,18 @@ import type { Straggler } from '@hayate/crds/worker-config.ts';
 import { median } from '../communication/calibrate.ts';
 import type { StepTotals } from './generated/control.ts';
 
-/** A window ends once every rank has trained for this long and for this many steps. */
+/** Ranks are compared over windows. A window ends once every rank has trained this long and for `windowSteps`. */
 const windowSeconds = 5;
 const windowSteps = 2;
 
-/** The share of the step time that a rank must add to become a straggler, and to remain one. */
+/** The delay, as a fraction of the step time, at which a rank becomes a straggler, and at which it remains one. */
 const shares = { become: 0.3, remain: 0.15 };
 
 const zero: StepTotals = { steps: 0, seconds: 0, dataSeconds: 0, exposedSeconds: 0 };
 
 /**
- * Finds the rank that the others wait for. All ranks have the same step time, so it compares the parts that a rank
- * causes itself with their median over all ranks. A rank must be slow in two consecutive windows, which excludes a
- * single pause.
+ * Finds the rank that the others wait for. All ranks have the same step time, so each rank's data time and compute time
+ * are compared with the median instead. A rank must be slow in two consecutive windows, so one pause is ignored.
  */
 export class StragglerDetector {
   readonly #latest: StepTotals[];
@@ -52,7 +51,8 @@ function slowest(window: readonly StepTotals[], minShare: number): Straggler | u
   const perStep = (part: (totals: StepTotals) => number) => window.map((totals) => part(totals) / totals.steps);
   // `median` takes the lower of two middle values, which lets the slower of two ranks stand out.
   const stepSeconds = median(perStep(({ seconds }) => seconds));
-  // Check data first: with a masked loss, peers wait for a slow loader's counts, which looks like compute time.
+  // Check data first. With a masked loss, all ranks wait for the counts of a rank with a slow data loader, and that
+  // wait looks like compute time.
   const parts = [
     ['data', perStep(({ dataSeconds }) => dataSeconds)],
     ['compute', perStep(({ seconds, dataSeconds, exposedSeconds }) => seconds - dataSeconds - exposedSeconds)],

@@ -11,7 +11,7 @@ import { Telemetry } from './telemetry/telemetry.ts';
 import { afterGroupFailure, terminationOf } from './termination.ts';
 import { work } from './work.ts';
 
-/** Runs a rank's attempts: the one that created its pod, and each later one that replaces other pods. */
+/** Runs a rank's attempts. The first created this pod, and the later ones replace other pods while this one stays. */
 export class AttemptRunner {
   readonly #executables = new Map<string, Uint8Array>();
   #context: Context;
@@ -45,7 +45,7 @@ export class AttemptRunner {
     open.defer(() => retained.control?.close(times.flushMs));
     open.defer(() => resources.disposeAsync());
 
-    /** Set once this rank has survived an attempt. Differs from `retained.saveSnapshot` if it has trained since. */
+    /** `retained.saveSnapshot` as of the last rejoin. The two differ once this rank has trained again. */
     let saveSnapshot: Retained['saveSnapshot'];
     const leave = async (termination: Termination | undefined) => {
       const isLeftWaiting = termination?.class === 'terminated' || termination?.class === 'peerLost';
@@ -109,7 +109,7 @@ export class AttemptRunner {
   }
 }
 
-/** Frees shared memory, such as the previous all-reduce buffers, which V8 does not count and could keep for hours. */
+/** Frees unused shared memory, such as old all-reduce buffers. V8 does not count it, and could keep it for hours. */
 function collectGarbage(): void {
   setFlagsFromString('--expose-gc');
   runInNewContext('gc()');

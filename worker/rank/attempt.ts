@@ -47,7 +47,7 @@ export function beginAttempt(context: Context, resources: Resources, compute: Co
     startupPlan: new StartupPlanTracker(context.settings.device),
     shardServices: unwind.use(open.use(new DisposableStack())),
   };
-  // Fail as soon as the operator replaces a peer, which may be before the heartbeat timeout. A graceful stop goes on.
+  // Fail as soon as the operator replaces a peer, without waiting for the heartbeat timeout, unless already stopping.
   const failIfReplaced = ({ attempt: announced, rank }: Announcement) => {
     if (announced === context.config.job.attempt || attempt.stop !== undefined) return;
     const message = `rank ${rank} has a new pod in attempt ${announced}`;
@@ -59,7 +59,6 @@ export function beginAttempt(context: Context, resources: Resources, compute: Co
   return attempt;
 }
 
-/** Shows the progress of the startup, and restarts its timeout. */
 export function reportProgress({ failure, telemetry }: Attempt, group: Group, progress: StartupProgress): void {
   if (failure.hasFailed) return;
   group.coordinator?.restartStartupTimeout();
@@ -90,8 +89,8 @@ export function openSaver(attempt: Attempt, directory = checkpointDirectory(atte
     watch: (step, write) => (config.rank > 0 ? write : telemetry.watchCheckpoint(step, write)),
     onFailure: attempt.failure.fail,
   });
-  // Finish pending writes first, since the next attempt overwrites the state buffer and fences them. Closing the shard
-  // services keeps a write from waiting for a lost peer.
+  // Finish pending writes before the next attempt, which overwrites the state buffer and fences out this attempt. Close
+  // the shard services first, so that no write waits for a lost peer.
   attempt.unwind.defer(() => {
     attempt.shardServices.dispose();
     return saver.flush();
@@ -114,7 +113,7 @@ export class FirstFailure {
     this.#failed.reject(error);
   };
 
-  /** Makes a rejection of `promise` a failure, also while nobody awaits it. */
+  /** Fails the attempt if `promise` rejects, even if nobody awaits it. */
   watch<T>(promise: Promise<T>): Promise<T> {
     promise.catch(this.fail);
     return promise;

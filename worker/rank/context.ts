@@ -37,13 +37,13 @@ export const times = {
    * Timeout for connecting to peers. All ranks have already joined, so this takes seconds unless traffic is blocked.
    */
   connectMs: 120_000,
-  /** Delay before rank 0 of a new group calls the workers that have not found it in DNS. */
+  /** Delay before rank 0 of a new group sends its address to the workers that have not joined yet. */
   announceAfterMs: 1000,
   /** Delay before a worker that has not joined its new group tests which peers it can reach. */
   callNeighborAfterMs: 5000,
   /** Delay before logging that rank 0 or another peer is unreachable. */
   warnAfterMs: 30_000,
-  /** How long an older attempt may hold rank 0's address. */
+  /** How long a rank keeps retrying while rank 0's address still leads to a pod of an older attempt. */
   olderAttemptMs: 60_000,
   /** How long a failing rank waits for the group to determine the root cause. */
   rootCauseTimeoutMs: 700,

@@ -2,9 +2,9 @@ import type { WorkerReport } from '@hayate/crds/worker-config.ts';
 
 type Outage = NonNullable<WorkerReport['outage']>;
 
-/** How long a failure counts as an outage. It exceeds one failing S3 or DNS request, so retries keep it current. */
+/** How long a failed request counts as an outage. It is longer than a request, so retries keep the outage active. */
 const outageValidMs = 60_000;
-/** How long a rank counts as polled. The operator polls every 5 to 15 s. */
+/** How long `isPolled` stays true after a poll. The operator polls every 5 to 15 s. */
 const pollValidMs = 60_000;
 const probeIntervalMs = 10_000;
 const probeValidMs = 25_000;

@@ -17,8 +17,8 @@ import { type FrozenWeights, Saver } from './state/saver.ts';
 import { WorkerError } from './termination.ts';
 
 /**
- * On rank 0: overwrites the restored state with the newest in-memory snapshot of any rank, if that is more recent.
- * @throws WorkerError if its holder is lost meanwhile or the job has changed too much, or StorageError
+ * On rank 0: overwrites the restored state with the newest in-memory snapshot of any rank, if the snapshot is newer.
+ * @throws WorkerError if the rank with the snapshot is lost meanwhile, or the job has changed too much; StorageError
  */
 export async function withNewestSnapshot(
   context: Context,
@@ -39,7 +39,7 @@ export async function withNewestSnapshot(
   if (stored !== undefined) checkResumable(context, { ...counters, identity: stored }, identity);
   if (await isBestModelLost(context, counters)) {
     log.warn(`the best model, of step ${counters.earlyStopping?.best.step}, was lost with rank 0`);
-    // Resume from the checkpoint, so that training writes the best model again. Without one, keep the snapshot.
+    // Prefer this job's checkpoint, if there is one, so that training reaches and saves the best model again.
     if (restored.state.step > 0 && restored.otherJob === undefined) return restored;
   }
 
@@ -69,8 +69,8 @@ export async function withNewestSnapshot(
 }
 
 /**
- * Writes a survivor's snapshot as a checkpoint if it is newer than the latest, before the survivor exits. A shrink
- * deletes the survivors, and would otherwise lose all steps since that checkpoint.
+ * Before a surviving rank exits, saves its in-memory snapshot as a checkpoint, unless one as recent exists. An elastic
+ * job deletes its surviving pods to shrink, and would otherwise lose all steps since the last checkpoint.
  * @throws StorageError, also if a later attempt has fenced this rank
  */
 export async function saveSnapshot(

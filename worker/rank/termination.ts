@@ -77,7 +77,7 @@ export function mayBeSecondary(termination: Termination, rank: number): boolean 
   return blamedRank === undefined ? cause === 'nonFinite' : blamedRank !== rank;
 }
 
-/** Tracks an attempt's memory plan until it has proven to fit, so that the operator can retry with a smaller one. */
+/** Keeps the size of an attempt's memory plan, so that the operator can retry a smaller plan after an early OOM. */
 export class StartupPlanTracker {
   readonly #device: string;
   #peakBytes: number | undefined;
@@ -105,7 +105,7 @@ export class StartupPlanTracker {
 
   /** Adds the plan's sizes if the engine ran out of memory. A full JavaScript heap is unrelated to the plan. */
   attachTo(termination: Termination): Termination {
-    // The whole plan has run only one step after the first update, because that update overlaps with the next step.
+    // A plan has proven to fit only one step after the first update, because an update overlaps with the next step.
     const hasFitted = this.#steps > this.#stepsPerUpdate;
     if (termination.reason !== 'OutOfMemory' || hasFitted || !this.#peakBytes) return termination;
     const sizes = { peakBytes: Math.ceil(this.#peakBytes), ...(this.#poolBytes && { poolBytes: this.#poolBytes }) };
@@ -119,7 +119,6 @@ export function exitCode({ class: cause }: Termination): number {
 
 const maxTerminationBytes = 4096;
 
-/** Successful termination. */
 export const finished: Termination = { class: 'done', reason: 'Finished', message: 'finished all steps' };
 
 /** Encodes the termination message, truncating its text to fit 4 KiB. `last` is rank 0's last report. */

@@ -146,7 +146,7 @@ function noticeHandler(attempt: Attempt, group: Group, tokens: JobTokens): (noti
   };
 }
 
-/** On SIGTERM, requests a common stop step. Shortly before the grace period ends, fails the rank and resolves. */
+/** On SIGTERM, asks all ranks to stop at one step. Just before the grace period ends, fails the rank and resolves. */
 function stopOnSigterm({ config, stopping, failure, open }: Attempt, { member }: Group): Promise<void> {
   const gracePeriodEnd = Promise.withResolvers<void>();
   const expire = () => {
@@ -260,9 +260,9 @@ async function finish(
     saver?.save(attempt.validations.attachTo(state), telemetry.history);
     await saver?.flush();
   };
-  // After SIGTERM the worker may be killed at any time, so it saves immediately. On normal completion, rank 0 saves
-  // only after all ranks have reported identical weights.
-  // The state after a stop stays valid if a peer is killed, so only the grace period limits that write.
+  // After a stop, save at once, since the worker may be killed at any time. A peer's failure does not cancel this
+  // write, because the state stays valid. Only the end of the grace period does. After normal completion, rank 0 saves
+  // only once all ranks have reported identical weights.
   if (stopped) await Promise.race([save(), gracePeriodEnd]);
   else if (shards !== undefined && !isFinished) {
     // All ranks write their shards together, so they must save before the final barrier.

@@ -49,8 +49,8 @@ seccompProfile:
 {{- end }}
 
 {{/*
-RBAC rules for queueing and gang scheduling. Kubernetes lets users grant only permissions that they hold, and a namespace
-administrator has none on Kueue, on cluster-scoped objects or on APIs that are not served.
+RBAC rules for queueing and gang scheduling. They depend on the scope, because users can grant only permissions that
+they hold. A namespace administrator has none on Kueue, on cluster-scoped objects or on APIs that are not served.
 */}}
 {{- define "hayate.schedulingRules" -}}
 {{- $rules := .Files.Get "generated/rules-scheduling.yaml" | fromYaml }}

@@ -21,7 +21,7 @@
 {{- end }}
 {{- end }}
 
-{{- /* The operator would refuse these too, but only once its pods start. */}}
+{{- /* Reject reserved fields in jobDefaults.template now. The operator would do so only once its pods start. */}}
 {{- $own := .Files.Get "generated/reserved-fields.yaml" | fromYaml }}
 {{- $template := .Values.jobDefaults.template | default dict }}
 {{- $pod := $template.spec | default dict }}

@@ -40,7 +40,7 @@ rules:
     resources: [trainingjobs/finalizers]
     verbs: [update]
 {{- end }}
-{{- /* A cluster administrator binds these to an operator with scope=namespace, which cannot grant them to itself. */}}
+{{- /* ClusterRoles for an operator with scope=namespace. Only a cluster administrator can bind them. */}}
 {{- if ne .Values.scope "namespace" }}
 {{- $rules := .Files.Get "generated/rules-scheduling.yaml" | fromYaml }}
 {{- range $name, $granted := dict "hayate-kueue" $rules.kueue "hayate-cluster-reader" $rules.clusterReader }}

@@ -16,7 +16,6 @@ export interface LeaderElectionOptions {
   name: string;
   /** Unique for each process, even if two have the same pod name. */
   identity: string;
-  /** Labels and annotations of the lease. */
   metadata?: Pick<Lease['metadata'], 'labels' | 'annotations'>;
   /** Called after each poll that determined the leader. */
   onPoll?: () => void;
@@ -35,7 +34,6 @@ const renewIntervalMs = 2000;
 /** Polling interval of standby replicas. It roughly bounds the failover time after a graceful shutdown. */
 const pollIntervalMs = 500;
 
-/** Lease-based leader election for one replica. */
 export class LeaderElection {
   readonly #options: LeaderElectionOptions;
   readonly #stop = new AbortController();

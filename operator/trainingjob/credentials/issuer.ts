@@ -44,7 +44,8 @@ export class CredentialsIssuer {
       await this.#api.create(secretResource, probe, { dryRun: 'All' });
       return true;
     } catch (error) {
-      // Assume that the Secret exists. A full quota is reported before AlreadyExists, and must not block a restart.
+      // Assume that the Secret exists, whatever the error. A full quota hides AlreadyExists, and must not block a
+      // restart.
       if (error instanceof ApiError && !error.retryable) return false;
       throw error;
     }

@@ -24,7 +24,6 @@ export interface Job {
 
 export const managedBy = { label: 'app.kubernetes.io/managed-by', value: 'hayate' } as const;
 
-/** Labels of all objects created for a job. */
 export function labelsOf(
   job: Pick<Job, 'name'>,
   component: 'worker' | 'standby' | 'rendezvous',
@@ -38,7 +37,7 @@ export function labelsOf(
   };
 }
 
-/** Whether a pod only reserves a place for a worker. See elastic/standby.ts. */
+/** Whether a pod is a standby pod, which idles to reserve a node for a missing worker. See elastic/standby.ts. */
 export function isStandby({ metadata }: Pod): boolean {
   return metadata.labels?.['app.kubernetes.io/component'] === 'standby';
 }
@@ -50,7 +49,6 @@ export function isReservation({ metadata }: Pod): boolean {
   return metadata.labels?.['app.kubernetes.io/component'] === 'reservation';
 }
 
-/** Label selector of a job's pods, as text. */
 export function selectorOf(job: Pick<Job, 'name'>): string {
   return `${labels.job}=${job.name}`;
 }

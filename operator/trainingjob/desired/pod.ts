@@ -102,8 +102,9 @@ function workerContainer(job: Job, config: string, workerImage: string, template
     // The worker writes its last report here.
     terminationMessagePath: '/dev/termination-log',
     readinessProbe: { ...probe('/readyz'), failureThreshold: 3 },
-    // A worker serves /healthz before the rendezvous and independently of its program. No response for 30 s therefore
-    // indicates a hang, not just a busy node. The kubelet must not kill a worker that its peers still wait for.
+    // A worker serves /healthz from its start, whatever its program does, so 30 s without a response means a hang. The
+    // probe waits at least for the heartbeat timeout, so that the kubelet kills no worker that its peers still wait
+    // for.
     livenessProbe: template.livenessProbe ?? {
       ...probe('/healthz'),
       failureThreshold: Math.ceil(Math.max(30, job.spec.communication.heartbeatTimeoutSeconds) / probeSeconds),
@@ -137,7 +138,7 @@ function configOf(job: Job, index: number, attempt: number, forRank0: ForRank0, 
     checkpoint,
     pod: { ...podResourcesOf(job.spec), ...(job.hasSharedVolume && { hasSharedStorage: true }) },
     gracePeriodSeconds: typeof grace === 'number' ? grace : undefined,
-    // The first worker may wait startupSeconds for the last one to be scheduled, and as long again for it to start.
+    // Twice the limit: a worker may wait once for the last pod to be scheduled, and once more for that pod to start.
     startupSeconds: 2 * limits.startupSeconds,
     rejoin: workers.replicas > 1 && job.spec.failurePolicy.restartStrategy !== 'Recreate',
     replacement,

@@ -1,7 +1,6 @@
 /** Decides the size of an elastic job. The states are those of the table in docs/design/operator-and-recovery.md. */
 
 export interface SizeFacts {
-  /** The current size. */
   replicas: number;
   /** The usable sizes, in ascending order. The last is the full size. */
   sizes: readonly number[];
@@ -11,11 +10,11 @@ export interface SizeFacts {
   placed?: number | undefined;
   /** How many more workers would fit. Zero unless the job trains and could save a checkpoint. */
   spare?: number | undefined;
-  /** How long a job may hold too few nodes to train on, while an autoscaler may be adding the missing nodes. */
+  /** How long a partially scheduled job may keep its nodes, while an autoscaler may be adding the missing ones. */
   holdMs: number;
   /** How long the job took to start and restore its state, which is the price of a resize. Undefined if unknown. */
   startupMs: number | undefined;
-  /** How long the job had been starting when it first failed. Undefined if it simply waits for its first nodes. */
+  /** The time from the job's start to its first failure. Undefined if the job has never failed. */
   abortedStartMs: number | undefined;
   /** How often the job has tried to grow in the last hours, whether or not it got the workers. */
   recentGrowths: number;
@@ -32,7 +31,7 @@ const shortPatienceMs = 10_000;
 /** How long a new job waits for its nodes, and the shortest wait before a job grows. */
 const usualPatienceMs = 60_000;
 
-/** The job changes to the size `to` once it has been in the state for `afterMs`. */
+/** A pending resize. The job changes to the size `to` once it has been in `state` for `afterMs`. */
 export interface SizeChange {
   state: 'Excluded' | 'Admitted' | 'Short' | 'Spare';
   to: number;
@@ -62,12 +61,12 @@ export function sizeInsteadOf(excluded: number, sizes: readonly number[]): numbe
 }
 
 /**
- * How long a job waits for missing workers before it shrinks. A needless shrink costs one more start, to grow back.
- * Most shortages last, so the job waits for only a quarter of its startup time. Each further disruption halves the
- * delay, so that the job does not keep waiting for a flapping node.
+ * How long a job waits for missing workers before it shrinks. Shrinking too early costs an extra startup to grow back,
+ * but most shortages last long, so the job waits for only a quarter of its startup time. Each further recent disruption
+ * halves the delay, so that the job does not keep waiting for a flapping node.
  */
 function shrinkDelayMs({ startupMs, abortedStartMs = Infinity, holdMs, recentDisruptions }: SizeFacts): number {
-  // An aborted start includes the wait for nodes, so the delay derived from it is capped at `usualPatienceMs`.
+  // Without a startup time, use the time until the first failure. Cap it, because it includes the wait for nodes.
   const priceMs = startupMs ?? Math.min(abortedStartMs, 4 * usualPatienceMs);
   const wantedMs = Math.max(shortPatienceMs, priceMs / 4);
   const patienceMs = Math.min(wantedMs, holdMs / 2);
@@ -75,9 +74,9 @@ function shrinkDelayMs({ startupMs, abortedStartMs = Infinity, holdMs, recentDis
   return Math.max(shortenedMs, Math.min(patienceMs, minPatienceMs));
 }
 
-/** How long a job waits before it grows. Each recent growth doubles the delay, so a flapping node costs ever less. */
+/** How long a job waits before it grows. Each recent growth doubles the delay, in case a node is flapping. */
 function growthDelayMs({ startupMs = 0, holdMs, recentGrowths, olderCompetitors }: SizeFacts): number {
-  // Jobs see a new node at the same moment, so they decide in order of age, each seeing the earlier decisions.
+  // Jobs see a new node at the same moment. Younger jobs wait longer, so that they see what older jobs have decided.
   const turnMs = olderCompetitors * minPatienceMs;
   return Math.max(Math.min(usualPatienceMs, holdMs / 2), startupMs) * 2 ** recentGrowths + turnMs;
 }

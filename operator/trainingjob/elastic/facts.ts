@@ -144,7 +144,7 @@ function roomForMoreWorkers(observed: Observed, job: Job, offer: QueueOffer | un
   // Do not grow while a worker is on a cordoned or lost node, since its new pod could not return to that node.
   const isClosed = (pod: Pod) => nodes?.get(`/${pod.spec.nodeName}`)?.spec?.unschedulable || lossOfPodNode(pod, nodes);
   if (pods.filter(isActive).some(isClosed)) return 0;
-  // Kueue allows no standby pods. After nodes were added, the job asks for its full size, and gets what is free.
+  // A job in Kueue has no standby pods. When nodes are added, it asks for its full size, and Kueue admits what fits.
   if (isTrue(status, 'Admitted')) {
     const mayAsk = hasNewNodes(observed) && !offer?.isContended() && hasUnclaimedRoom(observed);
     return mayAsk ? job.maxReplicas! : 0;
@@ -182,7 +182,7 @@ export function nodeCapacityOf({ pods, nodes }: Observed, tenants: readonly Pod[
   return up.reduce((sum, node) => sum + capacityFor(spec, node, byNode.get(node.metadata.name)), 0);
 }
 
-/** The sizes that a failure rules out. A lack of memory also rules out smaller sizes, which need more per worker. */
+/** The sizes to exclude after a failure. A lack of memory also excludes smaller sizes, which need more per worker. */
 export function exclusionAfter({ class: kind, reason, message }: Failure, replicas: number): ExcludedSize | undefined {
   const lacksMemory =
     ['outOfMemory', 'memoryPlanInfeasible'].includes(kind) || ['OOMKilled', 'MemoryBudget'].includes(reason);

@@ -9,7 +9,7 @@ import { hasEphemeralCheckpoints, nodeCapacityOf, usesKueue } from './facts.ts';
 
 const fullSizeOf = (job: Job) => job.maxReplicas ?? job.spec.workers.replicas;
 
-/** Reports the current and full size. A reduced job without standby pods also records its nodes' capacity. */
+/** Reports the current and full size. Below its full size, a job without standby pods also records `nodeCapacity`. */
 export function withSizeReported(observed: Observed, job: Job, plan: Plan): Plan {
   const { elastic, workers } = plan.status;
   if (elastic === undefined) return plan;

@@ -1,7 +1,7 @@
 /**
- * A resize deletes all pods before it creates the new ones, and a pending pod of any other job would take their nodes
- * in between. A reservation prevents that. It is a pod that requests nothing, is bound directly to the node, and has an
- * anti-affinity to the pods of all other jobs. It acts as a taint, for which the operator has no permission.
+ * A resize deletes all pods before it creates the new ones, so another job's pending pod could take their nodes in
+ * between. A reservation prevents that. It is a pod that requests nothing, is bound directly to the node, and has an
+ * anti-affinity to the pods of all other jobs. A taint would do the same, but the operator may not change nodes.
  */
 import { standbyVariable } from '@hayate/crds/elastic.ts';
 import { labels } from '@hayate/crds/worker-config.ts';
@@ -18,7 +18,7 @@ import { attemptOf, indexOf, workerContainer } from '../restart.ts';
 import { scheduledMs } from '../startup.ts';
 import { isMember } from '../status/status.ts';
 
-/** Marks a pod with a reserved node. No reservation repels such a pod, as two jobs may resize on one node at once. */
+/** The label of a pod with a reserved node. All reservations let it pass, as two jobs may resize on one node. */
 const successorLabel = 'hayate.dev/reserved';
 /** How long the new pods have to get their nodes, once the old ones are gone. */
 const handoverSeconds = 60;

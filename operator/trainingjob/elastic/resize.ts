@@ -53,7 +53,7 @@ function withSizeDecision(observed: Observed, job: Job, plan: Plan, offer: Queue
 
   const decision = decideSize(sizeFacts(observed, job, offer));
   const endsAttempt = isBetweenAttempts(plan.status) && !isBetweenAttempts(observed.status);
-  // A job that is about to release its pods, because it cannot get all of them, shrinks to those pods instead.
+  // If the plan gives up because some pods are missing, shrink the job to the pods that it has instead.
   const releasesPods = endsAttempt && hasGivenUp(plan.status);
   if (releasesPods && decision.state === 'Short') return report(resize(observed, job, decision));
   // Any other end of the attempt or the job takes precedence over a resize.
@@ -71,8 +71,8 @@ function withSizeDecision(observed: Observed, job: Job, plan: Plan, offer: Queue
 }
 
 /**
- * How long a job in Kueue still waits before it shrinks, so that the scheduler can try a newly added node. Otherwise
- * the job would record a capacity that includes that node, and never grow onto it.
+ * How long a job in Kueue must still wait before it shrinks, so that the scheduler can try a newly added node. A job
+ * that shrank at once would record the new node in its `nodeCapacity`, and so would never grow onto that node.
  */
 function nodesSettleInMs(observed: Observed, { afterMs }: SizeChange): number {
   if (!usesKueue(observed.status)) return 0;
@@ -97,7 +97,7 @@ function withFullSizeRestored(observed: Observed, job: Job, plan: Plan): Plan {
   return withSizeReported(observed, job, { ...plan, status: { ...plan.status, elastic: { replicas: to, resizes } } });
 }
 
-/** Returns an exclusion of the current size if the job runs below its full size and has just failed because of that. */
+/** Excludes the current size if the job has just failed because it runs with fewer workers than its full size. */
 function newExclusion({ status }: Observed, job: Job, { status: planned }: Plan): ExcludedSize | undefined {
   const { replicas } = job.spec.workers;
   const latest = planned.failures?.[0];

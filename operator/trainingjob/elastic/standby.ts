@@ -37,7 +37,7 @@ export function createStandbyPods(observed: Observed, job: Job, plan: Plan, imag
   return { ...plan, actions: [...plan.actions, ...creations] };
 }
 
-/** Deletes stale standby pods. They stay until the next attempt starts, so that no other pod takes their nodes. */
+/** Deletes stale standby pods. Those of an ended attempt hold their nodes until the next attempt starts. */
 export function deleteStaleStandbyPods(observed: Observed, plan: Plan): Plan {
   const { job, status, standby, nodes, timeLeft } = observed;
   if (job === undefined || standby.length === 0) return plan;

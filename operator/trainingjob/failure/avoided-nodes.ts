@@ -10,7 +10,7 @@ type AvoidedNodes = TrainingJobStatus['avoidedNodes'];
 
 const avoidForMs = 3_600_000;
 
-/** The reason of a restart after which the job merely prefers other nodes to the avoided ones. */
+/** The reason of a restart because the job fits only on avoided nodes. Avoiding them is then just a preference. */
 export const avoidedNodesNeeded = 'AvoidedNodesNeeded';
 
 /**
@@ -69,8 +69,8 @@ export function doubtedNodes(status: TrainingJobStatus, nowMs: number): AvoidedN
 }
 
 /**
- * Whether to retry a missing engine on another node, which shows whether the image or the node is at fault. The job
- * retries once, and only if its pods show that another node exists.
+ * Whether to retry on another node after `engineMissing`, to find out whether the image or the node is at fault. The
+ * job retries once, and only if one of its pods is on another node.
  */
 export function isNodeSuspect(cause: Termination, status: TrainingJobStatus, pods: readonly Pod[]): boolean {
   if (cause.class !== 'engineMissing' || status.failures?.[0]?.class === 'engineMissing') return false;
@@ -87,8 +87,8 @@ export function needsAvoidedNodes(avoided: AvoidedNodes, pods: readonly Pod[]): 
 }
 
 /**
- * How long an unschedulable job waits for busy nodes instead of returning to a node with two recent device faults. On a
- * full cluster that node is the only free one, and would use up all restarts.
+ * How long an unschedulable job waits for busy nodes, instead of returning to a node with two recent device faults. On
+ * a full cluster, the faulty node is the only free one, and returning to it would use up all restarts.
  */
 export function capacityWaitMs(status: TrainingJobStatus, pods: readonly Pod[], nowMs: number): number {
   const isBusy = pods.some((pod) => schedulingFailureOf(pod)?.isContended);
@@ -108,8 +108,8 @@ export function nodesWithRecurringFaults(status: TrainingJobStatus, nowMs: numbe
 }
 
 /**
- * Adds the avoided nodes to the template's node affinity. A preference is only the fallback, because the scheduler's
- * other scores favor a faulty node, which is usually idle.
+ * Adds the avoided nodes to the pod's node affinity, as a requirement if `avoided.required`. A mere preference is weak,
+ * because a faulty node is usually idle, and the scheduler favors idle nodes.
  */
 export function withAvoidedNodes(pod: Pod, avoided: AvoidedNodes): Pod {
   if (avoided === undefined) return pod;

@@ -4,7 +4,7 @@ import { isCausedByOutage } from '../restart.ts';
 import { isCausedByLostNode } from './lost-nodes.ts';
 
 const maxJitter = 0.2;
-/** The first losses of a node cause no backoff. One loss can end two attempts, if a replacement lands on that node. */
+/** How often a node may be lost without backoff. One loss can end two attempts, if a new pod lands on the node. */
 const maxFreeLosses = 2;
 
 /** {@link delaySeconds} with jitter. It depends only on the job and its status, so it survives operator restarts. */
@@ -31,7 +31,7 @@ export function delaySeconds(
       seconds = 0;
       continue;
     }
-    // An outage always gets the initial delay. A longer one would leave the node to other pods, and delay recovery.
+    // After an outage, always wait `initialSeconds`. In a longer backoff, other pods could take the job's nodes.
     if (isCausedByOutage(failure)) {
       seconds = backoff.initialSeconds;
       continue;
@@ -49,8 +49,8 @@ export function delaySeconds(
 }
 
 /**
- * Backoff after the k-th consecutive yield: 10 s · 2^(k−1), capped at 2 minutes, less up to half as jitter. It starts
- * at 2 s for quota, which the next job takes without waiting for a scheduler.
+ * Backoff after the k-th consecutive yield: 10 s · 2^(k−1), capped at 2 minutes. Jitter takes off up to half. For
+ * quota, the base is 2 s instead of 10 s, because the next job can take quota without waiting for the scheduler.
  */
 export function yieldBackoffMs({ uid }: Pick<Job, 'uid'>, scheduling: TrainingJobStatus['scheduling']): number {
   const { yields = 1, waitingFor } = scheduling ?? {};

@@ -10,7 +10,7 @@ import { hasAnswered, seemsToTrain, type Testimony } from './testimony.ts';
 
 const lossReasons = ['NodeDeleted', 'NodeShutdown', 'NodeUnreachable', 'NodeNotReady', 'NodeRestarted'] as const;
 
-/** Why a node no longer runs pods. One that is unreachable or not ready may still run those that have started. */
+/** Why a node counts as lost. An unreachable or not-ready node may still be running its pods. */
 export interface NodeLoss {
   reason: (typeof lossReasons)[number];
   message: string;
@@ -80,10 +80,11 @@ export function isCausedByLostNode({ class: kind, reason }: Failure): boolean {
 }
 
 /**
- * Gives a pod on a lost node the condition DisruptionTarget, so that it counts as evicted at once. Kubernetes does that
- * only after the pod's toleration, or after the worker has been taken for failed. A node that is unreachable or
- * not ready counts as up while its starting worker answers, or while the group still trains. In the latter case, an
- * eviction is ignored too.
+ * Adds the condition DisruptionTarget to a pod on a lost node, so that the pod counts as evicted at once. Kubernetes
+ * adds it only when the pod's toleration expires, and by then the worker would count as failed.
+ *
+ * A node that is only unreachable or not ready is not treated as lost while its worker answers during startup, or while
+ * the group still trains. While the group trains, even an eviction of the pod is ignored.
  */
 export function withNodeLoss(
   pod: Pod,
@@ -112,8 +113,8 @@ export function withNodeLoss(
 }
 
 /**
- * Whether a restart of its node ended the pod. After a restart, the kubelet either misses the pod's containers, or
- * rejects the pod because labels or devices are not back yet. A steady node that rejects a new pod does not count.
+ * Whether a restart of its node ended the pod. After a restart, the kubelet either cannot find the pod's containers, or
+ * rejects the pod because labels or devices are not back yet. A rejection without a restart does not count.
  */
 function wasLostInRestart(pod: Pod, nodes: Cache<Node> | undefined, job: TrainingJobStatus): boolean {
   const { status, spec, metadata } = pod;

@@ -8,9 +8,9 @@ import type { Job } from '../desired/labels.ts';
 import type { Termination } from '../restart.ts';
 
 const maxRetries = 2;
-/** A retry's budget is this share of the failed plan's size. The failed budget may have been far above that size. */
+/** A retry's budget is this fraction of the failed plan's size, and not of the old budget, which may be far more. */
 const retryShare = 0.85;
-/** A milder share, applied to a pool that other processes have left too small, or if no plan fit the first retry. */
+/** The fraction of the GPU's memory pool that a retry may use. It also replaces `retryShare` if no plan fit that. */
 const cautiousShare = 0.95;
 
 export interface MemoryDecision {
@@ -48,13 +48,13 @@ export function decideMemoryRetry(termination: Termination, job: Job, status: Tr
 
   const { startupPlan, message } = termination;
   if (termination.class !== 'outOfMemory' || startupPlan?.device !== 'gpu') return unchanged;
-  // During a recovery, replace the pod once more first. A new budget would discard the survivors and their state.
+  // In a recovery, lower the budget only after a second OOM in a row, because a new budget recreates all pods.
   if (status.recovery !== undefined && status.failures?.[0]?.class !== 'outOfMemory') return unchanged;
   if (!mayRetry) {
     const outcome = current ? `the budget was already lowered to ${current.budget}` : 'there is no smaller plan';
     return { termination: { ...termination, message: `${message}; ${outcome}` }, isRetry: false };
   }
-  // Cap the size at the current budget, because a worker without a smaller plan compiles one that exceeds its budget.
+  // Cap the plan's size at the current budget. A worker that finds no smaller plan runs one above its budget.
   const planBytes = Math.min(startupPlan.peakBytes, Math.ceil(parseQuantity(current?.budget) ?? Infinity));
   const budgetBytes = Math.min(retryShare * planBytes, cautiousShare * (startupPlan.poolBytes ?? Infinity));
   return { termination, retries: retry(planBytes, budgetBytes, message.slice(0, 768), memoryRetries), isRetry: true };
@@ -95,7 +95,7 @@ function isFeasible({ isInfeasible }: MemoryRetry): boolean {
   return isInfeasible !== true;
 }
 
-/** Hashes the fields that a lowered budget depends on. It may not suit another model, GPU or number of workers. */
+/** Hashes the worker, training and memory settings. A lowered budget applies only while they stay the same. */
 function specHashOf({ spec }: Job): string {
   const { replicas, processesPerWorker, resourceName, template } = spec.workers;
   const { steps: _steps, epochs: _epochs, ...training } = spec.training;

@@ -69,7 +69,7 @@ export function decideRestart(
   if (action === undefined && isRecurringDataError(failures)) {
     return { kind: 'fail', failures, reason, message: `${message}; the previous attempt failed in the same step` };
   }
-  // A first shortage of disk or memory may be another pod's fault. It counts if it recurs without a new checkpoint.
+  // A lack of disk or memory may be another pod's fault, so it counts only if it recurs before the next checkpoint.
   const isOwnShortage =
     isShortage(termination) && history.some((failure) => isShortage(failure) && Date.parse(failure.time) >= savedMs);
   const isExcused =

@@ -1,6 +1,6 @@
 import type { WorkerReport } from '@hayate/crds/worker-config.ts';
 
-/** What the operator has learned about a worker's contact with its peers by asking it. */
+/** A worker's answer to the operator's poll: which peers and services the worker can reach. */
 export interface Testimony extends Pick<WorkerReport, 'lostPeer' | 'reachability' | 'outage' | 'reachesStorage'> {
   pod: string;
   /** The worker has not answered twice in a row. */

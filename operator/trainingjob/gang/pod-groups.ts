@@ -3,7 +3,7 @@ import type { Resource } from '../../kube/object.ts';
 import { type Job, labelsOf, ownerOf } from '../desired/labels.ts';
 import type { GangScheduler } from './scheduler.ts';
 
-/** The gang's minimum size. The scheduler places as many workers of an elastic job as fit, if that many do. */
+/** The gang's minimum size. If at least this many workers fit, the scheduler places as many as fit. */
 const minCountOf = ({ spec: { workers } }: Job) => workers.minReplicas ?? workers.replicas;
 
 const nativeSpec = (job: Job) => ({ schedulingPolicy: { gang: { minCount: minCountOf(job) } } });

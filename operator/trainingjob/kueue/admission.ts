@@ -51,7 +51,7 @@ import { cannotStart, evict, finish, podsReady, release } from './workload-statu
 const defaultQueue = 'default';
 /** A queued job is reconciled this often while it avoids nodes, because their failures expire without an event. */
 const avoidanceRecheckMs = 60_000;
-/** How long a job that cannot start lets other jobs pass, unless `limits.startupSeconds` is shorter. */
+/** How long the Workload of a job that cannot start stays on hold, unless `limits.startupSeconds` is shorter. */
 const backoffMs = 60_000;
 /** A running Kueue evaluates a new Workload within this time. */
 const evaluationMs = 10_000;
@@ -117,8 +117,8 @@ function finishWorkload(observed: Observed, job: WithFailurePolicy, workload: Wo
 }
 
 /**
- * The operator leaves a job alone while its spec is invalid or a finalizer delays its deletion. Kueue can still stop
- * its workers, and without them the job holds no quota.
+ * Stops the workers when Kueue asks, and frees the quota, for a job that the operator otherwise ignores: one whose spec
+ * is invalid, or whose deletion a finalizer delays.
  * @param cause why the job cannot run
  */
 export function obeyKueueWhileIgnored(observed: Observed, plan: Plan, kueue: KueueCaches, cause: string): Plan {
@@ -130,7 +130,7 @@ export function obeyKueueWhileIgnored(observed: Observed, plan: Plan, kueue: Kue
   if (isAdmitted && workload.spec.active !== false && active.length > 0 && !isFinished(status)) return plan;
 
   const job = observed.job ?? { spec: { failurePolicy: failurePolicy.parse(undefined) } };
-  // Keep the pods that have ended by themselves, so that their outcome is there when the job is reconciled again.
+  // Keep the pods that have ended by themselves, so that a later reconcile can still read their exit codes.
   const stopping = pods.filter((pod) => isActive(pod) || pod.metadata.deletionTimestamp !== undefined);
   const { overdue: _, ...removal } = removePods(observed, job, stopping);
   if (isFinished(status)) return withActions({ ...plan, ...removal }, finishWorkload(observed, job, workload));
@@ -321,8 +321,8 @@ function nextWrite(queueing: Queueing, workload: Workload, plan: Plan, placement
 }
 
 /**
- * Whether to tell Kueue that the pods are ready, which they are as soon as each runs a container. Waiting for more
- * could exceed Kueue's timeout, which, unlike `limits.startupSeconds`, is not extended by progress.
+ * Whether to tell Kueue that the pods are ready: true once each pod runs a container. Waiting until the job trains
+ * could exceed Kueue's timeout, which progress does not extend as it extends `limits.startupSeconds`.
  */
 function arePodsRunning({ pods }: Observed, job: Job, { status }: Plan): boolean {
   if (isTrue(status, 'Running')) return true;
@@ -354,7 +354,7 @@ function wait(queueing: Queueing, problem: Problem): Plan {
   };
   const next = completeStatus(observed, waiting, [
     accepted,
-    // The reason changes to Queued, so that `hasGivenUp` does not also give back the next admission.
+    // Change the reason to Queued. Otherwise `hasGivenUp` would stay true, and the next admission be given back too.
     ...(returnsAdmission
       ? [{ type: 'Restarting', status: true, reason: 'Queued', message: problem.message } as const]
       : []),
@@ -376,7 +376,7 @@ function backoffLeftMs({ observed, job, workload }: Queueing): number {
   return isOnHold(workload) ? observed.timeLeft('queue backoff', durationMs, releasedMs) : 0;
 }
 
-/** Why the Workload is on hold. A held Workload can be overtaken in the queue, so a worker's failure causes no hold. */
+/** Why the Workload must be on hold, if at all. A worker's failure causes no hold, or other jobs could overtake it. */
 function holdReasonOf(queueing: Queueing): string | undefined {
   if (queueing.job.spec.suspend) return 'spec.suspend of the TrainingJob is true';
   const isBackingOff = backoffLeftMs(queueing) > 0;
@@ -393,7 +393,7 @@ function withoutNewPods(observed: Observed, plan: Plan, problem: Problem): Plan 
   return withAdmitted(observed, { ...plan, actions, status, wait }, true, problem);
 }
 
-/** The steps from an admission that has ended to a place in the queue. See docs/design/operator-and-recovery.md. */
+/** The states of a Workload between losing its admission and queueing. See docs/design/operator-and-recovery.md. */
 type WorkloadState = 'Deleting' | 'Stopping' | 'Missing' | 'Finished' | 'Releasing' | 'Waiting';
 
 function workloadStateOf({ observed, workload, hasPods }: Queueing): WorkloadState {

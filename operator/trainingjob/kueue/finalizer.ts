@@ -14,14 +14,14 @@ function finalizersPatch({ metadata: { resourceVersion, finalizers = [] } }: Pod
 }
 
 /**
- * Adds a finalizer to rank 0's pod when `plan` deletes it gracefully, and removes it once the pod's outcome is stored
- * or no longer awaited. The job may finish within the grace period. If a restarting operator missed that, the job
- * would queue for all its GPUs only to report its result.
+ * Keeps rank 0's pod with a finalizer while it stops gracefully, until its exit is stored or no longer awaited. The job
+ * may finish within the grace period. If the operator restarted just then and found the pod gone, the job would queue
+ * for all its GPUs again, only to report its result.
  */
 export function keepOutcome(observed: Observed, plan: Plan): Plan {
   const { job, status, pods, deleting } = observed;
   const isStopping = job && !deleting && !isFinished(status) && isBetweenAttempts(status);
-  // A plan that finishes the job has not stored that yet, so the finalizer stays until the next reconcile.
+  // If this plan finishes the job, keep the finalizer until the next reconcile, when the new status is stored.
   const isOutcomePending =
     isStopping && (isFinished(plan.status) || pods.some((pod) => isAwaited(observed, job, pod, false)));
   if (!isOutcomePending) return { ...plan, actions: [...plan.actions, ...removeFinalizers(pods)] };

@@ -23,7 +23,7 @@ const searchMs = 20_000;
 /** A pinned pod may have to wait for the pods of the node's previous user to terminate. */
 const pinnedWaitMs = 30_000;
 
-/** What the job does next, a patch of its Workload's status, and a remark for the condition Admitted. */
+/** The job's adjusted plan, a patch of its Workload's status, and a note for the message of the Admitted condition. */
 interface Step {
   plan: Plan;
   statusPatch?: object | undefined;
@@ -109,7 +109,7 @@ function withoutStaleEntries(
   { assigned, toLeave }: Record<'assigned' | 'toLeave', readonly string[]>,
 ): UnhealthyNodes {
   const avoidedNodes = nodesToAvoid(job, observed.status, observed.nowMs)?.names ?? [];
-  // The job itself lists the nodes that it avoids. Kueue's node controller has listed all other nodes.
+  // `unhealthyNodes` has two writers: the operator adds the job's avoided nodes, and Kueue adds all other entries.
   const isListedByJob = (hostname: string) => avoidedNodes.includes(nodeNameOf(observed, hostname));
   const isWithdrawn = (hostname: string) => isListedByJob(hostname) && !toLeave.includes(hostname);
   const unhealthy = listed.filter((hostname) => assigned.includes(hostname) && !isWithdrawn(hostname));
@@ -135,8 +135,8 @@ function nodeNameOf({ nodes }: Observed, hostname: string): string {
 }
 
 /**
- * Delays the next attempt until Kueue has a replacement. Without one, the job uses the node again, or, if its faults
- * recur, gives back its admission.
+ * Delays the next attempt until Kueue has replaced the node. If Kueue finds no replacement, the job uses the node
+ * again. If that node has recurring faults, the job gives back its admission instead.
  */
 function awaitReplacement(
   observed: Observed,
@@ -166,12 +166,12 @@ function ownRequestLeftMs({ timeLeft }: Observed, job: Job, workload: Workload):
   return unanswered === 'further' ? timeLeft('answer', answerTimeoutMs(job)) : searchLeftMs;
 }
 
-/** When to check again on a replacement that Kueue started itself, or whose request the job has not stored yet. */
+/** When to check again on a node replacement that Kueue started itself, or that the job has only just requested. */
 function recheckAfterMs(job: Job, workload: Workload): number {
   return pendingRequest(workload) === undefined ? searchMs : answerTimeoutMs(job);
 }
 
-/** If Kueue has evicted the job for lack of a replacement, the next admission may include the avoided nodes. */
+/** After Kueue has evicted the job because it found no replacement node, lets the job use its avoided nodes again. */
 export function afterFailedReplacement(observed: Observed, job: Job, workload: Workload): Plan | undefined {
   const { status, nowMs } = observed;
   if (trueCondition(workload, 'Evicted')?.reason !== 'NodeFailures' || !isBetweenAttempts(status)) return undefined;
@@ -195,12 +195,12 @@ const pinnedHostname = ({ spec }: Pod) => spec.nodeSelector?.[hostnameLabel] ?? 
 function failIfUnschedulable(observed: Observed, job: Job, plan: Plan): Plan {
   if (isBetweenAttempts(observed.status)) return plan;
   const pod = observed.pods.find((each) => isActive(each) && schedulingFailureOf(each)?.blamesNodes);
-  // Even when the job is about to give back its admission, first try to replace the node, which costs less.
+  // Try to replace the node even if the plan would give back the whole admission, since a replacement costs less.
   const isOverdue = hasGivenUp(plan.status);
   if (pod === undefined || (isBetweenAttempts(plan.status) && !isOverdue)) return plan;
   const node = nodeNameOf(observed, pinnedHostname(pod));
   const waitMs = Math.min(pinnedWaitMs, (job.spec.limits.startupSeconds * 1000) / 2);
-  // Wait for terminating pods on the node: Kueue reassigns it at once, but they may still be saving a checkpoint.
+  // Wait for other pods on the node to terminate. Kueue reassigns a node at once, while they may still be saving.
   const isVacating = ({ metadata, spec }: Pod) =>
     spec.nodeName === node && Date.parse(metadata.deletionTimestamp ?? '') > observed.nowMs;
   if ([...observed.pods, ...observed.otherPods()].some(isVacating)) return withRequeue(plan, waitMs);
@@ -223,9 +223,9 @@ function giveUpIfUnschedulable(observed: Observed, job: Job, plan: Plan): Plan {
 }
 
 /**
- * Gives back an admission in which the job could not start, so that Kueue chooses the flavor and the domains again. The
- * job keeps its place in the queue once, as another choice may help. Otherwise the Workload goes on hold, or Kueue
- * would admit it again at once, and it would block the queue forever.
+ * Gives back an admission in which the job could not start, so that Kueue chooses the flavor and topology domains anew.
+ * The first time, the job keeps its place in the queue, as another choice may help. After that, the Workload goes on
+ * hold for a while. Otherwise Kueue would admit it again at once, and the job would block the queue forever.
  */
 function returnAdmission({ status, nowMs }: Observed, workload: Workload): object | undefined {
   const { reason, message } = conditionOf(status, 'Restarting')!;

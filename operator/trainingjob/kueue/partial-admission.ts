@@ -36,7 +36,7 @@ export function hasOutgrown({ status }: Observed, job: Job, workload: Workload):
 /** A patch of the Workload's status that frees the quota beyond the job's size, once its pods no longer use it. */
 export function reclaimSurplus(observed: Observed, job: Job, workload: Workload): object | undefined {
   const { replicas } = job.spec.workers;
-  // Give back nothing of a new admission, because the job has yet to choose its size.
+  // Keep all quota of a new admission, because the job has not chosen its size yet.
   if (!isTrue(observed.status, 'Admitted') || admittedPods(workload) <= replicas) return undefined;
   if (observed.pods.filter((pod) => isAwaited(observed, job, pod, false)).length > replicas) return undefined;
   return { reclaimablePods: [{ name: podSetName, count: workload.spec.podSets[0]!.count - replicas }] };

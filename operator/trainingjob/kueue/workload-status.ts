@@ -35,8 +35,8 @@ function resetChecks({ status }: Workload, nowMs: number) {
 }
 
 /**
- * Ends an admission as Kueue does. The condition tells the controllers of admission checks to discard what they hold
- * for it, such as a ProvisioningRequest for the former size. The quota stays reserved until {@link release}.
+ * Evicts the Workload as Kueue does. The Evicted condition tells the controllers of admission checks to discard their
+ * objects, such as a ProvisioningRequest for the former size. The quota stays reserved until {@link release}.
  */
 export function evict(workload: Workload, reason: string, message: string, nowMs: number): object | undefined {
   // Kueue itself evicts an inactive Workload.

@@ -11,7 +11,7 @@ import type { ConditionReason } from '../reasons.ts';
 /* The spec of a job's Workload. */
 
 export const podSetName = 'workers';
-/** These annotations show whether a Workload is current. Its pod sets cannot be compared, as Kueue adds defaults. */
+/** These annotations show whether a Workload is current. Comparing pod sets would fail, as Kueue adds defaults. */
 const hashAnnotation = 'hayate.dev/workers-hash';
 const avoidedAnnotation = 'hayate.dev/avoided-nodes';
 
@@ -121,7 +121,7 @@ function parsed(text: string | undefined): unknown {
 /** The fields of a Workload that derive from the job's labels, which can change at any time. */
 export type Policy = Pick<Workload['spec'], 'priorityClassRef' | 'maximumExecutionTimeSeconds'> & { priority: number };
 
-/** Reads the job's policy. As in Kueue, a WorkloadPriorityClass wins over the pods' PriorityClass, then the default. */
+/** Reads the job's policy. The priority comes from a WorkloadPriorityClass, a PriorityClass, or the default class. */
 export function policyOf(job: Job, kueue: KueueCaches): Policy | Problem {
   const seconds = kueueLabel(job, 'max-exec-time-seconds');
   if (seconds !== undefined && !/^[1-9]\d{0,8}$/.test(seconds)) {
@@ -143,7 +143,7 @@ export function policyOf(job: Job, kueue: KueueCaches): Policy | Problem {
   return { reason: 'PriorityClassNotFound', message: `${kind} ${name} does not exist; create it, or correct its name` };
 }
 
-/** A merge patch of the spec. It leaves `priority` alone while the class is the same: administrators may edit it. */
+/** The merge patch that applies `policy`. An administrator's edit of `priority` is kept until the class changes. */
 export function policyPatch(workload: Workload, policy: Policy): object | undefined {
   const { priority, priorityClassRef: desired, maximumExecutionTimeSeconds: seconds } = policy;
   const { priorityClassRef: actual } = workload.spec;

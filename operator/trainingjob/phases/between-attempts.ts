@@ -121,7 +121,7 @@ function delayMsOf(job: Job, status: TrainingJobStatus): number {
   return backoffMs(job, status.failures ?? []);
 }
 
-/** Restores the cause of the restart in the Running condition, which may still report a pod that is gone by now. */
+/** The Running condition between attempts. It shows the restart's cause, replacing any message about an old pod. */
 function waitingCondition(status: TrainingJobStatus, wait: Wait): DesiredCondition {
   const notRunning = { type: 'Running', status: false } as const;
   const restarting = conditionOf(status, 'Restarting');
@@ -147,7 +147,8 @@ export function enforceDeadline(observed: Observed, job: Job, plan: Plan): Plan 
  */
 export function cleanUp(observed: Observed, job: Job): Plan {
   const { pods, cleanup, status, nowMs } = { ...observed, cleanup: job.spec.cleanup };
-  // Always stop the workers after a deadline, since they would keep training, and in a queue, where jobs await GPUs.
+  // Ignore `cleanup.pods: None` after a deadline, since the workers would keep training. Ignore it in Kueue too, since
+  // other jobs wait for the GPUs.
   const mustStop =
     conditionOf(status, 'Failed')?.reason === 'DeadlineExceeded' || conditionOf(status, 'Admitted') !== undefined;
   const toDelete = pods.filter((pod) => {

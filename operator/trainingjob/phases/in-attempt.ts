@@ -117,7 +117,7 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   const compilation = compilationOf(observed);
   const preparation = preparationOf(observed, !isSharedService(startup?.wait.for));
   const isRejoining = status.recovery !== undefined && !isRunning;
-  // Survivors become unready and ready one by one, which must not cost a status write each.
+  // Freeze the counts while a worker is unresponsive. Each survivor that turns unready would otherwise cost a write.
   const counted = unresponsive && status.workers ? status.workers : countWorkers(observed, job);
   const workers = isRejoining ? { ...counted, ready: 0, summary: `0/${size}` } : counted;
   const next = completeStatus(
@@ -177,8 +177,9 @@ const shutdownNoticeMs = 120_000;
 const exitMs = 60_000;
 
 /**
- * Rank 0 exits with 0 only after all ranks have finished and the result is stored. The job then waits only for the exit
- * codes that can still arrive. A worker that has failed by itself meanwhile still fails the attempt.
+ * The time until the job succeeds, or undefined if it has not finished. Rank 0 exits with 0 only after all ranks have
+ * finished and the result is stored. The job then waits only for the workers that can still report an exit code. If a
+ * worker has failed by itself meanwhile, the attempt still fails.
  * @returns the time until the job succeeds, or undefined if it has not finished
  */
 function untilSuccessMs(observed: Observed, { members, terminations }: Group): number | undefined {
@@ -194,7 +195,7 @@ function untilSuccessMs(observed: Observed, { members, terminations }: Group): n
   return members.some(mayExit) ? observed.timeLeft('exit', exitMs) : 0;
 }
 
-/** Returns a test of readiness. Workers become ready together, so a worker with a silent kubelet follows the others. */
+/** Returns a readiness test. A running worker on an unreachable node counts as ready if any other worker is ready. */
 function readinessAmong(members: readonly Member[], { nodes }: Observed): (member: Member) => boolean {
   const isUnreported = ({ pod }: Member) => lossOfPodNode(pod, nodes) !== undefined;
   const isAnyUp = members.some((member) => isUp(member.state) && !isUnreported(member));
@@ -253,7 +254,7 @@ function volumeCondition(
   return hasSharedVolume === true || zero === undefined ? [] : [checkpointsPersistent(zero.pod, spec.checkpoint)];
 }
 
-/** How many workers are polled: enough to outvote one faulty node, even if the operator cannot reach another node. */
+/** The most workers to poll. It suffices to identify one faulty node, even if a second node does not answer. */
 const maxPolledWorkers = 5;
 
 function reportSource(

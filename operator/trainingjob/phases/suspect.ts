@@ -28,7 +28,7 @@ export function controlAddressOf(pod: Pod, job: Job): string {
   return `${ip.includes(':') ? `[${ip}]` : ip}:${publishedPort(pod, job.spec.communication.port)}`;
 }
 
-/** The failure that ends the attempt if nothing changes within `leftMs`, such as the arrival of an exit code. */
+/** Finds a worker that its peers cannot reach. Its failure ends the attempt if nothing changes within `leftMs`. */
 export function unresponsiveWorker(
   observed: Observed,
   job: Job,
@@ -50,7 +50,7 @@ export function unresponsiveWorker(
     ...(against?.lostRank !== undefined && { rank: against.lostRank }),
     ...(!isCertain && { node: undefined }),
   };
-  // Two started workers may fail to connect for as long as two connected ones may be silent.
+  // Give workers at least the heartbeat timeout to connect, and enough time for a cached DNS answer to expire.
   const connectMs = Math.max(dnsCacheMs, 1000 * job.spec.communication.heartbeatTimeoutSeconds) + kubeletDelayMs;
   const leftMs =
     losses.length > 0 ? timeLeft('unresponsive', kubeletDelayMs) : timeLeft(`reach ${pod.metadata.name}`, connectMs);
@@ -68,7 +68,7 @@ function lossesOfPeers({ status }: Observed, job: Job, members: readonly Pod[], 
   });
 }
 
-/** Accusations from calls that never connected. Calls to a worker that has not started yet do not count. */
+/** The reports of workers that have never connected to a peer. Calls to a peer that has not started do not count. */
 function failedCalls({ status }: Observed, job: Job, members: readonly Pod[], testimonyOf: TestimonyOf): Accusation[] {
   const started = members.filter(hasStarted);
   const podsAt = (addresses: readonly string[]) =>
@@ -99,13 +99,13 @@ function describeCalls(from: Pod, unreached: readonly Pod[], reached: readonly P
   return `${from.metadata.name} cannot reach ${names(unreached)}${contrast}; ${advice}`;
 }
 
-/** Picks the worker to blame by the first piece of evidence that differs. A tie spares rank 0, which has the volume. */
+/** Picks the worker to blame by the criteria in `evidenceAgainst`, in order. A tie spares rank 0 and its volume. */
 function suspectOf(accusations: readonly Accusation[], testimonyOf: TestimonyOf): { pod: Pod; isCertain: boolean } {
   const evidenceAgainst = (pod: Pod) => {
     const { isSilent = false, reachability } = testimonyOf(pod) ?? {};
     const disputes = accusations.filter(({ from, to }) => from === pod || to === pod);
     const opponents = disputes.map(({ from, to }) => (from === pod ? to : from));
-    // The workers of another node share their view of the network, so they have one vote.
+    // All workers on one other node count as a single vote, because they share that node's network.
     const votes = opponents.map(({ spec, metadata }) =>
       spec.nodeName === pod.spec.nodeName ? metadata.name : spec.nodeName,
     );

@@ -12,10 +12,10 @@ import { attemptOf, hasRun, podTermination, stuckContainer, type Termination } f
 
 /** The kubelet tries three times to start a container within this time. */
 const containerRetriesMs = 35_000;
-/** Outlasts the validity of a worker's storage probe, so that no node is blamed as an outage begins or ends. */
+/** How long storage must fail before a node is blamed. By then, probes from before an outage have expired. */
 const storageRetriesMs = 45_000;
 
-/** The failure that ends the attempt if nothing changes within `leftMs`. */
+/** Finds a node that cannot run its worker. Its failure ends the attempt if nothing changes within `leftMs`. */
 export function unfitNode(
   observed: Observed,
   members: readonly Pod[],
@@ -62,7 +62,7 @@ function storageFault({ testimonies }: Observed, pod: Pod, members: readonly Pod
   return witness && { class: 'nodeUnfit', reason: 'StorageUnreachable', message, afterMs: storageRetriesMs };
 }
 
-/** A job on one node has no node to compare with, so it moves after a long wait for the registry or the storage. */
+/** Blames a job's only node after a long wait for the registry or storage, as there is no node to compare with. */
 function faultOfOnlyNode({ job, status, nowMs }: Observed, pod: Pod, members: readonly Pod[]): Fault | undefined {
   const { waiting } = status;
   if (waiting?.for !== 'Registry' && waiting?.for !== 'Storage') return undefined;

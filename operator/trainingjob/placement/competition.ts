@@ -53,7 +53,10 @@ export function holdsQuotaOf(other: StoredJob, held: readonly Pod[]): boolean {
   return [...requests.keys()].some((name) => name === 'count/pods' || isHeld(name));
 }
 
-/** True if the `held` pods use what `other` lacks on a node that suits it, and such nodes could fit all its workers. */
+/**
+ * Whether deleting the `held` pods could help `other`. They must use a resource that `other` lacks, on a node that
+ * suits `other`, and the suitable nodes must be large enough for all workers of `other`.
+ */
 export function holdsNodesOf(other: StoredJob, held: readonly Pod[], { podsOf, nodes }: Observed): boolean {
   const demand = demandOf(other);
   if (demand === undefined) return false;
@@ -73,7 +76,7 @@ export function holdsNodesOf(other: StoredJob, held: readonly Pod[], { podsOf, n
   return nodes.list().some((node) => (missing -= capacityFor(unpinned, node)) <= 0);
 }
 
-/** Whether two pods may share a node. Without access to Nodes, the second pod's selector stands for its labels. */
+/** Whether two pods could run on the same node. The second pod's nodeSelector stands in for that node's labels. */
 function mayShareNodes(pod: PodSpec, { nodeSelector: labels = {} }: PodSpec): boolean {
   return selects(pod, (requirement) => !(requirement.key in labels) || holds(requirement, labels[requirement.key]));
 }

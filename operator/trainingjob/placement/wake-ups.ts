@@ -7,16 +7,16 @@ import type { StoredJob } from '../observe.ts';
 import { isActive } from './membership.ts';
 
 /**
- * When a pod ends, the jobs that wait for ResourceQuota retry one after another, this far apart. The first delay lets
- * the quota controller recount, and each further one lets a job create its pods before the next competes with it.
+ * The interval at which jobs that wait for ResourceQuota retry, one after another, when a pod ends. It gives the quota
+ * controller time to recount before the first job, and gives each job time to create its pods before the next one.
  */
 const quotaStaggerMs = 500;
 /** When a pod ends, only this many of the oldest waiting jobs are requeued. The others keep their periodic retry. */
 const maxQuotaWakeUps = 8;
 
 /**
- * A waiting job gets no watch event when another job competes for its resources or frees them. This requeues it when
- * another job starts or stops waiting, or when a pod of its namespace ends.
+ * Requeues the jobs that wait for resources when another job starts or stops waiting, or a pod in their namespace ends.
+ * These changes are in other objects, so they would not trigger a waiting job's reconcile otherwise.
  */
 export function wakeWaitingJobs(jobs: Reflector<StoredJob>, pods: Reflector<Pod>, queue: KeyedQueue): void {
   const retryQuota = (namespace: string | undefined) => {

@@ -10,14 +10,14 @@ import { yieldToOthers } from '../status/end-attempt.ts';
 import { holdsNodesOf, holdsQuotaOf } from './competition.ts';
 import { isActive } from './membership.ts';
 
-/** How long a partially placed job keeps its pods without placing another, by its age among the competing jobs. */
+/** How long a partially scheduled job may be stuck before it frees its nodes. Older jobs may wait longer. */
 const holdMs = { youngest: 2000, perYoungerJob: 2000, middle: 6000, oldest: 10_000 };
 
 /**
- * Breaks deadlocks between partially placed jobs: records what a job waits for, and ends its attempt if it holds what
- * another job waits for. The oldest job yields too, but last, because it may never fit.
+ * Breaks deadlocks between partially scheduled jobs. Records what this job waits for, and ends its attempt ("yields")
+ * if its pods hold what another job waits for. The oldest job yields last, but it does yield, since it may never fit.
  * See docs/design/operator-and-recovery.md.
- * @param needsItsPods the job is about to shrink, and then trains on the pods that it has
+ * @param needsItsPods true if the job is about to shrink to the pods that it has, and so must keep them
  */
 export function yieldIfBlocking(observed: Observed, planned: Plan, needsItsPods = false): Plan {
   const { job, pods, stored } = observed;
@@ -75,7 +75,7 @@ function withShortage(status: TrainingJobStatus, pods: readonly Pod[]): Training
 function shortageOf(status: TrainingJobStatus, pods: readonly Pod[]): Shortage | undefined {
   if (conditionOf(status, 'Running')?.reason === 'QuotaExceeded') return 'Quota';
   const hasYielded = conditionOf(status, 'Restarting')?.reason === 'Yielded';
-  // Keep the shortage between attempts after a yield. A gap would restart the timer of the job that blocks this one.
+  // After a yield, keep `waitingFor` set until new pods exist. Clearing it would restart the blocking job's timer.
   const previous = hasYielded ? status.scheduling?.waitingFor : undefined;
   if (status.restarts?.nextTime !== undefined) return previous;
   if (pods.some((pod) => schedulingFailureOf(pod)?.isContended)) return 'Nodes';

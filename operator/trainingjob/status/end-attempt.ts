@@ -65,7 +65,7 @@ export function endAttempt(observed: Observed, job: Job, cause: Termination): Pl
   return { actions: [], status: next, events, wait: waitForNextAttempt(next, delayMs) };
 }
 
-/** Makes an apparent outage count as a failure, for a job that has never trained. Its message quotes the service. */
+/** Makes an apparent outage count as a failure of a job that has never trained, and adds the service's error. */
 function asCountedFailure(cause: Termination, { waiting }: TrainingJobStatus): Termination {
   if (cause.reason === serviceUnavailable) return { ...cause, reason: cause.class };
   const hasWaitedInVain = cause.class === 'peerLost' && isSharedService(waiting?.for);
@@ -82,8 +82,8 @@ export function waitForNextAttempt(status: TrainingJobStatus, leftMs: number): W
 }
 
 /**
- * Workers notice a dead node long before Kubernetes does, and the job restarts at once. If the node of a silent or
- * terminated worker later turns out to be lost, this records the loss as the cause, and stops counting that restart.
+ * Stops counting a restart whose cause turns out to be a lost node, and records the loss as the cause. Workers notice a
+ * dead node long before Kubernetes does, so the failure is first recorded as a silent or terminated worker.
  */
 export function withLostNodesExcused({ status, pods, nodes, nowMs }: Observed, job: Job): TrainingJobStatus {
   const { failures = [], restarts, conditions = [] } = status;
@@ -91,7 +91,7 @@ export function withLostNodesExcused({ status, pods, nodes, nowMs }: Observed, j
     // Look back a little, because the silence began shortly before the failure, and the node may be back by now.
     const sinceMs = Date.parse(time) - nodeLossDetectionMs / 2;
     if (kind === 'unresponsive' || kind === 'terminated') return lossOfNode(nodes, node, sinceMs);
-    // A `peerLost` failure names a survivor, so check the nodes of all the attempt's pods. The silent pod remains.
+    // A `peerLost` failure records the node of the survivor that reported it, so check the nodes of all pods instead.
     const peers = kind === 'peerLost' ? pods.filter((pod) => attemptOf(pod) === attempt) : [];
     return peers.map(({ spec }) => lossOfNode(nodes, spec.nodeName, sinceMs)).find(Boolean);
   };

@@ -5,7 +5,7 @@ import type { Plan } from '../decision.ts';
 import { isCausedByLostNode, lossOfNode, lossOfPodNode, nodeLossDetectionMs } from '../failure/lost-nodes.ts';
 import type { Observed } from '../observe.ts';
 
-/** The failures since the job last trained, with a margin, since a kubelet may date a failure slightly earlier. */
+/** The failures since the job last trained. It looks back a little further, as a kubelet may date a failure early. */
 function failuresSinceTraining({ status }: Observed): Failure[] {
   if (isTrue(status, 'Running')) return [];
   const stoppedMs = Date.parse(conditionOf(status, 'Running')?.lastTransitionTime ?? '');

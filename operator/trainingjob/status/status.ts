@@ -82,12 +82,11 @@ function overdueCondition({ report }: Observed): DesiredCondition[] {
   return [{ type, status: false, reason: 'Written', message: 'checkpoints are being written again' }];
 }
 
-/** Worker counts before any pod exists. */
 export const noWorkers = { desired: 0, created: 0, ready: 0, succeeded: 0, failed: 0 };
 
 /**
- * The workers whose pods were removed after training ended, which is known once any worker has succeeded. Worker 0 then
- * exports the model, which takes long enough for an autoscaler to remove the other workers' idle nodes.
+ * The workers whose pods were removed after training ended, that is, after any worker succeeded. This happens while
+ * worker 0 exports the model, which takes long enough for an autoscaler to remove the other workers' idle nodes.
  */
 export function removedAfterTraining({ status, pods, nowMs }: Observed, job: Job): number[] {
   const size = job.spec.workers.replicas;
@@ -156,7 +155,7 @@ export function isMember(pod: Pod, status: TrainingJobStatus, size: number): boo
 
 const reasons = { data: 'SlowData', compute: 'SlowCompute' } as const;
 
-/** The Straggler condition. Unchanged without a report of the running attempt, as after an operator restart. */
+/** The Straggler condition. It stays unchanged while there is no report, as just after an operator restart. */
 export function stragglerCondition(
   { report, status }: Observed,
   desired: readonly DesiredCondition[],
@@ -178,8 +177,8 @@ export function stragglerEvents(before: TrainingJobStatus, after: TrainingJobSta
 const types = [...new Set(Object.values(warningConditions))];
 
 /**
- * Converts the workers' warnings to conditions. Only a report without the warning clears its condition, so it outlasts
- * a restart and the end of the job.
+ * Converts the workers' warnings to conditions. A condition is cleared only by a report without the warning, so the
+ * condition outlasts a restart and the end of the job.
  */
 export function workerWarningConditions({ report, status }: Observed): DesiredCondition[] {
   if (report === undefined || report.attempt !== status.attempt) return [];
@@ -240,7 +239,7 @@ function initialGoodput(time: string): Goodput {
   return { ...totals, time, state: 'Queued' };
 }
 
-/** Restarts that do not recover from a failure. */
+/** The reasons of restarts that count as queueing, and not as recovery from a failure. */
 const queueingReasons = /^(Yielded|PartiallyScheduled|PodsRefused|Queued|Preempted|Deactivated|WorkloadDeleted)$/;
 
 function stateOf(status: TrainingJobStatus, pods: readonly Pod[]): GoodputState | undefined {

@@ -18,7 +18,7 @@ import { type Piece, placePiece } from '../pieces.ts';
 import { rangeOf } from '../shards.ts';
 import { blockBytes, byteChunks, floatsIn } from '../state-buffer.ts';
 
-/** An operation whose time grows with the size of a tensor. Its arrays should be in shared memory, or are copied. */
+/** An operation whose time grows with a tensor's size. Its arrays are copied unless they are in shared memory. */
 export type Task =
   | { kind: 'sha256' }
   /** Adds the first `bytes` to the hash `id`, which this thread keeps until `isLast`. */
@@ -42,7 +42,7 @@ export interface Conversion {
   quantizes?: boolean;
 }
 
-/** Overwrites the start of a tensor with the bits of its values, plus `update`. See {@link roundToHalves}. */
+/** Adds `update` to a tensor, and packs the results as 16-bit values at its start. See {@link roundToHalves}. */
 interface Rounding {
   update: LowRankUpdate | undefined;
   dtype: HalfType;
@@ -60,7 +60,7 @@ export interface TaskResults {
   roundToNf4: undefined;
   /** Whether all results are finite. */
   dequantize: boolean;
-  /** Whether a result is an infinity of float16. */
+  /** Whether any value became infinite in float16. */
   roundToHalves: boolean;
   allFinite: boolean;
   fill: undefined;

@@ -14,8 +14,8 @@ export interface TlsListener {
    */
   close: () => Promise<void>;
   /**
-   * Passes the connections of {@link connectWithTls} to `serve`, and closes each when it settles. Without a call, they
-   * are closed at once.
+   * Passes each connection from {@link connectWithTls} to `serve`, and closes the connection when `serve` settles.
+   * Until `acceptStreams` is called, such connections are closed at once.
    * @returns a function that closes these connections, and accepts no more
    */
   acceptStreams: (serve: (socket: Socket) => Promise<void>) => () => void;
@@ -114,7 +114,7 @@ export function tlsChannel(
   ];
 }
 
-/** Explains a failed call by its text, since gRPC reports both TLS and network failures as UNAVAILABLE. */
+/** Explains a failed call. It reads the text, since gRPC reports both TLS and network failures as UNAVAILABLE. */
 export function describeCallError({ details, message }: grpc.ServiceError): string {
   return describeTlsError(details || message);
 }

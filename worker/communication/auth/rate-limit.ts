@@ -2,7 +2,7 @@ import { BlockList } from 'node:net';
 
 const maxConnectionsPerSecond = 128;
 
-/** Large, because a full accept queue drops SYN packets, and each retransmission costs a probe at least a second. */
+/** The accept queue's length. A full queue drops SYN packets, which delays a kubelet's probe by a second or more. */
 export const listenBacklog = 4096;
 
 /**

@@ -1,6 +1,6 @@
 /**
- * The collectives of a sharded step. A reduce-scatter leaves the sum in this rank's row, in the order of a tree over
- * the group. An all-gather copies that row to the others. An all-to-all exchanges rows without adding them.
+ * The collectives of a sharded step. A bucket has one row for each rank of the group. A reduce-scatter leaves each rank
+ * with the sum of its row. An all-gather copies each rank's row to the others. An all-to-all exchanges rows.
  */
 
 import { chunks, pipelineRounds, receivers, senders } from './chunks.ts';

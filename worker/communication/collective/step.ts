@@ -11,7 +11,6 @@ export interface CollectiveShape extends Ranks {
   sharded?: { phase: Phase; group: Group; rowElements: number } | undefined;
 }
 
-/** A range of elements. */
 export interface Chunk {
   offset: number;
   length: number;

@@ -41,7 +41,8 @@ export function networkAdvice(
     return isQuantized ? 1 : seconds / predict({ buckets: smaller }).seconds;
   };
   const passes = operations.filter(({ kind }) => kind === 'forward' || kind === 'backward');
-  // `Full` crosses the network in every micro-batch. Only its buffers between pods share a memory region.
+  // False for `Full` sharding, which crosses the network in every micro-batch. `Full` is recognized by its buckets
+  // between pods, which have a `region`.
   const crossesOnce = !buckets.some(({ level, region }) => level === 'betweenPods' && region !== undefined);
   const faster = {
     ...constants,

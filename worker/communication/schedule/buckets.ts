@@ -8,8 +8,8 @@ export interface TrainedVariable {
 }
 
 /**
- * Size of the first bucket, which is ready last and blocks the next step. Below this size, per-message overhead
- * outweighs the gain.
+ * The size of the first layers' bucket. It is small, because it is ready last and the next step waits for it. An even
+ * smaller size would lose more to per-message overhead than it gains.
  */
 const firstBytes = 256 << 10;
 

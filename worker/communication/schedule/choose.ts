@@ -8,7 +8,6 @@ export type AlgorithmSetting = 'Auto' | 'OneShot' | 'TwoShot';
 
 export interface Choice {
   collective: Collective;
-  /** Human-readable explanation. */
   reason: string;
 }
 

@@ -68,7 +68,7 @@ export function collectiveSeconds(bucket: ScheduledBucket, ranks: RanksAndChunks
       reduction +
       (sentBytes * 8 * ranks.ranksPerHost) / nodeBitsPerSecond(constants, ranks)
     );
-  // If NCCL was measured across nodes, its times say nothing about the link within a node.
+  // If NCCL was measured across nodes, the link within a node is unknown, and is assumed to be NVLink.
   const isUnknown = allReduceTimes !== undefined && ranks.worldSize > ranks.ranksPerHost;
   const beta = localBetaSecondsPerByte ?? (isUnknown ? 8 / nvlinkBitsPerSecond : betaSecondsPerByte);
   return 2 * (shards - 1) * overheadSeconds + reduction + sentBytes * beta;
@@ -77,7 +77,7 @@ export function collectiveSeconds(bucket: ScheduledBucket, ranks: RanksAndChunks
 /** The bus bandwidth of 8 H100 (NVIDIA/nccl-tests#212). */
 export const nvlinkBitsPerSecond = 2960e9;
 
-/** The total rate of a node's links. NCCL's bus bandwidth is that total, while each CPU rank measures its share. */
+/** The total bit rate of a node's network links. NCCL measures the total, but a CPU rank measures only its share. */
 export function nodeBitsPerSecond({ betaSecondsPerByte, allReduceTimes }: LinkConstants, { ranksPerHost }: Ranks) {
   return (8 * (allReduceTimes ? 1 : ranksPerHost)) / betaSecondsPerByte;
 }
@@ -118,9 +118,9 @@ function interpolate(times: readonly AllReduceTime[], bytes: number): number {
 }
 
 /**
- * The faster of NCCL's ring and tree, with the hop counts of its tuning model (src/graph/tuning.cc). Each GPU leads a
- * ring out of its node, so a node's links add up. A hop takes α between nodes, and o within one. The tree, with its
- * low-latency protocol, has half the bandwidth. Between two nodes, it sends the buffer once in each direction.
+ * The time of NCCL's ring or tree all-reduce, whichever is faster. The hop counts are from NCCL's src/graph/tuning.cc.
+ * A hop takes α between nodes, and o within a node. NCCL runs one ring per GPU, so it uses all links of a node at once.
+ * The tree has half the ring's bandwidth, except with two nodes, where it sends the buffer once in each direction.
  */
 function ncclSeconds(bytes: number, { worldSize, ranksPerHost }: Ranks, constants: LinkConstants): number {
   const { alphaSeconds: alpha, betaSecondsPerByte: beta, overheadSeconds: o } = constants;

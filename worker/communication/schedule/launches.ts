@@ -31,8 +31,8 @@ const alignmentBytes = 4096;
 
 /**
  * Orders the all-reduces by Jackson's preemptive rule: the link always carries the ready bucket that is needed first
- * (Jackson, "Scheduling a production line to minimize maximum tardiness", 1955). A bucket is cut only for a more urgent
- * one, which then waits for at most the all-reduce of one {@link smallChunkBytes}, or of one fixed chunk.
+ * (Jackson, "Scheduling a production line to minimize maximum tardiness", 1955). A bucket is split only to let a more
+ * urgent bucket pass. The urgent bucket waits for at most one chunk, of {@link smallChunkBytes} or of the fixed size.
  */
 export function planLaunches({ buckets, secondsOf, fixedChunkBytes: fixedBytes }: LaunchInputs): Launch[] {
   const smallBytes = smallChunkBytes(secondsOf);

@@ -35,9 +35,9 @@ interface TimedLaunch {
 }
 
 /**
- * Predicts one optimizer update in the steady state. A rank has a compute queue and one queue of collectives per level,
- * each of which serves its work in order. Ranks are equally fast, and communication does not slow computation down.
- * @param operations from the start of the update's last step's backward pass to the same point of the next update
+ * Predicts the timing of one optimizer update in the steady state. Each rank has a compute queue, and an in-order queue
+ * of collectives per {@link Level}. Assumes that ranks are equally fast, and communication does not slow compute down.
+ * @param operations one full cycle, which starts with the last backward pass before an update
  */
 export function predictUpdate(
   operations: readonly Operation[],
@@ -91,8 +91,8 @@ export function predictUpdate(
 }
 
 /**
- * The order in which the link serves the buckets of a backward pass, which never waits for them. GPUs plan the order
- * ahead (launches.ts). On CPUs, a more urgent bucket preempts another between slices (routes.ts).
+ * The order in which the buckets of a backward pass are sent, with the most urgent ready bucket first. GPUs plan the
+ * order ahead (launches.ts). On CPUs, a more urgent bucket preempts another between slices (routes.ts).
  */
 function priorityOrder(operations: readonly Operation[], plan: AllReducePlan, constants: LinkConstants): TimedLaunch[] {
   let now = 0;

@@ -3,7 +3,7 @@ import type { Chunk } from '../collective/step.ts';
 import { type AllReducePlan, bucketRows, bucketWords, type LinkConstants } from '../types.ts';
 import { hasTwoLevels } from './sharding.ts';
 
-/** A range of a bucket, or of each of its rows, in words, that one channel reduces without preemption. */
+/** A range that one channel reduces without preemption, in 4-byte words. In a sharded bucket, it spans all rows. */
 export interface Slice extends Chunk {
   channel: number;
 }

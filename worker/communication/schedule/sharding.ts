@@ -3,8 +3,8 @@ import { alignment, type Bucket, type Level } from '../types.ts';
 /*
  * Buckets of a sharded step. See docs/design/communication.md.
  *
- * A collective with a phase runs at one level: among the ranks of a pod, or among the ranks that have the same
- * place in their pods. Its bucket is a matrix with one row for each of them, so all ranks run the same code.
+ * A reduce-scatter, all-gather or all-to-all runs either among the ranks of a pod, or among the ranks with the same
+ * local rank in all pods. Its bucket is a matrix with one row for each of those ranks, so all ranks run the same code.
  */
 
 /** The ids of the buckets through which the ranks of a sharded step make common decisions. */
@@ -19,7 +19,7 @@ export function shardElements(elements: number, shards: number): number {
   return Math.ceil(elements / shards);
 }
 
-/** The aligned length of a bucket's rows, if its parts take `columns` elements of each. */
+/** The length of a bucket's row that holds `columns` elements, rounded up to the alignment. */
 export function rowElements(columns: number): number {
   return alignment * Math.max(1, Math.ceil(columns / alignment));
 }

@@ -84,7 +84,7 @@ export const timeline = z.object({
 });
 export type Timeline = z.output<typeof timeline>;
 
-/** Omits the buckets of counts, which are all-reduced ahead of a step, and those that only a prologue runs. */
+/** The buckets that a timeline shows: not those that hold counts, nor those that no regular step runs. */
 export function recordedBuckets<T extends Bucket>(buckets: readonly T[]): T[] {
   return buckets.filter(({ holdsCounts, repeats }) => !holdsCounts && repeats !== 0);
 }
@@ -95,8 +95,8 @@ export function recordedSeconds({ intervals }: RecordedStep): number {
 }
 
 /**
- * Replaces the estimated times of an update's operations with those of recorded steps. Operations with the same
- * activity and layer share its mean recorded time. Accumulation steps are scaled like the recorded passes.
+ * Replaces the estimated times of `operations` with measured ones. For each activity and layer, the estimates are
+ * scaled to match the mean time in the recorded `steps`. Gradient accumulation steps use the same scale factors.
  */
 export function withMeasuredTimes(operations: readonly Operation[], steps: readonly RecordedStep[]): Operation[] {
   const keyOf = ({ kind, layer }: Pick<Interval, 'kind' | 'layer'>) => `${kind} ${layer}`;

@@ -1,7 +1,6 @@
 import { bucketBytes } from '../types.ts';
 import { type Activity, bucketLabel, type RecordedStep, type Timeline } from './recorded-step.ts';
 
-/** Display names. */
 export const activities: Readonly<Record<Activity, string>> = {
   forward: 'forward',
   backward: 'backward',

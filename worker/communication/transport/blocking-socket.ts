@@ -6,8 +6,8 @@
  *
  * Node cannot wake a thread that is blocked in a read: `terminate` and closing the socket have no effect, and
  * `process.exit` hangs. `shutdown(2)` would work, but Node does not expose it. `connect(2)` with `AF_UNSPEC` also
- * resets the connection and wakes all waiters, and Node makes that call to disconnect a UDP socket. We therefore wrap
- * the descriptor in a temporary UDP handle and disconnect it.
+ * resets the connection and wakes all waiters, and Node makes that call to disconnect a UDP socket. So {@link reset}
+ * wraps the descriptor in a temporary UDP handle and disconnects the handle.
  */
 
 import { createSocket } from 'node:dgram';
@@ -98,7 +98,6 @@ export class SocketStream implements Stream {
 
   flush(): void {} // the kernel has already copied the data
 
-  /** Loops to handle short reads and writes. */
   #moveAll(move: typeof readvSync | typeof writevSync, header: Uint8Array, payload: Uint8Array): void {
     const total = header.length + payload.length;
     for (let moved = 0; moved < total; ) {

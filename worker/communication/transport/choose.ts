@@ -10,7 +10,6 @@ export type TransportSetting = 'Auto' | 'TCP' | 'GRPC';
 
 export interface Transport {
   name: 'TCP' | 'gRPC';
-  /** Human-readable explanation. */
   reason: string;
   connector: Connector;
 }

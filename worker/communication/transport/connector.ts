@@ -13,7 +13,6 @@ export function formatAddress({ host, port }: Address): string {
 
 /** Creates TCP or gRPC connections. Both carry the same byte stream. */
 export interface Connector {
-  /** The listening port. */
   readonly port: number;
   /** Starts to listen. `accept` resolves to whether a connection is admitted. Rejects if the port cannot be used. */
   listen(address: Address, accept: (stream: Duplex) => Promise<boolean>): Promise<void>;

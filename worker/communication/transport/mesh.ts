@@ -180,7 +180,6 @@ export class Mesh {
     peer.connected.resolve();
   }
 
-  /** Tries to connect until `deadline`. */
   async #dial(rank: number, address: Address, deadline: number): Promise<void> {
     const peer = this.#peers[rank]!;
     peer.why = `no response from ${address.host}:${address.port}; ${advice}`;

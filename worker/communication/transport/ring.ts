@@ -78,7 +78,7 @@ export class Ring {
     }
   }
 
-  /** Returns undefined if ready, or else the change counter to wait on. */
+  /** Returns undefined if `isReady()`, and otherwise the current value of the change counter, to wait on. */
   #seen(isReady: () => boolean): number | undefined {
     const seen = Atomics.load(this.#words, words.changes);
     if (isReady()) return undefined;

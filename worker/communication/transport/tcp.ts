@@ -31,7 +31,7 @@ export class TcpConnector implements Connector {
 
   async dial(address: Address): Promise<Duplex> {
     const socket = connect({ ...address, noDelay: true });
-    // Otherwise the event loop begins to read as soon as the socket is connected.
+    // Pause now, or the event loop would begin to read as soon as the socket is connected.
     socket.pause();
     // The address of a deleted pod may drop packets, and TCP's own connect timeout is two minutes.
     const timer = setTimeout(() => socket.destroy(new Error('connect ETIMEDOUT')), dialMs);

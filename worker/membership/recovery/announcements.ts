@@ -15,8 +15,8 @@ export class Announcements extends EventEmitter<{ change: [Announcement] }> {
   }
 
   /**
-   * Accepts a higher attempt, or rank 0's address for the known one. After all pods were recreated, a stale DNS record
-   * can route an announcement to an old pod. That pod ignores it, because its rank already has a new pod.
+   * Accepts a later attempt, or rank 0's address for the current attempt. Announcements for another group are ignored:
+   * after all pods were recreated, a stale DNS record can still route one to an old pod.
    */
   accept(announced: Announcement): void {
     const { jobUid, groupAttempt, attempt, rank0 } = this.#latest;

@@ -52,7 +52,7 @@ export function serveFiles(server: grpc.Server, { directory, attempt, storage, o
   const write = async (call: AsyncIterable<FileRequest>): Promise<FileSize> => {
     const messages = call[Symbol.asyncIterator]();
     const first = (await messages.next()).value as FileRequest;
-    // Check the length, so that a broken stream, or a retry that finds it consumed, commits no truncated file.
+    // Check the length, so that no truncated file is committed if the stream breaks or a retry finds it already read.
     await storage.write(pathOf(first), async function* content() {
       let bytes = 0;
       for (let next = await messages.next(); !next.done; next = await messages.next()) {
@@ -143,7 +143,6 @@ export class RemoteFiles implements FileAccess {
     await this.#run(call, promise);
   };
 
-  /** Rejects the pending operations. */
   close(): void {
     for (const call of this.#calls) call.cancel();
     this.#client.close();

@@ -32,7 +32,7 @@ const pieceHeader = z.object({
 });
 type Piece = Omit<z.output<typeof pieceHeader>, 'attempt' | 'isBfloat16'> & { data: Floats };
 
-/** Empty if the piece was placed. `lostRank` is set if it could not be forwarded to that rank. */
+/** The answer to a frame, empty on success. `lostRank` is a rank to which the piece could not be forwarded. */
 const answerHeader = z.object({ error: z.string().optional(), lostRank: count.optional() });
 type Answer = z.output<typeof answerHeader>;
 
@@ -162,7 +162,7 @@ class Connection {
   }
 }
 
-/** The frames of one piece that may await their answers. More would only wait in the socket's buffer. */
+/** The most unanswered frames of one piece. Further frames would only wait in the socket's buffer. */
 const framesInFlight = 4;
 
 /** Sends pieces to other ranks, and connects to each when it first has a piece for it. */
@@ -209,7 +209,7 @@ export class PieceSender implements Disposable {
     await Promise.all(Array.from({ length: framesInFlight }, sendFrames));
   };
 
-  /** A connection that has ended between two pieces is replaced. */
+  /** Returns the connection to `rank` for one level of the tree, and reconnects if it has ended. */
   async #connectionTo(rank: number, depth: number): Promise<Connection> {
     const key = `${rank} ${depth}`;
     const known = this.#connections.get(key);

@@ -1,7 +1,6 @@
 import type { CallbackContext, MetricsReport } from '../../program/callbacks.ts';
 import type { ProgramSource } from '../../program/load.ts';
 
-/** The `workerData` of the callback thread. */
 export interface CallbackRequest {
   program: ProgramSource;
   /** Base directory for the program's path. */
@@ -13,7 +12,7 @@ export interface CallbackRequest {
 
 export type Outcome = 'finished' | 'interrupted';
 
-/** One call at a time is sent to the thread. */
+/** A message to the callback thread. The next one is sent only after the thread has answered. */
 export type Call = { reports: readonly MetricsReport[] } | { outcome: Outcome };
 
 /** Sent when the callbacks have been created, and after each call. */

@@ -21,7 +21,7 @@ export class CallbackRunner {
   #state: 'busy' | 'idle' | 'lastCall' | 'ended' = 'busy';
   #outcome: Outcome | undefined;
 
-  /** @param onProblem called with a user-facing message, once for each of the first distinct problems */
+  /** @param onProblem called with a user-facing message, once per distinct problem, and only for the first few */
   constructor(request: CallbackRequest, onProblem: (message: string) => void, answers: Partial<Rank0Questions> = {}) {
     this.#onProblem = onProblem;
     const start = () => new Worker(new URL('./thread.ts', import.meta.url), { name: 'callbacks', workerData: request });
@@ -49,7 +49,7 @@ export class CallbackRunner {
     this.#callNext();
   }
 
-  /** Delivers the remaining reports and the outcome, and ends the thread. Only the first call's outcome is used. */
+  /** Delivers the remaining reports and how training ended, then ends the thread. A second `outcome` is ignored. */
   async end(outcome: Outcome, timeoutMs: number): Promise<void> {
     this.#outcome ??= outcome;
     this.#callNext();

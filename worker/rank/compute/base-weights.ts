@@ -13,9 +13,9 @@ import { matchBaseWeights, openChecked } from '../../models/hugging-face/load-we
 import { padded } from '../../step/state-transfer.ts';
 
 export interface ReadBaseRequest {
-  /** The weights of one round, in the staging buffer. */
+  /** The weights to read now. The base model is loaded in rounds, each of which fills the staging buffer once. */
   state: StateLayout<HostTensor>;
-  /** The weights of all rounds. */
+  /** The names of all weights to load from the base model, in this and all other rounds. */
   names: readonly string[];
   /** If set, this rank reads only its share of the weights, and sends each other rank the pieces that it needs. */
   sharing?: (ReadingShare & { receivers: PieceReceivers }) | undefined;
@@ -83,8 +83,8 @@ export class BaseWeights {
 }
 
 /**
- * Plans the reads of `reader`. Each large, untransposed weight, such as the experts, is divided on its own, so that
- * each rank reads its own shard.
+ * Plans which values `reader` reads. A large, untransposed weight, such as stacked MoE experts, is split among the
+ * readers separately from the other weights, so that each rank reads exactly its own shard.
  */
 function readsOf(sources: readonly SourceTensor[], reader: Shard): Read[] {
   const { large = [], others = [] } = Object.groupBy(sources, ({ shape, transposed }) =>

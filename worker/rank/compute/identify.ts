@@ -9,7 +9,7 @@ import { slotNamesOf } from '../../engine/updates.ts';
 import { identifySource } from '../../models/hugging-face/model-source.ts';
 import type { LearningRate, OptimizerOptions } from '../../program/optimizer.ts';
 
-/** Collects the job's identity. The main thread adds the program's files and the number of updates. */
+/** Collects the job's {@link JobIdentity}. The main thread adds the program's files and the number of updates. */
 export async function identify(
   { training: spec }: WorkerConfig,
   { model, optimizer, initializers, validation: validated, request }: CompiledTraining,
@@ -73,7 +73,6 @@ function decayStartOf(rate: LearningRate): { decayStart?: number; warmupRatio?: 
   return rate.warmupRatio === undefined ? { decayStart: rate.warmupSteps ?? 0 } : { warmupRatio: rate.warmupRatio };
 }
 
-/** Returns the optimizer's options by name, for the report. */
 export function describeOptimizer({ kind, ...options }: OptimizerOptions): Record<string, string> {
   const given = Object.entries(options).filter(([, value]) => value !== undefined);
   return { optimizer: kind, ...Object.fromEntries(given.map(([name, value]) => [name, summarized(value)])) };

@@ -18,17 +18,17 @@ import { describeLora, matchPretrainedWeights, type WeightSourceContext } from '
 export interface InitializeRequest {
   /** The state buffer. */
   state: TrainingState;
-  /** Set if nothing will be trained, so that a random weight would make the metrics meaningless. */
+  /** Set if the job only evaluates. A weight that `initialWeights` lacks is then an error, instead of being random. */
   onlyEvaluates?: boolean;
   /** The names of the weights that come from other ranks. */
   received?: readonly string[];
   initialWeights?: ({ source: string; context: WeightSourceContext } & Sharing) | undefined;
-  /** Leaves out the frozen weights that the files of the base model determine without any adapter. */
+  /** If set, frozen weights that come unchanged from the base model's files are not read into `state`. */
   refersToBase?: boolean;
 }
 
 interface Sharing {
-  /** Set if weights are sharded. This rank then sends each other rank its pieces of the weights that it reads. */
+  /** Set if weights are sharded. This rank then forwards the values that it reads to the ranks that own them. */
   receivers?: PieceReceivers | undefined;
   /** This rank's part in reading the sharded weights. By default, it reads all weights for all ranks. */
   share?: ReadingShare | undefined;

@@ -30,7 +30,7 @@ export type Notice = Extract<FromCompute, { kind: (typeof noticeKinds)[number] }
 /** What the compute thread emits only while it trains. */
 export type StepEvent = Exclude<FromCompute, Response | Notice | { kind: 'failed' | 'storeRequest' }>;
 
-/** If a question has no handler, each thread works out the answer itself. */
+/** The main thread's handlers for the compute thread. Without a handler, the thread answers a question itself. */
 export interface ComputeHandlers extends Partial<Questions> {
   /** If omitted, the thread compiles every executable. */
   executables?: ExecutableStore;
@@ -58,7 +58,7 @@ export class ComputeLink {
   #stopAfter: number | undefined;
   /** Resolves during {@link build}, if the model starts from pretrained weights. */
   readonly pretrained = this.#next('pretrained');
-  /** Resolves during {@link build}, for the first plan that compiles. */
+  /** The state layout of the first plan that the compute thread tries to compile. Resolves during {@link build}. */
   readonly firstLayout = this.#next('layout');
 
   /** @param entry module of the compute thread */
@@ -108,7 +108,7 @@ export class ComputeLink {
     this.#post({ kind: 'keepSnapshots', state: { step: 0, tensors }, step });
   }
 
-  /** Trains from `state`, into which each checkpoint is then copied. Resolves once training has finished or stopped. */
+  /** Trains from `state` until the end or a stop. Each checkpoint is copied back into `state`. */
   train(state: TrainingState, allReduce: GradientAllReduce, handlers: TrainingHandlers): Promise<Finished> {
     const finished = this.#request({ kind: 'start', state, allReduce }, 'finished');
     this.#training = handlers;
@@ -123,7 +123,6 @@ export class ComputeLink {
     if (this.#training) this.#post({ kind: 'stop', afterStep });
   }
 
-  /** Forwards the group's validation decision. */
   sendValidationDecision(decision: ValidationOutcome): void {
     this.#post({ kind: 'validationDecision', decision });
   }
@@ -139,7 +138,7 @@ export class ComputeLink {
     await this.#thread.terminate();
   }
 
-  /** Cancels pending GPU collectives, which would keep the thread and the process from exiting. */
+  /** Cancels pending GPU collectives. A pending collective would keep the thread and the process from exiting. */
   readonly #cancel = (): void => {
     Atomics.store(this.#cancelled, 0, 1);
   };

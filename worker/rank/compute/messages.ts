@@ -23,7 +23,7 @@ export interface JobToBuild {
   config: WorkerConfig;
   engine: EngineName;
   settings: EngineSettings;
-  /** Reported together with the other settings that have no effect. */
+  /** Messages about settings that the engine ignores. They join the warning about settings without effect. */
   engineWarnings: readonly string[];
 }
 
@@ -53,7 +53,6 @@ export type ToCompute =
    * rank that has exited.
    */
   | { kind: 'stop'; afterStep: number }
-  /** The group's validation decision. */
   | { kind: 'validationDecision'; decision: ValidationOutcome }
   | { kind: 'checkpointDecision'; isAgreed: boolean }
   | ({ kind: 'storeResponse' } & Call<Uint8Array | undefined>);
@@ -96,13 +95,13 @@ export interface PretrainedWeights {
 /** Compute thread → main thread. */
 export type FromCompute =
   | ({ kind: 'progress' } & StartupProgress)
-  /** See `RunRequest.agreeOnCheckpoint`. The response is `checkpointDecision`. */
+  /** Whether this rank is ready to take a checkpoint. The response is `checkpointDecision`. See `agreeOnCheckpoint`. */
   | { kind: 'checkpointProposal'; isReady: boolean }
   | ({ kind: 'storeRequest' } & Call<StoreRequest>)
   /** The program has opened its training and validation data. */
   | { kind: 'dataOpened' }
   | PretrainedWeights
-  /** Sent before a plan for a GPU compiles, also if its pool is too small. */
+  /** The sizes of the GPU memory pool. Sent before a plan compiles, even if the pool is too small for the plan. */
   | ({ kind: 'reserved' } & PoolSizes)
   /** Sent before a plan compiles. If that plan does not fit in memory, another layout may follow. */
   | { kind: 'layout'; layout: StateLayout }

@@ -228,7 +228,7 @@ class Compute {
     const ignored = [...engineWarnings, ...compiled.ignoredSettings].join('. ');
     if (config.rank === 0 && ignored !== '')
       this.#post({ kind: 'warning', reason: 'SettingIgnored', message: ignored });
-    // Only bfloat16 has a fused attention, so plain attention is no fallback in other precisions.
+    // Report unfused attention as a fallback only in bfloat16, since no other precision has fused attention.
     const fallbacks =
       settings.precision === 'bfloat16' ? compiled.notes.filter((note) => note.startsWith(attentionFallback)) : [];
     if (fallbacks.length > 0) this.#post({ kind: 'warning', reason: 'AttentionFallback', message: fallbacks[0]! });
@@ -307,7 +307,7 @@ class Compute {
     base.close();
     const finished = await runTraining({
       training,
-      // A sharded state needs the lock, or one rank's saver could drop a queued state that the others write.
+      // Always lock a sharded state. Otherwise one rank could skip a queued checkpoint that the other ranks write.
       stateLock: isLarge || isSharded ? this.#stateLock : undefined,
       agreeOnCheckpoint: isSharded ? (isReady) => this.#proposeCheckpoint(isReady) : undefined,
       reducer: openReducer(training, allReduce, state.step),
@@ -377,10 +377,10 @@ function readData(
   const { program, parameters: rawParameters, globalBatchSize, seed } = training;
   const { batchSize } = splitBatch(globalBatchSize, worldSize);
   const context = { rank, worldSize, batchSize, globalBatchSize, seed, startStep: 0, startSample: 0 };
-  // The operator restarts a group that is not ready within half of startupSeconds. Report slow data before that.
+  // Time out at 45 % of startupSeconds, because the operator restarts a group that is not ready at 50 %.
   const timeouts = {
     openMs: 450 * startupSeconds,
-    // Expires before the all-reduce of the peers that wait for this rank, so that the data is the reported cause.
+    // 80 % of the all-reduce timeout, so that slow data is reported before the waiting peers time out.
     batchMs: 800 * communication.timeoutSeconds,
     slowMs: 30_000,
     warn: (message: string) => post({ kind: 'warning', message }),

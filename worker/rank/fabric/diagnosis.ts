@@ -7,10 +7,10 @@ import { formatBytes } from '../../format.ts';
 import type { RdmaHost } from './host.ts';
 import type { NcclSettings } from './nccl-log.ts';
 
-/** What a rank knows after it has connected, or failed to. */
+/** What a rank knows about its network after NCCL has connected, or has failed to connect. */
 export interface Evidence {
   rank: number;
-  /** The number of pods. It is used as the number of nodes if NCCL has not logged that. */
+  /** The number of pods. It serves as the number of nodes if NCCL's log does not give one. */
   workers: number;
   requireRdma: boolean;
   /** Lines of NCCL's log, oldest first. The patterns here are from NCCL 2.32. */
@@ -61,7 +61,7 @@ export function diagnose(evidence: Evidence): Diagnosis {
   return { ...healthy, warnings: [{ reason: 'SocketFallback', message }] };
 }
 
-/** The active RDMA adapters that NCCL may use between nodes. A plugin logs no list, so all active ones count. */
+/** The active RDMA adapters that NCCL's log lists, or all active ones if it has no list, as with a plugin. */
 export function activeAdapters(evidence: Evidence): string[] {
   const { name: network, nodes } = diagnose(evidence).network;
   if (nodes === 1 || network === 'Socket') return [];
@@ -116,7 +116,7 @@ function hasPlugin({ log }: Evidence): boolean {
   return log.some((line) => /Loaded net plugin|Successfully loaded external network plugin/.test(line));
 }
 
-/** Why NCCL uses no RDMA, and what to change. The checks are in the order in which the causes take effect. */
+/** Explains why NCCL uses no RDMA, and what to change. Reports the first cause that would stop NCCL. */
 function likelyCause(evidence: Evidence): string {
   const { settings, host } = evidence;
   const names = host.adapters.map(({ name }) => name).join(', ');

@@ -29,7 +29,7 @@ export class LinkCheck {
     this.#reaches = reaches;
   }
 
-  /** Call before the ranks connect. Until they have, only the first address of each probed worker is watched. */
+  /** Chooses the workers to probe. Call it before the ranks connect. Until then, one address of each is probed. */
   connecting(ranks: readonly Pick<PeerInfo, 'host' | 'ncclHosts' | 'node'>[]): void {
     this.#peers = probedRanks(this.#place, ranks).map((rank) => {
       const { host, ncclHosts } = ranks[rank]!;
@@ -38,7 +38,7 @@ export class LinkCheck {
     this.#watched = this.#peers.flatMap((addresses) => addresses.slice(0, 1));
   }
 
-  /** Records what works, so that an unused port or a firewall that drops the probes is not blamed for a later hang. */
+  /** Records the adapters and addresses that work at startup. Only these can be blamed for a later hang. */
   connected(): void {
     this.#adapters = this.#activeAdapters();
     this.#watched = [];

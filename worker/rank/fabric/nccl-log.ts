@@ -5,7 +5,7 @@ import { writeAll } from '../../io/thread-output.ts';
 /** NCCL's variables, from the environment and its configuration files. */
 export type NcclSettings = Readonly<Record<string, string | undefined>>;
 
-/** The lines from which diagnosis.ts draws its conclusions. */
+/** Matches the lines of NCCL's log that diagnosis.ts reads. */
 const diagnostic = /Using network |nNodes \d|NET\/(?:IB|OFI|Plugin)|network plugin| NCCL WARN /;
 const maxKeptLines = 1000;
 const pollMs = 100;

@@ -19,14 +19,14 @@ export interface Announcer {
   coordinator: Address | undefined;
   /** Resolves to undefined if the name is unknown. */
   resolve: (peer: Address) => Promise<Address | undefined>;
-  /** Called after each call. The argument is undefined if all peers that have an address have answered. */
+  /** Called after each call to a peer, with undefined if every peer with a known address has answered. */
   onReachability: (reachability: Reachability | undefined) => void;
 }
 
 /**
- * Announces an attempt to each peer, until the peer confirms it and knows rank 0's address. The announcer learns that
- * address from the answers. Workers answer even while they compile or load, so the calls also test the network. Never
- * rejects, because only the operator knows whether a silent peer has started.
+ * Announces an attempt to each peer, and retries until the peer confirms the attempt and knows rank 0's address. This
+ * rank learns rank 0's address from the answers. Workers answer even while they compile or load, so the calls also test
+ * the network. Never rejects: only the operator knows whether a silent peer has started.
  * @param isNeeded whether a peer, given by its index, still needs the announcement
  */
 export async function announce(
@@ -55,7 +55,7 @@ export async function announce(
     const latest = await call(address).catch(() => undefined);
     calls.set(formatAddress(address), { index, isAnswered: latest !== undefined });
     if (latest === undefined) return false;
-    // Ignore a later attempt, which may have replaced this pod. Only the operator's list of survivors invites a pod.
+    // Do not adopt a later attempt from a peer's answer, because that attempt may have replaced this pod.
     if (latest.attempt === own.attempt) announcements.accept(latest);
     return latest.attempt >= own.attempt && latest.rank0 !== undefined;
   };

@@ -101,7 +101,7 @@ export function openGroup(context: Context, retained: Retained, handlers: GroupH
   };
 }
 
-/** Returns rank 0's announced address. Only a new group also uses DNS, whose record may name a replaced pod. */
+/** Finds rank 0's address. A recovery waits for an announcement, since DNS may still name a replaced pod. */
 async function findRank0(
   { config }: Context,
   { announcements }: Retained,
@@ -121,9 +121,9 @@ async function findRank0(
 }
 
 /**
- * Announces the attempt to other workers. A replacement pod invites the survivors. Rank 0 of a new group calls the late
- * workers, because DNS may have cached a stale or negative answer for its name. A late worker calls rank 0 and a
- * neighbor, which shows whose connection is broken.
+ * Announces the attempt to other workers. A replacement pod calls the survivors. In a new group, rank 0 calls the
+ * workers that have not joined, because their DNS lookup of rank 0 may be stale. A worker that has not joined calls
+ * rank 0 and one neighbor, to find out whose network is broken.
  */
 async function announceAttempt(
   { config, environment }: Context,

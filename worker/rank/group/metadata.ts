@@ -6,14 +6,14 @@ import { countersOf, type TrainingState } from '../../checkpoint/state.ts';
 export interface StateMetadata extends Omit<TrainingState, 'tensors' | 'frozen'> {
   history?: History | undefined;
   identity?: JobIdentity | undefined;
-  /** The warnings of `History`. They are separate because rank 0 has no history yet when it starts from step 0. */
+  /** Kept outside `history`, because rank 0 has no history yet when it starts from step 0. */
   warnings?: History['warnings'];
 }
 
 /** The encoded metadata must fit in a control message twice, next to the peer table. */
 const maxCharacters = 256 << 10;
 
-/** Encodes the metadata without the profiles, which each attempt records anew. Thins out validations until it fits. */
+/** Encodes the metadata as JSON, without timeline and memory profile. Drops validation results until it fits. */
 export function encodeMetadata(metadata: StateMetadata): string {
   const { earlyStopping, history, identity, warnings } = metadata;
   for (let validations = history?.validations ?? []; ; ) {

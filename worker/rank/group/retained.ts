@@ -20,7 +20,7 @@ export interface Retained {
   snapshots: SnapshotHolder | undefined;
   /** Writes the snapshot as a checkpoint. Each attempt that trains replaces this function. */
   saveSnapshot?: ((context: Context) => Promise<void>) | undefined;
-  /** The state buffer, unless an aborted rendezvous may still write to it. */
+  /** The state buffer, for reuse. Unset if an aborted rendezvous may still be writing to it. */
   buffer?: TrainingState | undefined;
 }
 

@@ -32,7 +32,7 @@ export class SnapshotHolder {
     return this.#buffer?.tensors.flatMap(({ data }) => byteChunks(data)) ?? [];
   }
 
-  /** Returns the snapshot without its frozen weights, or undefined if {@link offer} would not offer it. */
+  /** Returns the snapshot without its frozen weights. Undefined unless it is complete, committed and finite. */
   async read(): Promise<(StateMetadata & Pick<SnapshotBuffer, 'tensors'>) | undefined> {
     return (await this.offer()) === undefined ? undefined : { ...this.#metadata!, tensors: this.#buffer!.tensors };
   }

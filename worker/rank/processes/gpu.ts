@@ -12,7 +12,6 @@ export function gpuOf(process: number, env: NodeJS.ProcessEnv): string | undefin
   return name === '' ? undefined : name;
 }
 
-/** Returns `text` if it is a list of GPU UUIDs only. */
 function namesIn(text: string | undefined): string | undefined {
   return text?.split(',').every((name) => /^(?:GPU|MIG)-/.test(name.trim())) === true ? text : undefined;
 }

@@ -86,7 +86,7 @@ export async function waitForExits(
     ranks.map(async ({ ended }) => {
       const end = await ended;
       if (end.logged === undefined) log.error(describeSilentExit(end).message);
-      // A rank exits early if a preempted peer is killed, but rank 0 may still be writing the final checkpoint.
+      // After SIGTERM, one rank's exit does not start the kill timer: rank 0 may still be writing the final checkpoint.
       const isGraceful = stopping.aborted && end.code === exitCodes.terminated;
       if (end.code !== 0 && !isGraceful) timer ??= setTimeout(killLeftovers, graceMs);
       return end;
@@ -159,7 +159,6 @@ export class RankProcess {
     this.ended = once(child, 'exit').then(
       ([code, signal]) =>
         this.#end(code as number | null, signal as NodeJS.Signals | null, readTerminationLog(terminationLog)),
-      // Spawning failed.
       (error: Error) => this.#end(1, null, { class: 'unknown', reason: 'StartError', rank, message: error.message }),
     );
   }
@@ -172,7 +171,6 @@ export class RankProcess {
     this.#kill('SIGTERM');
   }
 
-  /** Kills a process that failed to exit on its own. */
   killLeftover(): void {
     if (!this.#isRunning) return;
     this.#isLeftover = true;
@@ -196,12 +194,10 @@ export class RankProcess {
 /** Reads a termination log. Undefined if it is missing or incomplete, as when the process was killed. */
 const readTerminationLog = (file: string) => terminationMessage.safeParse(parseOptional(readOptional(file))).data;
 
-/** Exit status of one rank's process. */
 export interface ProcessExit {
   rank: number;
   code: number | null;
   signal: NodeJS.Signals | null;
-  /** Contents of the termination log, if any. */
   logged: TerminationMessage | undefined;
   /** Exit time on the monotonic clock. */
   atMs: number;

@@ -26,9 +26,9 @@ const thisHost = (): NumaHost => ({
 });
 
 /**
- * Binds this process to the CPUs beside its GPU, like `torchrun --numa-binding=node`. Linux then allocates its memory
- * there too, so call it before the engine starts. It does nothing if the rank would lose part of its share of the CPUs,
- * as when the kubelet has assigned it those of another NUMA node.
+ * Binds this process to the CPUs of its GPU's NUMA node, like `torchrun --numa-binding=node`. Call it before the engine
+ * starts, so that Linux allocates the engine's memory on that node too. Does nothing if binding would leave the rank
+ * fewer CPUs than its share, as when the kubelet has assigned the pod CPUs of another NUMA node.
  */
 export function bindToNumaNode(env: NodeJS.ProcessEnv, log: Pick<Logger, 'info' | 'warn'>, host = thisHost()): void {
   const { root, pid, cores, run } = host;

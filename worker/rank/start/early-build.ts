@@ -6,8 +6,8 @@ import { withMemoryCache } from './executables.ts';
 import type { Rank0 } from './rank0.ts';
 
 /**
- * A compute thread that builds the model before its attempt is known, as a survivor does while it waits for a
- * replacement. Its questions and events wait for {@link attach}.
+ * A compute thread that starts building the model before the rank has joined an attempt, for example while the rank
+ * waits for a lost peer's replacement. The thread's requests and events are held back until {@link attach}.
  */
 export class EarlyBuild {
   readonly compute: ComputeLink;

@@ -13,7 +13,6 @@ import { exchangePieces } from '../state/shard-group.ts';
 /** A state buffer that holds the state of step 0. With sharded weights, only rank 0's has the replicated tensors. */
 interface LoadedState {
   buffer: TrainingState;
-  /** How the initial weights match the model. */
   match: MatchSummary | undefined;
 }
 
@@ -47,7 +46,7 @@ export async function prepareWeights(
 
 /**
  * Fills the state buffer of a new job with pretrained weights while rank 0 compiles. All ranks must call it.
- * @returns undefined if nothing was loaded, or if the search went on to another layout because the step did not fit
+ * @returns undefined if nothing was loaded, or if the final plan has another state layout than the first plan
  * @throws WorkerError or StorageError
  */
 export async function loadEarly(
@@ -63,9 +62,9 @@ export async function loadEarly(
 }
 
 /**
- * Returns this rank's state layout, which rank 0 sends once it has the files, before its plan has compiled. Returns
- * undefined if the job has a checkpoint or a survivor, or if a rank has no pretrained weights, e.g. because
- * `initialWeights` depends on a file that only rank 0 has.
+ * Returns this rank's state layout, derived from the layout that rank 0 sends before its plan has compiled. Returns
+ * undefined if the job resumes from a checkpoint or a surviving rank, or if any rank has no pretrained weights (for
+ * example because `initialWeights` depends on a file that only rank 0 has).
  */
 async function agreeOnLayout(
   { config: { rank }, compute, retained, failure }: Attempt,
@@ -76,7 +75,7 @@ async function agreeOnLayout(
   const isNew = mayLoad && (rank > 0 || (await files.fetchIfNewJob()));
   const proposed = isNew && rank === 0 ? (await compute.firstLayout).layout : {};
   const answering = failure.watch(member.allGather('layout', isNew ? JSON.stringify(proposed) : ''));
-  // Do not wait for the answers, or the other ranks' build time would count as this rank's loading time.
+  // Return before awaiting the all-gather, or the other ranks' build time would count as this rank's loading time.
   if (files.source === undefined) return undefined;
   const answers = await answering;
   if (answers.includes('')) return undefined;
@@ -99,7 +98,7 @@ async function load(
     const pieces = await exchangePieces(attempt, { group, retained }, buffer, services);
     return { buffer, match: await initializeWeights(attempt, compute, buffer, source, pieces, files) };
   }
-  // On GPUs only rank 0 reads, since NCCL broadcasts faster than a rank reads. On CPUs, reading is much faster.
+  // On GPUs only rank 0 reads the files, as NCCL's broadcast is faster. On CPUs, reading beats the broadcast.
   const reads = config.rank === 0 || (settings.device === 'cpu' && files.areLocal);
   if (!reads) return undefined;
   const buffer = allocateState(layout);

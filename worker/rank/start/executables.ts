@@ -43,7 +43,7 @@ export function withMemoryCache(
 
 /**
  * Opens rank 0's executable store.
- * @param survivor is asked for executables that the cache lacks, since it may have been lost with rank 0's previous pod
+ * @param survivor a peer to ask on a cache miss, since the cache may have been lost with rank 0's previous pod
  */
 export function openRank0Store(
   directory: string,
@@ -63,7 +63,7 @@ export function openRank0Store(
   };
 }
 
-/** The store of the other ranks. They compile what rank 0 lacks, such as the last batch of their validation shard. */
+/** The executable store of the ranks other than 0. It fetches from rank 0, and on a miss the rank compiles. */
 export function openPeerStore(member: Member, warn: (message: string) => void): ExecutableStore {
   return {
     async get(key) {
@@ -74,7 +74,7 @@ export function openPeerStore(member: Member, warn: (message: string) => void): 
         if (executable === undefined) warn('an executable from rank 0 is corrupt, so this rank compiles it');
         return executable;
       } catch {
-        // If rank 0 was lost, the member reports it.
+        // Treat a failure as a miss. If rank 0 was lost, `member` reports that separately.
         return undefined;
       }
     },

@@ -9,7 +9,7 @@ import { earlierModelRequest } from '../state/initial-weights.ts';
 import { openPinnedRevisions } from '../state/restore.ts';
 import { cacheDirectory, openPeerStore, openRank0Store } from './executables.ts';
 
-/** What a thread needs to build its model, and rank 0 decides or computes once for all ranks. */
+/** The inputs of the model's build that rank 0 decides or computes once for all ranks. */
 export interface Rank0 extends Rank0Questions {
   executables: ExecutableStore;
 }
@@ -38,7 +38,7 @@ function answeredOnce(answer: (question: string) => Promise<string>): typeof ans
   };
 }
 
-/** Rank 0's answers as another rank gets them. They arrive once `member` has joined. */
+/** Forwards another rank's questions to rank 0. The answers arrive once `member` has joined. */
 export function remoteRank0({ log, failure }: Attempt, member: Member): Rank0 {
   return {
     pinRevision: (revision, proposed) => failure.race(member.pinRevision(revision, proposed)),

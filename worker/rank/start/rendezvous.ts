@@ -216,7 +216,8 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
       ...common,
       steps: steps(state),
       state: { ...state, earlyStopping: shared.earlyStopping },
-      // Use rank 0's identity, which it compares with that of this rank's snapshots. The first batch differs by rank.
+      // Use rank 0's identity, because rank 0 later checks this rank's snapshots against it, and `firstBatch` differs
+      // by rank.
       identity: shared.identity ?? common.identity,
       history: shared.history,
       warnings: shared.warnings ?? [],
@@ -254,8 +255,8 @@ function sha256(value: object): string {
 const headerBytes = 1024;
 
 /**
- * Copies rank 0's replicated tensors into the state buffers of the ranks in `start.fetching`. It is a barrier, so that
- * the transfer does not count against the timeout of the first all-reduce.
+ * Copies rank 0's replicated tensors into the state buffers of the ranks in `start.fetching`. All ranks wait until the
+ * copy has ended, so that it does not count against the timeout of the first all-reduce.
  */
 async function broadcastState(
   { config: { rank }, log, compute }: Attempt,

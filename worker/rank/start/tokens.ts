@@ -22,7 +22,6 @@ import { checkpointDirectory, findResumedJob } from '../state/restore.ts';
  * the dataset itself, so no failure here ends an attempt.
  */
 
-/** What {@link JobTokens} needs from the rank's group. */
 export interface TokenGroup {
   /** See `Member.fetchTokens`. */
   fetchFromRank0: (range: TokenRange) => Promise<Uint8Array>;
@@ -35,7 +34,7 @@ type ReadRange = (name: string, offset: number, bytes: number) => Promise<Uint8A
 /** S3 reads a range of this size over four connections. */
 const rangeBytes = 32 << 20;
 const maxManifestBytes = 4096;
-/** Tokens may take this share of a volume's free space. The rest is left for checkpoints, which the job needs. */
+/** Tokens may take this fraction of a volume's free space. The rest is left for checkpoints. */
 const maxShareOfFreeSpace = 0.1;
 /** How long the end of an attempt waits for a cancelled upload to remove its temporary file. */
 const cleanUpMs = 1000;
@@ -142,7 +141,7 @@ export class JobTokens {
     }
   }
 
-  /** Reads from rank 0 only until its upload is committed, since the storage is faster and serves many pods at once. */
+  /** Fetches the tokens from rank 0, and switches to the faster storage as soon as rank 0's upload is committed. */
   async #fetchOfRank0(id: string, folder: string, group: TokenGroup): Promise<string | undefined> {
     const manifest = await this.#manifestOfRank0(id, group);
     if (manifest === undefined) return undefined;

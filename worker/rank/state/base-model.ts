@@ -24,9 +24,9 @@ import { type Restored, refusal, resumeAdvice } from './restore.ts';
 import { exchangePieces, type PieceExchange } from './shard-group.ts';
 
 /*
- * The frozen weights that a checkpoint refers to are read only after that checkpoint has been chosen, so that a fault
- * of the base model never makes a job skip a checkpoint. These weights never enter the state buffer: all ranks fill a
- * staging buffer, upload it, and repeat.
+ * A checkpoint may refer to frozen weights in the base model's files instead of storing them. Those weights are read
+ * only after the checkpoint has been chosen, so that a broken base model never makes a job skip a checkpoint. They
+ * bypass the state buffer: in each round, all ranks fill a staging buffer and upload it to the device.
  */
 
 interface Parts {
@@ -45,10 +45,10 @@ interface Parts {
 const undo = 'a model that has the former files, in any place';
 
 /**
- * Decides which frozen weights the job's checkpoints refer to, and loads them from the base model to the device. A job
- * whose checkpoint has stored them keeps to that copy. All ranks must call it concurrently.
- * @param match of the initial weights, if training starts from them
- * @returns those weights, and `restored` without them
+ * Decides which frozen weights the job's checkpoints only refer to, and loads those from the base model to the device.
+ * If the restored checkpoint stores the frozen weights itself, nothing is loaded. All ranks must call it concurrently.
+ * @param match how the initial weights match the model, if training starts from them
+ * @returns the referenced weights, and `restored` without them
  * @throws WorkerError, StorageError or AllReduceError
  */
 export async function loadBaseModel(
@@ -69,7 +69,7 @@ export async function loadBaseModel(
 
   const { stored, referenced } = splitFrozen(restored.state.frozen ?? [], plans[0]!.names);
   const weights = referenced.map((each) => ({ ...specOf(each), isBfloat16: built.bfloat16Weights.has(each.name) }));
-  // Load only if all ranks have the same plan, or their rounds would differ. The rendezvous reports a mismatch.
+  // Skip loading if the ranks have different plans, as their collectives would not match. The rendezvous reports that.
   const isAgreed = plans.every(({ planHash }) => planHash === own.planHash);
   if (plans[0]!.isNeeded && isAgreed) await loadRounds(context, parts, weights);
   const held = referenced.length === 0 ? restored : { ...restored, state: { ...restored.state, frozen: stored } };
@@ -85,8 +85,8 @@ async function awaitDownloads({ pretrained, telemetry }: Parts): Promise<void> {
 const progressIntervalMs = 1000;
 
 /**
- * Whether each pod reads the base model's files. One pod's files are enough if the job has a single copy of the frozen
- * weights across its pods, or if NCCL broadcasts them, which is faster than reading.
+ * Whether every pod needs the base model's files. One pod's files are enough if the frozen weights are sharded across
+ * pods, or if they are replicated and NCCL broadcasts them, which is faster than reading.
  */
 export function readsBaseInEachPod(
   { layout }: Pick<BuildSummary, 'layout'>,
@@ -98,8 +98,8 @@ export function readsBaseInEachPod(
 }
 
 /**
- * Loads the weights in rounds through a staging buffer. Each weight is read by the ranks that hold a copy of it, or by
- * those of an earlier copy if their pod has no files. On CPUs, a replicated weight is treated as a single shard.
+ * Loads the weights to the device in rounds, one staging buffer at a time. A pod that has the base model's files reads
+ * its own weights. A pod without the files receives its weights from lower ranks.
  */
 async function loadRounds(context: Context, parts: Parts, weights: readonly BaseWeight[]): Promise<void> {
   const { compute, broadcast, onProgress } = parts;
@@ -155,7 +155,7 @@ async function findReaders({ config, log }: Context, { pretrained, group }: Part
   const source = pretrained.source!;
   const isFirstOfPod = rank % processesPerWorker === 0;
   const hasFiles = rank === 0 || (isFirstOfPod && (isS3(source.name) || isLocal(source)));
-  /** Gathers a digest of what `describe` returns in each pod. It is empty if the pod cannot read its files. */
+  /** Gathers the digest of each rank's `describe()`. A rank that is not asked or cannot read its files sends ''. */
   const compare = async (isAsked: boolean, describe: () => Promise<unknown>) => {
     const own = isAsked ? await describe().then(digestOf, (error: Error) => ignoreUnlessRank0(error)) : '';
     return await group.member.allGather('base', own);
@@ -194,7 +194,7 @@ export async function identifyBaseFiles(
   { isRestored, refersToBase }: { isRestored: boolean; refersToBase: boolean },
 ): Promise<Pick<JobIdentity, 'baseFiles' | 'copiedFiles'>> {
   const { config } = context;
-  // A job that only evaluates a base model neither reads nor writes its digests.
+  // A job that only evaluates needs no digests, unless it has restored a checkpoint that refers to the base model.
   if (config.rank > 0 || (onlyEvaluates(config) && !(isRestored && refersToBase))) return {};
   const { baseFiles, copiedFiles } = restored.identity ?? {};
   // Once training has finished, only the export reads the files, and it verifies them itself.
@@ -204,8 +204,8 @@ export async function identifyBaseFiles(
 }
 
 /**
- * On rank 0: returns the digests of the base model's files.
- * @throws WorkerError unless they are those of the checkpoint or snapshot; StorageError
+ * On rank 0: checks the base model's files against the checkpoint or snapshot, and returns their digests.
+ * @throws WorkerError if the files have changed; StorageError
  */
 async function checkBaseFiles(
   { config }: Context,
@@ -223,7 +223,7 @@ async function checkBaseFiles(
   throw refusal({ reason: 'BaseModelChanged', problem, undo }, job);
 }
 
-/** Adds how to resume if the model cannot be opened. That failure is permanent, and usually precedes the restore. */
+/** If a job with a checkpoint fails because its base model cannot be opened, adds advice on how to resume. */
 export function withBaseModelAdvice(termination: Termination, { config: { reached, job } }: Context): Termination {
   if (termination.reason !== 'BadWeights' || !reached?.checkpointStep) return termination;
   const kept = `The checkpoint of step ${reached.checkpointStep} is kept`;

@@ -8,7 +8,7 @@ const minBytesPerSecond = 20e6;
 /** float32 weights and the two slots of Adam. */
 const bytesPerParameter = 12;
 
-/** How long a checkpoint may take before it is overdue. The first of an attempt may also write the frozen weights. */
+/** How long a checkpoint may take before it is overdue. An attempt's first one may include the frozen weights. */
 export function overdueAfterMs(
   timeoutSeconds: number,
   built: Pick<BuildSummary, 'parameters' | 'layout'> | undefined,
@@ -22,7 +22,7 @@ export function overdueAfterMs(
   return 1000 * (timeoutSeconds / 4 + bytes / minBytesPerSecond);
 }
 
-/** Calls `onOverdue` if a write is late or the storage fails. Training runs on meanwhile, and would not notice. */
+/** Calls `onOverdue` if a write is late or the storage fails. Training continues, and would not notice either. */
 export async function watchWrite<T>(write: Promise<T>, limitMs: number, onOverdue: () => void): Promise<T> {
   const timer = setTimeout(onOverdue, limitMs);
   try {
@@ -46,7 +46,7 @@ export interface StopTimes {
   intervalSeconds: number;
 }
 
-/** How many steps a stop can take, since the ranks agree to stop at a step that none has reached. */
+/** The steps that still run after a stop request, since the ranks agree on a step that none has reached yet. */
 const stepsUntilStop = 3;
 /** No warning is given if a stop would lose less training time than this. */
 const maxLostSeconds = 1800;

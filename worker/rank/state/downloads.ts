@@ -72,7 +72,7 @@ export class Downloads {
     if (this.downloadsBaseModel) await Promise.allSettled(this.#started.values());
   }
 
-  /** Call when a thread opens a model. Only a built-in program is certain to start from the weights of that model. */
+  /** Prefetches a model that the program has opened. A user's program is skipped, as it may not load the weights. */
   opened(location: ModelLocation, kind: WeightsKind): void {
     if (this.#context.config.training.program.builtin === undefined) return;
     void this.prefetchInitialWeights(location, kind);
@@ -122,7 +122,7 @@ export class Downloads {
     const share = { index: rank % processesPerWorker, count: processesPerWorker };
     const download = fetchWeights({ name, commit }, onProgress, kind, share);
     download.catch((error: unknown) => {
-      // The pod of rank 0 fails with the error instead, and a cancelled download is no ProgramError.
+      // Warn once per pod, and not for a cancelled download. In rank 0's pod, the error fails the attempt instead.
       if (this.isInFirstPod || share.index > 0 || !(error instanceof ProgramError)) return;
       this.#context.log.warn(`this pod cannot download ${name}, so other pods send it the weights: ${error.message}`);
     });

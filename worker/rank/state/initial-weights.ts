@@ -31,7 +31,7 @@ import type { Downloads } from './downloads.ts';
 import { checkpointDirectory } from './restore.ts';
 import type { ShardGroup } from './shard-group.ts';
 
-/** Whether a rank without a checkpoint expects rank 0's replicated tensors, since its own would probably differ. */
+/** Whether a rank without a checkpoint should expect to receive the replicated tensors from rank 0. */
 export function expectsBroadcast({ config: { rank, job, checkpoint } }: Context, built: BuildSummary): boolean {
   return rank > 0 && (job.attempt > 1 || checkpoint.resumeFrom !== undefined || built.hasInitialWeights);
 }
@@ -63,8 +63,8 @@ export class PretrainedFiles {
   }
 
   /**
-   * For a new job, begins the downloads that have not begun, and on rank 0 hashes the files. A job that has a
-   * checkpoint needs them only if the checkpoint refers to them.
+   * For a new job, starts the remaining downloads, and on rank 0 hashes the files. A job that has a checkpoint
+   * downloads the files only if the checkpoint refers to them.
    * @throws WorkerError or StorageError
    */
   async prefetch(): Promise<void> {
@@ -94,7 +94,7 @@ export class PretrainedFiles {
     return this.#weights?.source;
   }
 
-  /** Whether a new job refers to the base model's files. It must not if its export would overwrite those files. */
+  /** Whether a new job's checkpoints refer to the base model's files. False if the export would overwrite them. */
   get isReferenced(): boolean {
     if (this.#weights?.isReferenced !== true) return false;
     if (onlyEvaluates(this.#context.config)) return true;
@@ -134,7 +134,7 @@ export class PretrainedFiles {
     return await (this.#digestsOfCopies ??= digest().catch(throwAsWorkerError));
   }
 
-  /** On rank 0: whether the job starts from these files. If so, it waits for their download. */
+  /** On rank 0: returns whether the job is new, and for a new job first waits for the download of the files. */
   async fetchIfNewJob(): Promise<boolean> {
     const isNewJob = await this.downloads.isNewJob();
     if (isNewJob) await this.fetch();
@@ -156,7 +156,7 @@ export class PretrainedFiles {
     return files.flat();
   }
 
-  /** Whether this rank can help to read the files. It cannot if it lacks one, or if no weight in them is sharded. */
+  /** Whether this rank can share in reading the files: it must have all of them, and some weight must be sharded. */
   canShareReading(files: readonly CachedFile[], state: TrainingState): boolean {
     if (this.#weights === undefined) return true;
     const { source, names } = this.#weights;
@@ -269,7 +269,7 @@ function logMatch({ config, log }: Context, match: Initialized['match']): MatchS
   return match;
 }
 
-/** False if the source is on a volume that this pod does not mount. A bare name may be on the Hub, so it counts. */
+/** Whether this pod can read `source`. A bare name counts as readable, since it may be a model on the Hub. */
 function canReach(source: string, programFolder: string, { isRemote }: ReadingGroup): boolean {
   if (jobIn(source) !== undefined) return !isRemote;
   if (source.startsWith('file:')) return existsSync(new URL(source));

@@ -6,14 +6,14 @@ import type { Storage } from '../../io/storage/storage.ts';
 import type { Context } from '../context.ts';
 
 /**
- * The storage with the job's timeout, which after SIGTERM is at least the pod's grace period. Unless the job sets a
- * timeout, requests wait out an S3 outage, since an exit would give up the node and all unsaved steps.
+ * Opens the job's storage. After SIGTERM, the request timeout is at least the pod's grace period. Unless the job sets a
+ * timeout, requests retry until an S3 outage ends, since exiting would lose the node and all unsaved steps.
  */
 export function jobStorage(context: Pick<Context, 'config' | 'stopping' | 'log' | 'outages'>): Storage {
   const { config, stopping, log, outages } = context;
   const { timeoutSeconds } = config.checkpoint;
-  // Wait out an outage only if the pod's own network works. Peers would notice a broken network, and a worker without
-  // peers relies on the operator's polls.
+  // Wait out an outage only if the pod's own network works. A worker with peers can assume so, because the peers would
+  // report it as lost. A job's only worker knows so from the operator's polls.
   const isConnected = () =>
     config.worldSize > config.processesPerWorker || config.rank > 0 || outages?.isPolled === true;
   return openStorage({

@@ -10,7 +10,7 @@ import type { ShardGroup } from './shard-group.ts';
  * one task after the other, and passes over a checkpoint if any rank reports a damaged shard.
  */
 
-/** How the search of rank 0 has ended. */
+/** Rank 0's last message: the result of its search for a checkpoint. */
 interface SearchResult {
   kind: 'result';
   /** Undefined if training starts from the initial state. */
@@ -25,8 +25,8 @@ type PeerTask = ShardTask | { kind: 'initialize'; refersToBase: boolean };
 type Initialize = (refersToBase: boolean) => Promise<unknown>;
 
 /**
- * Restores this rank's part of the state. Of a sharded state, the ranks other than 0 read only their shards, and get
- * the rest from rank 0.
+ * Restores this rank's state. If the state is sharded, the ranks other than 0 read only their own shards, and get the
+ * replicated tensors from rank 0.
  */
 export async function restoreWithPeers(
   context: Context,

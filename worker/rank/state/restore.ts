@@ -38,24 +38,23 @@ export interface Restored {
   unusable: readonly string[];
   /** The newest of the checkpoints that were passed over, in this job or the one that it resumes from. */
   skipped?: CheckpointSearch['skipped'][number] | undefined;
-  /** Set if the state comes from another job, whose checkpoint may be deleted before this job has written its own. */
+  /** Set if the state comes from another job. That job's checkpoint may be deleted before this job has written one. */
   otherJob?: { directory: string; jobUid: string } | undefined;
   /** Names the checkpoint or snapshot that has `state`, for the user. */
   resumedFrom?: string | undefined;
-  /** The identity of the attempt that produced `state`. */
+  /** The {@link JobIdentity} that was stored with `state`. */
   identity?: JobIdentity | undefined;
   /** The digests of the frozen weights of `state`, if the job's directory has an intact file with them. */
   storedFrozen?: readonly string[] | undefined;
   /** The names of the frozen weights that `state` still lacks, because the checkpoint refers to the base model. */
   referenced?: readonly string[] | undefined;
-  /** The history stored in the checkpoint. */
   history?: History | undefined;
 }
 
 /**
- * Finds this rank's initial state: the job's newest valid checkpoint, else that of checkpoint.resumeFrom, else
- * `initial`. Rank 0 is authoritative, and the other ranks fetch its state if theirs differs. Rank 0 throws WorkerError
- * if the job must not continue from that checkpoint, or if resumeFrom has no checkpoint.
+ * Finds this rank's initial state. The first that exists is used: the job's newest valid checkpoint, the checkpoint of
+ * checkpoint.resumeFrom, or `initial`. A rank whose state then differs from rank 0's fetches rank 0's. Rank 0 throws
+ * WorkerError if the job must not continue from that checkpoint, or if resumeFrom has no checkpoint.
  */
 export async function restore(context: Context, requirements: Requirements, identity: JobIdentity): Promise<Restored> {
   const { config, log } = context;
@@ -118,7 +117,7 @@ export function checkResumable(
 ): void {
   const before = stored.identity ?? identity;
   const refused = planResume(before, identity, stored, config.checkpoint.acceptChangedProgram === true).refusal;
-  // The checkpoint's own comparison names the first weight that differs.
+  // Prefer `stored.mismatch` to a general ModelChanged refusal, because it names the first weight that differs.
   if (stored.mismatch !== undefined && (refused === undefined || refused.reason === 'ModelChanged')) {
     const mismatch = `checkpoint ${stored.path} does not fit the model: ${stored.mismatch}`;
     const problem = [mismatch, ...parameterChanges(before, identity)].join('; ');
@@ -155,7 +154,7 @@ export function refusal(
   return configurationError({ reason, message: `${problem}. ${choices.join('; ')}` });
 }
 
-/** The result of a run that finished with these weights. It stays valid if the program is edited later. */
+/** The stored result of an earlier attempt that finished with these weights, even if the program was edited since. */
 async function outcomeOf(
   context: Context,
   { state, newest }: CheckpointSearch,
@@ -317,7 +316,7 @@ function lostSteps({ reached, checkpoint }: Context['config'], { state: { step }
   ];
 }
 
-/** Keeps the warnings of earlier attempts, unless this one has a newer one for the same reason. */
+/** Merges this attempt's warnings with those of earlier attempts. For each reason, the newer warning wins. */
 export function withEarlier(warnings: readonly Warning[], earlier: readonly ReportedWarning[] = []): ReportedWarning[] {
   return [...warnings, ...earlier.filter(({ reason }) => !warnings.some((each) => each.reason === reason))];
 }

@@ -30,7 +30,7 @@ import { readModel } from '../../models/files/read-model.ts';
 import { baseOpener } from '../../models/hugging-face/base-model.ts';
 
 export interface SaverOptions extends Omit<WriteOptions, 'later' | 'unusable'> {
-  /** Observes the write of each checkpoint, and of each best model, since a slow one delays the checkpoints. */
+  /** Wraps each write to detect an overdue one. Best models are included, since they delay the next checkpoint. */
   watch: <T>(step: number, write: Promise<T>) => Promise<T>;
   onSaved: (step: number, file: string) => void;
   /** Called with the bytes of a checkpoint or best model that this rank has written. Not called for a small state. */
@@ -60,15 +60,15 @@ export interface FrozenWeights {
   tensors: readonly StateTensor[];
   /** The frozen weights that checkpoints do not store, because they stay in the files of the base model. */
   referenced?: readonly TensorSpec[];
-  /** The digests of `tensors`, once this attempt has read them from the job's directory, or written them to it. */
+  /** The digests of `tensors`. Set once this attempt has read or written them in the job's directory. */
   stored?: readonly string[] | undefined;
 }
 
 /**
  * Writes checkpoints sequentially in the background. If several states are queued, only the newest is written.
  *
- * If the state is sharded, every rank has a saver and queues the same states. Those of the ranks other than 0 only
- * write shards. A save then ends on all ranks together, after rank 0 has written the index and pruned.
+ * If the state is sharded, every rank has a Saver and queues the same states. The ranks other than 0 write only their
+ * shards. A save then ends on all ranks together, after rank 0 has written the index and removed old checkpoints.
  */
 export class Saver {
   readonly #options: SaverOptions;
@@ -132,7 +132,7 @@ export class Saver {
     if (file !== undefined) await copyBest(file, { ...this.#options, later: this.#later }, onProgress);
   }
 
-  /** Warns if this job will replace the model of an earlier job with the same name, which it does not continue. */
+  /** Warns if this job's export will overwrite the model of an earlier job with the same name. */
   async warnOfEarlierModel(job: JobName): Promise<Warning[]> {
     const files = await this.#options.storage.list(this.#modelPath(job)).catch(() => []);
     const message = `when this job finishes, it replaces the model in ${this.#modelPath(job)}, including best/, even if that is better; to keep it, copy it or rename the job, or continue it with checkpoint.resumeFrom: ${job.name}`;
@@ -155,7 +155,7 @@ export class Saver {
       if (step > state.step) await remove(path);
     const expected = history.validations.findLast(({ isBest }) => isBest)?.step;
     const stored = await inspectBestModel(this.#options, storage);
-    // The model of validation.onStart is not always stored.
+    // An `expected` step of 0 comes from validation.onStart, whose model need not be stored.
     if (stored === undefined ? !savesBest || !expected : expected !== undefined && stored.step === expected)
       return undefined;
     if (expected === state.step) {
@@ -174,7 +174,6 @@ export class Saver {
     };
   }
 
-  /** Queues a checkpoint. */
   save(state: TrainingState, history: History | undefined): void {
     this.#next = { state, history };
     this.#writing ??= this.#run();
@@ -186,7 +185,6 @@ export class Saver {
     this.#writing ??= this.#run();
   }
 
-  /** Waits for all queued writes. */
   async flush(): Promise<void> {
     await this.#writing;
   }
@@ -200,7 +198,7 @@ export class Saver {
     const { storage } = this.#options;
     const outputPath = this.#modelPath(job);
     const { tensors: frozen, referenced = [] } = this.#frozen;
-    // Name the base model's current location: the best model may be from an earlier job, which had it elsewhere.
+    // Pass the base model's current location, since a best model inherited from an earlier job may name an old one.
     const openBase = baseOpener({ location: this.#model?.pretrained?.source, onProgress });
     const needsBaseModel = referenced.length > 0 || this.#identity?.copiedFiles !== undefined;
     const isInFiles = needsBaseModel || hasShardedWeights({ ...state, frozen });
@@ -268,7 +266,7 @@ export class Saver {
   /** Dequeues the next checkpoint, and writes the best model that precedes it. */
   async #take(): Promise<Progress | undefined> {
     for (;;) {
-      // Dequeued together, so that a series of best models cannot starve the checkpoint.
+      // Take both from the queue at once, so that a series of best models cannot starve the checkpoint.
       const best = this.#best;
       const next = this.#next;
       this.#best = undefined;

@@ -104,7 +104,10 @@ export async function exchangePieces(
   return { allGather: (channel, value) => group.member.allGather(channel, value), receivers, peers, targets };
 }
 
-/** Opens the shard files. A rank that lacks rank 0's storage goes through rank 0, except with `Full` (too slow). */
+/**
+ * Opens the shard files. A rank that does not share rank 0's storage reads and writes its files through rank 0. That
+ * would be too slow for `Full` sharding, which therefore requires shared storage.
+ */
 async function openFiles(
   context: Context,
   { group, retained, reading, onFailure, probed, sharding }: ShardOptions,
@@ -153,7 +156,7 @@ export async function requireSharedStorage(context: Context, member: Group['memb
   throw new WorkerError({ class: 'configuration', reason: 'StorageNotShared', message, blamedRank: 0 });
 }
 
-/** Finds the ranks that lack rank 0's volume: those that cannot read its random token at the same path, or write. */
+/** Finds the ranks that do not share rank 0's volume. Each rank must read a random token of rank 0, and write. */
 async function probeStorage(context: Context, member: Group['member']): Promise<Probed> {
   const { rank, worldSize, processesPerWorker, job } = context.config;
   const own = checkpointDirectory(context);

@@ -19,7 +19,7 @@ export class TransferCounter {
 
   readonly add = (bytes: number): void => {
     this.#bytes += bytes;
-    // More than the total is read if a checkpoint turns out to be corrupt.
+    // The count can exceed the expected total, if a corrupt checkpoint was read before an older one.
     const totalBytes = Math.max(this.#bytes, this.totalBytes);
     if (this.#bytes > smallStateBytes) this.#report({ kind: this.#kind, bytes: this.#bytes, totalBytes });
   };

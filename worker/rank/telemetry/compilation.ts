@@ -11,7 +11,6 @@ export interface CompilationTotals {
   seconds: number;
 }
 
-/** Tracks the progress and the totals of compilation. */
 export class CompilationTracker {
   readonly #rank: number;
   readonly #clock: () => number;

@@ -8,7 +8,7 @@ import type { DeviceMemory, EngineName, EngineSettings } from '../../engine/engi
 import type { StepDone } from '../../step/messages.ts';
 import type { CompilationTotals } from './compilation.ts';
 
-/** Read at scrape time. */
+/** The sources of the metrics that are read at scrape time. */
 export interface MetricsSource {
   /** Provides the namespace, job name and rank labels of every metric. */
   config: Pick<WorkerConfig, 'job' | 'rank' | 'worldSize' | 'training'>;
@@ -31,7 +31,6 @@ export type Metrics = ReturnType<typeof createMetrics>;
 
 const secondsBuckets = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60];
 
-/** Creates one rank's metrics in a dedicated registry. */
 export function createMetrics(source: MetricsSource) {
   const { job, rank, worldSize, training } = source.config;
   const registry = new Registry();

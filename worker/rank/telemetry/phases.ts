@@ -30,7 +30,7 @@ export class PhaseTracker {
     this.#sinceMs = nowMs;
   }
 
-  /** Ends the planning phase. A later compilation, as during a validation, counts toward the phase that it is in. */
+  /** Ends the planning phase. A compilation after that, as in a validation, counts toward the current phase. */
   compilationStarted(): void {
     if (this.#phase === 'planning') this.enter('compiling');
   }
@@ -39,7 +39,7 @@ export class PhaseTracker {
     this.enter(this.#hasStepped ? 'training' : 'firstStep');
   }
 
-  /** Only the first call has an effect, since a later step may be reported after its validation has begun. */
+  /** Ends the startup. Later calls do nothing, since a step may be reported after its validation has begun. */
   stepEnded(): void {
     if (this.#hasStepped) return;
     this.enter('training');
@@ -47,7 +47,6 @@ export class PhaseTracker {
     this.#log(describeStartup(this.#seconds));
   }
 
-  /** Call periodically. */
   logProgress(): void {
     const { firstStepSeconds = 0, validationSeconds = 0 } = this.status;
     if (validationSeconds > 1) this.#log(`validating: ${validationSeconds} s`);

@@ -61,7 +61,6 @@ export interface Run {
   resizes?: History['resizes'];
   /** Inherited from an earlier attempt until this one records a step. */
   timeline?: Timeline;
-  /** Reason for early stopping, if any. */
   stoppedEarly?: string;
   measuredPeakBytes: number;
   /** Allocator statistics after the last step. The peak covers the whole run. */
@@ -69,15 +68,12 @@ export interface Run {
   overdueCheckpointStep?: number | undefined;
   checkpoint?: { step: number; time: string };
   weightsDigest?: string;
-  /** Directory of the exported model. */
   model?: string;
-  /** Human-readable summary of how the initial weights match the model. */
   initialWeights?: MatchSummary;
   /** Result of an earlier attempt that finished training. Reported unchanged. */
   outcome?: RunResult;
 }
 
-/** Number of steps over which rates are computed. */
 const recentSteps = 20;
 
 export function beginRun(config: WorkerConfig, engine: EngineName, settings: EngineSettings): Run {
@@ -126,7 +122,6 @@ export function withPoint(run: Run, done: StepDone, loss: number | undefined): R
   return { ...run, spans: extendCurve(run.spans, { ...point, ...(gradientNorm !== undefined && { gradientNorm }) }) };
 }
 
-/** Number of recorded steps that are kept. */
 const maxRecorded = 6;
 
 /** The plan with only the buckets that a timeline shows. */

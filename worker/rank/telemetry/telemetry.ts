@@ -75,7 +75,6 @@ interface RestoredRun {
   history?: History | undefined;
   warnings?: readonly ReportedWarning[];
   resumedFrom?: string | undefined;
-  /** Summary of how the initial weights match the model. */
   initialWeights?: MatchSummary | undefined;
 }
 
@@ -93,7 +92,7 @@ export class Telemetry {
   readonly #transferTimeLeft = timeLeftEstimator(() => this.#context.clock());
   readonly #loadingTimeLeft = timeLeftEstimator(() => this.#context.clock());
   #preparation: Pick<WorkerReport, 'tokenizedRows' | 'estimatedPlans' | 'loading'> = {};
-  /** Counts the phases and the progress within them. */
+  /** Increases with each new startup phase, and with each report of progress within a phase. */
   #advances = 0;
   #coordinator: { startup: GroupStartup } | undefined;
   #saving: WorkerReport['saving'];
@@ -183,7 +182,8 @@ export class Telemetry {
   #status(): WorkerReport | undefined {
     const { config, outages } = this.#context;
     const { directory } = config.checkpoint;
-    // The operator polls other ranks only during a problem, but rank 0 always, so rank 0 probes only in an outage.
+    // The operator always polls rank 0, which therefore probes S3 only during an outage. Other ranks are polled only
+    // when something is wrong, and then always probe.
     const mayProbe = isS3(directory) && (config.rank > 0 || outages?.has('Storage'));
     const services = outages?.report(mayProbe ? () => reachesStorage(directory) : undefined) ?? {};
     if (this.#lostPeer !== undefined) return { ...workerReport(this.#run), ...services, lostPeer: this.#lostPeer };
@@ -385,7 +385,7 @@ export class Telemetry {
     this.recordWarning({ reason: 'ShortGracePeriod', message });
   }
 
-  /** Gives the report, TensorBoard and the callbacks the same values. */
+  /** Adds a step's metrics to the HTML report, to TensorBoard and to the callbacks. */
   #plot(done: StepDone & { timeMs: number }, loss: number | undefined): void {
     const { step, timeMs, learningRate, gradientNorm, seconds } = done;
     this.#run = withPoint(this.#run, done, loss);
@@ -399,7 +399,6 @@ export class Telemetry {
     this.#callbacks?.report({ kind: 'step', step, timeMs, metrics });
   }
 
-  /** Adds a profiled step of rank 0 to the timeline. */
   recorded(step: RecordedStep): void {
     this.#run = withAdvice(withRecorded(this.#run, step), this.#context.config.communication);
     if (this.#run.timeline !== undefined) this.#metrics.recorded(delayBreakdown(this.#run.timeline, step));
@@ -412,7 +411,7 @@ export class Telemetry {
     this.#run = { ...this.#run, straggler };
   }
 
-  /** Adds a warning to rank 0's reports. Many ranks may have the same problem, so the first of each reason is kept. */
+  /** Adds a warning to rank 0's reports. Only the first warning per reason is kept, as many ranks may send the same. */
   recordWarning({ reason, message }: ReportedWarning): void {
     const { warnings = [] } = this.#run;
     if (warnings.some((known) => known.reason === reason)) return;
@@ -424,7 +423,6 @@ export class Telemetry {
     if (this.#run.worldSize > 1) this.#run = { ...this.#run, network };
   }
 
-  /** Records the global mean loss of a step. */
   recordLoss(loss: number, step: number): void {
     if (this.#pending[0]?.step === step) this.#plot(this.#pending.shift()!, Number.isNaN(loss) ? undefined : loss);
     this.#run = { ...this.#run, loss, lossStep: step };
@@ -488,7 +486,6 @@ export class Telemetry {
     };
   }
 
-  /** Records the directory to which rank 0 exported the model. */
   exported(outputPath: string | undefined): void {
     this.#download = this.#saving = undefined;
     if (outputPath !== undefined) this.#run = { ...this.#run, model: outputPath };

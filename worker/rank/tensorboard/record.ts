@@ -56,7 +56,6 @@ export function fileHeader(firstStep: number, time: Date): Buffer {
   return Buffer.concat([version, start].map(encodeEvent));
 }
 
-/** A record with the values of a step. */
 export function scalarsEvent({ step, values }: Scalars, time: Date): Buffer {
   const value = Object.entries(values).map(([tag, simpleValue]) => ({ tag, simpleValue }));
   return encodeEvent({ ...empty, wallTime: time.getTime() / 1000, step, summary: { value } });

@@ -14,7 +14,6 @@ export interface TensorBoardOptions {
   directory: string;
   /** Steps completed before this attempt. */
   step: number;
-  /** Total steps of the job. */
   steps: number;
   now: () => Date;
   storage: Storage;
@@ -113,7 +112,6 @@ async function nextEventFile(runPath: string, uid: string, storage: Storage): Pr
 }
 
 interface EventFileOptions {
-  /** Chooses the location of the file. */
   locate: () => Promise<string>;
   storage: Storage;
   /** Called once, with the first error. */
