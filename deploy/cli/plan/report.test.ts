@@ -105,7 +105,7 @@ describe('predictionLines', () => {
     ]);
     assert.deepEqual(predictionLines(onCpu).slice(-3), [
       '  host      request 1280Mi of memory per pod, plus any data that the program keeps in memory',
-      '  disk      request 1280Mi of ephemeral-storage per pod, plus any downloaded data',
+      '  disk      request 1280Mi of ephemeral-storage per pod, plus any downloaded or tokenized data',
       '  accuracy  times are estimates; --verbose shows details and other plans',
     ]);
     assert.match(text(onGpu), /device {4}GPU, matmul precision TF32 \(10-bit mantissa/);

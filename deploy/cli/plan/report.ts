@@ -26,7 +26,7 @@ export function predictionLines(prediction: Prediction, keep = 0, minimum?: Mini
     ),
     row(
       'disk',
-      `request ${memoryRequest(diskBytes(prediction, keep))} of ephemeral-storage per pod${keep > 0 ? ' without a checkpoint volume' : ''}, plus any downloaded data`,
+      `request ${memoryRequest(diskBytes(prediction, keep))} of ephemeral-storage per pod${keep > 0 ? ' without a checkpoint volume' : ''}, plus any downloaded or tokenized data`,
     ),
     ...(tradeOff === undefined ? [row('accuracy', accuracyText(prediction))] : ['', ...detailLines(prediction)]),
     ...(scaling === undefined ? [] : ['', ...scalingLines(scaling, batchSize, noun)]),

@@ -63,23 +63,23 @@ export class HubCache {
    * Verifies and adds a file, and returns its path. Only one of the processes that share the cache downloads the file.
    * There is no download if another cached commit has the same file.
    * @param download writes the file to a path
-   * @param onVerifying called repeatedly while the download is hashed
+   * @param onBusy called repeatedly while another process downloads the file, and while the download is hashed
    */
   async add(
     commit: string,
     file: HubFile,
     download: (path: string) => Promise<void>,
-    onVerifying: () => void,
+    onBusy: () => void,
   ): Promise<string> {
     const blob = join('blobs', file.oid);
     const create = async () => {
       const path = await this.#create(blob, (partial) =>
-        download(partial).then(() => verify(file, partial, onVerifying)),
+        download(partial).then(() => verify(file, partial, onBusy)),
       );
       if (isSha256(file.oid)) await this.addNote(`${file.oid}.verified`, versionOf(path));
     };
     await mkdir(this.#writable('blobs'), { recursive: true });
-    await createOnce(this.#writable(blob), Date.now, create);
+    await createOnce(this.#writable(blob), Date.now, create, onBusy);
     return await this.#create(join('snapshots', commit, file.name), (path) => symlink(join('../..', blob), path));
   }
 

@@ -126,7 +126,11 @@ export class HubClient {
     path: string,
     { connections, onBytes }: { connections: number; onBytes: (bytes: number) => void },
   ): Promise<void> {
-    const file = this.file(commit, name, () => {});
+    // A retry counts as progress, or waiting for the rate limit could exceed the startup timeout. Retries are limited.
+    const file = this.file(commit, name, (message) => {
+      console.error(message);
+      onBytes(0);
+    });
     const isDivided = connections > 1 && (await file.acceptsRanges().catch((error) => this.#throwIfGated(error)));
     const count = isDivided ? connections : 1;
     await using output = await open(path, 'w');

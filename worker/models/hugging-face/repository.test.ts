@@ -4,6 +4,7 @@ import { createHash, randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import {
   appendFileSync,
+  mkdirSync,
   mkdtempSync,
   readdirSync,
   readFileSync,
@@ -93,6 +94,28 @@ describe('a model on the Hugging Face Hub', function () {
     await download();
     server.limits.push(300);
     await download();
+  });
+
+  it('reports progress and warns while a download waits for the rate limit', async () => {
+    const { fetch } = await open();
+    const warnings: string[] = [];
+    using _console = override(console, { error: (message: string) => void warnings.push(message) });
+    const progress: DownloadProgress[] = [];
+    server.limits.push(1);
+    await fetch(['model.safetensors'], (each) => progress.push(each));
+    assert.deepEqual(progress[0], { bytes: 0, totalBytes: weights.length });
+    assert.match(warnings.join(), /^retrying requests to .*: HTTP 429/);
+  });
+
+  it('reports progress while another process downloads the file', async () => {
+    const lock = cached('blobs', `${createHash('sha256').update(weights).digest('hex')}.lock`);
+    mkdirSync(lock, { recursive: true });
+    const progress: DownloadProgress[] = [];
+    await (await open()).fetch(['model.safetensors'], (each) => {
+      if (progress.push(each) === 2) rmSync(lock, { recursive: true });
+    });
+    const waiting = { bytes: 0, totalBytes: weights.length };
+    assert.deepEqual(progress.slice(0, 2), [waiting, waiting]);
   });
 
   it('is asked for again by a worker after a short outage', async () => {
