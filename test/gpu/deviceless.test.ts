@@ -99,7 +99,7 @@ const models: Readonly<Record<string, Model>> = {
 const headSize512 = ['gemma4_text', 'gemma4_unified_text'];
 const headSize256 = ['gemma3_text', 'qwen3_5_text', 'qwen3_5_moe_text', 'qwen3_next', 'glm4_moe_lite'];
 /** The types with heads that are too large for cuDNN, by GPU. All others must have fused attention in every layer. */
-const unfused: Readonly<Record<string, string[]>> = { a100: [...headSize256, ...headSize512], h200: headSize512 };
+const unfused: Readonly<Record<string, string[]>> = { a100: [...headSize256, ...headSize512], h100: headSize512 };
 
 const lora = { rank: 16, targetModules: 'all-linear' } as const;
 const methods = { 'full training': {}, LoRA: { lora }, QLoRA: { lora, quantization: 'nf4' } } as const;
@@ -113,9 +113,9 @@ const shardings = {
 
 /** These have both GPUs, experts, and quantized weights and gradients. The other combinations are `@long`. */
 const tags = new Map([
-  ['qwen3_moe with full training and Full for h200', ''],
+  ['qwen3_moe with full training and Full for h100', ''],
   ['mistral with QLoRA and Hybrid for a100', ''],
-  ['qwen3 with full training and Hybrid in 4 bits for h200', ' @slow'],
+  ['qwen3 with full training and Hybrid in 4 bits for h100', ' @slow'],
 ]);
 
 const settings = { device: 'gpu', precision: 'bfloat16' } as const;
@@ -184,7 +184,7 @@ describe('compiling for a GPU without one @e2e @linux', function () {
     assert.deepEqual(new Set(Object.keys(models)), new Set(builtInModelTypes()));
   });
 
-  for (const gpu of gpuModels.filter(({ name }) => name === 'a100' || name === 'h200')) {
+  for (const gpu of gpuModels.filter(({ name }) => name === 'a100' || name === 'h100')) {
     /** Shared, because most segments are the same with each sharding. */
     let compiling: PlanTarget | undefined;
     for (const [type, { config, options, batchSize }] of Object.entries(models))
