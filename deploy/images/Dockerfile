@@ -61,6 +61,8 @@ COPY crds crds
 COPY worker worker
 COPY deploy/images/prebuilt worker/engine/xla/prebuilt
 ENV XDG_CACHE_HOME=/var/cache NODE_COMPILE_CACHE=/home/node/.cache/modules
+# Makes malloc ask for transparent huge pages, which avoid most page faults on large tensors.
+ENV GLIBC_TUNABLES=glibc.malloc.hugetlb=1
 USER 1000:1000
 # Fills Node's compile cache for this user. Otherwise every thread of every rank would strip the types again.
 RUN node --import ./worker/rank/attempt-runner.ts --import ./worker/rank/compute/serve.ts ./worker/api.ts
@@ -87,6 +89,7 @@ COPY crds crds
 COPY worker worker
 COPY deploy/images/prebuilt worker/engine/xla/prebuilt
 ENV XDG_CACHE_HOME=/var/cache NODE_COMPILE_CACHE=/home/node/.cache/modules
+ENV GLIBC_TUNABLES=glibc.malloc.hugetlb=1
 USER 1000:1000
 RUN node --import ./worker/rank/attempt-runner.ts --import ./worker/rank/compute/serve.ts ./worker/api.ts
 ENTRYPOINT ["node", "--import", "/app/early-sigterm.ts", "/app/worker/main.ts"]

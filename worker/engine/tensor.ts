@@ -34,6 +34,29 @@ export function ofType(data: HostData, dtype: DType): HostData {
   return data instanceof hostArrays[dtype] ? data : new hostArrays[dtype](data);
 }
 
+const filledBuffers = new Map<number, WeakRef<ArrayBuffer>>();
+
+/**
+ * Returns `length` bytes that all equal `value`, for an upload. The caller must not modify them, because all callers
+ * share one buffer. With a new array for each tensor, V8 would collect its whole heap every few tensors.
+ */
+export function filledBytes(length: number, value: number): Uint8Array<ArrayBuffer> {
+  let buffer = filledBuffers.get(value)?.deref();
+  if (buffer === undefined || buffer.byteLength < length) {
+    buffer = new ArrayBuffer(length);
+    // A new buffer is zero already, and takes no memory until it is written.
+    if (value !== 0) new Uint8Array(buffer).fill(value);
+    filledBuffers.set(value, new WeakRef(buffer));
+  }
+  return new Uint8Array(buffer, 0, length);
+}
+
+/** Returns the float32 zeros of a tensor, for an upload. The caller must not modify them; see {@link filledBytes}. */
+export function zerosOf(shape: readonly number[]): Float32Array {
+  const elements = elementsOf(shape);
+  return new Float32Array(filledBytes(4 * elements, 0).buffer, 0, elements);
+}
+
 export function allFinite(values: ArrayLike<number>): boolean {
   for (let i = 0; i < values.length; i++) if (!Number.isFinite(values[i])) return false;
   return true;

@@ -4,7 +4,7 @@ import { mayDecay, type OptimizerOps, optimizerOps } from '../compile/optimizer/
 import { UpdateSchedule } from '../compile/optimizer/update-schedule.ts';
 import type { CommunicationBuffer } from '../engine/computation.ts';
 import type { EagerEngine, Engine } from '../engine/engine.ts';
-import { allFinite, elementsOf, type Handle, type HostData } from '../engine/tensor.ts';
+import { allFinite, type Handle, type HostData, zerosOf } from '../engine/tensor.ts';
 import type { OptimizerStep, ReducedGradient } from '../engine/updates.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
 import type { Constant, Graph, Value, Variable } from '../graph/graph.ts';
@@ -58,7 +58,7 @@ export class Weights {
     this.#decays = variables.map((variable) => mayDecay(settings, variable));
     this.#handles = variables.map((variable) => {
       const { shape, kind } = variable;
-      if (kind === 'accumulated') return [engine.upload(new Float32Array(elementsOf(shape)), shape, 'float32')];
+      if (kind === 'accumulated') return [engine.upload(zerosOf(shape), shape, 'float32')];
       return tensorNames(variable, settings).map((name) => {
         const tensor = given.get(name)!;
         const uploaded = padded(tensor);
@@ -223,7 +223,7 @@ export function openLedger(
     else if (kind === 'groupRank')
       ledger.hold(value, engine.upload(Int32Array.of(Math.floor(rank / resident.stride) % resident.size), [], 'int32'));
     else if (kind === 'accumulator' || kind === 'roundingError')
-      ledger.hold(value, engine.upload(new Float32Array(shape[0]!), shape, 'float32'));
+      ledger.hold(value, engine.upload(zerosOf(shape), shape, 'float32'));
     else buffers.push({ value, shape, type, region: resident.region });
   }
   if (buffers.length > 0) {

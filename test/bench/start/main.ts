@@ -82,7 +82,8 @@ async function measureReplacements(setup: Setup, sharding: string, method: objec
   await using job = new LocalJob({
     ...setup,
     workers: { replicas: 3 },
-    spec: { memory: { sharding }, checkpoint: { everySteps: 4 } },
+    // Only a job's first restart is immediate by default, and the second kill should cost the same as the first.
+    spec: { memory: { sharding }, checkpoint: { everySteps: 4 }, failurePolicy: { backoff: { initialSeconds: 0 } } },
     training: { parameters, globalBatchSize: 3, steps: 1000 },
   });
   const [firstStart] = await job.started(1);

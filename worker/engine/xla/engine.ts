@@ -23,7 +23,7 @@ import {
 } from '../engine.ts';
 import { roundToHalves, widenBfloat16 } from '../host-kernels.ts';
 import type { KernelCall } from '../kernel-call.ts';
-import { type DType, elementsOf, type Floats, type Handle, type HostData, ofType } from '../tensor.ts';
+import { type DType, elementsOf, type Floats, filledBytes, type Handle, type HostData, ofType } from '../tensor.ts';
 import type { Executables } from './executables.ts';
 import { evicted, HostRegions } from './host-regions.ts';
 import type { BufferId, DeviceBuffer, PjrtClient } from './pjrt/client.ts';
@@ -222,8 +222,9 @@ export class XlaEngine implements Engine {
     const buffers =
       this.allReduce?.allocate(types).map(bufferOf) ??
       types.map(({ shape, type, region }): DeviceBuffer => {
-        const id = region === undefined ? this.#upload(new Float32Array(elementsOf(shape)), { shape, type }) : evicted;
-        return { id, shape, type };
+        if (region !== undefined) return { id: evicted, shape, type };
+        const zeros = filledBytes(tensorBytes({ shape, type }), 0);
+        return { id: this.#client.upload(zeros, { shape, type }), shape, type };
       });
     for (const region of regionsOf(types.map((type, at) => ({ ...type, buffer: buffers[at]! })))) {
       for (const { buffer } of region.slice(1)) this.#unmetered.add(buffer);

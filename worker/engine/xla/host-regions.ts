@@ -1,4 +1,5 @@
 import { tensorBytes } from '../computation.ts';
+import { filledBytes } from '../tensor.ts';
 import type { BufferId, DeviceBuffer, PjrtClient } from './pjrt/client.ts';
 
 /** The id of a buffer that currently has no memory, for example because another buffer occupies its region. */
@@ -28,6 +29,6 @@ export class HostRegions {
       if (other.id !== evicted) this.#client.destroy(other.id);
       other.id = evicted;
     }
-    buffer.id = this.#client.upload(new Uint8Array(tensorBytes(buffer)).fill(0xff), buffer);
+    buffer.id = this.#client.upload(filledBytes(tensorBytes(buffer), 0xff), buffer);
   }
 }

@@ -1,4 +1,6 @@
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import type { Container } from '@hayate/operator/kube/core.ts';
 import type { Pod } from '../pod.ts';
 import { podEnvironment } from './environment.ts';
@@ -40,6 +42,14 @@ describe('podEnvironment', () => {
     const network = (value?: string) =>
       environmentOf(value === undefined ? {} : { env: [{ name: 'NCCL_SOCKET_IFNAME', value }] })['NCCL_SOCKET_IFNAME'];
     assert.deepEqual([network(), network('ib0')], ['lo', 'ib0']);
+  });
+
+  it('has the GLIBC_TUNABLES of both worker images, unless the host sets others', () => {
+    const dockerfile = readFileSync(join(import.meta.dirname, '../../../images/Dockerfile'), 'utf8');
+    const ofImages = Array.from(dockerfile.matchAll(/^ENV GLIBC_TUNABLES=(.+)$/gm), ([, value]) => value);
+    const local = environmentOf({})['GLIBC_TUNABLES'];
+    assert.deepEqual(ofImages, [local, local]);
+    assert.equal(podEnvironment(pod, container, facts, { GLIBC_TUNABLES: '' }, '/node')['GLIBC_TUNABLES'], '');
   });
 
   it('hides all GPUs from a pod that asks for none, as a cluster does', () => {

@@ -57,6 +57,7 @@ const inherited: readonly string[] = [
   'HAYATE_LINK_TARGETS',
   'HAYATE_TOKEN_CACHE',
   'LD_LIBRARY_PATH',
+  'GLIBC_TUNABLES',
   'CUDA_MPS_PIPE_DIRECTORY',
 ];
 /** NCCL settings such as NCCL_DEBUG, and the credentials and endpoints of S3 and Hugging Face, are inherited too. */
@@ -77,6 +78,8 @@ export function podEnvironment(
   const env = inheritedVariables(host);
   // Local pods use loopback, but NCCL prefers any other interface by default.
   env['NCCL_SOCKET_IFNAME'] ??= 'lo';
+  // As in the worker images, malloc asks for transparent huge pages, which avoid most page faults on large tensors.
+  env['GLIBC_TUNABLES'] ??= 'glibc.malloc.hugetlb=1';
   env['PATH'] = [dirname(nodePath), env['PATH'] ?? '/usr/local/bin:/usr/bin:/bin'].join(delimiter);
   // As in a cluster, a pod that requests no GPU sees none. HAYATE_DEVICE=gpu exposes the host's GPUs to all pods.
   const shared = host['HAYATE_DEVICE'] === 'gpu' ? host['CUDA_VISIBLE_DEVICES'] : '';
