@@ -18,7 +18,7 @@ export interface Recorder {
   read(dataId: tf.DataId): HostData;
 }
 
-/** Shape-only replacements for two kernels. WASM lacks Attention, and its SplitV is slow even in a dry run. */
+/** Shape-only versions of the fused attention kernels, which WASM lacks. */
 const shapeKernels: Kernels = {
   Attention: (device, { q }: Inputs<'q'>) => {
     const [batchSize, queries, heads] = q.shape as [number, number, number];
@@ -26,11 +26,6 @@ const shapeKernels: Kernels = {
   },
   AttentionGrad: (device, { q, k, v, sinks }: Inputs<'q' | 'k' | 'v'> & Partial<Inputs<'sinks'>>) =>
     [q, k, v, ...(sinks ? [sinks] : [])].map(({ shape }) => device.allocate(shape)),
-  SplitV: (device, { x }: Inputs<'x'>, attrs: { axis: number; numOrSizeSplits: number | number[] }) => {
-    const [axis = 0] = tf.util.parseAxisParam(attrs.axis, x.shape);
-    const sizes = tf.backend_util.prepareSplitSize(x, attrs.numOrSizeSplits, axis);
-    return sizes.map((size) => device.allocate(x.shape.with(axis, size), x.dtype as 'float32'));
-  },
 };
 
 /** A TensorFlow.js backend that reports kernel calls to a {@link Recorder} instead of executing them. */

@@ -71,8 +71,8 @@ export class WasmDevice extends Device {
   override runStock(name: string, inputs: KernelInputs, attrs: KernelAttrs): KernelOutputs {
     if (name.startsWith('Dilation2D'))
       throw new EngineError('kernelMissing', 'dilation2d would give wrong results here; use pooling or a convolution');
-    const copy = this.computes ? undefined : dryOutputOf(name, inputs, attrs);
-    if (copy !== undefined) return this.allocate(copy.shape, copy.dtype as DType);
+    const skipped = this.computes ? undefined : allocateOutputsOfCopy(this, name, inputs, attrs);
+    if (skipped !== undefined) return skipped;
     using _mode = override(mode, { computes: this.computes });
     return super.runStock(name, inputs, attrs);
   }
@@ -99,17 +99,25 @@ export class WasmDevice extends Device {
   }
 }
 
-/** The output type of a Slice or Concat. A dry run skips these kernels, which loop over all rows in JavaScript. */
-function dryOutputOf(name: string, inputs: KernelInputs, attrs: KernelAttrs): Omit<TensorInfo, 'dataId'> | undefined {
+/**
+ * Allocates the outputs of Slice, SplitV or Concat, and returns undefined for other kernels. A dry run skips these
+ * three kernels, because they loop over all rows in JavaScript.
+ */
+function allocateOutputsOfCopy(device: Device, name: string, inputs: KernelInputs, attrs: KernelAttrs) {
+  const x = inputs['x'] as TensorInfo;
   if (name === 'Slice') {
-    const x = inputs['x'] as TensorInfo;
     const [, shape] = tf.slice_util.parseSliceParams(x, attrs['begin'] as number[], attrs['size'] as number[]);
-    return { shape: shape!, dtype: x.dtype };
+    return device.allocate(shape!, x.dtype as DType);
+  }
+  if (name === 'SplitV') {
+    const [axis] = tf.util.parseAxisParam(attrs['axis'] as number, x.shape);
+    const sizes = tf.backend_util.prepareSplitSize(x, attrs['numOrSizeSplits'] as number | number[], axis);
+    return sizes.map((size) => device.allocate(x.shape.with(axis!, size), x.dtype as DType));
   }
   const tensors = name === 'Concat' ? (inputs['tensors'] as TensorInfo[]) : [];
   if (tensors.length < 2 || tensors.some(({ shape }) => shape.includes(0))) return undefined;
   const shapes = tensors.map(({ shape }) => shape);
   const [axis] = tf.util.parseAxisParam(attrs['axis'] as number, shapes[0]!);
   tf.backend_util.assertParamsConsistent(shapes, axis!);
-  return { shape: tf.backend_util.computeOutShape(shapes, axis!), dtype: tensors[0]!.dtype };
+  return device.allocate(tf.backend_util.computeOutShape(shapes, axis!), tensors[0]!.dtype as DType);
 }
