@@ -1,2 +1,2 @@
-FROM registry.example.com/ml/hayate-worker:0.5.0
+FROM registry.example.com/ml/hayate-worker:0.6.0
 COPY custom-program.ts .

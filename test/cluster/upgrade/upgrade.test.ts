@@ -9,8 +9,8 @@ import { nodeBinaries } from '../binaries.ts';
 import { cacheDirectory } from '../cache.ts';
 import type * as Release from '../release.ts';
 
-/** The commit of the previous minor version, 0.4. */
-const previous = '766b0858614dc67d94985ae7f63cc922e3ed5dc6';
+/** The commit of the previous minor version, 0.5. */
+const previous = '3bc355447eb838e09c1011cffbbdff36d5d374c9';
 const root = path.resolve(import.meta.dirname, '../../..');
 
 describe('an upgrade from the previous minor version @long @linux', () => {
