@@ -1,5 +1,4 @@
 import { z } from 'zod';
-import { communication, quantization } from './communication.ts';
 import { podResources } from './pod-resources.ts';
 import { replacement } from './recovery.ts';
 import { trainingJobSpec } from './trainingjob.ts';
@@ -23,16 +22,6 @@ export const labels = {
   attempt: 'hayate.dev/attempt',
   workerIndex: 'hayate.dev/worker-index',
 } as const;
-
-const { gradientPrecision } = communication.unwrap().shape;
-
-/** `communication` as a worker reads it. A 0.4 operator may send a quantization as `gradientPrecision`. */
-const workerCommunication = communication
-  .unwrap()
-  .extend({
-    gradientPrecision: z.enum([...gradientPrecision.unwrap().options, ...quantization.unwrap().options]).optional(),
-  })
-  .prefault({});
 
 /**
  * Configuration that the operator passes to a worker, as JSON in {@link configVariable}. `peers` holds the `host:port`
@@ -60,7 +49,7 @@ export const workerConfig = z.strictObject({
   /** With `gpu`, the worker must not fall back to the CPU. */
   device: z.enum(['cpu', 'gpu']),
   training: trainingJobSpec.shape.training,
-  communication: workerCommunication,
+  communication: trainingJobSpec.shape.communication,
   memory: trainingJobSpec.shape.memory,
   checkpoint: trainingJobSpec.shape.checkpoint,
   startupSeconds: z.int().min(1),
@@ -211,7 +200,7 @@ const transfer = z.object({
   bytes: z.int(),
   totalBytes: z.number(),
   kind: z.enum(['checkpoint', 'broadcast', 'export']).optional(),
-  /** Set while the weights are hashed. This is not a `kind`, because an operator of 0.4 would reject the report. */
+  /** Set while the weights are hashed. This is not a `kind`, because an operator of 0.5 would reject the report. */
   isVerifying: z.boolean().optional(),
   remainingSeconds: z.int().optional(),
 });

@@ -48,9 +48,7 @@ describe('version skew between operator and worker', () => {
 
     it(`keeps every config field of worker ${minor} in operator ${version}`, () => {
       const { version: _, ...known } = read(minor, 'worker-config.json');
-      // An operator of 0.4 repeated the quantization here, but no supported worker reads that.
-      const { gradientPrecision: _repeated, ...communication } = known['communication'] as Record<string, unknown>;
-      assert.partialDeepStrictEqual(documentFor(read(minor, 'job.json')), { ...known, communication });
+      assert.partialDeepStrictEqual(documentFor(read(minor, 'job.json')), known);
     });
 
     it(`lets operator ${version} read the status and termination message of worker ${minor}`, () => {
