@@ -1,4 +1,5 @@
 import { publishedPort } from '@hayate/crds/host-ports.ts';
+import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { requestTelemetry } from '@hayate/crds/telemetry-request.ts';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { type WorkerReport, workerReport } from '@hayate/crds/worker-config.ts';
@@ -43,10 +44,6 @@ async function addressOf(
 
 /** Returns undefined if the worker does not respond, as during startup or shutdown. The caller polls again. */
 async function readStatus(address: Address): Promise<WorkerReport | undefined> {
-  try {
-    const response = await requestTelemetry({ ...address, path: '/status', timeoutMs: 2000 });
-    return response && workerReport.parse(JSON.parse(response.body));
-  } catch {
-    return undefined;
-  }
+  const response = await requestTelemetry({ ...address, path: '/status', timeoutMs: 2000 });
+  return response && workerReport.safeParse(parseOptional(response.body)).data;
 }
