@@ -1,7 +1,6 @@
 import { once } from 'node:events';
 import { setImmediate, setTimeout as sleep } from 'node:timers/promises';
 import { Worker } from 'node:worker_threads';
-import type { Credentials } from '@hayate/crds/credentials.ts';
 import { AllReduceError, peerLostError, timeoutError } from '../errors/all-reduce-error.ts';
 import type { SharedAllReduce } from './all-reduce.ts';
 import { layOutArena } from './arena.ts';
@@ -17,22 +16,15 @@ import { chooseTransport, type Transport, type TransportSetting } from './transp
 import { hasLargeBuffer } from './transport/connection.ts';
 import { type Fence, fenceHash } from './transport/hello.ts';
 import type { Link, LinkMessage } from './transport/link.ts';
-import { Mesh } from './transport/mesh.ts';
+import { Mesh, type MeshOptions } from './transport/mesh.ts';
 import { Ring } from './transport/ring.ts';
 import type { AllReducePlan, LinkConstants } from './types.ts';
 
-export interface ChannelsOptions {
-  /** Address to listen on. */
-  host: string;
-  /** 0 selects a free port. */
-  port: number;
+export interface ChannelsOptions extends Omit<MeshOptions, 'fence'> {
   channels: number;
-  rank: number;
-  worldSize: number;
   /** Defaults to 1. Ranks on the same host are consecutive. */
   ranksPerHost?: number;
   fence: Fence;
-  credentials: Credentials;
   /** Maximum wait for a single message before the all-reduce fails. */
   timeoutMs: number;
   connectTimeoutMs: number;
@@ -57,16 +49,8 @@ export function defaultChannels(cores: number): number {
 
 /** Starts to listen for other ranks. Rejects with AllReduceError `portInUse`. */
 export async function startChannels(options: ChannelsOptions): Promise<Channels> {
-  const { host, port, rank, worldSize, credentials } = options;
-  const transport = await chooseTransport(options.transport ?? 'Auto', credentials);
-  const mesh = await Mesh.listen(transport.connector, {
-    host,
-    port,
-    rank,
-    worldSize,
-    fence: fenceHash(options.fence),
-    credentials,
-  });
+  const transport = await chooseTransport(options.transport ?? 'Auto', options.credentials);
+  const mesh = await Mesh.listen(transport.connector, { ...options, fence: fenceHash(options.fence) });
   return new Channels(options, transport, mesh);
 }
 

@@ -12,7 +12,7 @@ export interface Context {
   environment: Environment;
   engine: EngineName;
   settings: EngineSettings;
-  /** Messages about the job's settings that the engine ignores. */
+  /** Messages about settings that the engine ignores. They join the warning about settings without effect. */
   engineWarnings: readonly string[];
   /** Source files of the training program, hashed before it is loaded. */
   program: readonly SourceFile[];

@@ -10,6 +10,7 @@ import type { Hello } from './hello.ts';
 import { Link } from './link.ts';
 
 export interface MeshOptions {
+  /** Address to listen on. */
   host: string;
   /** 0 selects a free port. */
   port: number;

@@ -1,11 +1,11 @@
-import type { Transfer, WorkerConfig } from '@hayate/crds/worker-config.ts';
+import type { Transfer } from '@hayate/crds/worker-config.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { StateLayout } from '../../checkpoint/state-buffer.ts';
 import type { SharedAllReduce } from '../../communication/all-reduce.ts';
 import type { LinkConstants } from '../../communication/types.ts';
 import type { PoolSizes } from '../../compile/plan-target.ts';
 import type { IdentifiedBuild } from '../../compile/summary.ts';
-import type { AllReduceWatchdog, CompileProgress, EngineName, EngineSettings } from '../../engine/engine.ts';
+import type { AllReduceWatchdog, CompileProgress } from '../../engine/engine.ts';
 import type { ComputeFailure } from '../../errors/termination.ts';
 import type { HostTensor } from '../../graph/saved-model.ts';
 import type { Call } from '../../io/thread-calls.ts';
@@ -13,19 +13,14 @@ import type { PretrainedSource } from '../../program/pretrained.ts';
 import type { ValidationOutcome } from '../../program/validation/early-stopping.ts';
 import type { DeviceSchedule } from '../../step/gradient-reducer.ts';
 import type { Finished, TrainingEvent } from '../../step/messages.ts';
+import type { Context } from '../context.ts';
 import type { ReadBaseRequest } from './base-weights.ts';
 import type { Initialized, InitializeRequest } from './initialize.ts';
 
 /** Gradients are reduced either by host threads or directly between GPUs. */
 export type GradientAllReduce = { kind: 'host'; shared: SharedAllReduce } | ({ kind: 'device' } & DeviceSchedule);
 
-export interface JobToBuild {
-  config: WorkerConfig;
-  engine: EngineName;
-  settings: EngineSettings;
-  /** Messages about settings that the engine ignores. They join the warning about settings without effect. */
-  engineWarnings: readonly string[];
-}
+export type JobToBuild = Pick<Context, 'config' | 'engine' | 'settings' | 'engineWarnings'>;
 
 /**
  * Main thread → compute thread. Order: build, connect (GPUs), initialize, the rounds of readBase and uploadBase, start,

@@ -8,27 +8,17 @@ import { causeDistances, exitCodes, failureClass } from '@hayate/crds/exit-codes
 import { loopbackAddress } from '@hayate/crds/ip-families.ts';
 import { parseOptional, readOptional } from '@hayate/crds/optional-input.ts';
 import { requestTelemetry } from '@hayate/crds/telemetry-request.ts';
-import {
-  type TerminationMessage,
-  terminationMessage,
-  type WorkerConfig,
-  workerReport,
-} from '@hayate/crds/worker-config.ts';
-import type { Logger } from 'pino';
+import { type TerminationMessage, terminationMessage, workerReport } from '@hayate/crds/worker-config.ts';
 import { Registry } from 'prom-client';
+import type { Context } from '../context.ts';
 import { type Environment, processVariable, telemetryAddress } from '../environment.ts';
 import { serveTelemetry } from '../telemetry/http.ts';
 import { terminationText, WorkerError } from '../termination.ts';
 import { gpuOf, missingGpus } from './gpu.ts';
 
-export interface LaunchOptions {
-  config: WorkerConfig;
-  environment: Environment;
+export interface LaunchOptions extends Pick<Context, 'config' | 'environment' | 'log' | 'stopping'> {
   /** Environment variables, passed on to every rank. */
   env: NodeJS.ProcessEnv;
-  log: Logger;
-  /** Aborted on SIGTERM. */
-  stopping: AbortSignal;
 }
 
 /** Grace period after a rank fails. The others need about 4 s to detect it, agree on the cause and shut down. */

@@ -4,21 +4,16 @@ import { nodeBitsPerSecond } from '../../communication/schedule/cost.ts';
 import { computeSecondsOf } from '../../communication/schedule/predict-step.ts';
 import { secondsIn } from '../../communication/timeline/delay-breakdown.ts';
 import { type RecordedStep, withMeasuredTimes } from '../../communication/timeline/recorded-step.ts';
-import type { AllReducePlan, LinkConstants } from '../../communication/types.ts';
 import { isBetter } from '../../compile/budget/estimate.ts';
 import type { BuildSummary, ComparedPlan } from '../../compile/summary.ts';
 import { remediesOf, timeOfUpdate } from '../../compile/update-operations.ts';
 import { formatBitRate } from '../../format.ts';
-
-interface Agreed {
-  plan: AllReducePlan;
-  constants: LinkConstants;
-}
+import type { DeviceSchedule } from '../../step/gradient-reducer.ts';
 
 /** Returns advice if `memory.sharding: Auto` would have chosen another strategy at the measured bandwidth. */
 export function bandwidthAdvice(
   { shardingComparison }: Pick<BuildSummary, 'shardingComparison'>,
-  { plan, constants }: Agreed,
+  { plan, constants }: DeviceSchedule,
 ): string | undefined {
   if (shardingComparison === undefined) return undefined;
   const bitsPerSecond = nodeBitsPerSecond(constants, plan);
@@ -37,7 +32,7 @@ export function bandwidthAdvice(
 /** Returns {@link networkAdvice} for the measured link and the compute times of the recorded steps. */
 export function waitingAdvice(
   { operations, engine }: Pick<BuildSummary, 'operations' | 'engine'>,
-  { plan, constants }: Agreed,
+  { plan, constants }: DeviceSchedule,
   steps: readonly RecordedStep[],
   { algorithm }: Pick<WorkerConfig['communication'], 'algorithm'>,
 ): string | undefined {

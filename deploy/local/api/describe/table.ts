@@ -78,12 +78,7 @@ function printed(type: PrinterColumn['type'], value: unknown, now: Date): Cell {
 export type Cell = string | number | boolean | null;
 
 /** A Table column. Columns with priority 1 appear only with `-o wide`. */
-export interface Column {
-  name: string;
-  type: string;
-  format?: string;
-  description?: string;
-  priority?: number;
+export interface Column extends Omit<PrinterColumn, 'jsonPath'> {
   cell: (object: KubeObject, now: Date) => Cell;
 }
 

@@ -2,16 +2,11 @@ import { closeSync, openSync, readSync, statSync } from 'node:fs';
 import { type FileHandle, open } from 'node:fs/promises';
 import { StringDecoder } from 'node:string_decoder';
 import { setTimeout as sleep } from 'node:timers/promises';
+import type { LogOptions } from '../../api/logs.ts';
 import { logFiles, logText } from './logs.ts';
 
 /** A subset of Kubernetes' PodLogOptions. */
-export interface LogQuery {
-  follow: boolean;
-  timestamps: boolean;
-  tailLines?: number;
-  /** Only lines from this Unix time on. */
-  sinceMs?: number;
-}
+export type LogQuery = Omit<LogOptions, 'limitBytes' | 'signal'>;
 
 const pollMs = 150;
 const chunkBytes = 65_536;
