@@ -34,12 +34,14 @@ export const layerTypes = z
   .max(256)
   .optional();
 
-/** Arguments for zod's `refine`. They check that `layer_types` has one entry per layer. */
-export const oneTypePerLayer = [
-  (config: { layer_types?: unknown[] | undefined; num_hidden_layers: number }) =>
-    config.layer_types === undefined || config.layer_types.length === config.num_hidden_layers,
-  { path: ['layer_types'] as string[], error: 'expected one for each of num_hidden_layers' },
-] as const;
+/** Arguments for zod's `refine`. They check that the list `setting` has one entry per layer. */
+export const onePerLayer = <Setting extends string>(setting: Setting) =>
+  [
+    (config: { [Key in Setting]?: unknown[] | undefined } & { num_hidden_layers: number }) =>
+      (config[setting]?.length ?? config.num_hidden_layers) === config.num_hidden_layers,
+    { path: [setting] as string[], error: 'expected one for each of num_hidden_layers' },
+  ] as const;
+export const oneTypePerLayer = onePerLayer('layer_types');
 
 /** How a decoder differs from Llama. `path` is the name of a decoder layer, such as `model.layers.0`. */
 export interface DecoderOptions {

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { applyLayers, type SymbolicTensor, split } from '../../../program/layers.ts';
 import { defineArchitecture, depth, only, positive, size, width } from './architecture.ts';
-import { decoder, decoderConfig, gatedMlp, ropeOfConfig } from './decoder.ts';
+import { decoder, decoderConfig, gatedMlp, onePerLayer, ropeOfConfig } from './decoder.ts';
 import { expertCount, mixtureOfExperts } from './experts.ts';
 import { glmExperts, glmExpertsConfig, predictionLayers } from './glm-moe.ts';
 import type { Module, Modules } from './modules.ts';
@@ -42,10 +42,7 @@ defineArchitecture({
   modelType: 'glm4_moe_lite',
   classes: { languageModel: 'Glm4MoeLiteForCausalLM' },
   config: liteConfig
-    .refine(({ mlp_layer_types: types, num_hidden_layers: layers }) => (types?.length ?? layers) === layers, {
-      path: ['mlp_layer_types'],
-      error: 'expected one for each of num_hidden_layers',
-    })
+    .refine(...onePerLayer('mlp_layer_types'))
     .refine((config) => config.num_key_value_heads === config.num_attention_heads, {
       path: ['num_key_value_heads'],
       error: 'latent attention needs as many as num_attention_heads',

@@ -1,7 +1,7 @@
 import { z } from 'zod';
 import { applyLayers, rmsNormalization } from '../../../program/layers.ts';
 import { defineArchitecture, depth, positive, size, width } from './architecture.ts';
-import { decoder, decoderConfig, gatedMlp, layerTypes, oneTypePerLayer, ropeOfConfig } from './decoder.ts';
+import { decoder, decoderConfig, gatedMlp, layerTypes, onePerLayer, oneTypePerLayer, ropeOfConfig } from './decoder.ts';
 import { activation, type Module, type Modules } from './modules.ts';
 import { rotaryOf } from './rope.ts';
 
@@ -35,12 +35,7 @@ defineArchitecture({
   modelType: 'muse_glimmer_text',
   // transformers has no class for the text model with its head.
   classes: { languageModel: 'MuseGlimmerForConditionalGeneration' },
-  config: glimmerConfig
-    .refine(...oneTypePerLayer)
-    .refine(({ layer_rope_theta: thetas, num_hidden_layers: layers }) => (thetas?.length ?? layers) === layers, {
-      path: ['layer_rope_theta'],
-      error: 'expected one for each of num_hidden_layers',
-    }),
+  config: glimmerConfig.refine(...oneTypePerLayer).refine(...onePerLayer('layer_rope_theta')),
   hasNormalizedEmbedding: true,
 
   build(nn, config, task) {
