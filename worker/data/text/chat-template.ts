@@ -275,7 +275,7 @@ export class ChatTemplate {
       if (text.includes(sentinel) && !messages[at]!.tool_calls) return { prompt: text.split(sentinel)[0]!, completion };
     }
     const [prompt, whole] = renderBoth(messages);
-    if (beginsWith(whole, prompt)) return { prompt, completion: whole.slice(prompt.length) };
+    if (beginsWith(whole, prompt)) return withMatchingThinkTags(prompt, whole.slice(prompt.length), hasReasoning);
     // Compare the two renderings only from the previous message on. They may already differ before it: Mistral 7B
     // writes the system prompt only into the last message.
     const [promptTail, wholeTail] = renderBoth(withSentinel(messages, at - 1)).map((text) =>
@@ -285,9 +285,8 @@ export class ChatTemplate {
     // What only the generation prompt has, such as an opening `<think>`.
     const prefilled = promptTail!.slice(sharedLength);
     const completion = wholeTail!.slice(sharedLength);
-    if (hasReasoning) return prefilled.trim() === '' ? { prompt, completion } : undefined;
-    const leavesThinkOpen = prefilled.trimEnd().endsWith('<think>') && !completion.includes('</think>');
-    return { prompt, completion: (leavesThinkOpen ? '\n</think>\n\n' : '') + completion };
+    if (hasReasoning && prefilled.trim() !== '') return undefined;
+    return withMatchingThinkTags(prompt, completion, hasReasoning);
   }
 
   /** A turn that the template does not end with a stop token gets EOS. */
@@ -352,6 +351,15 @@ export class ChatTemplate {
       hasTextArguments: !isRendered(calling({ a: probeWord })) && isRendered(calling(`{"a": "${probeWord}"}`)),
     };
   }
+}
+
+/** Closes a `<think>` block that the prompt leaves open, and removes the tags that only repeat those of the prompt. */
+function withMatchingThinkTags(prompt: string, completion: string, hasReasoning: boolean) {
+  if (prompt.trimEnd().endsWith('</think>'))
+    return { prompt, completion: completion.replace(/^\s*<think>\s*<\/think>\n*/, '') };
+  if (!prompt.trimEnd().endsWith('<think>')) return { prompt, completion };
+  const closing = hasReasoning || completion.includes('</think>') ? '' : '\n</think>\n\n';
+  return { prompt, completion: closing + completion.replace(/^\s*<think>\n?/, '') };
 }
 
 /** Replaces the `generation` tags of transformers with empty blocks that control white space in the same way. */

@@ -284,6 +284,23 @@ describe('Chats and completions', () => {
     );
   });
 
+  it("have one pair of think tags if the template also writes the prompt's tags before the last answer", async () => {
+    // Nemotron Nano 2's template treats the last answer as the continuation of the generation prompt.
+    const trainedAfter = (cue: string, ...answers: object[]) => {
+      const body = `{% if loop.last and m.role == 'assistant' %}{{ '${cue}' }}{% endif %}{{ m.content }}</s>`;
+      const rows = answers.map((answer) => ({ messages: [user, answer] }));
+      return textsOf(rows, { chatTemplate: templateWith(body, cue) });
+    };
+    const withoutThought = { ...assistant, content: '<think></think>dog' };
+    assert.deepEqual(await trainedAfter('<think>\n', thinking('dog'), assistant, withoutThought), [
+      'u:cat</s>a:<think>\n⟦hm\n</think>\n\ndog</s>⟧',
+      'u:cat</s>a:<think>\n⟦\n</think>\n\ndog</s>⟧',
+      'u:cat</s>a:<think>\n⟦</think>dog</s>⟧',
+    ]);
+    for (const answer of [assistant, withoutThought])
+      assert.deepEqual(await trainedAfter('<think></think>', answer), ['u:cat</s>a:<think></think>⟦dog</s>⟧']);
+  });
+
   it('have the prompt of inference if the template moves the system prompt, and may begin with a greeting', async () => {
     const chatTemplate = `{% for m in messages[1:] %}{% if m.role == 'user' %}[{{ messages[0].content if loop.last }}{{ m.content }}]{% else %}{{ m.content }}</s>{% endif %}{% endfor %}`;
     assert.deepEqual(await textsOf([{ system: 'S', messages: [user, assistant, user, assistant] }], { chatTemplate }), [
