@@ -77,7 +77,7 @@ export interface CorpusRequest {
 }
 
 /** Increases whenever the same rows and settings may give other tokens or labels. */
-export const encodingVersion = 4;
+export const encodingVersion = 5;
 
 /** Less data than this is not cached, because it is tokenized faster than a thread starts. */
 const minCachedBytes = 256 << 10;
