@@ -5,6 +5,7 @@ import { once } from 'node:events';
 import {
   appendFileSync,
   mkdirSync,
+  mkdtempDisposableSync,
   mkdtempSync,
   readdirSync,
   readFileSync,
@@ -54,6 +55,15 @@ describe('a model on the Hugging Face Hub', function () {
     assert.match(readlinkSync(await download()), /^\.\.\/\.\.\/blobs\/[0-9a-f]{64}$/);
     for (const ref of ['main', 'refs/pr/1']) assert.equal(readFileSync(cached('refs', ref), 'utf8'), commit);
     assert.deepEqual(server.downloads, ['model.safetensors']);
+  });
+
+  it("does not count the copy of the weights that Mistral's repositories have in their own format", async () => {
+    using folder = mkdtempDisposableSync(join(tmpdir(), 'hayate-hub-'));
+    for (const name of ['model', 'consolidated', 'consolidated-00001-of-00002'])
+      writeFileSync(join(folder.path, `${name}.safetensors`), weights);
+    server.close();
+    server = new HubServer(folder.path);
+    assert.equal((await open({ HF_ENDPOINT: await server.listen() })).weightsBytes, weights.length);
   });
 
   it('comes from the cache if the Hub is unavailable', async () => {

@@ -160,7 +160,9 @@ async function openHub(model: string, revision: string, env: Env): Promise<Repos
     await cache.setCommit(revision, commit);
     return cachedPaths(cache, commit, names, (name) => invalid(`${model} has no file ${name}`));
   };
-  const weightsBytes = files.filter(({ name }) => isWeights(name)).reduce((sum, { bytes }) => sum + bytes, 0);
+  // Mistral's repositories also have the weights in a format of their own, which is never downloaded.
+  const weights = files.filter(({ name }) => isWeights(name) && !name.startsWith('consolidated'));
+  const weightsBytes = weights.reduce((sum, { bytes }) => sum + bytes, 0);
   const names = files.map(({ name }) => name);
   const openRemote = (name: string) => {
     const file = files.find((each) => each.name === name);
