@@ -91,6 +91,12 @@ describe('a merged export', function () {
     assert.deepEqual((await fromPretrained(base)).tokenizer.stopTokenIds, [0, 31]);
   });
 
+  it("keeps Muse Glimmer's multipliers as floats, since transformers refuses integers for them", async () => {
+    await merge(fixture('muse_glimmer'), { config: { qk_scale_factor: 4, output_multiplier: 1 } });
+    for (const setting of [/"qk_scale_factor": 4\.0/, /"output_multiplier": 1\.0/])
+      assert.match(String(read('config.json')), setting);
+  });
+
   it('drops the copy of a tied head that some published files have', async () => {
     const base = join(folder, 'base');
     cpSync(fixture('qwen3'), base, { recursive: true });

@@ -122,7 +122,7 @@ interface ResolvedOptions extends HuggingFaceOptions {
 
 /** JavaScript writes 30.0 as 30, and transformers refuses an integer for these settings. */
 const floatSetting =
-  /_(dropout|softcapping|logit_cap|logits_value|clipping|eps|epsilon|coef|noise)$|^((initializer|time_step)_(?!rank)\w+|residual_weight|routed_scaling_factor|swiglu_\w+)$/;
+  /_(dropout|softcapping|logit_cap|logits_value|clipping|eps|epsilon|coef|noise)$|^((initializer|time_step)_(?!rank)\w+|residual_weight|(routed_scaling|qk_scale)_factor|output_multiplier|swiglu_\w+)$/;
 
 function jsonFile(name: string, value: unknown): ModelFile {
   const withFloats = (setting: string, key: string) =>
