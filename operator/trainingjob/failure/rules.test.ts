@@ -143,6 +143,21 @@ describe('a node that cannot run a worker', () => {
     assert.deepEqual([cluster.workerNodes, cluster.status.avoidedNodes], [['n0', 'n2', 'n3'], undefined]);
   });
 
+  it('is kept if it alone cannot reach the Hub and no other node is free, and the job names the Hub', () => {
+    const cluster = training(4, elastic);
+    cluster.breakNode('n3', 'off');
+    cluster.breakNode('n1', 'noHub');
+    cluster.kill('n1');
+    const waits = new Set<string | undefined>();
+    for (let second = 0; second < 400; second++) {
+      cluster.advance(1);
+      waits.add(cluster.status.waiting?.for);
+    }
+    assert.deepEqual([waits.has('DataSource'), sizesOf(cluster)], [true, []]);
+    cluster.healNode('n3');
+    assertRecovers(cluster, 120);
+  });
+
   for (const fault of ['noRegistry', 'noStorage'] as const) {
     it(`is left after ${fault} and limits.startupSeconds by a job that has no other node to compare it with`, () => {
       const cluster = training(2, { replicas: 1 }, { limits: { startupSeconds: 100 } });
@@ -321,7 +336,14 @@ function simulate(events: Event[], isElastic: boolean, spec: object): void {
   for (const [at, job] of jobs.entries()) {
     const taken = jobs[1 - at]!.pods.list().map(({ spec }) => spec.nodeName);
     const lacksNodes = isElastic && nodes.every((node) => broken.has(node) || taken.includes(node));
-    assert.ok(job.step > steps[at]! || lacksNodes, `no progress: ${JSON.stringify(job.status)}`);
+    const { class: cause, node: failedOn = '' } = job.status.failures?.[0] ?? {};
+    const hasSpareNode = site.nodes.list().some(({ metadata: { name } }) => {
+      const isUsed = taken.includes(name) || job.pods.list().some(({ spec }) => spec.nodeName === name);
+      return !broken.has(name) && !isUsed;
+    });
+    // Rule 3: without a node to try instead, a node that lacks the Hub cannot be told from an outage of the Hub.
+    const waitsForHub = cause === 'dataUnavailable' && broken.get(failedOn) === 'noHub' && !hasSpareNode;
+    assert.ok(job.step > steps[at]! || lacksNodes || waitsForHub, `no progress: ${JSON.stringify(job.status)}`);
   }
 }
 
