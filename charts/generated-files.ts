@@ -1,4 +1,4 @@
-/** The TrainingJob CRD, and the derived parts of the chart and of the guides. */
+/** Generates the TrainingJob CRD, and the generated parts of the Helm chart and of the guides. */
 
 import { globSync } from 'node:fs';
 import path from 'node:path';
@@ -25,7 +25,7 @@ const dashboards = Object.entries({ fleet, job, operator }).map(([name, dashboar
   `charts/hayate/dashboards/${name}.json`,
   dashboardJson(dashboard()),
 ]);
-/** Hand-written files that name the version. */
+/** Hand-written files that contain Hayate's version number. Only that number is regenerated. */
 const versioned = globSync(
   ['README.md', 'docs/**/*.md', 'deploy/tools/npm/README.md', 'deploy/examples/Dockerfile', 'charts/hayate/Chart.yaml'],
   { cwd: root },
@@ -33,7 +33,7 @@ const versioned = globSync(
 const versionPattern =
   /(?<=\bhayate(?:-[a-z-]+)?[:-]|hayate --version |^(?:appV|v)ersion: )\d+\.\d+\.\d+(?:-[a-z]+\.\d+)?/gm;
 
-/** Contents by path, relative to the repository. */
+/** The contents of each generated file, keyed by its path in the repository. */
 export const chartFiles: Record<string, string> = {
   ...Object.fromEntries(versioned.map((file) => [file, current(file).replace(versionPattern, version)])),
   ...Object.fromEntries(dashboards),
@@ -65,7 +65,6 @@ function runbookSections(): Record<string, string> {
   return Object.fromEntries([...sections].map(([, alert, section]) => [alert!, section!.trim()]));
 }
 
-/** Replaces the text between the two markers in a document. */
 function withSection(document: string, section: string): string {
   const marks = /(<!-- generated from operator\/permissions\.ts -->\n)[^]*?(<!-- end -->)/;
   if (!marks.test(document))

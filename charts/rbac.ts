@@ -7,7 +7,7 @@ interface PolicyRule {
   verbs: string[];
 }
 
-/** Returns the RBAC rules that the operator needs in one scope, or in all. */
+/** Returns the operator's RBAC rules for `scope`. If `scope` is omitted, returns the rules for all scopes. */
 export function policyRules(permissions: readonly Permission[], scope?: Permission['scope']): PolicyRule[] {
   return permissions
     .filter((permission) => permission.scope === (scope ?? permission.scope))
@@ -24,7 +24,6 @@ const scopes = {
   cluster: 'the cluster',
 } satisfies Record<Permission['scope'], string>;
 
-/** The operator's permissions, with reasons, as a Markdown table. */
 export function rbacTable(permissions: readonly Permission[]): string {
   const rows = permissions.map(({ resource, verbs, scope, purpose }) => [
     resource,

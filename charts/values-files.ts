@@ -12,7 +12,6 @@ export function valuesSchema(): object {
   return z.toJSONSchema(values, { target: 'draft-7', io: 'input' });
 }
 
-/** Renders values.yaml: every value with its default and its description. */
 export function valuesYaml(): string {
   const { global: _, ...defaults } = values.parse({});
   const document = new Document(defaults, { aliasDuplicateObjects: false });

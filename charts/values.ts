@@ -4,7 +4,7 @@ import { z } from 'zod';
 const name = z.string().max(253);
 const labels = z.record(z.string(), z.string().max(63));
 
-/** Passed through unchanged; Kubernetes validates it. */
+/** An object that the chart passes on unchanged, for Kubernetes to validate. */
 const passthrough = z.looseObject({});
 
 const images = z

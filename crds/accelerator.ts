@@ -1,10 +1,8 @@
 import { z } from 'zod';
 import type { Rule } from './cel-rule.ts';
 
-/** Extended resource name of the NVIDIA device plugin. */
 export const gpuResource = 'nvidia.com/gpu';
 
-/** The fields of spec.workers that select the device. */
 interface Workers {
   resourceName: string;
   template: { spec?: { containers?: Container[] | undefined } | undefined };
@@ -17,13 +15,12 @@ interface Container {
 /** Matches GPU and MIG resource names: `amd.com/gpu`, `gpu.intel.com/i915`, `nvidia.com/mig-1g.10gb`. */
 const gpuName = /gpu|\/mig-/;
 
-/** Resource limits of the worker container, normalized to strings (a quantity may be written as a number). */
+/** Returns the worker container's resource limits as strings, because a manifest may write a quantity as a number. */
 function limitsOf({ template }: Workers): Map<string, string> {
   const limits = Object.entries(template.spec?.containers?.[0]?.resources?.limits ?? {});
   return new Map(limits.map(([name, count]) => [name, String(count)]));
 }
 
-/** Nonzero GPU limits of the worker container. */
 function gpuLimits(workers: Workers): [string, string][] {
   return [...limitsOf(workers)].filter(isGpu);
 }
@@ -42,9 +39,9 @@ export function acceleratorOf(workers: Workers): string {
 }
 
 /**
- * True if the workers get their GPUs by Dynamic Resource Allocation (KEP-4381): the worker container has resource
+ * Whether the workers get their GPUs by Dynamic Resource Allocation (KEP-4381): the worker container has resource
  * claims and no GPU extended resource. A manifest does not show a claim's device class, so any claim counts as a GPU.
- * If that is wrong, the worker fails at startup, whereas the opposite mistake would silently leave GPUs idle.
+ * If a claim is not a GPU, the worker fails at startup, which is better than silently leaving GPUs idle.
  */
 export function claimsGpus(workers: Workers): boolean {
   const claims = workers.template.spec?.containers?.[0]?.resources?.claims ?? [];
@@ -61,13 +58,13 @@ const count = z
   .meta({ 'x-kubernetes-int-or-string': true });
 const otherGpus = ['amd.com/gpu', 'gpu.intel.com/i915', 'gpu.intel.com/xe'] as const;
 
-/** Container resource limits. Any resource is accepted, but CEL rules can read only those listed here. */
+/** Container resource limits. Any resource name is accepted, but CEL rules can read only the names listed here. */
 export const limits = z.looseObject({
   [gpuResource]: count,
   ...(Object.fromEntries(otherGpus.map((name) => [name, count])) as Record<(typeof otherGpus)[number], typeof count>),
 });
 
-/** CEL fragments for the worker container's limits and claims. `workers` is the path to spec.workers. */
+/** Builds CEL expressions about the worker container's limits and claims. `workers` is the CEL path of spec.workers. */
 function resourcesIn(workers: string) {
   const spec = `${workers}.template.spec`;
   const first = `${spec}.containers[0]`;

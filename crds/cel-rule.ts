@@ -4,18 +4,18 @@ import type { z } from 'zod';
 export interface CelRule {
   rule: string;
   message: string;
-  /** Relative to the value that has the rule, such as `.training.steps`. */
+  /** The field that the error points to, such as `.training.steps`. The path is relative to the validated value. */
   fieldPath?: string;
 }
 
 export interface Rule<Value> extends CelRule {
-  /** `rule` in TypeScript. Unset for a transition rule, which only an API server can check. */
+  /** The same check as `rule`, in TypeScript. Unset if `rule` reads `oldSelf`, which only an API server has. */
   holds?: (value: Value) => boolean;
-  /** The fields that `holds` reads. If they are valid, the rule is checked even if other fields are invalid. */
+  /** The fields that `holds` reads. If these fields are valid, `holds` runs even if other fields are invalid. */
   reads?: z.ZodType;
 }
 
-/** Adds rules to a schema, both as refinements and for the CRD. */
+/** Adds rules to a schema twice: as zod refinements, and as `x-kubernetes-validations` for the CRD. */
 export function withRules<Schema extends z.ZodType>(schema: Schema, ...rules: Rule<z.output<Schema>>[]): Schema {
   let refined = schema;
   for (const { holds, reads, message, fieldPath = '' } of rules) {

@@ -23,7 +23,6 @@ export const quantization = z
 
 export const quantizationBits = { Int8: 8, Int4: 4 } as const;
 
-/** `spec.communication` of a TrainingJob. */
 export const communication = z
   .object({
     order: z

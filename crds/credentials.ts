@@ -7,10 +7,10 @@ export interface Credentials {
   privateKey: string;
 }
 
-/** Keys of the Secret, and therefore file names in its volume. */
+/** The keys of a job's TLS Secret. They are also the file names in the mounted Secret. */
 export const credentialsFiles = { certificate: 'tls.crt', privateKey: 'tls.key' } as const;
 
-/** Workers find the mounted Secret through `variable`, and verify it against the digest in `digestVariable`. */
+/** How workers get the TLS Secret. Environment variables hold its mount path and the certificate's expected hash. */
 export const credentialsMount = {
   volume: 'hayate-credentials',
   path: '/var/run/secrets/hayate.dev',

@@ -8,7 +8,7 @@ const jobName = z
   .max(63)
   .regex(/^[a-z]([-a-z0-9]*[a-z0-9])?$/);
 
-/** `spec.dependsOn` of a TrainingJob, as in a replicated job of JobSet. */
+/** `spec.dependsOn` of a TrainingJob. It follows the `dependsOn` field of the Kubernetes JobSet API. */
 export const dependsOn = z
   .array(
     z.object({
@@ -31,7 +31,6 @@ export const dependsOnImmutable: CelRule = {
   fieldPath: '.dependsOn',
 };
 
-/** `status.succeededDependencies` of a TrainingJob. */
 export const succeededDependencies = z
   .array(z.object({ name: z.string().max(63), uid: z.string().max(128) }))
   .max(maxDependencies)
@@ -45,8 +44,8 @@ export function dependencyNames(spec: unknown): string[] {
 }
 
 /**
- * The shortest chain of dependencies from one job to another, such as `['c', 'b', 'a']`, or undefined if there is none.
- * A chain from a job to itself is a cycle.
+ * Returns the shortest chain of dependencies between two jobs, such as `['c', 'b', 'a']`, or undefined if there is no
+ * chain. To find a cycle, pass one job as both `from` and `to`.
  */
 export function dependencyPath(
   from: string,

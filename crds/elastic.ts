@@ -5,7 +5,7 @@ const message = z.string().max(1024);
 const resize = z.object({ time: z.iso.datetime(), from: z.int32(), to: z.int32(), message });
 export type Resize = z.output<typeof resize>;
 
-/** Describes a resize. `from` equals `to` for a growth that did not get its workers. */
+/** Describes a resize. If `from` equals `to`, the job tried to grow but did not get the additional workers. */
 export function describeResize({ from, to, message: cause }: Omit<Resize, 'time'>): string {
   const workers = to === 1 ? '1 worker' : `${to} workers`;
   return from === to ? `staying at ${workers}: ${cause}` : `resizing from ${from} to ${workers}: ${cause}`;
@@ -14,10 +14,9 @@ export function describeResize({ from, to, message: cause }: Omit<Resize, 'time'
 const excludedSize = z.object({ replicas: z.int32(), andFewer: z.boolean(), message });
 export type ExcludedSize = z.output<typeof excludedSize>;
 
-/** The maximum length of `resizes` and of `excluded`. */
+/** The maximum length of the lists `status.elastic.resizes` and `status.elastic.excluded`. */
 export const maxElasticEntries = 10;
 
-/** `status.elastic` of a TrainingJob. */
 export const elasticStatus = z
   .object({
     replicas: z.int32().describe('The number of workers that the job runs with now.'),
@@ -44,5 +43,5 @@ export const elasticStatus = z
   .describe('Set once a job with workers.minReplicas has changed its size.');
 export type ElasticStatus = z.output<typeof elasticStatus>;
 
-/** Makes the worker's image idle instead of training. See operator/trainingjob/elastic/standby.ts. */
+/** If this variable is set, a worker idles instead of training. See operator/trainingjob/elastic/standby.ts. */
 export const standbyVariable = 'HAYATE_STANDBY';

@@ -23,10 +23,9 @@ export const exitCodes = {
 /** Why a worker terminated: a key of {@link exitCodes}, `killed` for a signal, or `unknown` for any other exit code. */
 export type FailureClass = keyof typeof exitCodes | 'killed' | 'unknown';
 
-/** The reason of a `networkFailed` worker whose own link is at fault. */
+/** The termination reason of a worker that exits with `networkFailed` because its own network link is down. */
 export const linkDown = 'LinkDown';
 
-/** Whether the untrusted string `word` is a failure class other than `done`. */
 export function isFailure(word: string): word is Exclude<FailureClass, 'done'> {
   return word !== 'done' && Object.hasOwn(failureMessages, word);
 }
@@ -78,7 +77,6 @@ export const causeDistances: Readonly<Record<FailureClass, number>> = {
   unknown: 0,
 };
 
-/** User-facing message per class, for conditions and events. */
 export const failureMessages: Readonly<Record<FailureClass, string>> = {
   done: 'finished',
   configuration: 'the configuration is invalid; correct the manifest and apply it again',

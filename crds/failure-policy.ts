@@ -2,7 +2,7 @@ import { z } from 'zod';
 import { withRules } from './cel-rule.ts';
 
 const matchers = ['onExitCodes', 'onReasons', 'onPodConditions'] as const;
-/** Keep this small: the API server's cost estimate for the CEL rule of {@link rules} grows with its fourth power. */
+/** Keep this limit small. The API server's cost estimate for the CEL rule of {@link rules} grows with maxItems⁴. */
 const maxItems = 16;
 const names = z.array(z.string().min(1).max(316)).min(1).max(maxItems);
 
@@ -64,7 +64,6 @@ const backoff = z
   })
   .describe('Exponential backoff between restarts. Jitter shortens each delay by up to 20 %.');
 
-/** `spec.failurePolicy` of a TrainingJob. */
 export const failurePolicy = z
   .object({
     maxRestarts: z

@@ -3,7 +3,7 @@
  * `docker run --publish-all`. See docs/design/local-mode.md.
  */
 
-/** IP address of every pod of a local cluster, and of no pod on Kubernetes. */
+/** The IP address that all pods of a local cluster share. A pod on Kubernetes never has this address. */
 export const localPodIp = '127.0.0.1';
 
 /** Host ports by container port. */
@@ -22,9 +22,9 @@ interface AnnotatedPod {
   status?: { podIP?: string };
 }
 
-/** The port on the pod's IP address at which clients reach `containerPort`. */
+/** Returns the port that clients must connect to: the mapped host port in a local cluster, or else `containerPort`. */
 export function publishedPort({ metadata, status }: AnnotatedPod, containerPort: number): number {
-  // Ignore the annotation on Kubernetes, where it could only come from a template and redirect the operator.
+  // On Kubernetes, ignore the host port annotation. A pod template could set it to misdirect the operator's requests.
   if (status?.podIP !== localPodIp) return containerPort;
   return Number(metadata.annotations?.[hostPortAnnotation(containerPort)] ?? containerPort);
 }

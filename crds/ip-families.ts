@@ -4,7 +4,7 @@ function localAddresses(): string[] {
   try {
     return Object.values(networkInterfaces()).flatMap((entries = []) => entries.map(({ address }) => address));
   } catch {
-    // Some sandboxes deny the netlink socket.
+    // Listing the interfaces needs a netlink socket, which some sandboxes deny.
     return [];
   }
 }

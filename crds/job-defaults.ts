@@ -43,7 +43,7 @@ const toleration = z
   })
   .partial();
 
-/** A schema for an object that may have the fields named in `known`, and validates those in `shape`. */
+/** Builds an object schema that rejects fields not listed in `known`. Only the fields in `shape` are type-checked. */
 const objectOf = (known: readonly string[], shape: z.ZodRawShape) =>
   z
     .looseObject(shape)
@@ -76,7 +76,7 @@ const template = z
 const strictField = <T extends z.ZodType>(name: keyof JobDefaults, schema: T) =>
   schema.optional().describe(jobDefaults.shape[name].description ?? '');
 
-/** The chart value `jobDefaults`. It rejects unknown fields, because a typo would be copied to every new job. */
+/** Schema of the Helm value `jobDefaults`. Rejects unknown fields, because a typo would be copied to every new job. */
 export const strictJobDefaults = jobDefaults.strict().extend({
   checkpoint: strictField('checkpoint', jobDefaults.shape.checkpoint.unwrap().strict()),
   template: strictField('template', template),
@@ -95,12 +95,12 @@ interface Spec {
   workers: { template?: object };
 }
 
-/** The spec that a job runs with. Whatever the job sets itself takes precedence. */
+/** Returns `spec` with `defaults` filled in. Values that the job sets take precedence over the defaults. */
 export function withJobDefaults<S extends Spec>(spec: S, defaults: JobDefaults | undefined): S {
   if (defaults === undefined) return spec;
   const { queueName } = defaults;
   const own: Template = spec.workers.template ?? {};
-  // The first containers of both templates are the worker, whatever their names.
+  // In both pod templates, the first container is the worker. Give both containers one name, so that they are merged.
   const name = own.spec?.containers?.[0]?.name ?? defaultWorkerName;
   const withWorker = ({ spec: pod, ...rest }: Template) => {
     const [worker, ...sidecars] = pod?.containers ?? [];
@@ -114,7 +114,7 @@ export function withJobDefaults<S extends Spec>(spec: S, defaults: JobDefaults |
   };
 }
 
-/** Merges two templates, or two containers. A field without a rule is replaced as a whole. */
+/** Merges two templates or two containers. If a field has no entry in `mergeRules`, the value in `own` wins. */
 function merged(defaults: object, own: object): Fields {
   const result: Fields = { ...defaults };
   for (const [field, value] of Object.entries(own)) {
@@ -126,7 +126,7 @@ function merged(defaults: object, own: object): Fields {
 
 const byKey = (defaults: object, own: object) => ({ ...defaults, ...own });
 
-/** Merges lists whose items are identified by `key`. The defaults come first, so that variables can refer to them. */
+/** Merges two lists by `key`. Default items come first, so that a job's env variables can refer to the defaults. */
 const byItem =
   (key: string, combine = (_default: Fields, own: Fields) => own) =>
   (defaults: Fields[], own: Fields[]) => [
@@ -158,7 +158,10 @@ const mergeRules = new Map<string, (defaults: never, own: never) => unknown>(
   }),
 );
 
-/** Adds the defaults of the resources that the job omits. A default request could exceed a limit that it sets. */
+/**
+ * Merges a container's resources. If the job sets a request or a limit for a resource, both defaults for that resource
+ * are dropped. Otherwise the default request could exceed the job's limit.
+ */
 function withDefaultResources(defaults: Resources, own: Resources): Resources {
   const mentioned = { ...own.requests, ...own.limits };
   const amounts = (kind: keyof Resources) => ({

@@ -19,7 +19,7 @@ export const managedByImmutable: CelRule = {
   fieldPath: '.managedBy',
 };
 
-/** Whether another controller manages the job. Accepts an unvalidated spec, since such a job may well be invalid. */
+/** Whether another controller manages the job. `spec` is not validated, because such a job may be invalid. */
 export function isManagedExternally(spec: unknown): boolean {
   return ((spec as { managedBy?: unknown } | undefined)?.managedBy ?? ownController) !== ownController;
 }

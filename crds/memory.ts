@@ -4,7 +4,6 @@ import { z } from 'zod';
 export const shardingKinds = ['None', 'Optimizer', 'Hybrid', 'Full'] as const;
 export type ShardingKind = (typeof shardingKinds)[number];
 
-/** `spec.memory` of a TrainingJob. */
 export const memory = z
   .object({
     budget: z
@@ -43,10 +42,9 @@ const memoryRetry = z.object({
 });
 export type MemoryRetry = z.output<typeof memoryRetry>;
 
-/** An elastic job has up to two retries for each size. */
+/** The most entries in `status.memoryRetries`. An elastic job can add two entries for each number of workers. */
 export const maxMemoryRetryEntries = 16;
 
-/** `status.memoryRetries` of a TrainingJob. */
 export const memoryRetries = z
   .array(memoryRetry)
   .max(maxMemoryRetryEntries)

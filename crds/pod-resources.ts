@@ -4,7 +4,7 @@ import { isS3Url, volumePath } from './checkpoint.ts';
 import { parseQuantity } from './quantity.ts';
 import type { TrainingJobSpec } from './trainingjob.ts';
 
-/** What the planner must know about a worker's pod. */
+/** The resources of a worker's pod that are needed to plan a training step. */
 export const podResources = z.strictObject({
   /** The worker container's CPU request, or else its limit. */
   cpus: z.number().optional(),
@@ -17,7 +17,6 @@ export type PodResources = z.output<typeof podResources>;
 
 type Spec = Pick<TrainingJobSpec, 'workers' | 'checkpoint'>;
 
-/** The fields of a pod template that matter here. */
 interface PodSpec {
   containers?: {
     resources?: Partial<Record<'requests' | 'limits', Record<string, unknown>>>;
@@ -40,8 +39,8 @@ export function podResourcesOf(spec: Spec): PodResources {
 }
 
 /**
- * False if the spec shows that the pods cannot share the checkpoint directory. True if in doubt, since a webhook may
- * add a volume and a volume may or may not be shared. The workers then check at startup.
+ * Whether the pods may share the checkpoint directory. Returns false only if the spec rules out sharing, as with an
+ * emptyDir. A webhook can still add a shared volume, so the workers check again at startup.
  */
 export function mayShareStorage(spec: Spec): boolean {
   const { workers, checkpoint } = spec;

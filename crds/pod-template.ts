@@ -2,7 +2,7 @@ import { nearest } from './nearest.ts';
 import { isObject } from './object-meta.ts';
 import { parseQuantity } from './quantity.ts';
 
-/** Name of the worker container if the template defines none. */
+/** The name of the worker container if the pod template defines no container. */
 export const defaultWorkerName = 'worker';
 
 /** A pod validation error, worded like the API server's. `field` is a path such as `spec.containers[0].name`. */
@@ -17,9 +17,9 @@ const fieldsOf = (value: unknown): Fields => (isObject(value) ? value : {});
 const listOf = (value: unknown): Fields[] => (Array.isArray(value) ? value.map(fieldsOf) : []);
 
 /**
- * Finds pod spec errors that the TrainingJob schema cannot express: the API server would accept the job but reject its
- * pods. `granted` is a resource that the operator adds to the first container's limits.
- * Source: kubernetes/pkg/apis/core/validation.
+ * Finds pod spec errors that the TrainingJob schema cannot express. Without this check, the API server would accept the
+ * job but reject its pods. Source: kubernetes/pkg/apis/core/validation.
+ * @param granted the name of a resource that the operator adds to the first container's limits
  */
 export function podSpecProblems(spec: unknown, granted = ''): PodProblem[] {
   const pod = fieldsOf(spec);
@@ -139,8 +139,8 @@ export const containerFields =
   );
 
 /**
- * Finds unknown fields in a pod template: `containers` outside `spec`, and misspelled or misplaced pod and container
- * fields. Other unknown fields are left to the API server, because they may be newer than the lists above.
+ * Finds fields outside a pod template's `spec`, and misspelled or misplaced pod and container fields. Other unknown
+ * fields are left to the API server, because they may come from a newer Kubernetes version.
  */
 export function unknownFields(template: unknown): PodProblem[] {
   const { metadata: _, spec, ...others } = fieldsOf(template);
@@ -151,7 +151,7 @@ export function unknownFields(template: unknown): PodProblem[] {
   return [...outside, ...unknownPodFields(spec)];
 }
 
-/** Like {@link unknownFields}, for a pod spec. */
+/** Finds misspelled or misplaced fields in a pod spec and its containers. */
 export function unknownPodFields(spec: unknown): PodProblem[] {
   const pod = fieldsOf(spec);
   const containerProblems = (['initContainers', 'containers'] as const).flatMap((list) =>

@@ -2,8 +2,8 @@ import { z } from 'zod';
 import { withRules } from './cel-rule.ts';
 
 /**
- * The program's ConfigMap is mounted at `path`. Workers read that path from the environment variable named by
- * `variable`. The local kubelet writes the files elsewhere and sets the variable accordingly.
+ * Workers mount the program's ConfigMap at `path`, and read that path from the environment variable `variable`. The
+ * kubelet of a local cluster writes the files to another directory, and sets the variable to that directory.
  */
 export const programMount = { volume: 'hayate-program', path: '/app/program', variable: 'HAYATE_PROGRAM' } as const;
 
@@ -67,12 +67,11 @@ const fields = z.object({
   configMap: configMap.optional(),
 });
 
-/** The field with the path of the user's code, if there is any. */
+/** Returns the name of the field of `spec.training.program` that holds the path of the user's code. */
 export function codeFieldOf({ builtin }: { builtin?: string | undefined }): 'module' | 'architecture' {
   return builtin === undefined ? 'module' : 'architecture';
 }
 
-/** `spec.training.program` of a TrainingJob. */
 export const program = withRules(
   fields,
   {

@@ -1,6 +1,5 @@
 import { z } from 'zod';
 
-/** `status.recovery` of a TrainingJob. */
 export const recovery = z
   .object({
     groupAttempt: z.int32().describe('The last attempt that created all pods.'),
@@ -17,25 +16,25 @@ interface Attempts {
   recovery?: Recovery | undefined;
 }
 
-/** The last attempt that created all pods, and did not just replace some. Its number identifies the process group. */
+/** The number of the last attempt that created all pods, instead of replacing some. It identifies the process group. */
 export function groupAttemptOf(status: Attempts): number {
   return status.recovery?.groupAttempt ?? status.attempt ?? 0;
 }
 
-/** The attempt in the name of the current pod of worker `index`. */
+/** The number of the attempt that created the current pod of worker `index`. The pod's name contains this number. */
 export function podAttemptOf(status: Attempts, index: number): number {
   return status.recovery?.podAttempts[index] ?? groupAttemptOf(status);
 }
 
-/** The part of a replacement's worker config that locates its group. Addresses are `ip:port`. */
+/** Tells a pod that replaces a failed pod how to reach the running process group. Addresses are `ip:port`. */
 export const replacement = z.strictObject({
   groupAttempt: z.int().min(1),
   /**
-   * The surviving workers to announce the attempt to. One replacement pod gets all addresses, and each other
-   * replacement gets one. Even the longest list takes only 50 KiB of the 128 KiB that an environment variable can hold.
+   * The running workers that this pod must tell about the new attempt. The first replacement pod gets all addresses,
+   * and every other pod gets one. The list takes at most 50 KiB, so it fits in an environment variable (128 KiB).
    */
   survivors: z.array(z.string()).min(1),
-  /** Set if rank 0 is a survivor. */
+  /** The address of rank 0, if its pod kept running. */
   rank0: z.string().optional(),
 });
 export type Replacement = z.output<typeof replacement>;

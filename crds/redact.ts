@@ -1,7 +1,7 @@
 type Env = Readonly<Record<string, string | undefined>>;
 
 const mask = '***';
-/** Variables such as HF_TOKEN, AWS_SECRET_ACCESS_KEY and PGPASSWORD, but not TOKENIZERS_PARALLELISM or TOKEN_FILE. */
+/** Matches names of secret environment variables, such as HF_TOKEN or PGPASSWORD, but not TOKEN_FILE. */
 const secretName =
   /(TOKEN|SECRET|PASS(WORD|WD|PHRASE)|_PWD|(^|_)(PASS|PAT|(API)?KEY(_ID)?|AUTH(ORIZATION)?|CREDENTIALS?|SIGNATURE|COOKIE))_?\d*$/i;
 /** This variable is not masked: it names a file, whose path an error message must show. */
@@ -9,9 +9,9 @@ const credentialsFile = 'GOOGLE_APPLICATION_CREDENTIALS';
 /** Shorter secrets are not masked: they also occur in ordinary text, which would become unreadable. */
 const minSecretLength = 8;
 
-/** Matches a URL's userinfo, even a password with an unescaped slash, but not a port as in `//host:80/@scope`. */
+/** Matches the `user:password@` of a URL, even if the password has a slash. Does not match `//host:80/@scope`. */
 const userinfo = /(?<=:\/\/)(?:[^\s/"]{1,4096}|[^\s/:"[]{0,256}:(?!\d+\/)[^\s"]{1,4096})@/g;
-/** Matches a URL's query. It ends before a quote or an escape, to keep JSON valid, and before closing punctuation. */
+/** Matches a URL's query, without trailing punctuation. The match stops at a quote or backslash to keep JSON valid. */
 const query = /(?<=[^\s?"\\])\?[^\s"\\]*[^\s"\\.,:;)'>]/;
 const httpUrl = /https?:\/\/[^\s"\\]+/gi;
 const authorization = /(?<=\bBearer |authorization\W{1,6}(?:Basic|Token) )[\w.~+/=-]{8,}/gi;
@@ -24,8 +24,8 @@ export function redactUrls(text: string): string {
 }
 
 /**
- * Removes credentials from what a process emits: those in URLs and `Authorization` headers, and the values of the
- * environment's secret variables. Every output that can contain an error message goes through this class.
+ * Removes credentials from the output of a process. It masks credentials in URLs and `Authorization` headers, and the
+ * values of secret environment variables. All output that can contain an error message goes through this class.
  */
 export class Redactor {
   readonly #secrets: readonly string[];
@@ -44,13 +44,12 @@ export class Redactor {
     return redactUrls(masked).replace(authorization, mask).replace(hubToken, mask);
   }
 
-  /** A copy of a JSON value, with every string redacted. */
   value<T>(value: T): T {
     const json = JSON.stringify(value, (_, each: unknown) => (typeof each === 'string' ? this.text(each) : each));
     return json === undefined ? value : (JSON.parse(json) as T);
   }
 
-  /** Redacts each chunk that is written to `stream`. By default, the output of worker threads passes through it. */
+  /** Redacts every write to `stream`. Guarding the main thread's stdout or stderr also covers worker threads. */
   guard(stream: Pick<NodeJS.WritableStream, 'write'>): void {
     const write = stream.write.bind(stream) as (...parameters: unknown[]) => boolean;
     stream.write = (chunk: string | Uint8Array, ...rest: unknown[]) => {
@@ -64,9 +63,9 @@ export class Redactor {
 function secretsIn(name: string, value: string): string[] {
   // Split names such as apiKey or api-key into words. With envFrom, a Secret's keys become variable names.
   const words = name.replace(/(?<=[a-z])(?=[A-Z])|[.-]/g, '_');
-  // Mask each piece too, since a value with a line break (from a badly encoded Secret) may be printed in pieces.
+  // A badly encoded Secret may contain a line break and be printed in pieces, so mask each piece too.
   if (secretName.test(words) && name !== credentialsFile) return [value.trim(), ...value.split(/\s+/)];
-  // A proxy may be given without a scheme.
+  // Variables such as HTTPS_PROXY may hold a URL without a scheme.
   const url = URL.parse(/_proxy$/i.test(name) && !value.includes('://') ? `http://${value}` : value);
   if (url === null || url.host === '') return [];
   const [username, password] = [url.username, url.password].map(decoded) as [string, string];

@@ -1,7 +1,6 @@
 import { z } from 'zod';
 import type { CelRule } from './cel-rule.ts';
 
-/** `spec.scheduling` of a TrainingJob. */
 export const scheduling = z
   .object({
     queueName: z

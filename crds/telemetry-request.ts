@@ -6,13 +6,12 @@ export interface TelemetryRequest {
   path: string;
   /** Timeout for the whole response. */
   timeoutMs: number;
-  /** Maximum size of the response. Unlimited by default. */
   maxBytes?: number;
 }
 
 /**
- * Requests a page from a worker, never through a proxy. `fetch` would use one with `NODE_USE_ENV_PROXY`, and would
- * allocate a connection pool for each worker.
+ * Requests a page from a worker, never through a proxy. It avoids `fetch`, which uses a proxy if `NODE_USE_ENV_PROXY`
+ * is set, and which allocates a connection pool for each worker.
  * @returns undefined if there is no complete response, which is normal while a worker starts or stops
  */
 export async function requestTelemetry({

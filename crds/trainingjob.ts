@@ -271,7 +271,7 @@ const decimals = {
     .describe('Lower bound on the time of the last recorded step, assuming an optimal all-reduce schedule.'),
 };
 
-/** Converts the fields that are numbers in a worker's report, and strings in the status. */
+/** Applies `convert` to each decimal field. These fields are numbers in a worker's report and strings in the status. */
 export function mapDecimals<From, To>(
   from: { [Name in keyof typeof decimals]?: From | undefined },
   convert: (value: From) => To,
@@ -449,7 +449,6 @@ export type Condition = z.output<typeof condition>;
 export type Failure = z.output<typeof failure>;
 export type Progress = z.output<typeof progress>;
 
-/** A TrainingJob as returned by the API server, with defaults applied. */
 export interface TrainingJob {
   apiVersion: typeof apiVersion;
   kind: typeof resource.kind;

@@ -2,7 +2,7 @@ import type { z } from 'zod';
 import description from '../package.json' with { type: 'json' };
 import { isObject } from './object-meta.ts';
 
-/** The running Hayate version. `npm version` changes it, and regenerates the files that repeat it. */
+/** The running Hayate version. Change it with `npm version`, which also updates the generated files. */
 export const version: string = description.version;
 
 /** Whether this version can read data written by version `other`. The supported skew is one minor version. */
@@ -18,7 +18,7 @@ export function versionAdvice(operator: string): string {
   return `the operator is Hayate ${operator} and this worker's image ${version}: run the worker from an image of version ${operator}, or update the operator to ${version} with helm upgrade`;
 }
 
-/** Copies `document` without the fields that are unknown to the strict objects of `schema`. */
+/** Returns a copy of `document` without the fields that `schema` rejects as unknown. */
 export function withoutUnknownFields(schema: z.ZodType, document: unknown): unknown {
   const copy = structuredClone(document);
   for (const issue of schema.safeParse(document).error?.issues ?? []) {
@@ -29,7 +29,7 @@ export function withoutUnknownFields(schema: z.ZodType, document: unknown): unkn
   return copy;
 }
 
-/** Paths of the fields that parsing dropped: present in `document` but not in the result `read`. */
+/** Returns the paths of the fields that parsing dropped. `read` is the result of parsing `document`. */
 export function droppedFields(document: unknown, read: unknown, path = ''): string[] {
   if (!isObject(document) || !isObject(read)) return [];
   return Object.entries(document).flatMap(([name, value]) =>

@@ -1,8 +1,8 @@
 import { z } from 'zod';
 
-/** Services that all workers share. Their outage says nothing about a node, and a restart does not help. */
+/** Services that all workers share. If such a service is down, no node is at fault, and a restart does not help. */
 export const sharedServices = ['DNS', 'Storage', 'Registry', 'DataSource'] as const;
-/** Waits without a timeout: for capacity, a shared service, other jobs or the user. */
+/** What a job may wait for without a timeout: capacity, a shared service, other jobs or the user. */
 export const unboundedWaits = [
   'Node',
   'Volume',
@@ -13,10 +13,9 @@ export const unboundedWaits = [
   'Job',
   'User',
 ] as const;
-/** Waits that have a timeout. */
+/** What a job may wait for only until a timeout. */
 export const boundedWaits = ['Pod', 'Workers', 'NextAttempt'] as const;
 
-/** `status.waiting` of a TrainingJob. */
 export const waiting = z
   .object({
     for: z.enum([...unboundedWaits, ...boundedWaits]),
@@ -27,5 +26,5 @@ export const waiting = z
 
 export const isSharedService = (subject: string | undefined) => sharedServices.some((each) => each === subject);
 
-/** The reason of a worker that has exited because a remote data source, such as the Hub, did not respond. */
+/** The failure reason that a worker reports if a remote data source, such as the Hugging Face Hub, is down. */
 export const serviceUnavailable = 'ServiceUnavailable';

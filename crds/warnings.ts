@@ -1,8 +1,8 @@
 import { z } from 'zod';
 
 /**
- * Maps the reason of each warning that a worker can raise to the type of the condition that shows it. The operator sets
- * no other condition on a worker's behalf. Each reason needs an entry in docs/guides/runbook.md.
+ * Maps the reason of each worker warning to the type of the job condition that shows the warning. Workers cannot cause
+ * any other condition through a warning. Each reason needs an entry in docs/guides/runbook.md.
  */
 export const warningConditions = {
   SocketFallback: 'NetworkDegraded',
@@ -23,7 +23,7 @@ export const warningConditions = {
   ExportFailed: 'WorkerWarning',
   CallbackFailed: 'WorkerWarning',
   SettingIgnored: 'WorkerWarning',
-  /** Replaces a reason that only a newer worker knows. */
+  /** Stands in for a reason that this operator does not know, because a newer worker sent it. */
   UnknownWarning: 'WorkerWarning',
 } as const;
 
@@ -36,7 +36,7 @@ export interface Warning {
   message: string;
 }
 
-/** Warnings of the current attempt, at most one per reason. `reason` is not an enum, because of version skew. */
+/** The current attempt's warnings, at most one per reason. `reason` is a string, since newer workers add reasons. */
 export const reportedWarnings = z.array(z.object({ reason: z.string(), message: z.string() }));
 export type ReportedWarning = z.output<typeof reportedWarnings>[number];
 

@@ -5,18 +5,16 @@ import { trainingJobSpec } from './trainingjob.ts';
 import { compatibilityWith, droppedFields, version, versionAdvice, withoutUnknownFields } from './version.ts';
 import { reportedWarnings } from './warnings.ts';
 
-/** Environment variable that holds the worker config. */
 export const configVariable = 'HAYATE_CONFIG';
 
 /** Port of /metrics, /status, /healthz and /readyz on every worker. */
 export const telemetryPort = 9464;
-/** Replaces {@link telemetryPort} on the host network. */
+/** Environment variable that overrides {@link telemetryPort}. It is set for pods on the host network. */
 export const metricsPortVariable = 'HAYATE_METRICS_PORT';
 
-/** Environment variable with the pod's IP address, by which a GPU worker selects NCCL's socket interface. */
+/** Environment variable that holds the pod's IP address. NCCL uses the network interface that has this address. */
 export const ncclIpVariable = 'HAYATE_NCCL_IP';
 
-/** Labels that the operator sets on the objects that it creates. */
 export const labels = {
   job: 'hayate.dev/job',
   attempt: 'hayate.dev/attempt',
@@ -29,7 +27,6 @@ export const labels = {
  * keeps the config small for any number of workers; Linux limits an environment variable to 128 KiB.
  */
 export const workerConfig = z.strictObject({
-  /** Operator version, added by {@link encodeWorkerConfig}. */
   version: z.string().optional(),
   job: z.strictObject({
     /** Used in the name of the job's checkpoint directory. */
@@ -40,7 +37,6 @@ export const workerConfig = z.strictObject({
   }),
   /** Rank of the worker's first process. Its other processes have consecutive ranks. */
   rank: z.int().min(0),
-  /** Total number of processes across all workers. */
   worldSize: z.int().min(1),
   /** The world size that the job's spec asks for. Set for an elastic job, which may run with fewer workers. */
   maxWorldSize: z.int().min(1).optional(),
@@ -56,7 +52,7 @@ export const workerConfig = z.strictObject({
   /** After losing a peer, wait up to `startupSeconds` for its replacement instead of exiting. */
   rejoin: z.boolean().optional(),
   replacement: replacement.optional(),
-  /** For rank 0: how far earlier attempts got according to the job's status, so that it notices lost progress. */
+  /** The last step and last checkpoint of earlier attempts, from the job status. Used to detect lost progress. */
   reached: z.strictObject({ step: z.int(), checkpointStep: z.int() }).optional(),
   /** The pod's terminationGracePeriodSeconds, if the template sets it. */
   gracePeriodSeconds: z.int().optional(),
@@ -64,7 +60,6 @@ export const workerConfig = z.strictObject({
   pod: podResources.optional(),
 });
 
-/** The config as written by the operator. */
 type WorkerDocument = z.output<typeof workerConfig>;
 
 /** The configuration as one process sees it: `rank` is its own rank, `peers[w]` the address of worker w. */
@@ -74,7 +69,7 @@ export function encodeWorkerConfig(config: WorkerDocument): string {
   return JSON.stringify({ version, ...config });
 }
 
-/** Extracts the rank without validating the rest: the operator does this for every pod on every reconcile. */
+/** Reads only the rank from a worker config. Full validation would be too slow for every pod on every reconcile. */
 export function parseRank(text: string): number | undefined {
   try {
     return workerConfig.shape.rank.safeParse((JSON.parse(text) as { rank?: unknown } | null)?.rank).data;
@@ -83,7 +78,7 @@ export function parseRank(text: string): number | undefined {
   }
 }
 
-/** `ignored` lists unknown fields written by another version. */
+/** `ignored` lists the unknown fields that were dropped. They come from an operator of a different version. */
 export type ParsedConfig = { ok: true; config: WorkerConfig; ignored: string[] } | { ok: false; problems: string[] };
 
 /**
@@ -143,7 +138,6 @@ function crossFieldProblems(config: WorkerConfig): string[] {
   return problems;
 }
 
-/** Validation metrics at a step. */
 const validation = z.object({
   step: z.int(),
   /** Keyed by metric name. Always includes `loss`. */
@@ -151,7 +145,7 @@ const validation = z.object({
 });
 export type ReportedValidation = z.output<typeof validation>;
 
-/** The field `validation` of a line in rank 0's log. The CLI prints these, since a report has only the latest. */
+/** The `validation` field in rank 0's log. The CLI reads the log, because /status has only the latest validation. */
 export const loggedValidation = validation.extend({ isBest: z.boolean() });
 export type LoggedValidation = z.output<typeof loggedValidation>;
 
@@ -162,16 +156,16 @@ const validations = {
   stoppedEarly: z.string().optional(),
 };
 
-/** Prefix of the first `initialWeights` message if the match is poor. The job's condition omits the prefix. */
+/** Starts the first `initialWeights` message if the weights match the model poorly. The operator strips the prefix. */
 export const weightMismatchPrefix = 'WARNING: ';
 
-/** Messages on how well the initial weights match the model. Set by rank 0 if this attempt loaded them. */
+/** Messages that say how well the initial weights match the model. Rank 0 sets them after loading the weights. */
 const initialWeights = z.array(z.string()).optional();
 
-/** For each text dataset, the rows kept, cut and dropped, and the share of padding. */
+/** Messages that say how many rows of each text dataset were kept, truncated and dropped, and how much is padding. */
 const data = z.array(z.string()).optional();
 
-/** The rank that the others wait for. `delaySeconds` is the time that it added to each step when it was detected. */
+/** A rank that slows down all other ranks. `delaySeconds` is its delay per step at the time of detection. */
 const straggler = z.object({ rank: z.int32(), cause: z.enum(['data', 'compute']), delaySeconds: z.number() });
 export type Straggler = z.output<typeof straggler>;
 
@@ -191,7 +185,7 @@ const network = z.object({
   nodes: z.int32().optional(),
   /** Bus bandwidth of the all-reduce, measured at startup. */
   busBytesPerSecond: z.number().optional(),
-  /** Which settings would suit the measured link better, in sentences. */
+  /** Advice for the user on settings that would suit the measured bandwidth better. */
   advice: z.string().optional(),
 });
 export type Network = z.output<typeof network>;
@@ -200,13 +194,13 @@ const transfer = z.object({
   bytes: z.int(),
   totalBytes: z.number(),
   kind: z.enum(['checkpoint', 'broadcast', 'export']).optional(),
-  /** Set while the weights are hashed. This is not a `kind`, because an operator of 0.5 would reject the report. */
+  /** Set while the weights are hashed. It is a separate field because operator 0.5 rejects an unknown `kind`. */
   isVerifying: z.boolean().optional(),
   remainingSeconds: z.int().optional(),
 });
 export type Transfer = z.output<typeof transfer>;
 
-/** The `ip:port` of the control services that have answered a worker's calls, and of those that have not. */
+/** The `ip:port` of each peer that a worker has called, grouped by whether the peer has answered. */
 const reachedPeers = z.object({ reached: z.array(z.string()), unreached: z.array(z.string()) });
 export type Reachability = z.output<typeof reachedPeers>;
 
@@ -214,7 +208,7 @@ export type Reachability = z.output<typeof reachedPeers>;
 const groupStartup = z.object({
   /** Grows whenever any rank makes progress. */
   advances: z.int(),
-  /** The rank for which the others wait, and its {@link StartupPhase}. Unset once all ranks are ready. */
+  /** The rank that is holding up the startup, and its {@link StartupPhase}. Unset once all ranks are ready. */
   slowestRank: z.int32().optional(),
   phase: z.string().max(64).optional(),
 });
@@ -227,11 +221,11 @@ export const workerReport = z.object({
   totalSteps: z.int(),
   /** Set until training starts. */
   startup: groupStartup.optional(),
-  /** Counts of executables, from the start of compilation until training. `step` is not known yet. */
+  /** Progress of compilation, in executables. Set until training starts. While it is set, `step` is not known. */
   compilation: z.object({ done: z.int32(), cached: z.int32(), total: z.int32(), seconds: z.number() }).optional(),
   /** Progress of tokenizing text, until compilation or training starts. */
   tokenizedRows: z.int().optional(),
-  /** Progress of the search for a plan that fits the memory, until compilation or training starts. */
+  /** How many training plans have been evaluated to find a plan that fits in memory. Unset once compilation starts. */
   estimatedPlans: z.int().optional(),
   /** Progress of downloading pretrained weights, or of another `kind` of transfer, until training starts. */
   download: transfer.optional(),
@@ -243,18 +237,18 @@ export const workerReport = z.object({
   loading: z.object({ tensors: z.int(), total: z.int(), remainingSeconds: z.int().optional() }).optional(),
   /** Elapsed time of the attempt's first step, while it runs. */
   firstStepSeconds: z.number().optional(),
-  /** Elapsed time of a validation with its completions, while it runs. */
+  /** Elapsed time of the running validation, including the time to generate text for the sample prompts. */
   validationSeconds: z.number().optional(),
-  /** Seconds by {@link StartupPhase}, once the attempt's first step has ended. */
+  /** The duration of each {@link StartupPhase} in seconds. Set once the attempt's first step has ended. */
   timeToFirstStep: z.record(z.string(), z.number()).optional(),
-  /** The checkpoint or in-memory snapshot from which the attempt resumed, in words. */
+  /** A description of the checkpoint or in-memory snapshot that the attempt resumed from. */
   resumedFrom: z.string().optional(),
   initialWeights,
-  /** Whether the initial weights lack most of the model's weights, or any frozen weight. */
+  /** True if most of the model's weights, or any frozen weight, were not found in the initial weights. */
   isPoorMatch: z.boolean().optional(),
   data,
   loss: z.number().optional(),
-  /** The last step whose loss all ranks have reported, which `loss` belongs to. It may be a few steps behind `step`. */
+  /** The step that `loss` belongs to. It may lag behind `step`, because all ranks must first report their loss. */
   lossStep: z.int().optional(),
   ...validations,
   samplesPerSecond: z.number().optional(),
@@ -268,21 +262,21 @@ export const workerReport = z.object({
   straggler: straggler.optional(),
   network: network.optional(),
   warnings: reportedWarnings.optional(),
-  /** Set while the worker waits for the replacement of this rank. All workers serve /status during that time. */
+  /** Set while the worker waits for a lost peer to be replaced. During the wait, every worker serves /status. */
   lostPeer: z.object({ rank: z.int32(), message: z.string() }).optional(),
-  /** Set by any worker before it trains, while some of the peers that it calls do not answer. */
+  /** Set before training starts, if the worker cannot reach some of its peers. Any worker may report this field. */
   reachability: reachedPeers.optional(),
-  /** Set by any worker while it retries a service that does not respond. */
+  /** Set while the worker retries requests to DNS or storage that get no response. Any worker may report this field. */
   outage: z.object({ service: z.enum(['DNS', 'Storage']), message: z.string() }).optional(),
-  /** Whether S3 has answered the worker's latest probe. A worker probes S3 only while it is polled repeatedly. */
+  /** Whether S3 answered the worker's latest test request. These requests are sent only while /status is polled. */
   reachesStorage: z.boolean().optional(),
-  /** See `limits` in {@link finalReport}. */
+  /** Lower bound on the mean step time. See `communication.limits` in {@link finalReport}. */
   stepLowerBoundSeconds: z.number().optional(),
   /** Peak memory. `deviceBytes` is reported by the GPU allocator. */
   memory: z
     .object({ predictedBytes: z.number(), measuredBytes: z.number(), deviceBytes: z.number().optional() })
     .optional(),
-  /** What the plan shards. See `memory.sharding`. */
+  /** The sharding strategy in use, as a value of `spec.memory.sharding`. */
   sharding: z.string().optional(),
   checkpoint: z.object({ step: z.int(), time: z.string() }).optional(),
   /** Step of a checkpoint whose write is late or has failed. */
@@ -306,7 +300,7 @@ export const startupPhases = {
 } as const;
 export type StartupPhase = keyof typeof startupPhases;
 
-/** Such as `first step after 27 s: starting 2.1 s, compiling 19 s, the step 5.9 s`. It omits phases below 50 ms. */
+/** Returns a text such as `first step after 27 s: starting 2 s, compiling 25 s`. Phases under 50 ms are omitted. */
 export function describeStartup(secondsByPhase: Readonly<Partial<Record<string, number>>>): string {
   const text = (seconds: number) => `${Number(seconds.toFixed(seconds < 10 ? 1 : 0))} s`;
   const total = Object.values(secondsByPhase).reduce((sum: number, seconds = 0) => sum + seconds, 0);
@@ -317,7 +311,7 @@ export function describeStartup(secondsByPhase: Readonly<Partial<Record<string, 
   return `first step after ${text(total)}: ${parts.join(', ')}`;
 }
 
-/** Such as `rank 1 is the slowest (reading the data)`. A phase of a newer worker keeps its own name. */
+/** Returns a text such as `rank 1 is the slowest (reading the data)`. An unknown phase is shown by its raw name. */
 export function describeSlowest({
   slowestRank,
   phase = 'starting',
@@ -333,7 +327,7 @@ export function describeTransfer({ kind, isVerifying }: Transfer): string {
   return kind === 'checkpoint' ? 'reading the checkpoint' : 'sending the state to the other ranks';
 }
 
-/** Returns a function that estimates the time left of an activity, from its mean rate since its first report. */
+/** Returns a function that estimates the remaining time of an activity, such as a download, from its mean rate. */
 export function timeLeftEstimator(nowMs: () => number) {
   let start: { activity: string; done: number; ms: number } | undefined;
   return (activity: string, done: number, total: number): { remainingSeconds?: number } => {
@@ -344,7 +338,7 @@ export function timeLeftEstimator(nowMs: () => number) {
   };
 }
 
-/** Whether the report comes from a rank 0 that is not training, in which case its `step` is meaningless. */
+/** Whether the worker is starting up or waiting for a peer. In that case, the report's `step` is meaningless. */
 export function isOfStartup(report: WorkerReport): boolean {
   const { startup, compilation, tokenizedRows, estimatedPlans, download, loading, lostPeer, reachability } = report;
   return [startup, compilation, tokenizedRows, estimatedPlans, download, loading, lostPeer, reachability].some(
@@ -352,7 +346,7 @@ export function isOfStartup(report: WorkerReport): boolean {
   );
 }
 
-/** The plan with which a rank's engine ran out of memory before its first update. The peak may be an estimate. */
+/** The memory plan of a rank that ran out of memory at the start of training. `peakBytes` may be an estimate. */
 const startupPlan = z.object({ device: z.string(), peakBytes: z.int().min(1), poolBytes: z.int().min(1).optional() });
 export type StartupPlan = z.output<typeof startupPlan>;
 
@@ -373,8 +367,8 @@ export const terminationMessage = z.object({
 export type TerminationMessage = z.output<typeof terminationMessage>;
 
 /**
- * Report that each rank writes to `reports/<rank>.json` in its working directory when it finishes. The CLI prints its
- * final summary from these.
+ * When a rank finishes, it writes this report to `reports/<rank>.json` in its working directory. The CLI builds its
+ * final summary from these files.
  */
 export const finalReport = z.object({
   rank: z.int(),
@@ -389,14 +383,13 @@ export const finalReport = z.object({
   model: z.string().optional(),
   /** Set by rank 0 for a Hugging Face model. */
   fineTuned: z.object({ isAdapter: z.boolean(), isCausal: z.boolean() }).optional(),
-  /** The completions of the first prompt: the one before training, and the latest one. */
+  /** The text that the model generated for the first prompt, before training and most recently. */
   completion: z.object({ prompt: z.string(), before: z.string().optional(), after: z.string() }).optional(),
-  /** The completions of all prompts. Set if the job only evaluates. */
+  /** The text that the model generated for each prompt. Set if the job only evaluates and does not train. */
   completions: z.array(z.object({ prompt: z.string(), completion: z.string() })).optional(),
   engine: z.string(),
   device: z.enum(['cpu', 'gpu']),
   precision: z.enum(['float32', 'tf32', 'bfloat16']),
-  /** Wall time of the process. */
   seconds: z.number(),
   /** Steps run by this process and their total duration. `dataSeconds` is the part spent waiting for data. */
   trained: z.object({ steps: z.int(), seconds: z.number(), dataSeconds: z.number() }),
@@ -425,7 +418,7 @@ export const finalReport = z.object({
     predictedPeakBytes: z.number(),
     measuredPeakBytes: z.number(),
     stockPeakBytes: z.number(),
-    /** The rank's peak resident memory, and the predicted request for its pod, which covers all ranks of the pod. */
+    /** Host memory: the rank's peak resident size, and the predicted memory request of the whole pod. */
     host: z.object({ peakBytes: z.number(), podRequestBytes: z.number(), ranksPerPod: z.int() }).optional(),
     /** Peak of the GPU allocator, including library workspaces. Unset on the CPU. */
     devicePeakBytes: z.number().optional(),

@@ -3,16 +3,16 @@ import type { TrainingJobSpec } from './trainingjob.ts';
 import { telemetryPort } from './worker-config.ts';
 
 export interface WorkerPorts {
-  /** gRPC over the job's own TLS. */
+  /** Serves gRPC, secured with the job's own TLS certificate. */
   control: number;
-  /** One per process of a CPU worker. GPU workers use NCCL, which chooses its own ports. */
+  /** One port for each process of a CPU worker. Empty for a GPU worker, because NCCL chooses its own ports. */
   allReduce: number[];
   metrics: number;
 }
 
 /**
- * Container ports of a worker. On the host network, all ports derive from `communication.port`, so that one setting
- * separates two jobs on a node.
+ * Returns the container ports of a worker. On the host network, all ports derive from `communication.port`. Changing
+ * that one setting therefore lets two jobs share a node.
  * @param spec includes the administrator's job defaults
  */
 export function portsOf({ communication, workers }: Pick<TrainingJobSpec, 'communication' | 'workers'>): WorkerPorts {

@@ -3,14 +3,14 @@ import { gpuForEachProcess, limits, noIdleGpus } from './accelerator.ts';
 import { type CelRule, type Rule, withRules } from './cel-rule.ts';
 import { volumeName, volumePath } from './checkpoint.ts';
 
-/** What the operator sets in a worker pod. The rules below and the chart's check of job defaults derive from it. */
+/** The pod fields that the operator sets. The CEL rules below and the Helm chart both reject these fields. */
 export const reservedFields = {
   labels: [
     ...['name', 'instance', 'component', 'managed-by'].map((name) => `app.kubernetes.io/${name}`),
     ...['job', 'attempt', 'worker-index'].map((name) => `hayate.dev/${name}`),
   ],
   variablePrefix: 'HAYATE_',
-  /** The variables with that prefix that a user may set. docs/reference/environment.md describes them. */
+  /** The `HAYATE_` variables that a user may still set. docs/reference/environment.md describes them. */
   userVariables: [
     'HAYATE_ENGINE',
     'HAYATE_DEVICE',
@@ -23,7 +23,7 @@ export const reservedFields = {
     'HAYATE_LINK_TARGETS',
   ],
   ports: ['control', 'metrics'],
-  /** Fields of the pod and of the worker container, each with the values that a template may give it. */
+  /** Maps each reserved field of the pod or the worker container to the values that a template may still set. */
   pod: { hostname: [], subdomain: [], restartPolicy: ['Never'] },
   worker: { readinessProbe: [], terminationMessagePath: ['/dev/termination-log'] },
 } as const;
@@ -44,7 +44,7 @@ const claims = z
   .max(64)
   .describe("Entries of the pod's resourceClaims that this container uses. A worker with claims runs on GPUs.");
 
-/** A field of the template that the operator sets itself. It is declared so that a rule can reject it. */
+/** Declares a template field that the operator sets itself. A CEL rule can only reject fields that are declared. */
 const reserved = <T extends z.ZodType>(schema: T, note: string) => schema.optional().describe(note);
 const inSidecars = 'Only for sidecars: the operator sets it in the worker container.';
 
@@ -103,7 +103,7 @@ const celList = (items: readonly string[]) => `[${items.map((item) => `'${item}'
 const isReservedVariable = (name: string) =>
   name.startsWith(variablePrefix) && !userVariables.some((allowed) => allowed === name);
 
-/** Rules that reject the template fields that the operator sets itself, instead of silently overwriting them. */
+/** Rejects a template that sets a reserved field. Otherwise the operator would silently overwrite the field. */
 const templateRules: Rule<Template>[] = [
   {
     rule: `!has(self.spec) || !has(self.spec.containers) || self.spec.containers.all(c, !has(c.env) || c.env.all(e, !e.name.startsWith('${variablePrefix}') || e.name in ${celList(userVariables)}))`,
@@ -141,7 +141,7 @@ const templateRules: Rule<Template>[] = [
 const pod = 'self.workers.template.spec';
 const checkpointMounts = [volumePath, `${volumePath}/`];
 
-/** Rejects `volumeClaimName` if the template has a checkpoint volume too, which the claim would replace. */
+/** Rejects `volumeClaimName` if the pod template already has a checkpoint volume, which the claim would replace. */
 export const oneCheckpointVolume = {
   rule: `!has(self.checkpoint.volumeClaimName) || !has(${pod}) || ((!has(${pod}.volumes) || ${pod}.volumes.all(v, v.name != '${volumeName}')) && (!has(${pod}.containers) || size(${pod}.containers) == 0 || !has(${pod}.containers[0].volumeMounts) || ${pod}.containers[0].volumeMounts.all(m, !(m.mountPath in ${celList(checkpointMounts)}))))`,
   message: `the claim is the volume ${volumeName} at ${volumePath}; remove volumeClaimName, or use another name and path in workers.template`,
@@ -184,7 +184,6 @@ const fields = z.object({
     .describe('PodTemplateSpec of a worker; the first container is the worker.'),
 });
 
-/** `spec.workers` of a TrainingJob. */
 export const workers = withRules(
   fields,
   noIdleGpus,

@@ -1,18 +1,17 @@
-/** Total number of ranks: one per worker process. */
 export function worldSizeOf(workers: { replicas: number; processesPerWorker: number }): number {
   return workers.replicas * workers.processesPerWorker;
 }
 
 /**
- * Splits a global batch into one batch of equal size per rank. If the ranks do not divide it, the last
- * `paddingSamples` places are padding, which the loss masks.
+ * Splits a global batch into one batch of equal size per rank. If `globalBatchSize` is not divisible by `worldSize`,
+ * `paddingSamples` samples are appended as padding. The loss ignores the padding.
  */
 export function splitBatch(globalBatchSize: number, worldSize: number): { batchSize: number; paddingSamples: number } {
   const batchSize = Math.ceil(globalBatchSize / worldSize);
   return { batchSize, paddingSamples: batchSize * worldSize - globalBatchSize };
 }
 
-/** Completes the sentence "padding …" with the share of the computation that it wastes. Undefined if there is none. */
+/** Says how much computation the padding wastes, as a text to follow the word "padding". Undefined without padding. */
 export function describePadding(globalBatchSize: number, worldSize: number): string | undefined {
   const { batchSize, paddingSamples } = splitBatch(globalBatchSize, worldSize);
   if (paddingSamples === 0) return undefined;

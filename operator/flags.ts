@@ -25,7 +25,7 @@ export const usage = `hayate-operator: runs TrainingJobs.
   --metrics-port PORT        default 8080; --metrics-host HOST, default all IPv4 and IPv6 addresses
   --log-level LEVEL          default info`;
 
-/** The Lease shared by the replicas of a release, and this replica's holder identity. */
+/** The Lease that the replicas of one Helm release share, and this replica's holder identity. */
 export interface LeaseFlags {
   namespace: string;
   name: string;
@@ -94,7 +94,7 @@ export function readFlags(argv: string[], env: NodeJS.ProcessEnv): Flags | 'help
   ];
   const problems = rules.flatMap(([holds, problem]) => (holds ? [] : problem));
   if (problems.length > 0) throw new Error(problems.join('\n'));
-  // The suffix tells a restarted container, which keeps its pod name, from its predecessor.
+  // Add a random suffix, so that a restarted container gets a new identity although its pod name is unchanged.
   const identity = `${env['POD_NAME'] ?? hostname()}_${randomBytes(4).toString('hex')}`;
   return {
     kubeconfigFile: kubeconfigFile || undefined,
@@ -111,7 +111,7 @@ export function readFlags(argv: string[], env: NodeJS.ProcessEnv): Flags | 'help
   };
 }
 
-/** Tries the defaults on a minimal job, so that a mistake stops the operator's rollout instead of every new job. */
+/** Validates --job-defaults on a minimal job. A mistake then fails the operator's rollout, and not every new job. */
 function parseJobDefaults(json: string): JobDefaults {
   const { data: defaults, error } = strictJobDefaults.safeParse(JSON.parse(json));
   if (error !== undefined)

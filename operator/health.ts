@@ -5,7 +5,7 @@ export interface HealthOptions {
   host: string;
   /** 0 selects a free port. */
   port: number;
-  /** What /readyz reports, such as a missing CRD or permission. Empty if the replica is ready, as leader or standby. */
+  /** The problems that /readyz reports, such as a missing CRD. Empty if this replica is ready, even as a standby. */
   readinessProblems: () => string[];
   metrics: () => Promise<{ contentType: string; text: string }>;
 }

@@ -42,7 +42,7 @@ import { ReportReader } from './trainingjob/status/progress.ts';
 export interface ControllerSettings extends Omit<PlanSettings, 'gangs' | 'kueue'> {
   /** Namespace to watch. Defaults to all namespaces. */
   namespace?: string | undefined;
-  /** If omitted, as on a local cluster, Kueue is not used either. */
+  /** If omitted, as on a local cluster, the operator uses neither a gang scheduler nor Kueue. */
   gangScheduler?: GangSchedulerName | undefined;
 }
 
@@ -67,7 +67,7 @@ export interface Controller {
 const concurrency = 8;
 /** Every job is reconciled again after this time, in case an event was missed. */
 const resyncMs = 10 * 60_000;
-/** Requeue delay for jobs managed by another operator, which may be uninstalled later. */
+/** Requeue delay for a job that another operator manages. That operator may be uninstalled later. */
 const foreignRequeueMs = 15_000;
 
 /** Watches TrainingJobs and their pods, services and network policies, and reconciles a job on every change. */
@@ -83,14 +83,14 @@ export function jobController(options: ControllerOptions): Controller {
   const { gangs, kueue, nodes, volumes, apis } = schedulingApis(options, jobs, (key) => runner.queue.add(key));
   const reports = new ReportReader({ clock, onReport: (key) => runner.queue.add(key) });
   const warned = new Map<string, string>();
-  /** A blocked job is retried repeatedly, but the reason is logged only once. */
+  /** Logs a repeated warning only at debug level, because a blocked job gets the same warning on every retry. */
   const warnOnce = (key: string, reason: string, message: string) => {
     const isNew = !(warned.get(key) ?? '').startsWith(message);
     if (isNew) warned.set(key, message);
     log[isNew ? 'warn' : 'debug']({ job: key, reason }, message);
   };
   const failed = (key: string, error: unknown) => {
-    // Another client changed the object first. The next reconcile reads the new version.
+    // A conflict is harmless: another client changed the object first, and the next reconcile reads the new version.
     if (isConflict(error)) log.debug({ job: key }, (error as Error).message);
     else if (error instanceof ApiError) warnOnce(key, 'Failed', error.message);
     else log.warn({ job: key, err: error }, 'a reconcile failed and will be retried');
@@ -134,7 +134,7 @@ export function jobController(options: ControllerOptions): Controller {
   };
   pods.onChange(({ object }) => {
     const key = jobKeyOf(object);
-    // Ignore pods of a deleted job with the same name.
+    // Ignore a pod that belongs to an earlier, deleted job of the same name.
     if (key !== undefined && controllerOf(object)?.uid === jobs.store.get(key)?.metadata.uid)
       reports.observePod(key, object);
   });
@@ -217,7 +217,7 @@ function schedulingApis(options: ControllerOptions, jobs: Reflector<StoredJob>, 
   const nodes = watch<Node>(nodeResource, { trim: trimNode }, (change) => {
     const factsOf = ({ metadata, spec, status }: Node) => [metadata.labels, spec, status];
     if (change?.kind === 'update' && isDeepStrictEqual(factsOf(change.before), factsOf(change.object))) return;
-    // The first list reports every node as added, which must not requeue any job.
+    // Ignore changes until the cache has synced, because the initial list reports every node as added.
     if (!nodes.synced) return;
     const isLost = lossOfNode(nodes.store, change?.object.metadata.name) !== undefined;
     const isReadinessNew =
@@ -243,7 +243,7 @@ function trimVolume({ metadata: { name, uid = '', resourceVersion = '' }, spec }
   };
 }
 
-/** Keeps only the fields that tell whether a node is up and a pod fits. A node's image list can take tens of kB. */
+/** Keeps only the fields that scheduling and health checks need. A node's image list alone can take tens of kB. */
 function trimNode({ metadata: { name, uid = '', resourceVersion = '', labels = {} }, spec, status }: Node): Node {
   const ready = status?.conditions?.find(({ type }) => type === 'Ready');
   const conditions = ready && [
@@ -284,7 +284,7 @@ function reflectorOptions(options: ControllerOptions, resource: Resource): Omit<
     onError: (error: unknown) => {
       failures += 1;
       log.debug({ err: error }, 'watch failed; resuming from the last resource version');
-      // Occasional connection losses are normal. Report one only if the retry fails too.
+      // A lost connection is normal now and then, so report a retryable error only if the retry fails too.
       if (failures > 1 || !(error instanceof ApiError && error.retryable))
         problems.set(source, describeApiError(error));
     },

@@ -47,7 +47,7 @@ export function watchJobs(
   }
 }
 
-/** Caches a result for one scrape. The registry collects synchronously, so all metrics share one pass over the pods. */
+/** Caches the result of `compute` until the next microtask. A scrape is synchronous, so it calls `compute` once. */
 function oncePerScrape<T>(compute: () => T): () => T {
   let value: T | undefined;
   return () => {
@@ -57,13 +57,12 @@ function oncePerScrape<T>(compute: () => T): () => T {
   };
 }
 
-/** Returns a function that takes a snapshot of all jobs. */
 function observer(
   { jobs, pods }: Pick<Caches, 'jobs' | 'pods'>,
   clock: Clock,
   isForeign: (namespace: string) => boolean,
 ) {
-  /** Cached objects are immutable, so each is parsed once. */
+  /** Jobs in the cache are immutable, so each job object is parsed only once. */
   const parsed = new WeakMap<StoredJob, { status: TrainingJobStatus; workers: Workers | undefined }>();
   const parse = (job: StoredJob) => {
     const workers = trainingJobSpec.safeParse(job.spec).data?.workers;
@@ -105,7 +104,7 @@ function observer(
 /** GPUs allocated to pods that are scheduled and have not terminated. */
 function allocatedGpus(pods: readonly Pod[], workers: Workers): number {
   const holding = pods.filter((pod) => scheduledMs(pod) !== undefined && !hasEnded(pod) && !isReservation(pod));
-  // The operator cannot read ResourceClaims, but each process uses one GPU.
+  // The operator cannot read ResourceClaims. It counts the processes instead, because each process uses one GPU.
   if (claimsGpus(workers)) return holding.length * workers.processesPerWorker;
   const resourceName = acceleratorOf(workers);
   return holding

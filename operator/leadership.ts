@@ -12,8 +12,8 @@ export interface LeadershipOptions {
   /** Namespace to watch. Undefined means all namespaces. */
   namespace: string | undefined;
   /**
-   * This release's lease. If undefined, leader election and preflight checks are skipped, and this must be the only
-   * operator.
+   * The Lease of this Helm release. If undefined, leader election and the preflight checks of CRDs and permissions are
+   * skipped. No other operator may run in that case.
    */
   lease: LeaseFlags | undefined;
   clock: Clock;
@@ -23,12 +23,10 @@ export interface LeadershipOptions {
 }
 
 const preflightRetryMs = 3000;
-/** Interval at which the leader polls for namespaced operators. */
+/** How often a cluster-wide leader checks which namespaces are managed by other operators. */
 const releasePollMs = 5000;
 
-/**
- * Decides when this process may reconcile jobs: the preflight checks pass, and no other operator manages the same jobs.
- */
+/** Lets this process reconcile jobs only after its preflight checks pass, and if no other operator manages the jobs. */
 export class Leadership {
   readonly #options: LeadershipOptions;
   #election: LeaderElection | undefined;
@@ -50,7 +48,7 @@ export class Leadership {
     return this.#state;
   }
 
-  /** Milliseconds for which this process may write. */
+  /** How much longer this process may send writes to the API server before its leadership expires. */
   mayWriteForMs(): number {
     return this.#election?.leadsForMs() ?? Number.POSITIVE_INFINITY;
   }
@@ -75,8 +73,8 @@ export class Leadership {
       this.#state = 'standby';
       this.#election = this.#candidate(lease);
       if (!(await this.#election.acquire(signal))) break;
-      // Check again, since another release may have started concurrently. Both now hold a lease, so at least one
-      // detects the conflict.
+      // Check again, because another Helm release of the operator may have started at the same time. Each release now
+      // holds its own Lease, so at least one of the two detects the conflict.
       if (!(await this.#isBlocked())) {
         log.info({ lease }, 'acquired leadership');
         this.#watchOtherReleases();
@@ -113,7 +111,6 @@ export class Leadership {
     });
   }
 
-  /** True if this process may not reconcile jobs. The reason is recorded in {@link Problems}. */
   async #isBlocked(): Promise<boolean> {
     const blockers = await this.#blockers();
     this.#options.problems.set('cluster', blockers.length === 0 ? undefined : blockers.join('; '));

@@ -13,28 +13,28 @@ import { type Log, Problems } from './problems.ts';
 export interface OperatorOptions extends ControllerSettings {
   /** Kubeconfig contents. Defaults to the pod's service account. */
   kubeconfig?: string | undefined;
-  /** Lease for leader election. Omit it only if there is a single replica. */
+  /** The lease for leader election. Omit this option only if the operator has a single replica. */
   lease?: LeaseFlags | undefined;
   /** Called when the lease is lost. The caller must exit, because another replica may take over. */
   onLost?: () => void;
-  /** Port of /metrics, /healthz and /readyz. If omitted, they are not served. */
+  /** The port that serves /metrics, /healthz and /readyz. If omitted, these endpoints are disabled. */
   metricsPort?: number | undefined;
   /** Bind address of `metricsPort`. Defaults to loopback. */
   metricsHost?: string;
   clock?: Clock;
   log: Log;
-  /** Aborts startup, for example on a standby replica. `startOperator` then resolves, and its result can be closed. */
+  /** Aborts startup, such as the wait for the lease. `startOperator` still resolves, and `close` can be called. */
   signal?: AbortSignal;
 }
 
-/** Timeout of lease requests. Two of them fit within the renew deadline. */
+/** The timeout of a lease request. It is short enough for two requests to fit within the lease's renew deadline. */
 const leaseTimeoutMs = 4000;
-/** The controller's rate limit. The lease has its own client, so that a renewal never queues behind pod requests. */
+/** Limits the controller's API requests. Lease renewals use a separate client, so this limit never delays them. */
 const rateLimit: RateLimit = { requestsPerSecond: 200, burst: 200 };
 
 /**
- * Starts the operator and resolves once it is the leader and its caches have synced. `close` waits for running
- * reconciles. Pods keep running without an operator, and the next one recovers all state from the API server.
+ * Starts the operator. Resolves once this replica is the leader and its caches have synced. `close` waits for running
+ * reconciles. Worker pods keep running after `close`, and the next operator recovers all state from the API server.
  */
 export async function startOperator(options: OperatorOptions): Promise<{ close(): Promise<void> }> {
   const { kubeconfig, namespace, lease, metricsPort, log } = options;

@@ -8,7 +8,7 @@ const component = { label: 'hayate.dev/component', value: 'operator' };
 const watches = 'hayate.dev/watches';
 const allNamespaces = '*';
 
-/** Lease metadata that lets other releases discover this one. */
+/** Returns the labels and annotations that let other installations of the operator find this operator's lease. */
 export function leaseMetadata(namespace: string | undefined) {
   return {
     labels: { [component.label]: component.value },
@@ -21,25 +21,23 @@ export interface OtherReleasesOptions {
   clock: Clock;
   /** Namespace to watch. Undefined means all namespaces. */
   namespace: string | undefined;
-  /** `namespace/name` of this release's own lease. */
   ownLease: string;
 }
 
 /**
- * Discovers other operator releases through their leases. If two have the same scope, the first keeps running and the
- * second waits. A cluster-wide operator skips namespaces that have a namespaced operator.
+ * Discovers other releases (installations) of the operator through their leases. If two releases watch the same
+ * namespaces, the second to start waits. A cluster-wide operator skips namespaces that have their own operator.
  */
 export class OtherReleases {
   readonly #options: OtherReleasesOptions;
   #seen = new Map<string, ObservedLease>();
-  /** Watched namespace → lease key, for each live release. */
+  /** Maps the namespace that each running release watches to the key of that release's lease. */
   #running = new Map<string, string>();
 
   constructor(options: OtherReleasesOptions) {
     this.#options = options;
   }
 
-  /** Lists the other releases' leases that are visible to this operator. */
   async refresh(): Promise<void> {
     const { client, clock, namespace, ownLease } = this.#options;
     const labelSelector = `${component.label}=${component.value}`;
@@ -57,12 +55,12 @@ export class OtherReleases {
     this.#running = new Map(live.map(([key, { lease }]) => [lease.metadata.annotations?.[watches] ?? '', key]));
   }
 
-  /** Lease key of another release with the same scope, if any. */
+  /** The lease key of another release that watches the same namespaces as this operator, if any. */
   get conflictingLease(): string | undefined {
     return this.#running.get(this.#options.namespace ?? allNamespaces);
   }
 
-  /** True if a namespaced release manages this namespace instead of this operator. */
+  /** Whether this operator is cluster-wide and must skip `namespace`, because another release manages it. */
   manages(namespace: string): boolean {
     return this.#options.namespace === undefined && this.#running.has(namespace);
   }
@@ -72,7 +70,6 @@ export class OtherReleases {
   }
 }
 
-/** Whether a lease is held and has not expired, by the same rule as in leader election. */
 function isLive({ lease, monotonicMs }: ObservedLease, nowMs: number): boolean {
   const { holderIdentity = '', leaseDurationSeconds = 0 } = lease.spec ?? {};
   return holderIdentity !== '' && nowMs - monotonicMs < leaseDurationSeconds * 1000;

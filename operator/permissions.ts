@@ -1,17 +1,15 @@
-/** RBAC verbs that the operator needs on one resource. The chart's roles are generated from these. */
+/** The RBAC verbs that the operator needs on one resource. The Helm chart's roles are generated from this data. */
 export interface Permission {
   group: string;
   /** Plural resource name, optionally with a subresource: `trainingjobs/status`. */
   resource: string;
   verbs: readonly string[];
-  /**
-   * `jobs`: in every watched namespace. `lease`: in the namespace of the lease. `cluster`: cluster-scoped and optional.
-   */
+  /** `jobs`: in every watched namespace. `lease`: in the lease's namespace. `cluster`: cluster-wide, and optional. */
   scope: 'jobs' | 'lease' | 'cluster';
   purpose: string;
 }
 
-/** The operator's least-privilege permissions. A test compares them with its actual requests. */
+/** The minimum permissions of the operator. A test compares this list with the operator's actual requests. */
 export const permissions: readonly Permission[] = [
   {
     group: 'hayate.dev',
@@ -76,7 +74,7 @@ export const permissions: readonly Permission[] = [
 const inKueue = { group: 'kueue.x-k8s.io', scope: 'jobs' } as const;
 const readOnly = { verbs: ['list', 'watch'], scope: 'cluster' } as const;
 
-/** Permissions for queueing and gang scheduling, by feature. The operator starts without them. */
+/** Optional permissions for queueing and gang scheduling, by feature. The operator can start without them. */
 export const schedulingPermissions = {
   kueue: [
     {

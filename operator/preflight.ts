@@ -11,7 +11,7 @@ export interface PreflightOptions {
   client: Pick<KubeClient, 'read' | 'list' | 'create'>;
   /** Namespace to watch. Undefined means all namespaces. */
   namespace: string | undefined;
-  /** Namespace of the lease. Undefined without leader election. */
+  /** Namespace of the leader election Lease. Undefined if leader election is off. */
   leaseNamespace: string | undefined;
 }
 
@@ -27,7 +27,6 @@ export async function preflightProblems(options: PreflightOptions): Promise<stri
   }
 }
 
-/** Explains what a failed request means for the operator, and what to do. */
 export function describeApiError(error: unknown): string {
   const message = error instanceof Error ? error.message : String(error);
   if (!(error instanceof ApiError)) return message;
@@ -37,21 +36,21 @@ export function describeApiError(error: unknown): string {
   if (error.code === 401) return `the API server does not accept the operator's credentials; renew them: ${message}`;
   if (error.code === 403) return `${message}; give the operator's service account the roles of the Helm chart`;
   if (error.code === 0) {
-    // Omit the request, so that all failures have the same message and it is logged once.
+    // Strip the method and path, so that all failed requests have the same message, which is then logged only once.
     return `the API server is unreachable; retrying: ${message.replace(/^[A-Z]+ \S+: /, '')}`;
   }
   return message;
 }
 
 /**
- * Checks that the CRD is current, since the API server silently drops fields that are not in it. Reads the schema from
- * the OpenAPI document, which needs no permissions; reading the CRD would need a ClusterRole.
+ * Checks that the installed CRD is up to date, because the API server silently drops fields that the CRD lacks. The
+ * schema comes from the OpenAPI document, which needs no permissions. Reading the CRD would need a ClusterRole.
  */
 async function crdProblem({ client, namespace }: PreflightOptions): Promise<string[]> {
   const { group, version, kind } = resource;
   const document = await client.read(`/openapi/v3/apis/${group}/${version}`).catch(async (error: unknown) => {
     if (!isNotFound(error)) throw error;
-    // Either the CRD is missing, in which case this list fails too, or the server does not publish OpenAPI.
+    // Either the CRD is missing or the server does not publish OpenAPI. Listing jobs throws if the CRD is missing.
     await client.list(jobResource, { namespace, limit: 1 });
     return {};
   });
@@ -84,7 +83,7 @@ interface Review extends KubeObject {
 
 const reviews = { group: 'authorization.k8s.io', version: 'v1', plural: 'selfsubjectaccessreviews' };
 
-/** Checks every permission with a SelfSubjectAccessReview, so that all missing ones are reported at startup. */
+/** Checks each permission with a SelfSubjectAccessReview, so that startup reports all missing permissions at once. */
 async function permissionProblem({ client, namespace, leaseNamespace }: PreflightOptions): Promise<string[]> {
   const needed = permissions.filter(
     ({ scope }) => scope === 'jobs' || (scope === 'lease' && leaseNamespace !== undefined),

@@ -1,8 +1,8 @@
 import type { Logger } from 'pino';
 
 /**
- * Problems that block the operator, keyed by source. Each is logged once when it appears and once when it is resolved,
- * regardless of retries. /readyz lists the current ones.
+ * Tracks the problems that block the operator, keyed by the component that reports them. A problem is logged once when
+ * it appears and once when it is resolved, regardless of retries. /readyz lists the current problems.
  */
 export class Problems {
   readonly #log: Log;
@@ -16,7 +16,6 @@ export class Problems {
     return [...new Set(this.#messages.values())];
   }
 
-  /** Sets the problem of a source, or clears it if `message` is undefined. */
   set(source: string, message: string | undefined): void {
     const before = this.#messages.get(source);
     if (message === before) return;

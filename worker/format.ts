@@ -28,7 +28,6 @@ export function digits(value: number): string {
   return value.toFixed(2);
 }
 
-/** Formats a throughput with at least three significant digits. */
 export const formatRate = (perSecond: number) => (perSecond < 1 ? perSecond.toPrecision(3) : digits(perSecond));
 
 /** Formats validation metrics: `loss 0.0712, accuracy 97.8 %`. */
@@ -38,24 +37,21 @@ export function formatMetrics(metrics: Readonly<Record<string, number>>): string
     .join(', ');
 }
 
-/** Whether a metric is an accuracy in [0, 1], such as `accuracy` or `top5Accuracy`. */
 export function isAccuracy(metric: string): boolean {
   return /accuracy$/i.test(metric);
 }
 
-/** Formats a metric with three significant digits, or an accuracy as a percentage. */
 export function formatMetric(name: string, value: number): string {
   return isAccuracy(name) ? formatPercent(value) : String(Number(value.toPrecision(3)));
 }
 
-/** Formats a fraction as a percentage: 0.9787 → `97.9 %`. */
 export function formatPercent(share: number): string {
   return `${(share * 100).toFixed(1)} %`;
 }
 
 const maxListedRanks = 8;
 
-/** 'rank 3', 'ranks 0, 2', or 'ranks 0, 1, 2, 3, 4, 5, 6, 7 and 120 more'. */
+/** Formats a list of ranks: 'rank 3', 'ranks 0, 2', or 'ranks 0, 1, 2, 3, 4, 5, 6, 7 and 120 more'. */
 export function rankNames(ranks: readonly number[]): string {
   const rest = ranks.length > maxListedRanks ? ` and ${ranks.length - maxListedRanks} more` : '';
   return `${ranks.length === 1 ? 'rank' : 'ranks'} ${ranks.slice(0, maxListedRanks).join(', ')}${rest}`;
@@ -73,11 +69,10 @@ export function formatValidation(result: {
 
 export const formatInteger = (value: number) => Math.round(value).toLocaleString('en-US');
 
-/** Three significant digits, as in `25 Gbit/s`. */
 export function formatBitRate(bitsPerSecond: number): string {
   const [unit, prefix] = bitsPerSecond < 1e9 ? [1e6, 'M'] : [1e9, 'G'];
   return `${Number((bitsPerSecond / unit).toPrecision(3))} ${prefix}bit/s`;
 }
 
-/** Quotes text from data or a model. Also replaces the C1 controls, which JSON keeps and a terminal may obey. */
+/** Quotes untrusted text. JSON does not escape C1 control characters, so they are replaced to protect terminals. */
 export const quoted = (text: string) => JSON.stringify(text).replaceAll(/\p{Cc}/gu, '\ufffd');

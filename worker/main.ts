@@ -20,7 +20,7 @@ import { launchRanks } from './rank/processes/launcher.ts';
 import { bindToNumaNode } from './rank/processes/numa.ts';
 import { exitCode, finished, terminationOf, terminationText } from './rank/termination.ts';
 
-/** Fallback for an invalid configuration, so that environment errors can be reported at the same time. */
+/** Replaces an invalid configuration, so that the environment can still be checked and all errors reported together. */
 const fallbackConfig = { device: 'cpu', training: { precision: 'Float32' }, communication: {} } as const;
 
 sizeLibuvPool(process.env, availableParallelism());
@@ -44,7 +44,7 @@ const log = pino(
   pino.destination({ fd: 1, sync: true }),
 );
 
-/** Shutdown usually takes well under a second. The worker exits after this timeout regardless. */
+/** The worker exits after this time even if its cleanup has not finished. Cleanup usually takes under a second. */
 const shutdownTimeoutMs = 3000;
 const stopping = new AbortController();
 
@@ -54,7 +54,7 @@ process.on('SIGTERM', () => {
   stopping.abort();
 });
 process.on('SIGINT', () => {
-  // Ctrl-C reaches the whole process group. Under a kubelet, only the kubelet may terminate the pod.
+  // Ctrl-C reaches the whole process group. If a parent such as the local kubelet manages this process, ignore it.
   if (!environment.parentOnStdin) stopping.abort();
 });
 if (environment.parentOnStdin) {
@@ -82,7 +82,7 @@ if (process.env[standbyVariable] !== undefined) {
   const { engine, settings, reason, warnings } = choice;
   const where = `${settings.device}, ${settings.precision}`;
   log.info(`rank ${rank} of ${parsed.config.worldSize}, engine ${engine}: ${reason} (${where})`);
-  // TensorFlow would use TF32 by default. Only the main thread can set variables that native libraries see.
+  // Turn off TensorFlow's TF32 here, because native libraries see only environment variables set by the main thread.
   if (engine === 'node') process.env['NVIDIA_TF32_OVERRIDE'] ??= '0';
   if (parsed.ignored.length > 0) {
     log.warn(
@@ -113,10 +113,9 @@ if (process.env[standbyVariable] !== undefined) {
   terminate(termination);
 }
 
-/** Writes the termination message and exits. Defaults to success. */
 function terminate(termination: Termination = finished): never {
   if (termination !== finished) log.error(termination.message);
-  // Redact before the message is shortened, which could leave half of a secret.
+  // Redact secrets first. `terminationText` shortens the message, and half of a secret would not be recognized.
   const message = redactor.text(termination.message);
   const text = terminationText({ ...termination, message }, rank, redactor.value(attempts?.lastReport));
   exit(text, termination === finished ? 0 : exitCode(termination));
@@ -133,14 +132,13 @@ function exit(message: string, code: number): never {
   exitProcess(code);
 }
 
-/** Exits. process.exit would wait forever for a libuv thread on a hanging volume, so execve then kills the threads. */
+/** Exits the process. If file I/O hangs, process.exit would wait forever, so execve is used to kill the I/O threads. */
 function exitProcess(code: number): never {
   if (process.getActiveResourcesInfo().some((name) => /^(FSReq|CloseReq)/.test(name)))
     process.once('exit', () => process.execve?.(process.execPath, ['node', '-e', `process.exit(${code})`], {}));
   process.exit(code);
 }
 
-/** Exits when the parent process dies, since nothing else would terminate this worker. */
 function orphaned(): never {
   exitProcess(1);
 }

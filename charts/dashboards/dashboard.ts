@@ -43,7 +43,7 @@ export function queryVariable(
     .label(label)
     .datasource(datasource)
     .query(query)
-    // Keeps deleted jobs selectable in an earlier time range.
+    // Reload the options when the time range changes, so that a deleted job can be selected for the time when it ran.
     .refresh(dashboard.VariableRefresh.OnTimeRangeChanged)
     .sort(dashboard.VariableSort.AlphabeticalAsc);
   if (!multi) return variable;

@@ -4,7 +4,6 @@ import { barGaugePanel, statPanel, tablePanel, timeSeriesPanel } from './panels.
 
 const selector = 'namespace=~"$namespace"';
 
-/** Each phase has the same colour in every panel. */
 const phaseColors = {
   Pending: 'yellow',
   Waiting: 'purple',

@@ -4,7 +4,7 @@ import { datasource, statPanel, tablePanel, timeSeriesPanel } from './panels.ts'
 
 const selector = 'namespace="$namespace", job_name="$job"';
 
-/** Mean seconds per step spent in `part`, across all workers. Has no value while no steps complete. */
+/** Query for the mean seconds per step of the metric `part`, over all workers. Empty while no steps complete. */
 const perStep = (part: string) =>
   `sum(rate(${part}_sum{${selector}}[$__rate_interval])) / (sum(rate(hayate_step_seconds_count{${selector}}[$__rate_interval])) > 0)`;
 
@@ -30,7 +30,6 @@ const resizes = new AnnotationQueryBuilder()
   .titleFormat('Resized')
   .textFormat('From {{from}} to {{to}} workers.');
 
-/** Dashboard of a single job, for its owner. */
 export function job(): DashboardBuilder {
   const dashboard = emptyDashboard(
     'job',

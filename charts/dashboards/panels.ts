@@ -13,16 +13,15 @@ interface Panel {
   title: string;
   /** Explains the metric, its healthy range, and the action to take outside that range. */
   description: string;
-  /** Legend → PromQL. A legend may name labels: `rank {{rank}}`. */
+  /** Maps each legend to its PromQL query. A legend may refer to labels, as in `rank {{rank}}`. */
   queries: Readonly<Record<string, string>>;
   /** Width in grid columns, out of 24. */
   width: number;
   /** Name of a Grafana unit: `s`, `bytes`, `percentunit`. */
   unit?: string;
   decimals?: number;
-  /** Text to show when there is no value. */
   noValue?: string;
-  /** Legend → colour, for series that have the same colour in every panel. */
+  /** Maps a legend to a fixed colour, for series that have the same colour in every panel. */
   colors?: Readonly<Record<string, string>>;
   /** Warning (orange) and critical (red) thresholds. */
   warnAt?: readonly [orange: number, red?: number];
@@ -78,8 +77,8 @@ interface ValueMapping {
 
 /**
  * A stat panel with one value per series.
- * @param panel.mappings value → text to show instead
- * @param panel.legendOnly shows the legend instead of the value, which is always 1
+ * @param panel.mappings maps a value to the text that is shown in its place
+ * @param panel.legendOnly shows the legend instead of the value, for metrics whose value is always 1
  * @param panel.last shows the last value in the time range, since terminated workers have no current value
  */
 export function statPanel(
@@ -131,15 +130,13 @@ export function barGaugePanel(panel: Panel): bargauge.PanelBuilder {
 }
 
 interface Column {
-  /** Field of Grafana's table: a label, or `Value #A` of the first query. */
+  /** The field's name in Grafana: a Prometheus label, or `Value #A` for the value of the first query. */
   field: string;
   name: string;
   unit?: string;
-  /** Link that opens when a cell is clicked. */
   link?: { title: string; url: string };
 }
 
-/** A table panel that combines the query results using `transformations`. */
 export function tablePanel(
   panel: Panel & {
     columns: readonly Column[];

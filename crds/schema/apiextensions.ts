@@ -45,7 +45,6 @@ export interface ScalePaths {
   labelSelectorPath?: string;
 }
 
-/** One version of a custom resource. */
 export interface CrdVersion {
   name: string;
   served: boolean;

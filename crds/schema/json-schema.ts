@@ -18,7 +18,7 @@ export function manifestSchema(): object {
   };
 }
 
-/** Rejects unknown fields, like kubectl's strict validation. */
+/** Converts a CRD schema to a JSON Schema that rejects unknown fields, as kubectl's strict validation does. */
 function fromStructural(schema: StructuralSchema): object {
   const { properties, items, additionalProperties, format: _, ...rest } = schema;
   return {

@@ -49,8 +49,8 @@ export const objectMeta: StructuralSchema = {
 };
 
 /**
- * Returns a copy of `value` without the fields unknown to `schema`, and appends their paths, such as `spec.a[0].b`, to
- * `unknown`. Known children of an object that preserves unknown fields are still pruned.
+ * Returns a copy of `value` without the fields that `schema` does not declare. The paths of the removed fields, such as
+ * `spec.a[0].b`, are appended to `unknown`. Declared fields are pruned even if their parent preserves unknown fields.
  */
 export function pruneFields(schema: StructuralSchema, value: unknown, path: string, unknown: string[]): unknown {
   if (Array.isArray(value)) {
@@ -69,7 +69,6 @@ export function pruneFields(schema: StructuralSchema, value: unknown, path: stri
   return Object.fromEntries(kept);
 }
 
-/** Schema of a field; undefined if there is no such field. */
 export function fieldSchema(schema: StructuralSchema, name: string): StructuralSchema | 'anything' | undefined {
   const declared = Object.hasOwn(schema.properties ?? {}, name) ? schema.properties?.[name] : undefined;
   if (declared !== undefined) return declared;

@@ -13,12 +13,12 @@ const understood = new Set([...copied, 'properties', 'items', 'additionalPropert
 
 /**
  * Converts a zod schema to a structural OpenAPI schema, as required by apiextensions.k8s.io/v1.
- * @throws if the result cannot express a zod check, since the API server would then admit invalid objects. The error
- *   lists every such path.
+ * @throws if a zod check has no OpenAPI equivalent, since the API server would then admit invalid objects. The error
+ *   lists the paths of all affected fields.
  */
 export function toStructural(schema: z.ZodType): StructuralSchema {
   const problems: string[] = [];
-  /** Paths of refinements that have no CEL rule so far. */
+  /** The paths of fields that have a zod refinement. A path is removed when its CEL rule is found. */
   const refined = new Set<string>();
   const raw = z.toJSONSchema(schema, {
     target: 'openapi-3.0',

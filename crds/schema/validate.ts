@@ -6,10 +6,7 @@ import type { StructuralSchema } from './apiextensions.ts';
 import { fieldSchema, objectMeta, pruneFields, withoutNulls } from './prune.ts';
 import { toStructural } from './structural.ts';
 
-/**
- * A validation error. `field` is a path such as `spec.workers.replicas`; `message` names the field and its allowed
- * values.
- */
+/** A validation error. `field` is a path such as `spec.workers.replicas`. `message` names the allowed values. */
 interface Problem {
   field: string;
   message: string;
@@ -57,7 +54,6 @@ export function validateTrainingJob(raw: unknown): Validated {
 
 const texts = z.record(z.string(), z.string().nullable()).nullish();
 
-/** The metadata fields that users set. The API server owns the rest. */
 const metadataFields = z.object({
   metadata: z.object({
     namespace: z.string().nullish(),

@@ -24,7 +24,7 @@ const integer = (min: number, max = Infinity) =>
     (value) => Number.isInteger(value) && value >= min && value <= max,
   );
 
-/** Commander would accept an empty string, or consume the next option as the value. */
+/** Parses a string option. Rejects '' and `--flag`, both of which Commander would accept as the option's value. */
 const string = (text: string) => (text === '' || text.startsWith('--') ? invalid('a value') : text);
 
 const gpuNames = gpuModels.map(({ name }) => name).join(', ');
@@ -264,7 +264,7 @@ export function helpTexts(): [string, string][] {
 
 type Commands = ReturnType<typeof defineCommands>;
 
-/** Commander infers the types of positional arguments, but not their names. */
+/** Derives the name of a command's positional argument from its type, because Commander infers only the type. */
 type NamedArgument<Args> = Args extends [string[]]
   ? { files: string[] }
   : Args extends [infer Value]
@@ -302,7 +302,7 @@ export function parseCommand(
     .exitOverride();
   const commands = defineCommands(program);
   const [first = 'help', topic = 'help'] = args;
-  // Commander suggests a command for `hayate strat`, but not for `hayate help strat`.
+  // Treat `hayate help strat` as `hayate strat`, so that Commander suggests a correction for the misspelled command.
   const topicArgs = Object.hasOwn(commands, topic) ? ['help', topic] : [topic];
   const helpArgs = topic === 'help' ? ['--help'] : topicArgs;
   try {

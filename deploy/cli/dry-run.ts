@@ -13,7 +13,7 @@ import { CommandError } from './command-error.ts';
 import type { Configuration, Manifest } from './manifest.ts';
 import { plainScreen, terminalScreen } from './progress/screen.ts';
 
-/** A program function that runs longer than this gets a warning. */
+/** The CLI prints a warning if a function of the user's program runs longer than this. */
 const warnAfterMs = 4000;
 
 /** Dry-runs a job with the environment variables and program files of its pod. Errors name the manifest file. */
@@ -64,8 +64,8 @@ export async function dryRunAtSize<Task extends DryRunTask>(
 }
 
 /**
- * Shows the activity and the elapsed time: from 2 s on in a terminal, and otherwise every 10 s.
- * @param logged the activities that are worth a line in a log
+ * Shows what the dry run is doing. A terminal is updated every second after the first 2 s, and a log every 10 s.
+ * @param logged matches the activities to print when stderr is not a terminal
  */
 function showProgress(name: string, logged: RegExp) {
   const stream = process.stderr;
@@ -89,7 +89,7 @@ function showProgress(name: string, logged: RegExp) {
   };
 }
 
-/** Writes a program from one of the manifests' ConfigMaps to a temporary directory, like a kubelet. */
+/** If the job's program is in a ConfigMap of the manifests, writes the program's files to a temporary directory. */
 function unpackProgram(job: Manifest, configuration: readonly Configuration[]) {
   const { configMap } = job.object.spec.training.program;
   const values = configMap && valuesOf(configuration).get(sourceKey({ kind: 'ConfigMap', name: configMap.name }));
@@ -115,7 +115,6 @@ function variablesOf(job: Manifest, configuration: readonly Configuration[]): Re
   return Object.fromEntries(Object.entries(variables).filter(([name, value]) => !isOnlyInCluster(name, value)));
 }
 
-/** Whether a variable works only in the cluster: a proxy, or a CA file that this machine does not have. */
 function isOnlyInCluster(name: string, value: string): boolean {
   return /^(https?|no)_proxy$/i.test(name) || (/_CA_BUNDLE$|^SSL_CERT_FILE$/.test(name) && !existsSync(value));
 }

@@ -8,7 +8,6 @@ export function formatRoundedSeconds(seconds: number): string {
   return rounded < 60 ? `${rounded} s` : formatSeconds(rounded);
 }
 
-/** `1 worker`, `4 workers`. */
 export function count(n: number, word: string): string {
   return `${n} ${word}${n === 1 ? '' : 's'}`;
 }
@@ -21,8 +20,8 @@ export function displayPath(path: string, cwd: string): string {
 }
 
 /**
- * Formats the log tail of a failed worker. If the worker logged an error, the job's report already shows it. The tail
- * then has only the program's own output, and none for worker 0, whose output was streamed.
+ * Formats the last log lines of a failed worker. If the worker logged an error, the job's report shows that error, so
+ * only the training program's output is kept. Worker 0's output is omitted too, as it was streamed live.
  */
 export function logTail(pod: string, lines: readonly string[], path?: string): string[] {
   if (lines.length === 0) return [];
@@ -46,7 +45,7 @@ export function table(rows: readonly (readonly string[])[]): string[] {
   });
 }
 
-/** A Kubernetes quantity, rounded up to a multiple of 256 MiB, and above 8 GiB to whole GiB. */
+/** Formats bytes as a Kubernetes quantity. Rounds up to a multiple of 256 MiB, or of 1 GiB for sizes above 8 GiB. */
 export function memoryRequest(bytes: number): string {
   const stepMebibytes = bytes > 8 * 2 ** 30 ? 1024 : 256;
   const mebibytes = stepMebibytes * Math.ceil(bytes / 2 ** 20 / stepMebibytes);

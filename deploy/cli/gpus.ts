@@ -5,12 +5,11 @@ import { allocateGpus, type OfferedGpus, type VisibleGpus, visibleGpus } from '@
 import { CommandError } from './command-error.ts';
 import type { Manifest } from './manifest.ts';
 
-/** Offers the GPUs of this machine that CUDA_VISIBLE_DEVICES permits. */
+/** Lists the GPUs that the local cluster may give to pods. Only GPUs that CUDA_VISIBLE_DEVICES permits are listed. */
 export async function machineGpus(jobs: readonly Manifest[], env: NodeJS.ProcessEnv): Promise<OfferedGpus> {
   return offerGpus(jobs, await visibleGpus(env), env);
 }
 
-/** Allocates the GPUs for the largest job. */
 export function offerGpus(jobs: readonly Manifest[], devices: VisibleGpus, env: NodeJS.ProcessEnv): OfferedGpus {
   const ranks = Math.max(0, ...jobs.map(workersOf).filter(requestsGpus).map(worldSizeOf));
   return allocateGpus(ranks, devices, env);
@@ -19,7 +18,7 @@ export function offerGpus(jobs: readonly Manifest[], devices: VisibleGpus, env: 
 const workersOf = ({ object }: Manifest) => trainingJobSpec.parse(object.spec).workers;
 const requestsGpus = (workers: TrainingJobSpec['workers']) => acceleratorOf(workers) === gpuResource;
 
-/** @throws CommandError that lists every job with resource claims or with more ranks than this machine has GPUs */
+/** @throws CommandError if a job uses resource claims, or needs more GPUs than this machine has */
 export function requireGpus(jobs: readonly Manifest[], gpus: readonly string[]): void {
   const problems = jobs.flatMap((job) => {
     const workers = workersOf(job);

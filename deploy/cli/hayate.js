@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-// Plain JavaScript, so that any Node version can run it. The rest needs Node 24, which npm installs as a dependency.
+// This file is plain JavaScript, so that any Node version can run it. main.ts needs Node 24, which npm installs.
 import { spawn } from 'node:child_process';
 import { readFileSync, readlinkSync } from 'node:fs';
 import nodeModule, { createRequire } from 'node:module';
@@ -9,10 +9,10 @@ import { fileURLToPath } from 'node:url';
 
 const main = fileURLToPath(new URL('main.ts', import.meta.url));
 
-// Read by launcher.ts: the command exits when its launcher does.
+// The PIDs of the processes that launched this command, such as npm. If one exits, launcher.ts ends the command.
 const launchers = launchersOf(process.pid);
 
-// Halves the time that this process, its workers and their threads need to load their modules.
+// Node's compile cache halves the time that this process and its workers need to load their modules.
 const cacheHome = process.env.XDG_CACHE_HOME || (process.env.HOME ? join(process.env.HOME, '.cache') : '/var/cache');
 process.env.NODE_COMPILE_CACHE ??= join(cacheHome, 'hayate', 'modules');
 
@@ -53,8 +53,8 @@ function installedNode() {
 }
 
 /**
- * Returns the PIDs of the package manager (npm, yarn or pnpm) that started this process and of the shells in between,
- * nearest first. Empty without /proc, or if the process was detached on purpose. A detached process has a new process
+ * Returns the PIDs of the shells and the package manager (npm, yarn or pnpm) that started this process, nearest first.
+ * Returns no PIDs if /proc is missing or the process is detached. A process counts as detached if it has a new process
  * group (setsid, an interactive shell) or reads stdin from /dev/null (`&` in a script).
  */
 function launchersOf(pid) {
@@ -77,7 +77,7 @@ function launchersOf(pid) {
 function processOf(pid) {
   const stat = readFileSync(`/proc/${pid}/stat`, 'utf8');
   const [, parent, group] = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
-  // npm sets its process title to `npm exec hayate …`; others appear as `node /usr/bin/yarn …`.
+  // npm sets its process title to `npm exec hayate …`. yarn and pnpm appear as `node /usr/bin/yarn …`.
   const words = readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0').slice(0, 2);
   const isPackageManager = words.some((word) =>
     /^(npm|pnpm|yarn)( |$)|\/(npm|npx|pnpm|yarn)(-cli)?(\.c?js)?$/.test(word),

@@ -7,7 +7,7 @@ import type { Terminal } from './output.ts';
 
 const root = path.resolve(import.meta.dirname, '../..');
 
-/** Only for type checking: Node runs the program by stripping its types. */
+/** The new project's tsconfig.json options. They serve only type checking, since Node runs TypeScript directly. */
 const compilerOptions = {
   target: 'es2024',
   lib: ['esnext'],
@@ -52,7 +52,7 @@ export function init(project: string, terminal: Pick<Terminal, 'write' | 'cwd'>)
   return 0;
 }
 
-/** An RFC 1035 label that leaves room for the suffixes of pod names. */
+/** Derives a job name from a directory name. The result is an RFC 1035 label, short enough to add pod name suffixes. */
 function jobName(directory: string): string {
   const words = directory
     .toLowerCase()

@@ -1,4 +1,4 @@
-/** Signals within this interval count as one Ctrl-C: the terminal, npm and hayate.js each forward it. */
+/** Signals within this interval count as one Ctrl-C, because the terminal, npm and hayate.js each send a signal. */
 const debounceMs = 500;
 
 export type Interrupt = 'SIGINT' | 'SIGTERM' | 'SIGHUP';

@@ -4,9 +4,9 @@ import { parentOf } from './run-directory.ts';
 const pollMs = 500;
 
 /**
- * Calls `onGone` once when a process that launched this command exits. A launcher such as npm cannot forward SIGKILL,
- * so it must be polled.
- * @param launchers PIDs found by hayate.js, nearest first
+ * Calls `onGone` once if a launcher exits. A launcher is a process that started this command, such as npm. Launchers
+ * are polled, because a launcher that receives SIGKILL cannot forward the signal.
+ * @param launchers the PIDs that hayate.js found, starting with the parent of this process
  * @returns a function that stops watching
  */
 export function watchLaunchers(launchers: readonly number[], onGone: () => void): () => void {
@@ -14,7 +14,7 @@ export function watchLaunchers(launchers: readonly number[], onGone: () => void)
   const timer = setInterval(() => {
     // Check the parent chain, not just the PIDs: orphans are reparented, and PIDs can be reused.
     const isIntact = launchers.every((pid, i) => (i === 0 ? process.ppid : parentOf(launchers[i - 1] ?? 0)) === pid);
-    // Act only after two failed checks, so that a signal sent to both the launcher and this process is handled first.
+    // Act only after two failed checks. If this process got the same signal as the launcher, its handler runs first.
     missed = isIntact ? 0 : missed + 1;
     if (missed < 2) return;
     clearInterval(timer);
@@ -25,8 +25,9 @@ export function watchLaunchers(launchers: readonly number[], onGone: () => void)
 }
 
 /**
- * Whether `nohup` started this process. Node resets the SIGHUP disposition, so this checks two other signs. Most shells
- * set the variable `_` to the command's path. And nohup redirects stdin from a terminal to a write-only /dev/null.
+ * Whether `nohup` started this process. Node resets signal dispositions, so an ignored SIGHUP cannot be detected.
+ * Instead, this function checks `$_`, which most shells set to the command's path. It also checks whether stdin is a
+ * write-only /dev/null, which nohup substitutes for a terminal.
  */
 export function isUnderNohup(env: NodeJS.ProcessEnv): boolean {
   if (env['_']?.endsWith('/nohup') === true) return true;

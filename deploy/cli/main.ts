@@ -22,7 +22,7 @@ import { adapterProblems, inDependencyOrder, orderProblems, storageWarnings } fr
 import type { TrainRequest } from './train.ts';
 
 const interruptedStatus = 130;
-/** How long a command may take to stop its processes after its launcher is gone. */
+/** How long a command may take to stop its child processes after the launcher (npx or hayate.js) has exited. */
 const launcherGraceMs = 10_000;
 
 /**
@@ -45,7 +45,7 @@ async function execute(command: ParsedCommand, terminal: Terminal, signal: Abort
         : trainLocally({ ...command, ...read, args: process.argv.slice(2) }, terminal, signal);
     }
     case 'submit': {
-      // A program may exist only in the workers' image.
+      // Do not require the program's file, which may exist only in the worker image.
       const read = readJobs(command, terminal, () => true);
       return read === undefined
         ? 2
@@ -54,7 +54,7 @@ async function execute(command: ParsedCommand, terminal: Terminal, signal: Abort
     case 'up':
       return (await import('./up.ts')).up(command, terminal, signal, await gpusFor([]));
     case 'validate': {
-      // A program may exist only in the worker image, so a missing module is not a manifest error.
+      // Do not require the program's file, which may exist only in the worker image.
       const read = readJobs(command, terminal, () => true);
       return read === undefined ? 2 : (await import('./validate.ts')).validate(read, terminal, signal);
     }
@@ -126,7 +126,7 @@ function messageOf(error: unknown, command: ParsedCommand): string {
   const { code, message, path, stack } = error as NodeJS.ErrnoException;
   if (error instanceof CommandError || code === undefined)
     return (code === undefined ? stack : message) ?? String(error);
-  // A write error may not include a path. The CLI writes only to the run directory, so that disk must be the full one.
+  // Report a full disk. If the error has no path, name the run directory, since the CLI writes nowhere else.
   if (code === 'ENOSPC' || code === 'EDQUOT') return diskProblem(path ?? directoryOf(command), error as Error);
   return message;
 }
@@ -136,8 +136,8 @@ function directoryOf(command: ParsedCommand): string {
 }
 
 /**
- * Returns a controller that aborts on a signal or when the launcher (npx or hayate.js) exits. Under nohup, SIGHUP is
- * ignored and stops the launcher watch, so the command outlives its terminal.
+ * Returns a controller that aborts on a signal or when the launcher (npx or hayate.js) exits. Under nohup, SIGHUP does
+ * not abort the command. It only stops the polling of the launcher, so that the command outlives its terminal.
  */
 function abortOnSignalOrLauncherExit(forceExit: () => void): AbortController {
   const staysUp = isUnderNohup(process.env);

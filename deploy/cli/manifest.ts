@@ -20,15 +20,15 @@ export interface ManifestProblem {
   message: string;
 }
 
-/** A job as written, without defaults. `name` is for messages: metadata.name, or generateName followed by `…`. */
+/** A job from a manifest, without defaults. `name` is a display name: metadata.name, or generateName plus `…`. */
 export interface Manifest {
   file: string;
   namespace: string;
   name: string;
   object: TrainingJob;
-  /** The program's module or architecture as written, if it is relative. `object` has the absolute path. */
+  /** The program's `module` or `architecture` path, if the manifest has a relative path. In `object` it is absolute. */
   relativeModule?: string;
-  /** Parameters of a built-in program that were paths relative to the manifest. */
+  /** Names of the built-in program's parameters whose values were relative paths in the manifest. */
   localPaths?: readonly string[];
 }
 
@@ -41,7 +41,7 @@ export interface ManifestFile {
 export interface Configuration extends KubeObject {
   kind: 'ConfigMap' | 'Secret';
   data?: Record<string, string>;
-  /** Plain-text values. Secrets only, since their `data` is base64-encoded. */
+  /** Plain-text values. Only a Secret has this field, because a Secret's `data` is base64-encoded. */
   stringData?: Record<string, string>;
 }
 
@@ -50,7 +50,7 @@ export interface Manifests {
   configuration: Configuration[];
 }
 
-/** Reads all objects of YAML or JSON files, overrides fields of each job, and collects every problem of every file. */
+/** Reads all objects from YAML or JSON files and applies `overrides` to each job. Collects all problems it finds. */
 export function readManifests(
   files: readonly ManifestFile[],
   exists: (path: string) => boolean,
@@ -101,7 +101,6 @@ type FieldProblem = Pick<ManifestProblem, 'message'> & { field: string };
 
 const withoutJob = (file: string): ManifestProblem => ({ file, message: `contains no ${resource.kind}` });
 
-/** Reports a duplicate job name within a namespace. */
 function duplicateProblems(read: Manifest | Configuration, jobs: readonly Manifest[]): FieldProblem[] {
   if (!('file' in read) || read.name.endsWith(generated)) return [];
   const duplicate = jobs.find((job) => job.name === read.name && job.namespace === read.namespace);
@@ -161,7 +160,7 @@ function resolveParameters(
 ): string[] {
   if (program?.builtin === undefined) return [];
   const relative = new Set<string>();
-  // A data source is a path or an object with a `path`, and may be in a list.
+  // A dataset parameter can be a path, an object with a `path`, or a list of paths and objects.
   const resolved = (key: string, value: unknown): unknown => {
     if (Array.isArray(value))
       return /^(data|validationData)$/.test(key) ? value.map((each) => resolved(key, each)) : value;
@@ -177,7 +176,7 @@ function resolveParameters(
 
 /** Displayed in place of the random suffix that the API server appends to metadata.generateName. */
 const generated = '…';
-/** As long as the random suffix of generateName, so that the length of the full name can be validated. */
+/** Stands in for generateName's random 5-character suffix, so that the length of the full name can be validated. */
 const suffixPlaceholder = 'xxxxx';
 
 /** Finds errors that the API server would report for the job or for its future pods. */
@@ -203,7 +202,7 @@ function checkJob(raw: unknown): { object: TrainingJob; name: string } | { probl
   return problems.length > 0 ? { problems } : { object, name: isGenerated ? generateName + generated : name };
 }
 
-/** `hayate run` creates the job's namespace, so the name must be valid. */
+/** Checks that `namespace` is a valid name, because `hayate run` creates the job's namespace. */
 function namespaceProblems(namespace: unknown): FieldProblem[] {
   if (typeof namespace !== 'string' || /^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$/.test(namespace)) return [];
   const message = `is ${JSON.stringify(namespace)}; a namespace has at most 63 lower case letters, digits and dashes`;
@@ -234,7 +233,6 @@ function readConfiguration(raw: Configuration): Configuration | { problems: Fiel
   return problems.length > 0 ? { problems } : raw;
 }
 
-/** Lists the ConfigMaps and Secrets that a job requires but `configuration` does not contain. */
 export function missingConfiguration(job: Manifest, configuration: readonly Configuration[]): string[] {
   const known = new Set(
     configuration

@@ -17,7 +17,6 @@ export interface Output {
   end(lines: readonly string[], interrupted: boolean): void;
 }
 
-/** The IO of a command: streams, clock and terminal size. */
 export interface Terminal {
   write(text: string): void;
   writeError(text: string): void;

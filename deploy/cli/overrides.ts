@@ -34,7 +34,7 @@ function fieldOf({ path }: Pick<Override, 'path'>): string {
   return parts.join('').replace(/^\./, '');
 }
 
-/** Whether the override sets `field`. If its path adds an object to `original`, all fields of that object count. */
+/** Whether the override sets `field`. If it adds an object that `original` lacks, every field of that object counts. */
 export function isSetBy({ path }: Override, field: string, original: unknown): boolean {
   let found = original;
   const added = path.findIndex((key) => {
@@ -45,7 +45,7 @@ export function isSetBy({ path }: Override, field: string, original: unknown): b
   return field === root || field.startsWith(`${root}.`) || field.startsWith(`${root}[`);
 }
 
-/** Says why the override's path cannot be set in `object`, such as an index into a map. Undefined if it can be set. */
+/** Returns why the path cannot be set in `object`, for example because it indexes a map. Undefined if it can be set. */
 export function pathProblem(object: unknown, { path }: Override): string | undefined {
   let found = object;
   for (const [at, key] of path.entries()) {
@@ -63,7 +63,7 @@ export function pathProblem(object: unknown, { path }: Override): string | undef
   return undefined;
 }
 
-/** Returns a copy with the value set, and creates the objects on its path. */
+/** Returns a copy of `object` with the override applied. Missing objects along the path are created. */
 export function withOverride(object: unknown, { path: [key, ...path], value }: Override): unknown {
   if (key === undefined) return value;
   const isRemoved = path.length === 0 && value === null;

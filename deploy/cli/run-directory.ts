@@ -14,7 +14,6 @@ import { diskProblem } from '@hayate/local/kubelet/logs/logs.ts';
 import { destination, type Logger, pino } from 'pino';
 import { CommandError } from './command-error.ts';
 
-/** A directory that is locked for one cluster until `release`. */
 export interface LockedDirectory {
   path: string;
   release(): void;
@@ -43,7 +42,6 @@ export function lockDirectory(path: string, pid: number): LockedDirectory {
   return { path: real, release: () => rmSync(lock, { force: true }) };
 }
 
-/** PID of the live process that holds the directory's lock, if any. */
 function holderOf(path: string): number | undefined {
   const [id, start = ''] = readOptional(join(path, lockFile)).trim().split(' ');
   const pid = Number(id);
@@ -58,7 +56,7 @@ function isRunning(pid: number): boolean {
   }
 }
 
-/** Start time in ticks since boot, which detects a reused process id. Empty without /proc or if the process ended. */
+/** Returns a process's start time in ticks since boot, or '' if unavailable. It is used to detect a reused PID. */
 function startOf(pid: number): string {
   return statOf(pid)[19] ?? '';
 }
@@ -74,12 +72,10 @@ function statOf(pid: number): string[] {
   return stat.slice(stat.lastIndexOf(')') + 2).split(' ');
 }
 
-/**
- * How many runs of `hayate start` are kept. Older ones are deleted, since the example can be trained again at any time.
- */
+/** How many runs of `hayate start` to keep. Older runs are deleted, since they only trained the example. */
 const keptRuns = 5;
 
-/** Creates and locks `<root>/runs/<kind>-<time>`. For `hayate start`, also deletes its oldest runs. */
+/** Creates and locks `<root>/runs/<kind>-<time>`. If `kind` is `start`, also deletes the oldest runs of that kind. */
 export function createRunDirectory(root: string, kind: 'start' | 'run', nowMs: number, pid: number): LockedDirectory {
   const runs = join(root, 'runs');
   const stamp = new Date(nowMs).toISOString().slice(0, 19).replace(/[-:]/g, '').replace('T', '-');
@@ -99,10 +95,7 @@ export function createRunDirectory(root: string, kind: 'start' | 'run', nowMs: n
 /** Path of the shared volume, relative to a run directory of `hayate run`. */
 export const sharedVolume = '../../volume';
 
-/**
- * Links the run's volume to one that all runs and `hayate up` share, so that later jobs can resume from its
- * checkpoints.
- */
+/** Links a run to the volume that all runs and `hayate up` share, so that later jobs can find its checkpoints. */
 function shareVolume(root: string, run: string): void {
   mkdirSync(join(root, 'volume'), { recursive: true });
   symlinkSync(sharedVolume, join(run, 'volume'));
@@ -116,16 +109,14 @@ function removeOldRuns(runs: string): void {
   for (const name of old) rmSync(join(runs, name), { recursive: true, force: true });
 }
 
-/**
- * Like mkdir -p. Node's recursive mkdir hangs if the file system rejects new directories with ENOENT, as /proc does.
- */
+/** Like mkdir -p. Node's recursive mkdir is not used, because it hangs if mkdir fails with ENOENT, as in /proc. */
 function createDirectory(path: string): void {
   if (statSync(path, { throwIfNoEntry: false })?.isDirectory() === true) return;
   createDirectory(dirname(path));
   try {
     mkdirSync(path);
   } catch (error) {
-    // Another process may have created it in the meantime.
+    // Another process may have created the directory in the meantime.
     if (!statSync(path, { throwIfNoEntry: false })?.isDirectory()) throw error;
   }
 }
@@ -138,7 +129,7 @@ function orUnwritable(path: string, write: () => void): void {
   }
 }
 
-/** Log of the API server, operator and kubelet. If the disk is full, lines are lost but the run continues. */
+/** Opens the log of the API server, operator and kubelet. Write errors, such as a full disk, are ignored. */
 export function fileLog(path: string): Logger {
   const file = destination({ dest: path, sync: true, mkdir: true });
   file.on('error', () => {});

@@ -5,7 +5,6 @@ import { type FinalReport, finalReport, terminationMessage } from '@hayate/crds/
 import { lastLines } from '@hayate/local/kubelet/logs/read-log.ts';
 import { runDirectory, workDirectory } from '@hayate/local/kubelet/pod-process.ts';
 
-/** Reads the final reports from a job's working directory, sorted by rank. */
 export function readReports(directory: string, jobUid: string): FinalReport[] {
   const path = join(workDirectory(runDirectory(directory), jobUid), 'reports');
   const reports: FinalReport[] = [];
@@ -26,7 +25,7 @@ export function readSavedStep(directory: string, jobUid: string): number | undef
   return steps.length === 0 ? undefined : Math.max(...steps);
 }
 
-/** Resolves symlinks in the model's path. On the shared volume, they will later lead to the next job of this name. */
+/** Resolves symlinks in the model's path, because a later job of the same name will point them at its own model. */
 function withRealModelPath(report: FinalReport): FinalReport {
   const { model } = report;
   return model !== undefined && existsSync(model) ? { ...report, model: realpathSync(model) } : report;
@@ -34,7 +33,6 @@ function withRealModelPath(report: FinalReport): FinalReport {
 
 const shownCharacters = 400;
 
-/** Returns the last lines of a pod's log and the path of the log file. */
 export function readLogTail(
   directory: string,
   namespace: string,

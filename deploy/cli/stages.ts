@@ -1,4 +1,4 @@
-/** What the CLI checks and assumes when the jobs of its manifests depend on each other. */
+/** Checks and orders jobs that depend on each other, such as the stages of a fine-tuning pipeline. */
 import { dependencyNames, dependencyPath } from '@hayate/crds/depends-on.ts';
 import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { CommandError } from './command-error.ts';
@@ -7,7 +7,7 @@ import type { Manifest, ManifestProblem } from './manifest.ts';
 const find = (jobs: readonly Manifest[], namespace: string, name: string) =>
   jobs.find((job) => job.namespace === namespace && job.name === name);
 
-/** The other jobs among `jobs` that a parameter of `job` names as `job:NAME`. */
+/** Finds the parameters of `job` that have the value `job:NAME`, and pairs each parameter with the job NAME. */
 function earlierStages(job: Manifest, jobs: readonly Manifest[]): { parameter: string; earlier: Manifest }[] {
   return Object.entries(job.object.spec.training.parameters ?? {}).flatMap(([parameter, value]) => {
     const earlier = jobs.find(({ namespace, name }) => namespace === job.namespace && value === `job:${name}`);
@@ -16,8 +16,8 @@ function earlierStages(job: Manifest, jobs: readonly Manifest[]): { parameter: s
 }
 
 /**
- * Finds cycles, and jobs that do not wait for the job whose model they start from. Such a job would fail, or would
- * start from the model of an older job of that name.
+ * Finds dependency cycles, and jobs that use another job's model (`job:NAME`) without waiting for NAME to finish.
+ * Without waiting, a job would fail, or would load a stale model from a previous run of NAME.
  */
 export function orderProblems(jobs: readonly Manifest[]): ManifestProblem[] {
   return jobs.flatMap((job) => {
@@ -61,7 +61,7 @@ export function adapterProblems(jobs: readonly Manifest[]): ManifestProblem[] {
 }
 
 /**
- * Sorts each job after its dependencies. A job that is created before its dependencies reports them as missing.
+ * Sorts each job after its dependencies. If a job were created first, it would report its dependencies as missing.
  * @param jobs must have no {@link orderProblems}
  */
 export function inDependencyOrder(jobs: readonly Manifest[]): Manifest[] {
@@ -75,7 +75,7 @@ export function inDependencyOrder(jobs: readonly Manifest[]): Manifest[] {
   return [...ordered];
 }
 
-/** Warns if a job uses an earlier job's model but different checkpoint storage. The job would not find that model. */
+/** Warns if a job uses an earlier job's model but different checkpoint storage, where it may not find the model. */
 export function storageWarnings(jobs: readonly Manifest[]): string[] {
   const checkpointOf = ({ object }: Manifest) => trainingJobSpec.parse(object.spec).checkpoint;
   const stages = jobs.flatMap((job) => earlierStages(job, jobs).map(({ earlier }) => ({ job, earlier })));
@@ -91,20 +91,20 @@ export function storageWarnings(jobs: readonly Manifest[]): string[] {
 
 /** The built-in programs that accept each other's models and parameters. */
 const languageModelPrograms = ['causal-lm', 'dpo'];
-/** The parameters that shape the model and the tokenizer of a stage's export. */
+/** The parameters that determine the architecture and the tokenizer of a job's exported model. */
 const modelParameters = ['revision', 'config', 'chatTemplate', 'addedTokens'];
 
 interface StandIn {
   job: Manifest;
   /** Tells the user which model replaces `job:NAME` in the dry run. Undefined if `job` is unchanged. */
   note?: string;
-  /** Whether the earlier job exports a whole model and not an adapter. The substitute may still be an adapter. */
+  /** Whether the earlier job exports a whole model. Even then, the model used in the dry run may be a LoRA adapter. */
   isWholeModel?: boolean;
 }
 
 /**
- * Lets a job with `model: job:NAME` be dry-run before the job NAME has run, by substituting the model that NAME starts
- * from. The substitute has the same architecture, tokenizer and adapter sizes.
+ * Prepares a job with `model: job:NAME` for a dry run. The job NAME has not trained yet, so its initial model is used
+ * instead of its result. Both models have the same architecture, tokenizer and adapter sizes.
  * @param jobs must have no {@link orderProblems}
  */
 export function withStandInModel(job: Manifest, jobs: readonly Manifest[]): StandIn {
@@ -126,7 +126,7 @@ export function withStandInModel(job: Manifest, jobs: readonly Manifest[]): Stan
   return { job: { ...job, object }, note, isWholeModel: !first['lora'] };
 }
 
-/** The job that `job` names in `model: job:NAME`, if it is among `jobs` and its program has compatible parameters. */
+/** For a job with `model: job:NAME`, returns the job NAME. Undefined unless the two jobs run compatible programs. */
 function stageOfModel(job: Manifest, jobs: readonly Manifest[]): Manifest | undefined {
   const { earlier } = earlierStages(job, jobs).find(({ parameter }) => parameter === 'model') ?? {};
   return earlier !== undefined && haveCompatiblePrograms(job, earlier) ? earlier : undefined;
@@ -139,9 +139,9 @@ function haveCompatiblePrograms(...jobs: [Manifest, Manifest]): boolean {
 }
 
 /**
- * Removes the dependencies that are not among `jobs` but have succeeded in an earlier run. Each local run starts with
- * an empty cluster, in which those jobs would never appear.
- * @throws CommandError that lists the absent dependencies that have not succeeded
+ * Removes a dependency from `spec.dependsOn` if it is not among `jobs` but has succeeded in an earlier local run. Each
+ * local run starts with an empty cluster, so a job would otherwise wait forever for that dependency.
+ * @throws CommandError if a dependency is not among `jobs` and has not succeeded
  */
 export function withoutEarlierRuns(
   jobs: readonly Manifest[],

@@ -36,7 +36,7 @@ export interface TrainRequest {
   json: boolean;
   /** Keep the cluster running after the jobs finish. */
   keep: boolean;
-  /** The arguments of `hayate run`, to print the command that resumes. */
+  /** The arguments of `hayate run`. After Ctrl-C, they are printed as part of the command to resume training. */
   args?: readonly string[];
 }
 
@@ -104,8 +104,8 @@ export async function train(
 }
 
 /**
- * Sets a long termination grace period unless the job has one, so that a large checkpoint can be saved after Ctrl-C.
- * Kubernetes' default of 30 s is not needed locally, where a second Ctrl-C ends the wait.
+ * If the job has no termination grace period, sets a long period, so that a large checkpoint can be saved after Ctrl-C.
+ * A long period does no harm locally, because a second Ctrl-C stops the workers at once.
  */
 function withTimeToSave(job: TrainingJob): TrainingJob {
   if (gracePeriodSecondsOf(job) !== undefined) return job;
@@ -120,7 +120,6 @@ const gracePeriodSecondsOf = ({ spec }: TrainingJob) => spec.workers.template?.s
 const savingMs = (training: readonly FollowedJob[]) =>
   1000 * Math.max(...training.map(({ job }) => Number(gracePeriodSecondsOf(job))));
 
-/** The lines that name the checkpoint of each interrupted job, and say how to resume from it. */
 function resumeLines(
   { args = [], jobs }: TrainRequest,
   run: string,
@@ -131,7 +130,7 @@ function resumeLines(
   const omission = succeeded.length === 0 ? '' : `, and leave out what has succeeded: ${succeeded.join(', ')}`;
   return training.flatMap((followed) => {
     const { metadata } = followed.job;
-    // Read the step from the termination log, since a job may have saved steps that polling never saw.
+    // Read the checkpoint's step from the termination log, because the last polled status may be out of date.
     const step = readSavedStep(run, metadata.uid);
     if (step === undefined) return hasTrained(followed) ? [`${metadata.name}: stopped without a checkpoint`] : [];
     const setting = `checkpoint.resumeFrom=${metadata.name}`;
@@ -151,7 +150,6 @@ function requireOwnJobs(jobs: readonly Manifest[]): void {
   );
 }
 
-/** Runs the jobs and appends each result to `results` as it finishes. */
 async function trainOn(
   cluster: Cluster,
   { jobs, configuration }: TrainRequest,
@@ -186,7 +184,6 @@ async function trainOn(
   });
 }
 
-/** Creates an object, and its namespace if that does not exist. */
 async function apply<T extends KubeObject>(cluster: Cluster, resource: Resource, object: T): Promise<T> {
   const { namespace = 'default' } = object.metadata;
   const created = { apiVersion: 'v1', kind: 'Namespace', metadata: { name: namespace } };
@@ -196,7 +193,6 @@ async function apply<T extends KubeObject>(cluster: Cluster, resource: Resource,
   return cluster.client.create<T>(resource, { ...object, metadata: { ...object.metadata, namespace } });
 }
 
-/** Log tail of the worker that failed first. */
 function failureTail({ state }: JobResult, directory: string): string[] {
   const pod = state.phase === 'Failed' ? lastRootCause(state.failures)?.pod : undefined;
   if (pod === undefined) return [];

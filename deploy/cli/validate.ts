@@ -23,7 +23,7 @@ export async function validate(
     const { job, note, isWholeModel } = withStandInModel(written, jobs);
     const notes = note === undefined ? [] : [note];
     const lacking = whyUnchecked(job, configuration);
-    // Try a built-in program even without its Secret: the files may be public, or this machine may have credentials.
+    // Dry-run a built-in program even if its Secret is missing: its data may be public, or local credentials may work.
     const isTried = lacking === undefined || job.object.spec.training.program.builtin !== undefined;
     const tried = isTried ? await dryRunJob(job, configuration, { kind: 'validate' }, signal) : undefined;
     const isAboutMergedAdapter = isWholeModel && tried?.ok === false && /contradicts the adapter/.test(tried.problem);
@@ -57,8 +57,8 @@ export async function validate(
 }
 
 /**
- * Validates an elastic job at two smaller sizes: `minReplicas`, which needs the most memory, and the size whose batches
- * need the most padding. A failure is only a warning, since the operator skips a size that cannot run.
+ * Validates an elastic job at two smaller worker counts. The first is `minReplicas`, which needs the most memory. The
+ * second is the count that pads batches the most. Failures are warnings, since the operator skips counts that fail.
  */
 async function reducedSizeWarnings(
   job: Manifest,

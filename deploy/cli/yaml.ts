@@ -6,7 +6,6 @@ export interface Position {
   column?: number;
 }
 
-/** One YAML document: its value or its syntax errors. */
 export type ParsedDocument =
   | { ok: true; value: unknown; positionOf: (field: string) => Position | undefined }
   | { ok: false; problems: (Position & { message: string })[] };
@@ -54,7 +53,7 @@ function problemsOf(document: Document.Parsed, text: string): { offset: number; 
   return problems;
 }
 
-/** The line of a field such as `spec.workers[0].name`, or of the nearest enclosing field that the file has. */
+/** Finds the line of a field such as `spec.workers[0].name`. If the field is absent, uses its nearest ancestor. */
 function positionOf(document: Document.Parsed, lines: LineCounter, field: string): Position | undefined {
   const path = field.match(/[^.[\]]+/g) ?? [];
   for (let length = path.length; length >= 0; length--) {

@@ -22,7 +22,7 @@ import { PortAllocator } from './kubelet/port-allocator.ts';
 
 /** An in-process cluster: API server, operator and kubelet. Workers are child processes. */
 export interface Cluster {
-  /** Address of the API with its secret path. */
+  /** The URL of the API server. Its path contains a secret that grants access. */
   url: string;
   directory: string;
   kubeconfigPath: string;
@@ -38,7 +38,7 @@ export interface ClusterOptions {
   port?: number;
   /** Allocatable GPUs, as CUDA_VISIBLE_DEVICES ids. A shared GPU is listed once per worker that may use it. */
   gpus: readonly string[];
-  /** The host's environment, of which workers inherit an allow-listed subset. */
+  /** The host's environment variables. Workers inherit only the variables on an allowlist. */
   environment?: NodeJS.ProcessEnv;
   /** The operator's metrics port on 127.0.0.1. Disabled by default. */
   metricsPort?: number;
@@ -53,7 +53,7 @@ const workerImage = 'hayate-worker:local';
 const defaultGraceMs = 3000;
 const workerMain = fileURLToPath(import.meta.resolve('@hayate/worker/main.ts'));
 
-/** Starts a cluster. If a component fails to start, the others are stopped. */
+/** Starts a cluster. If a component fails to start, the components that are already running are stopped. */
 export async function startCluster(options: ClusterOptions): Promise<Cluster> {
   const { directory, gpus, environment = process.env, metricsPort, log } = options;
   const unlessAborted = abortable(options.signal);
@@ -113,7 +113,6 @@ export async function startCluster(options: ClusterOptions): Promise<Cluster> {
   }
 }
 
-/** Returns a function that waits for work, but rejects as soon as `signal` aborts. */
 function abortable(signal: AbortSignal | undefined): <T>(work: Promise<T>) => Promise<T> {
   if (signal === undefined) return (work) => work;
   const aborted = new Promise<never>((_, reject) => {
@@ -124,7 +123,7 @@ function abortable(signal: AbortSignal | undefined): <T>(work: Promise<T>) => Pr
   return (work) => Promise.race([work, aborted]);
 }
 
-/** Serves pod logs. Following stops once `isRunning` returns false. */
+/** Serves pod logs. A log stream with `follow` ends once `isRunning` returns false. */
 function podLogs(directory: RunDirectory, isRunning: (uid: string) => boolean): LogSource {
   return {
     open({ namespace, name, uid }, options) {

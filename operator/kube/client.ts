@@ -10,7 +10,6 @@ import type { RateLimiter } from './rate-limiter.ts';
 type Method = 'GET' | 'POST' | 'PATCH' | 'DELETE';
 type Query = Record<string, string | undefined>;
 
-/** One page of a list. Pass `continueToken` to request the next page. */
 export interface Page<T extends KubeObject> {
   items: T[];
   resourceVersion: string;
@@ -31,7 +30,6 @@ export interface WatchOptions {
   resourceVersion: string;
   /** The server closes the watch after this time. */
   timeoutSeconds: number;
-  /** Idle timeout of the connection. */
   idleMs: number;
   /** Called when the server has accepted the watch. */
   onOpen?: () => void;
@@ -54,10 +52,10 @@ export interface ClientOptions {
   userAgent?: string;
   /** Called for every request with its HTTP status, or 0 if there was no response. */
   onRequest?: (method: string, code: number) => void;
-  /** Remaining time in which this process may write. At 0, writes are rejected. Unlimited by default. */
+  /** Returns how much longer this process may send writes. At 0, the client rejects them. Unlimited by default. */
   mayWriteForMs?: (() => number) | undefined;
   requestTimeoutMs?: number;
-  /** Throttles all requests, including retries, except watches and logs. Unlimited by default. */
+  /** Throttles every request and retry. Watches and log requests are exempt. Unlimited by default. */
   rateLimiter?: RateLimiter;
 }
 
@@ -129,7 +127,7 @@ export class KubeClient {
     return (await this.#json('POST', path, { query, body: object, contentType: 'application/json' })) as T;
   }
 
-  /** Binds a pod to a node. Throws a conflict if it is already bound. */
+  /** Binds a pod to a node. Throws a conflict error if the pod is already bound. */
   async bind(pod: Resource, binding: KubeObject): Promise<void> {
     const { namespace, name } = binding.metadata;
     const path = pathOf(pod, namespace, name, 'binding');
@@ -152,8 +150,8 @@ export class KubeClient {
   }
 
   /**
-   * Server-side apply: creates the object, or changes it to have the fields of `object`. Fields that the same `manager`
-   * applied before and that `object` no longer has are removed. With `dryRun` the server only checks.
+   * Creates or updates `object` with server-side apply. If `manager` applied a field earlier and `object` now omits it,
+   * the server removes the field. With `dryRun`, the server only validates the request.
    */
   async apply<T extends KubeObject>(resource: Resource, object: T, manager: string, dryRun = false): Promise<T> {
     const { namespace, name } = object.metadata;
@@ -162,7 +160,6 @@ export class KubeClient {
     return (await this.#json('PATCH', pathOf(resource, namespace, name), content)) as T;
   }
 
-  /** The last lines of a container's log. */
   async podLog(namespace: string, name: string, container: string, tailLines: number): Promise<string> {
     const query = { container, tailLines: String(tailLines) };
     const signal = AbortSignal.timeout(defaultTimeoutMs);
@@ -172,8 +169,8 @@ export class KubeClient {
   }
 
   /**
-   * Yields the lines of a container's log until it exits, each after its timestamp and a space. Throws if the stream is
-   * idle for 30 s, since a dead connection looks like a quiet container.
+   * Yields the lines of a container's log until the container exits. Each line starts with a timestamp and a space.
+   * Throws if the stream is idle for 30 s, because a dead connection cannot be told apart from a quiet container.
    */
   async *followLog(
     namespace: string,
@@ -210,9 +207,7 @@ export class KubeClient {
     await this.#json('DELETE', pathOf(resource, namespace, name), { body, contentType: 'application/json' });
   }
 
-  /**
-   * Yields events after `resourceVersion` until the server closes the watch. Throws on errors, 410 and idle timeout.
-   */
+  /** Yields the events after `resourceVersion` until the watch closes. Throws on 410 Gone, other errors or timeout. */
   async *watch<T extends KubeObject>(resource: Resource, options: WatchOptions): AsyncGenerator<WatchEvent<T>> {
     const query: Query = {
       watch: '1',
@@ -245,7 +240,7 @@ export class KubeClient {
     const tries = isIdempotent ? maxIdempotentAttempts : 1;
     const { requestTimeoutMs = defaultTimeoutMs } = this.#options;
     for (let attempt = 1; ; attempt++) {
-      // Wait before the leadership check, since the lease may expire in the meantime.
+      // Wait for the rate limiter first and check leadership afterwards, because the lease may expire during the wait.
       await this.#options.rateLimiter?.wait(content.signal);
       try {
         const timeout = AbortSignal.timeout(Math.min(requestTimeoutMs, this.#allowedMs(method, path)));
@@ -262,7 +257,7 @@ export class KubeClient {
     }
   }
 
-  /** Maximum duration of a request. Throws for a write if this process is not the leader. */
+  /** How long a request may take. A write must end while this process is the leader. Throws if no time is left. */
   #allowedMs(method: Method, path: string): number {
     const { mayWriteForMs } = this.#options;
     if (method === 'GET' || mayWriteForMs === undefined) return Number.POSITIVE_INFINITY;
@@ -285,7 +280,7 @@ export class KubeClient {
       const response = await request(url, {
         dispatcher: agent,
         method,
-        // undici would close the connection after a DELETE with a body, which costs a TLS handshake per pod.
+        // Keep the connection open. undici closes it after a DELETE with a body, which costs a TLS handshake per pod.
         reset: false,
         headers: {
           accept: 'application/json',
@@ -368,13 +363,13 @@ function asApiError(error: unknown, what: string): ApiError {
   });
 }
 
-/** One line of a watch. ERROR lines never appear: they are thrown as {@link ApiError}. */
+/** An event of a watch stream. An ERROR event is never yielded, but thrown as an {@link ApiError}. */
 interface WatchEvent<T extends KubeObject> {
   type: 'ADDED' | 'MODIFIED' | 'DELETED' | 'BOOKMARK';
   object: T;
 }
 
-/** The API server's object size limit is well below this. */
+/** The longest accepted line of a watch stream. The API server's size limit for objects is much lower. */
 const maxLineLength = 16 * 1024 * 1024;
 
 const types: ReadonlySet<unknown> = new Set(['ADDED', 'MODIFIED', 'DELETED', 'BOOKMARK']);

@@ -3,7 +3,7 @@ export interface Clock {
   nowMs(): number;
   /** Monotonic clock in milliseconds since an arbitrary moment, for durations. */
   monotonicMs(): number;
-  /** Runs `run` once after `delayMs`; the returned function cancels it. */
+  /** Calls `run` once after `delayMs`. Returns a function that cancels the call. */
   after(delayMs: number, run: () => void): () => void;
 }
 

@@ -18,7 +18,6 @@ export const eventResource: Resource = { group: '', version: 'v1', plural: 'even
 
 export const hostnameLabel = 'kubernetes.io/hostname';
 
-/** A finished container, as a kubelet reports it. */
 export interface Terminated {
   exitCode: number;
   signal?: number;
@@ -28,7 +27,6 @@ export interface Terminated {
   finishedAt?: string;
 }
 
-/** State of one container, as a kubelet reports it. */
 export interface ContainerStatus {
   name: string;
   image?: string;
@@ -45,7 +43,7 @@ export interface ContainerStatus {
   };
 }
 
-/** The JSON form of a client library class. */
+/** Turns a class of @kubernetes/client-node into the type of its plain JSON form. */
 type Plain<T> = T extends object ? { [Field in keyof T]: Plain<T[Field]> } : T;
 
 export type Container = Plain<V1Container>;
@@ -98,7 +96,6 @@ export interface NetworkPolicy extends KubeObject {
   spec: object;
 }
 
-/** core/v1 Event, as shown by `kubectl describe`. */
 export interface CoreEvent extends KubeObject {
   involvedObject: { apiVersion: string; kind: string; namespace: string; name: string; uid: string };
   type: 'Normal' | 'Warning';

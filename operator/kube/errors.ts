@@ -38,7 +38,7 @@ export class ApiError extends Error {
     this.retryAfterMs = details.retryAfterMs;
   }
 
-  /** The server's message without the request prefix, for display to users. */
+  /** The server's message without the leading HTTP method and path, for display to users. */
   get serverMessage(): string {
     return this.message.replace(/^[A-Z]+ \/\S*: /, '');
   }
@@ -48,7 +48,7 @@ export class ApiError extends Error {
   }
 }
 
-/** Converts a non-2xx response to an error. The body is a Status, or plain text if it came from a proxy. */
+/** Converts a non-2xx response to an error. The API server sends a Status as `body`, but a proxy may send text. */
 export function errorFromResponse(
   code: number,
   body: string,

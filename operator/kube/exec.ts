@@ -22,7 +22,7 @@ export async function execInPod(
 ): Promise<Buffer> {
   const config = new KubeConfig();
   config.loadFromString(kubeconfig);
-  // Add a handshake timeout. The client library has no timeouts, but passes these options on to its WebSocket.
+  // The Kubernetes client has no timeouts. Add one to its HTTPS options, which the client passes to its WebSocket.
   const applyOptions = config.applyToHTTPSOptions.bind(config);
   config.applyToHTTPSOptions = (options) => applyOptions(Object.assign(options, { handshakeTimeout: timeoutMs }));
   const out: Buffer[] = [];

@@ -3,13 +3,11 @@ import { homedir } from 'node:os';
 import path from 'node:path';
 import { KubeConfig } from '@kubernetes/client-node';
 
-/** A cluster that a user's kubeconfig gives access to. */
 export interface ClusterAccess {
   /** Merged kubeconfig for KubeClient, with `context` as its current context. */
   kubeconfig: string;
   context: string;
   server: string;
-  /** Default namespace of the context, if set. */
   namespace: string | undefined;
 }
 

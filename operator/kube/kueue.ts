@@ -40,7 +40,7 @@ export interface PriorityClass extends KubeObject {
   globalDefault?: boolean;
 }
 
-/** The fields that Kueue's admission of a Workload adds to each pod. */
+/** The fields to add to each pod when Kueue admits a Workload. */
 export interface PodSetUpdate {
   labels?: Strings | undefined;
   annotations?: Strings | undefined;
@@ -56,7 +56,7 @@ export interface WorkloadCondition {
   lastTransitionTime: string;
 }
 
-/** The topology domains to which Kueue has assigned pods, given as values of the node labels in `levels`. */
+/** The topology domains, such as racks, that Kueue chose for the pods. `levels` lists their node label keys. */
 interface TopologyAssignment {
   levels: string[];
   slices: {
@@ -90,7 +90,6 @@ export function workloadCondition({ status }: Workload, type: string): WorkloadC
   return status?.conditions?.find((condition) => condition.type === type);
 }
 
-/** Returns the Workload's condition of this type if its status is True. */
 export function trueCondition(workload: Workload, type: string): WorkloadCondition | undefined {
   const condition = workloadCondition(workload, type);
   return condition?.status === 'True' ? condition : undefined;
@@ -100,7 +99,7 @@ export function hasQuota(workload: Workload): boolean {
   return trueCondition(workload, 'QuotaReserved') !== undefined;
 }
 
-/** The node labels by which topology-aware scheduling pins each pod, if it is in use. */
+/** Returns the node labels that Kueue's topology-aware scheduling uses to place the pods. Undefined if not in use. */
 export function topologyLevels({ status }: Workload): string[] | undefined {
   return status?.admission?.podSetAssignments[0]?.topologyAssignment?.levels;
 }
@@ -109,7 +108,7 @@ export function isOnHold(workload: Workload): boolean {
   return workloadCondition(workload, 'QuotaReserved')?.reason === 'OnHold';
 }
 
-/** The hostname labels to which Kueue pins the pods. Undefined without a topology that goes down to single nodes. */
+/** Returns the hostnames of the nodes that Kueue chose for the pods. Undefined if Kueue did not choose single nodes. */
 export function assignedHostnames({ status }: Workload): string[] | undefined {
   const { levels, slices = [] } = status?.admission?.podSetAssignments[0]?.topologyAssignment ?? {};
   if (levels?.at(-1) !== hostnameLabel) return undefined;

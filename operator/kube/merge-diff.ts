@@ -6,7 +6,7 @@ import { isObject } from '@hayate/crds/object-meta.ts';
  * entirely, and fields missing from `after` are set to null.
  */
 export function mergeDiff(before: object, after: object): object | undefined {
-  // Maps are used because users name labels and parameters, and may choose `constructor` or `__proto__`.
+  // Use Maps instead of objects, because a user may name a label or a parameter `constructor` or `__proto__`.
   const old = new Map<string, unknown>(Object.entries(before));
   const desired = new Map<string, unknown>(Object.entries(after));
   const patch = new Map<string, unknown>();

@@ -23,7 +23,7 @@ export function controllerOf(object: KubeObject): OwnerReference | undefined {
   return object.metadata.ownerReferences?.find((owner) => owner.controller === true);
 }
 
-/** URL path of a collection, an object in it, or a subresource of that object; all parts escaped. */
+/** Returns the escaped URL path of a collection, of an object, or of an object's subresource. */
 export function pathOf(
   resource: Resource,
   namespace: string | undefined,

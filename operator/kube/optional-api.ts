@@ -5,19 +5,19 @@ import type { Cache, Change } from './store.ts';
 
 type Availability = 'served' | 'missing' | 'forbidden';
 
-/** Objects of an API that a cluster need not serve. `store` is current only while the API is served. */
+/** A cache for an API that may be missing from the cluster. `store` is current only while the API is served. */
 export interface OptionalCache<T extends KubeObject = KubeObject> {
   readonly availability: Availability;
   readonly store: Cache<T>;
 }
 
-/** Watches an API that may be installed or removed at any time. The reflector's retries serve as discovery. */
+/** Watches an API that may be installed or removed at any time. A new API is detected by retrying the failed watch. */
 export class OptionalApi<T extends KubeObject = KubeObject> implements OptionalCache<T> {
   readonly #reflector: Reflector<T>;
   readonly #responded = Promise.withResolvers<void>();
   #availability: Availability = 'missing';
 
-  /** `onChange` receives each change of an object, and no argument if the availability has changed. */
+  /** `onChange` is called with each change of an object. If `availability` changes, it is called with no argument. */
   constructor(options: Omit<ReflectorOptions<T>, 'onResponse'>, onChange: (change?: Change<T>) => void) {
     const set = (availability: Availability) => {
       const hasChanged = availability !== this.#availability;
@@ -50,7 +50,7 @@ export class OptionalApi<T extends KubeObject = KubeObject> implements OptionalC
     return this.#reflector.store;
   }
 
-  /** Resolves after the first list, even if it fails: a broken add-on must not block the jobs that do not use it. */
+  /** Resolves after the first list request, even if it fails, so that a broken add-on does not block unrelated jobs. */
   start(): Promise<void> {
     this.#reflector.start();
     return Promise.race([this.#responded.promise, this.#reflector.waitForSync()]);

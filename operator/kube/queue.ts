@@ -27,7 +27,6 @@ export class KeyedQueue {
     this.#options = options;
   }
 
-  /** Number of keys ready for processing. */
   get depth(): number {
     return this.#waiting.size;
   }
@@ -70,7 +69,7 @@ export class KeyedQueue {
     this.#failures.delete(key);
   }
 
-  /** Next key to work on, or undefined when the queue is closed; pair with {@link KeyedQueue.done}. */
+  /** Resolves to the next key, or to undefined if the queue is closed. Call {@link KeyedQueue.done} afterwards. */
   take(): Promise<string | undefined> {
     return new Promise((resolve) => {
       if (this.#closed) return resolve(undefined);

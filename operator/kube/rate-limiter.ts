@@ -10,7 +10,7 @@ export interface RateLimit {
 export class RateLimiter {
   readonly #limit: RateLimit;
   readonly #clock: Clock;
-  /** Negative while callers wait, since each reserves a future token. */
+  /** The available tokens. The count is negative while callers wait, since each caller reserves a future token. */
   #tokens: number;
   #refilledMs: number;
 

@@ -1,4 +1,4 @@
-/** State of a reflector; `resourceVersion` is the last one seen, from which a watch can continue. */
+/** The state of a reflector, a list-and-watch loop as in client-go. A watch resumes from `resourceVersion`. */
 export type ReflectorState =
   | { kind: 'Empty' }
   | { kind: 'Listing'; failures: number }
@@ -19,7 +19,7 @@ export type ReflectorInput =
 
 const firstDelayMs = 200;
 const maxDelayMs = 30_000;
-/** A watch that ends within this time triggers a backoff. */
+/** If a watch ends sooner than this, the reflector backs off before it watches again. */
 const instantEndMs = 1000;
 
 /** Pure transition function of a reflector. The caller adds jitter to delays. */
@@ -40,7 +40,7 @@ export function nextState(state: ReflectorState, input: ReflectorInput): Reflect
     }
     case 'failed': {
       const failures = failuresOf(state) + 1;
-      // A single 410 is normal expiry, so relist immediately.
+      // A first 410 Gone only means that the resource version has expired, so list again without a backoff.
       if (input.relist && failures === 1) return { kind: 'Listing', failures };
       return backoff(failures, input.relist ? undefined : versionOf(state), input.retryAfterMs);
     }

@@ -11,17 +11,17 @@ export interface ReflectorOptions<T extends KubeObject> {
   namespace: string | undefined;
   labelSelector?: string;
   indexOf?: (object: T) => string | undefined;
-  /** Drops the fields that no reader needs, before an object is stored. */
+  /** Removes unneeded fields from an object before it is stored, to save memory. */
   trim?: (object: T) => T;
   clock: Clock;
   random: () => number;
-  /** Metrics hook, called for every list, watch and 410. */
+  /** A hook for metrics. Called for every list request, watch request and 410 Gone response. */
   onRound?: (kind: 'list' | 'watch' | 'gone') => void;
   /** Called after each successful list and when the server accepts a watch. */
   onResponse?: () => void;
   /** Called for every error. The reflector retries automatically. */
   onError: (error: unknown) => void;
-  /** Idle timeout of a watch. Bookmarks arrive about once per minute. */
+  /** A watch that receives nothing for this long times out. The server sends a bookmark about once per minute. */
   idleMs?: number;
 }
 
@@ -48,15 +48,11 @@ export class Reflector<T extends KubeObject> {
     return this.#state;
   }
 
-  /** True once the first list is in the store. */
   get synced(): boolean {
     return this.#hasSynced;
   }
 
-  /**
-   * Calls `handler` for every change from now on. If it throws, the error is reported and other handlers are still
-   * called.
-   */
+  /** Calls `handler` for every later change. If a handler throws, `onError` is called, and other handlers still run. */
   onChange(handler: (change: Change<T>) => void): void {
     this.#handlers.push(handler);
   }
@@ -65,7 +61,7 @@ export class Reflector<T extends KubeObject> {
     this.#running ??= this.#run();
   }
 
-  /** Resolves when the first list is in the store, or when the reflector is closed before that. */
+  /** Resolves once the store holds the result of the first list request, or once the reflector is closed. */
   waitForSync(): Promise<void> {
     return this.#synced.promise;
   }
@@ -133,7 +129,7 @@ export class Reflector<T extends KubeObject> {
       ({ continueToken, resourceVersion } = page);
     } while (continueToken !== undefined);
     this.#options.onResponse?.();
-    // Replace the contents only after the last page, so that readers never see a partial list.
+    // Replace the store's contents only after the last page, so that readers never see a partial list.
     if (this.#stop.signal.aborted) return;
     this.#emit(this.store.replace(objects));
     this.#hasSynced = true;
@@ -188,7 +184,7 @@ export class Reflector<T extends KubeObject> {
   }
 }
 
-/** Drops managedFields, which take half of an object's bytes and which no controller reads. */
+/** Drops managedFields, which no controller reads. They take about half of an object's bytes. */
 function stripManagedFields<T extends KubeObject>(object: T): T {
   const metadata: Record<string, unknown> = { ...object.metadata };
   delete metadata['managedFields'];

@@ -2,7 +2,7 @@ import type { Clock } from './clock.ts';
 import { ApiError } from './errors.ts';
 import { KeyedQueue } from './queue.ts';
 
-/** Result of a reconcile. If empty, the key is reconciled again only on the next change. */
+/** Result of a reconcile. If no field is set, the object is reconciled again only when it changes. */
 export interface Outcome {
   requeueAfterMs?: number | undefined;
   /** Set if an API call failed. The key is retried with backoff, or after `requeueAfterMs` if that is sooner. */
@@ -48,7 +48,7 @@ export class Runner {
     this.#workers = Array.from({ length: this.#options.concurrency }, () => this.#work());
   }
 
-  /** Waits for the reconciles in progress and starts no others. */
+  /** Stops starting new reconciles, and waits for the running reconciles to end. */
   async close(): Promise<void> {
     this.#stop.abort();
     this.queue.close();

@@ -1,6 +1,6 @@
 import { type KubeObject, keyOf } from './object.ts';
 
-/** A cache change. A recreated object has a new UID, so it yields a `delete` and an `add`. */
+/** A change to the cache. If an object is recreated with a new UID, the store reports a `delete` and an `add`. */
 export type Change<T extends KubeObject> =
   | { kind: 'add'; object: T }
   | { kind: 'update'; object: T; before: T }
@@ -39,7 +39,6 @@ export class Store<T extends KubeObject> implements Cache<T> {
     return [...(this.#index.get(value) ?? [])].map((key) => this.#objects.get(key)!);
   }
 
-  /** Replaces the contents. Objects that are not in the list are deleted. */
   replace(objects: readonly T[]): Change<T>[] {
     const listed = new Set(objects.map(keyOf));
     const missing = this.list().filter((object) => !listed.has(keyOf(object)));

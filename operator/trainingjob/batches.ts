@@ -1,17 +1,17 @@
 import type { Action } from './decision.ts';
 
-/** The most concurrent requests of one job. More would queue in the rate limiter, and delay other jobs. */
+/** Limits the concurrent API requests of one job. Further requests would fill the rate limiter and delay other jobs. */
 const maxBatchSize = 16;
 /**
- * A reconcile runs at most this many actions of one kind, so that a large job does not block others. The watch events
- * of its pods requeue the job, and the next plan contains the remaining actions.
+ * A reconcile runs at most this many actions of one kind, so that a large job does not block other jobs. The resulting
+ * pod events requeue the job, and the next reconcile runs the remaining actions.
  */
 export const maxActionsPerReconcile = 128;
 
 /**
- * Splits the actions of one reconcile into batches of concurrent requests. Consecutive writes to pods use
- * the Job controller's slow start: batch sizes double from 1, so that an invalid template or an exhausted quota costs
- * one request instead of one per pod. Any other action is a batch of its own.
+ * Splits the actions of one reconcile into batches of concurrent requests. Consecutive pod writes use the slow start of
+ * the Kubernetes Job controller: batch sizes double, starting at 1. An invalid template or an exhausted quota then
+ * fails only one request, instead of one request per pod. Every other action gets its own batch.
  */
 export function slowStartBatches(actions: readonly Action[]): Action[][] {
   const batches: Action[][] = [];

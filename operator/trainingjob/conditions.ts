@@ -15,7 +15,7 @@ export function isFinished(status: TrainingJobStatus): boolean {
   return isTrue(status, 'Succeeded') || isTrue(status, 'Failed');
 }
 
-/** Whether the job has completed a step. Until it has, a service that does not answer may just be misconfigured. */
+/** Whether the job has completed a step. Before that, an apparent outage of a service may be a misconfiguration. */
 export function hasTrained({ progress }: TrainingJobStatus): boolean {
   return (progress?.step ?? 0) > 0;
 }
@@ -25,8 +25,8 @@ export function isBetweenAttempts(status: TrainingJobStatus): boolean {
 }
 
 /**
- * Whether the last attempt ended because some of its pods were refused or could not be scheduled. With Kueue, this
- * stays true until the job has given back its admission.
+ * Whether the last attempt ended because some of its pods were refused or could not be scheduled. For a job in Kueue,
+ * the result stays true until the job has released its quota.
  */
 export function hasGivenUp(status: TrainingJobStatus): boolean {
   const reason = conditionOf(status, 'Restarting')?.reason;
@@ -54,7 +54,7 @@ export function startMessage(attempt: number, workers: number): string {
 
 export const maxMessageLength = 2048;
 
-/** The conditions that are added even when false, because they then explain a blocked job or a risk. */
+/** These conditions appear in the status even when false, because a false value explains a blocked job or a risk. */
 const reportedWhenFalse: ReadonlySet<ConditionType> = new Set<ConditionType>([
   'Accepted',
   'Admitted',
@@ -65,8 +65,8 @@ const reportedWhenFalse: ReadonlySet<ConditionType> = new Set<ConditionType>([
 ]);
 
 /**
- * Sets conditions. lastTransitionTime changes only with the status. A false condition is not added unless its type is
- * in {@link reportedWhenFalse}.
+ * Returns `status` with the desired conditions. `lastTransitionTime` changes only if a condition flips between true and
+ * false. A new condition that is false is added only if its type is in {@link reportedWhenFalse}.
  */
 export function withConditions(
   status: TrainingJobStatus,
@@ -97,7 +97,7 @@ export function withConditions(
   return { ...next, conditions: [...others, ...kstatusOf(next, phase)], phase };
 }
 
-/** The kstatus condition (Stalled or Reconciling), without which Helm and Flux consider a resource healthy. */
+/** Returns the kstatus condition Stalled or Reconciling. If a job has neither, Helm and Flux consider it healthy. */
 function kstatusOf(status: TrainingJobStatus, phase: Phase): Condition[] {
   const validity = conditionOf(status, 'Accepted');
   const rejection = validity?.status === 'False' ? validity : undefined;

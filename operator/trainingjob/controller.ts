@@ -47,7 +47,7 @@ export function trainingJobController(parts: ControllerParts): Reconcile {
     const shouldSkip = (action: Action) => isObsolete(action, observed.stored, caches);
     const { namespace } = observed.identity;
     const act = () => execute(plan.actions, namespace, api, signal, shouldSkip);
-    // Jobs that wait for quota create their pods one job at a time, or each would get only a part of the quota.
+    // Jobs that wait for quota take turns to create pods. Otherwise each job could get only a part of the quota.
     const retriesQuota = observed.status.scheduling?.waitingFor === 'Quota' && plan.actions.some(createsPod);
     const rejection = failure ?? (await (retriesQuota ? runSerially(namespace, act) : act()));
     const { status, events, requeueAfterMs } = planOutcome(observed, plan, rejection);
@@ -73,7 +73,7 @@ function serializeByKey() {
   };
 }
 
-/** Adds the Secret to a plan that starts an attempt. If the Secret cannot be created, the attempt does not start. */
+/** If `plan` starts an attempt, ensures that the job's TLS Secret exists. If that fails, returns a plan that waits. */
 async function issueCredentials(
   issuer: CredentialsIssuer,
   key: string,
@@ -103,7 +103,7 @@ async function writeStatus(observed: Observed, status: TrainingJobStatus, api: A
   try {
     await api.patchStatus(jobResource, identity.namespace, identity.name, body);
   } catch (error) {
-    // The job was deleted in the meantime.
+    // Ignore NotFound, which means that the job was deleted during this reconcile.
     if (!isNotFound(error)) throw error;
   }
 }

@@ -35,22 +35,22 @@ export type Action =
   | { kind: 'patchPod'; name: string; patch: Patch }
   | DeletePod
   | { kind: 'createWorkload'; workload: Workload }
-  /** `next` is a second patch, sent right after the first without waiting for the cache to catch up. */
+  /** `next` is a second patch. It is sent right after `patch`, without waiting for the informer cache to update. */
   | { kind: 'patchWorkload'; name: string; patch: object; subresource?: 'status'; next?: Patch | undefined }
   | { kind: 'deleteWorkload'; name: string; uid: string }
   | { kind: 'deleteJob'; name: string; uid: string };
 
-/** The addresses at which the operator polls the workers of the running attempt for their reports. */
+/** The addresses of the running attempt's workers. The operator polls these workers for status reports. */
 export interface ReportSource {
   uid: string;
   attempt: number;
-  /** Rank 0 comes first. The few other workers are polled only while rank 0 does not report that it trains. */
+  /** Rank 0, followed by a few other workers. The others are polled only if rank 0 is not training normally. */
   workers: { pod: string; address: string; port: number }[];
-  /** True while rank 0 has not read its checkpoint. It then reports step 0, so only its startup progress is used. */
+  /** True until rank 0 has read its checkpoint. Until then, rank 0 reports step 0, which the operator ignores. */
   isStarting?: boolean;
 }
 
-/** Requests the Secret for an attempt that is about to start. */
+/** A request for the Secret that holds the workers' credentials. It is made before an attempt starts. */
 export interface CredentialsRequest {
   job: Job;
   attempt: number;
@@ -58,12 +58,12 @@ export interface CredentialsRequest {
   reusable: CredentialsReference | undefined;
 }
 
-/** What a job waits for. A bounded wait must say when it ends, and the job is reconciled at that time. */
+/** What a job waits for. If the wait has a time limit, `leftMs` is required, and the job is reconciled after it. */
 export type Wait =
   | { for: (typeof unboundedWaits)[number]; message: string }
   | { for: (typeof boundedWaits)[number]; message: string; leftMs: number };
 
-/** Output of the planner. A decision is first persisted in the status, and the next reconcile acts on it. */
+/** The result of planning one reconcile. A decision is first saved in `status`, and the next reconcile acts on it. */
 export interface Plan {
   actions: Action[];
   status: TrainingJobStatus;
@@ -72,11 +72,11 @@ export interface Plan {
   wait: Wait | 'Nothing';
   requeueAfterMs?: number;
   reportSource?: ReportSource;
-  /** If set, `status` is written only after the request succeeds, with its result in `status.credentials`. */
+  /** If set, the Secret is requested first. On success, `status` is written with the result in `credentials`. */
   credentialsRequest?: CredentialsRequest;
 }
 
-/** Returns the plan with a requeue after at most `afterMs`. */
+/** Returns a copy of `plan` that reconciles the job again within `afterMs`. */
 export function withRequeue(plan: Plan, afterMs: number): Plan {
   return { ...plan, requeueAfterMs: Math.min(afterMs, plan.requeueAfterMs ?? afterMs) };
 }
@@ -88,10 +88,9 @@ export interface PlanSettings {
   gangs?: readonly GangIntegration[];
   /** Undefined on a local cluster, which ignores queues. */
   kueue?: KueueCaches | undefined;
-  /** Default worker image. */
   workerImage: string;
   /** Default image for GPU workers. Falls back to `workerImage`. */
   gpuWorkerImage?: string | undefined;
-  /** True on a local cluster, whose kubelet provides a shared persistent directory in place of a checkpoint volume. */
+  /** True on a local cluster. There, the kubelet provides a shared directory, so jobs need no checkpoint volume. */
   hasSharedVolume?: boolean | undefined;
 }

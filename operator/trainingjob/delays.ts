@@ -8,20 +8,19 @@ import type { Clock } from '../kube/clock.ts';
 export type TimeLeft = (name: string, durationMs: number, sinceMs?: number) => number;
 
 /**
- * Counts down delays whose start times are stored in objects. The wall clock is read once, when this operator first
- * sees a delay. From then on a monotonic clock counts, so that setting the wall clock neither prolongs nor shortens a
- * delay.
+ * Counts down delays whose start times are stored in Kubernetes objects. The wall clock is read only when the operator
+ * first sees a delay. After that, a monotonic clock is used, so changing the system time does not affect the delay.
  */
 export class Delays {
   readonly #clock: Pick<Clock, 'nowMs' | 'monotonicMs'>;
-  /** Job key → delay → end of the delay in milliseconds of the monotonic clock. */
+  /** The end time of each delay in milliseconds of the monotonic clock, keyed by job and then by delay. */
   readonly #ends = new Map<string, Map<string, number>>();
 
   constructor(clock: Pick<Clock, 'nowMs' | 'monotonicMs'>) {
     this.#clock = clock;
   }
 
-  /** Returns the delays of one job for one reconcile. Delays that the reconcile does not use are discarded. */
+  /** Returns a job's `TimeLeft` function for one reconcile. Delays that the reconcile does not query are discarded. */
   of(key: string): TimeLeft {
     const before = this.#ends.get(key);
     const ends = new Map<string, number>();

@@ -13,7 +13,6 @@ import { suspend } from './phases/between-attempts.ts';
 import { fail } from './status/end-attempt.ts';
 import { completeStatus, countWorkers } from './status/status.ts';
 
-/** A job of `spec.dependsOn`. */
 type Dependency =
   | { name: string; state: 'Succeeded'; uid: string }
   | { name: string; state: 'Failed' | 'Unfinished' | 'Missing' };
@@ -24,15 +23,15 @@ interface Verdict {
   message: string;
 }
 
-/** Whether a job still waits for other jobs. Once all have succeeded, later changes to them have no effect. */
+/** Whether a job still waits for its dependencies. Once they have all succeeded, the job never waits again. */
 export function awaitsDependencies(spec: unknown, status: TrainingJobStatus): boolean {
   const hasStarted = (status.attempt ?? 0) > 0;
   return dependencyNames(spec).length > 0 && !hasStarted && !isFinished(status) && !isTrue(status, 'DependenciesMet');
 }
 
 /**
- * The plan for a job that waits for other jobs, or undefined for any other. The plan only changes the status, so a
- * waiting job has no pods, PodGroup or Workload.
+ * Plans the reconcile of a job that waits for its dependencies. Returns undefined if the job is not waiting. The plan
+ * only changes the status, so a waiting job has no pods, PodGroup or Workload.
  */
 export function planDependencies(observed: Observed, job: Job): Plan | undefined {
   if (!awaitsDependencies(job.spec, observed.status)) return undefined;
@@ -57,7 +56,7 @@ export function planDependencies(observed: Observed, job: Job): Plan | undefined
   return { actions: [], status, events: isNew ? [eventOf(reason, message)] : [], wait: { for: 'Job', message } };
 }
 
-/** The state of a dependency. A job that exists now takes precedence over a recorded success under the same name. */
+/** Returns the state of the job `name`. A success recorded in the status counts only if that job no longer exists. */
 function observeDependency(observed: Observed, name: string): Dependency {
   const stored = existingJob(observed, name);
   if (stored === undefined) {
@@ -97,7 +96,7 @@ function verdictOn(dependencies: readonly Dependency[], observed: Observed): Ver
   return { reason: 'DependenciesSucceeded', message: `${namesOf('Succeeded')} succeeded` };
 }
 
-/** Removes the TTL of a finished job until all jobs that depend on it have recorded whether it succeeded. */
+/** Returns `job` without its TTL until all dependent jobs have recorded its result, so that it is not deleted yet. */
 export function withTtlDeferred({ jobs, stored }: Observed, job: Job): Job {
   const { ttlSecondsAfterFinished, ...cleanup } = job.spec.cleanup;
   if (ttlSecondsAfterFinished === undefined) return job;
@@ -106,8 +105,8 @@ export function withTtlDeferred({ jobs, stored }: Observed, job: Job): Job {
 }
 
 /**
- * The keys of the jobs to reconcile after a job has changed: the jobs that wait for it, and its own dependencies, whose
- * TTL it may have deferred.
+ * Returns the keys of the jobs to reconcile after a job has changed. These are its dependents, and also its
+ * dependencies, because a finished dependency may now be deleted after its TTL.
  */
 export function affectedByDependency(change: Change<StoredJob>, jobs: Cache<StoredJob>): string[] {
   const factsOf = (job: StoredJob) => {
@@ -121,7 +120,6 @@ export function affectedByDependency(change: Change<StoredJob>, jobs: Cache<Stor
   return [...dependentsOf(change.object, jobs.list()).map(keyOf), ...dependencies];
 }
 
-/** The jobs that wait for `job`. */
 function dependentsOf({ metadata: { name, namespace } }: StoredJob, jobs: readonly StoredJob[]): StoredJob[] {
   return jobs.filter((other) => other.metadata.namespace === namespace && awaitedBy(other).includes(name));
 }

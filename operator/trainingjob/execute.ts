@@ -12,9 +12,9 @@ export const jobResource: Resource = { group: resource.group, version: resource.
 export type Api = Pick<KubeClient, 'get' | 'create' | 'mergePatch' | 'patchStatus' | 'delete'>;
 
 /**
- * Executes actions in {@link slowStartBatches} and stops after the first batch with a failure. A refused pod stops only
- * the creation of pods, since no other write depends on it. The first error is returned instead of thrown, because the
- * status must still be written. Creating an existing object or deleting a missing one is not a failure. `shouldSkip` is
+ * Executes actions in {@link slowStartBatches}. If creating a pod fails, only the remaining pod creations are skipped.
+ * Any other failure skips all later batches. The first error is returned instead of thrown, because the caller must
+ * still write the status. Creating an existing object or deleting a missing object is not a failure. `shouldSkip` is
  * evaluated right before each batch.
  */
 export async function execute(
@@ -65,7 +65,7 @@ async function perform(action: Action, namespace: string, api: Api): Promise<voi
       await api.mergePatch(networkPolicyResource, namespace, action.name, action.patch);
       return;
     case 'deletePod':
-      // Ignore a failed patch. While Kueue is down, its webhook rejects patches, which must not keep a job running.
+      // While Kueue is down, its webhook rejects pod patches. Ignore a failed patch, so that the pod is still deleted.
       if (action.patch) await api.mergePatch(podResource, namespace, action.name, action.patch).catch(() => undefined);
       return remove(podResource, namespace, action, api);
     case 'deleteJob':
@@ -73,7 +73,7 @@ async function perform(action: Action, namespace: string, api: Api): Promise<voi
   }
 }
 
-/** Creates an object unless it exists. Its name must derive from the job's UID, so that no other job can own it. */
+/** Creates an object unless it exists. The name must derive from the job's UID, since the owner is not checked. */
 async function createOnce(kind: Resource, object: KubeObject, api: Api): Promise<void> {
   await api.create(kind, object).catch((error: unknown) => {
     if (!isAlreadyExists(error)) throw error;

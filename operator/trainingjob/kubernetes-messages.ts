@@ -1,6 +1,6 @@
 /**
- * Parses the messages of the scheduler, the kubelet and the API server. Kubernetes has no fields for these facts and
- * may reword them, so no other module matches its text.
+ * Parses the messages of the scheduler, the kubelet and the API server, for facts that have no structured field.
+ * Kubernetes may reword its messages, so all matching of their text is kept in this module.
  */
 import { parseQuantity } from '@hayate/crds/quantity.ts';
 import type { Pod, Terminated } from '../kube/core.ts';
@@ -8,25 +8,25 @@ import type { Pod, Terminated } from '../kube/core.ts';
 /** What the scheduler's Unschedulable message says. It covers all nodes, so several causes can hold at once. */
 export interface SchedulingFailure {
   message: string;
-  /** Resources of which some node has too little free, such as `nvidia.com/gpu`. */
+  /** The resources that at least one node is short of, such as `nvidia.com/gpu`. */
   insufficient: string[];
-  /** Whether other pods are in the way: they use up pod slots, claimed devices or host ports, or an anti-affinity. */
+  /** Whether other pods block this pod through a node's pod limit, claimed devices, host ports or anti-affinity. */
   hasOtherConflict: boolean;
-  /** Nodes that suit the pod are in use, so it may fit once other pods end. */
+  /** Whether suitable nodes are occupied, so that the pod may fit once other pods end. */
   isContended: boolean;
   /** Whether the scheduler examined and rejected nodes. If not, the cause is the pod's gang or its volume claims. */
   blamesNodes: boolean;
-  /** Only the rest of the pod's gang is missing, so the pod itself may fit. */
+  /** Whether the pod waits for the other pods of its gang. The pod itself may fit on a node. */
   blamesGang: boolean;
   blamesVolume: boolean;
   blamesHostPorts: boolean;
 }
 
-/** The wordings of the VolumeBinding and VolumeZone plugins for a volume that the node cannot reach. */
+/** Matches what the scheduler's VolumeBinding and VolumeZone plugins report if a node cannot reach a volume. */
 const volumeElsewhere =
   /volume node affinity conflict|PersistentVolume's node affinity|no available volume zone|plugin\(s\) \[[^\]]*VolumeBinding/;
 
-/** Source: pkg/scheduler/framework/plugins. `message` may also be a condition of a job that quotes the scheduler. */
+/** Parses a scheduler message, or a job condition that quotes the message. Source: pkg/scheduler/framework/plugins. */
 export function parseSchedulingFailure(message: string): SchedulingFailure {
   const insufficient = [...message.matchAll(/Insufficient ([\w./-]*\w)/g)].map(([, name]) => name!);
   const hasOtherConflict = /Too many pods|cannot allocate all claims|free ports|anti-affinity/.test(message);
@@ -42,12 +42,12 @@ export function parseSchedulingFailure(message: string): SchedulingFailure {
   };
 }
 
-/** Omits why preemption would not help, which takes half of the scheduler's message. */
+/** Shortens a scheduler message by removing the long explanation of why preemption would not help. */
 export function withoutPreemption(message: string): string {
   return message.replace(/(no new claims to deallocate, )?preemption: .*$/s, '').replace(/[.\s]+$/, '');
 }
 
-/** Undefined unless the pod is unschedulable. A nominated pod waits only for its preemption victims. */
+/** Why a pod is unschedulable. Undefined if it is not, or if it is only waiting for preempted pods to end. */
 export function schedulingFailureOf({ status }: Pod): SchedulingFailure | undefined {
   const scheduled = status?.conditions?.find(({ type }) => type === 'PodScheduled');
   if (scheduled?.reason !== 'Unschedulable' || status?.nominatedNodeName) return undefined;
@@ -64,7 +64,7 @@ export function isQuotaExceeded(message: string): boolean {
 }
 
 /**
- * The amounts that a refused pod requested, and the limits of the ResourceQuota, for the exceeded resources only.
+ * Parses an "exceeded quota" error. For each exceeded resource, returns the pod's request and the quota's limit.
  * Source: k8s.io/apiserver, plugin/resourcequota/controller.go.
  */
 export function parseExceededQuota(message: string): Record<'requests' | 'limits', Map<string, number>> | undefined {
@@ -78,22 +78,21 @@ function amountsIn(list: string): Map<string, number> {
   return new Map(pairs.map(([name = '', amount]) => [name, parseQuantity(amount) ?? 0]));
 }
 
-/** Whether the API server's refusal is about this pod. */
 export function namesPod(message: string, { metadata }: Pod): boolean {
   return message.includes(`"${metadata.name}"`);
 }
 
-/** An eviction by the kubelet under node pressure. Source: pkg/kubelet/eviction/helpers.go. */
+/** Whether an eviction message of the kubelet reports node pressure. Source: pkg/kubelet/eviction/helpers.go. */
 export function isNodePressure(message: string): boolean {
   return message.includes('was low on');
 }
 
-/** Reads the message of a node's Ready condition. Source: pkg/kubelet/nodeshutdown. */
+/** Whether the message of a node's Ready condition reports a shutdown. Source: pkg/kubelet/nodeshutdown. */
 export function isShuttingDown(message = ''): boolean {
   return message.includes('shutting down');
 }
 
-/** Omits from the message of a node's Ready condition the age of a stuck PLEG, which changes with every update. */
+/** Removes "pleg was last seen active … ago" from a node's Ready message, because the time changes on every update. */
 export function withoutAge(message = ''): string {
   return message.replace(/: pleg was last seen active[^\]]*/, '');
 }
@@ -107,17 +106,17 @@ export function isRejectedByNode({ status }: Pod): boolean {
   return /^(OutOf|NodeShutdown)/.test(status?.reason ?? '') || /node had condition/.test(status?.message ?? '');
 }
 
-/** Whether the kubelet refused to admit the pod. A restarted kubelet also checks its running pods again. */
+/** Whether the kubelet refused to admit the pod. After a kubelet restart, this can also happen to a running pod. */
 export function hasFailedAdmission({ status }: Pod): boolean {
   return /^(OutOf|NodeAffinity$|UnexpectedAdmissionError$|TaintToleration$)/.test(status?.reason ?? '');
 }
 
-/** Whether the container vanished, as in a reboot. The two forms are containerd's and the kubelet's. */
+/** Whether the container vanished, as in a reboot. containerd reports exit code 255, the kubelet its own reason. */
 export function hasVanished({ exitCode, reason }: Terminated): boolean {
   return (exitCode === 255 && reason === 'Unknown') || reason === 'ContainerStatusUnknown';
 }
 
-/** The container could not be started, because its arguments and variables exceed the kernel's limit. */
+/** Whether the container failed to start because its arguments and environment exceed the kernel's size limit. */
 export function exceedsArgumentLimit({ exitCode, message = '' }: Terminated): boolean {
   return exitCode === 128 && /argument list too long|E2BIG/.test(message);
 }
@@ -168,9 +167,9 @@ const known: readonly (readonly [RegExp, string])[] = [
   ],
   [/failed calling webhook/, 'the job continues once the webhook responds: ask the administrator to restore it'],
   [/free ports/, 'jobs that share the host network of a node need different values of communication.port'],
-  // Keep this above the entries on taints and labels, which do not matter if suitable nodes are merely full.
+  // The first match wins. Keep this entry above taints and labels, which are irrelevant if suitable nodes are full.
   [/Insufficient \S/, 'no suitable node has enough room: wait for other jobs, add nodes, or lower the requests'],
-  // Skip the taints that Kubernetes itself puts on nodes that are down, because pods must not tolerate those.
+  // Do not match the taints that Kubernetes puts on nodes that are down, because pods should not tolerate them.
   [
     /untolerated taint(?! \{node\.(cloudprovider\.)?kubernetes\.io\/)/,
     'add a toleration for the taint to workers.template, if the job may run there',
@@ -185,7 +184,7 @@ export function volumeAdvice(claims: readonly string[]): string {
 
 /** Appends advice to a Kubernetes message, if any applies. `pod` is the pod that the message is about. */
 export function withAdvice(message: string, pod?: Pod): string {
-  // A volume confines the pod to some nodes, so advice on the taints or labels of the others would mislead.
+  // Advice about a volume takes precedence. If nodes cannot reach the volume, their taints and labels are irrelevant.
   const claims = (pod?.spec.volumes ?? []).flatMap(({ persistentVolumeClaim: claim }) => claim?.claimName ?? []);
   const advice = volumeElsewhere.test(message)
     ? volumeAdvice(claims)

@@ -6,14 +6,13 @@ import { goodputAt, goodputFields } from './status/status.ts';
 export interface JobSnapshot {
   status: TrainingJobStatus;
   createdMs: number;
-  /** GPUs currently allocated to the job's pods. */
   gpus: number;
   /** GPU seconds used since the operator started. */
   gpuSeconds: number;
   nowMs: number;
 }
 
-/** A value and its labels other than `namespace` and `job_name`. */
+/** A metric value and its labels. The labels `namespace` and `job_name` are added later. */
 type Sample = [value: number, labels?: Record<string, string>];
 
 interface JobMetric {
@@ -25,7 +24,6 @@ interface JobMetric {
   read: (job: JobSnapshot) => Sample[];
 }
 
-/** Metrics of a job. All of them also have the labels `namespace` and `job_name`. */
 export const jobMetrics: readonly JobMetric[] = [
   {
     name: 'hayate_job_phase',
@@ -39,7 +37,7 @@ export const jobMetrics: readonly JobMetric[] = [
     read: (job) => [[waitingSeconds(job)]],
   },
   {
-    // Not a counter, because the value can fall: a scrape just before a status update overestimates the old state.
+    // A gauge, because the value can fall. A scrape just before a status update credits too much time to the old state.
     name: 'hayate_job_state_seconds',
     help: "Wall time since the job's creation, or since its dependencies succeeded, by state. Goodput is the fraction in the state Training.",
     labels: ['state'],
@@ -150,7 +148,7 @@ function known(value: number | string | undefined): Sample[] {
 function waitingSeconds({ status, createdMs, nowMs }: JobSnapshot): number {
   const { phase = 'Pending' } = status;
   if (!['Pending', 'Queued', 'Starting', 'Restarting'].includes(phase)) return 0;
-  // The wait began at the latest of these transitions: an attempt's end, a resume, or the dependencies' success.
+  // The wait began when the last attempt ended, the job was resumed or its dependencies succeeded, whichever is latest.
   const types = ['Running', 'Suspended', 'DependenciesMet'] as const;
   const times = types.flatMap((type) => changedMs(status, type) ?? []);
   return Math.max(0, nowMs - Math.max(createdMs, ...times)) / 1000;

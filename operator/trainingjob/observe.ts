@@ -31,7 +31,7 @@ import type { Poll, Testimony } from './failure/testimony.ts';
 import { type Shortage, waitingJobs } from './gang/waiting-jobs.ts';
 import { attemptOf } from './restart.ts';
 
-/** A stored TrainingJob. Another release may have written it, so spec and status must be validated before use. */
+/** A stored TrainingJob. Another operator version may have written it, so validate spec and status before use. */
 export interface StoredJob extends KubeObject {
   spec?: unknown;
   status?: unknown;
@@ -42,7 +42,6 @@ interface Reported {
   attempt: number;
   /** Messages on how well the initial weights match the model. Empty if this attempt did not load them. */
   initialWeights: readonly string[];
-  /** Whether the initial weights match the model poorly. */
   isPoorMatch: boolean;
   /** Messages on how the rows of each text dataset were used. */
   data?: readonly string[] | undefined;
@@ -53,7 +52,7 @@ interface Reported {
   overdueCheckpointStep?: number | undefined;
 }
 
-/** Input of the planner. */
+/** Everything that the operator knows about one job when it plans a reconcile. */
 export interface Observed {
   stored: StoredJob;
   identity: { name: string; namespace: string; uid: string; generation: number };
@@ -62,19 +61,18 @@ export interface Observed {
   job: Job | undefined;
   problems: string[];
   status: TrainingJobStatus;
-  /** Base for the status patch: the stored status without fields unknown to this release. */
+  /** The stored status without the fields that this operator version does not know. Status patches are based on it. */
   written: object;
-  /** Worker pods of all attempts that this job owns (matched by UID). */
+  /** The job's worker pods from all attempts. Ownership is matched by UID. */
   pods: Pod[];
-  /** The job's standby pods. See elastic/standby.ts. */
+  /** Idle pods that request the resources of missing workers, so that the job can grow. See elastic/standby.ts. */
   standby: Pod[];
   /** The pods that hold the job's nodes during a resize. See elastic/reservations.ts. */
   reservations: Pod[];
-  /** The pods that a deleted job of the same name has left. */
+  /** Pods left behind by a deleted job of the same name. */
   orphans: Pod[];
   /** Pods of other jobs, in all namespaces. */
   otherPods: () => Pod[];
-  /** All jobs, including this one. */
   jobs: Cache<StoredJob>;
   /** Jobs that wait for nodes, or for quota in this namespace. May include this job. */
   waitingJobs: (shortage: Shortage) => StoredJob[];
@@ -90,9 +88,9 @@ export interface Observed {
   compilation: (NonNullable<WorkerReport['compilation']> & { attempt: number }) | undefined;
   /** Set while rank 0 tokenizes text or downloads weights. */
   preparation: Omit<NonNullable<TrainingJobStatus['preparation']>, 'time'> | undefined;
-  /** The answers of the workers that the operator has polled in this attempt. */
+  /** The answers that workers have given to the operator's polls in this attempt. */
   testimonies: readonly Testimony[];
-  /** The attempt that created rank 0's pod, if that pod was seen to succeed. The pod may be gone by now. */
+  /** If rank 0's pod was seen to succeed, the attempt that created it. The pod may be gone by now. */
   succeededAttempt?: number | undefined;
   nowMs: number;
   timeLeft: TimeLeft;
@@ -109,7 +107,7 @@ export interface Caches {
   networkPolicies: Cache<NetworkPolicy>;
 }
 
-/** The workers' latest reports and answers, which the operator keeps only in memory. See status/progress.ts. */
+/** What the workers last told the operator. This data is kept only in memory. See status/progress.ts. */
 export interface Heard {
   report?: WorkerReport | undefined;
   poll?: Poll | undefined;
@@ -185,7 +183,7 @@ export function observe(
   };
 }
 
-/** Returns the status, or an empty one, with `attempt` raised to that of the newest existing pod. */
+/** Returns `status`. If a pod belongs to a later attempt than `status.attempt`, raises that field to match. */
 function readStatus(status: TrainingJobStatus = {}, pods: readonly Pod[] = []): TrainingJobStatus {
   const newest = Math.max(0, ...pods.map(attemptOf));
   return newest > (status.attempt ?? 0) ? { ...status, attempt: newest } : status;

@@ -3,8 +3,8 @@ import type { Action } from './decision.ts';
 import type { Caches, StoredJob } from './observe.ts';
 
 /**
- * True if the caches changed after `action` was planned for `job`, so that it should be skipped: the job was suspended,
- * edited or deleted, or a write of the previous reconcile has reached the cache. Each such change requeues the job.
+ * Whether to skip `action`, because the caches changed after it was planned. For example, the job was edited or
+ * deleted, or a write of the previous reconcile has reached the cache. These changes requeue the job.
  */
 export function isObsolete(action: Action, job: StoredJob, { jobs, pods }: Pick<Caches, 'jobs' | 'pods'>): boolean {
   const { uid, generation, namespace = '' } = job.metadata;

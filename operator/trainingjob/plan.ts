@@ -31,7 +31,7 @@ import { succeed, withLostNodesExcused } from './status/end-attempt.ts';
 import { reportLostNodes } from './status/lost-nodes.ts';
 import { withGoodput, workerWarningEvents } from './status/status.ts';
 
-/** What a job with a valid spec is doing. {@link stateOf} has the order in which these apply. */
+/** What a job with a valid spec is doing. If several states apply, {@link stateOf} decides their precedence. */
 type JobState = 'Finished' | 'FinishedWhileStopping' | 'Suspended' | 'BetweenAttempts' | 'InAttempt';
 
 interface Planning {
@@ -42,12 +42,12 @@ interface Planning {
 
 /** A stage amends or replaces the plan that the earlier stages have made. */
 interface Stage {
-  /** The states in which the stage applies. Defaults to all states. */
+  /** The job states in which the stage runs. Default: all states. */
   states?: readonly JobState[];
   amend: (plan: Plan, planning: Planning) => Plan;
 }
 
-/** {@link firstPlan} assumes a job of a fixed size that has the cluster to itself. These stages amend it in order. */
+/** {@link firstPlan} assumes a fixed-size job that is alone in the cluster. These stages amend that plan in order. */
 const stages: Readonly<Record<string, Stage>> = {
   standbyPods: {
     states: ['InAttempt'],
@@ -78,16 +78,16 @@ const stages: Readonly<Record<string, Stage>> = {
   image: { amend: recordImage },
 };
 
-/** These stages run after {@link stages}, and also for a job that cannot run. */
+/** These stages run after {@link stages}. Unlike `stages`, they run even if the job is invalid or being deleted. */
 const cleanupStages = [keepOutcome, deleteStaleStandbyPods, deleteStaleReservations, deleteOrphans];
 
 /** These stages run after the plan's actions were executed, and change only the status and the events. */
 const outcomeStages = [yieldUnlessShrinking, reportLostNodes, reportWorkerWarnings, reportWait, countGoodput];
 
 /**
- * Pure planner for a TrainingJob. The start of an attempt is persisted in the status before its pods are created, and
- * its end before they are deleted. An operator crash between two writes therefore loses no failure cause, restart count
- * or attempt number.
+ * Plans the next actions for a TrainingJob, without side effects. The status records an attempt's start before pods are
+ * created, and its end before pods are deleted. So if the operator crashes between two writes, no failure cause,
+ * restart count or attempt number is lost.
  */
 export function planJob(given: Observed, settings: PlanSettings): Plan {
   const observed = { ...given, job: given.job && { ...given.job, hasSharedVolume: settings.hasSharedVolume } };
@@ -104,13 +104,13 @@ export function planOutcome(observed: Observed, plan: Plan, rejection?: ApiError
   return outcomeStages.reduce((amended, stage) => stage(observed, amended), executed);
 }
 
-/** The plan for a job that is being deleted, is invalid, or still needs its defaults. Undefined for any other. */
+/** Plans for a job that is being deleted, is invalid, or still needs its defaults. Returns undefined for other jobs. */
 function planUnrunnableJob(observed: Observed, settings: PlanSettings): Plan | undefined {
   const { job, status } = observed;
   const ignoring = (plan: Plan, cause: string) =>
     settings.kueue ? obeyKueueWhileIgnored(observed, plan, settings.kueue, cause) : plan;
   const rejecting = (problems: string[]) => ignoring(rejectSpec({ ...observed, problems }), 'the spec is invalid');
-  // The garbage collector deletes everything that the job owns.
+  // A deleted job needs no actions, because the garbage collector deletes everything that the job owns.
   if (observed.deleting)
     return ignoring({ actions: [], status, events: [], wait: 'Nothing' }, 'the job is being deleted');
   const isNew = (status.observedGeneration ?? unobserved) === unobserved;
@@ -127,7 +127,7 @@ function planUnrunnableJob(observed: Observed, settings: PlanSettings): Plan | u
 
 function planValidJob(stored: Observed, job: Job, settings: PlanSettings): Plan {
   const isStopped = isFinished(stored.status) || job.spec.suspend;
-  // A failure stops counting towards maxRestarts once its node turns out to be lost.
+  // If a failure turns out to be caused by a lost node, the failure no longer counts towards maxRestarts.
   const observed = isStopped ? stored : { ...stored, status: withLostNodesExcused(stored, job) };
   const planning = { observed, job, settings };
   const state = stateOf(planning);
@@ -165,7 +165,7 @@ function warnOfOverdueCheckpoint(plan: Plan, before: TrainingJobStatus): Plan {
   return { ...plan, events: [warning('CheckpointOverdue', overdue.message), ...plan.events] };
 }
 
-/** Records the worker image, with which `hayate export` reads the job's volume even after the job's pods are gone. */
+/** Records the worker image in the status. `hayate export` runs this image to read the job's volume later. */
 function recordImage(plan: Plan, { observed, job, settings }: Planning): Plan {
   const { attempt = 0, workerImage } = plan.status;
   const isCurrent = workerImage !== undefined && attempt === observed.status.attempt;
@@ -181,7 +181,7 @@ function reportWorkerWarnings(observed: Observed, plan: Plan): Plan {
   return { ...plan, events: [...workerWarningEvents(observed.status, plan.status), ...plan.events] };
 }
 
-/** Writes the plan's wait to `status.waiting`. Its `since` is kept while the job waits for the same thing. */
+/** Copies `plan.wait` to `status.waiting`. `waiting.since` changes only if the job waits for something new. */
 function reportWait({ status: before, deleting, nowMs }: Observed, plan: Plan): Plan {
   if (deleting) return plan;
   const { wait } = plan;
@@ -193,7 +193,7 @@ function reportWait({ status: before, deleting, nowMs }: Observed, plan: Plan): 
   return 'leftMs' in wait && wait.leftMs > 0 ? withRequeue(reported, wait.leftMs) : reported;
 }
 
-/** Updates the goodput. Time spent waiting for dependencies is left out, because it says nothing about the cluster. */
+/** Updates `status.goodput`. Time spent waiting for other jobs is left out, as it says nothing about the cluster. */
 function countGoodput(observed: Observed, plan: Plan): Plan {
   if (awaitsDependencies(observed.stored.spec, observed.status)) return plan;
   return { ...plan, status: withGoodput(observed, plan.status) };

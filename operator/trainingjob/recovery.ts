@@ -9,13 +9,14 @@ import { attemptOf, type CauseClass, indexOf, isCausedByOutage, type Termination
 import { hasCurrentConfig } from './spec-change.ts';
 
 /*
- * Decides which pods the next attempt replaces. A result of undefined means that it recreates the group.
+ * Decides which pods to replace after a failure, and which pods keep running (the survivors). If a function returns
+ * undefined instead of a `Recovery`, the next attempt recreates all pods.
  */
 
-/** After more failures during one recovery, all pods are recreated, because a survivor may be causing the failures. */
+/** If a recovery has more failures than this limit, all pods are recreated, since a surviving pod may be at fault. */
 const maxConsecutiveFailures = 2;
 
-/** These causes do not identify a faulty pod. */
+/** Failure causes that do not point to one faulty pod, and so lead to recreating all pods. */
 const groupCauses: ReadonlySet<CauseClass> = new Set<CauseClass>([
   'peerLost',
   'networkFailed',
@@ -23,7 +24,7 @@ const groupCauses: ReadonlySet<CauseClass> = new Set<CauseClass>([
   'credentials',
 ]);
 
-/** A survivor exits with these causes because another worker failed. */
+/** Failure causes that a healthy worker reports when another worker has failed. */
 const secondaryCauses: ReadonlySet<CauseClass> = new Set<CauseClass>([
   'peerLost',
   'allReduceTimeout',
@@ -31,12 +32,12 @@ const secondaryCauses: ReadonlySet<CauseClass> = new Set<CauseClass>([
   'fenced',
 ]);
 
-/** True from the decision to replace pods until all workers are ready again. */
+/** Whether the operator has decided to replace pods, and not all workers are ready again yet. */
 export function isRecovering(status: TrainingJobStatus): boolean {
   return status.recovery !== undefined && !isTrue(status, 'Running');
 }
 
-/** Indices of the workers whose pods `attempt` replaces. */
+/** Returns the indices of the workers that get a new pod in `attempt`. */
 export function replacedIn(recovery: Recovery | undefined, attempt: number): number[] {
   return Object.entries(recovery?.podAttempts ?? {}).flatMap(([index, at]) => (at === attempt ? Number(index) : []));
 }
@@ -44,11 +45,13 @@ export function replacedIn(recovery: Recovery | undefined, attempt: number): num
 export function recoveryAfter(observed: Observed, job: Job, cause: Termination): Recovery | undefined {
   const { status, pods } = observed;
   const earlierFailures = isTrue(status, 'Running') ? 0 : (status.recovery?.consecutiveFailures ?? Infinity);
-  // Outages and unfit nodes do not count. They are not a survivor's fault, and recreating all pods loses the snapshot.
+  // Do not count outages and unfit nodes. No surviving pod caused them, and recreating all pods would lose the
+  // in-memory snapshot of the training state.
   const failures = earlierFailures + (isCausedByOutage(cause) || cause.class === 'nodeUnfit' ? 0 : 1);
   const isLinkDown = cause.reason === linkDown;
   if (failures > maxConsecutiveFailures || (groupCauses.has(cause.class) && !isLinkDown)) return undefined;
-  // If a node seems cut off, replace all its pods. Survivors blame only one rank, and Kubernetes notices much later.
+  // If a node seems unreachable, replace all pods on it. The other workers report only one failed rank, and Kubernetes
+  // notices the lost node much later.
   const isCutOff = cause.node !== undefined && (cause.class === 'unresponsive' || isLinkDown);
   const isNodeSuspect = isCutOff && pods.some(({ spec }) => spec.nodeName !== cause.node);
   const isFaulty = ({ metadata, spec }: Pod) =>
@@ -57,12 +60,12 @@ export function recoveryAfter(observed: Observed, job: Job, cause: Termination):
   return recovery && { ...recovery, consecutiveFailures: failures };
 }
 
-/** Between attempts: the recovery in the status, updated for pods that have failed since it was recorded. */
+/** If the next attempt is about to replace pods, returns `status.recovery`, extended by pods that have failed since. */
 export function pendingRecovery(observed: Observed, job: Job): Recovery | undefined {
   return isPending(observed.status) ? keepRunningPods(observed, job) : undefined;
 }
 
-/** Between attempts: the failures of surviving pods, except those that another worker's failure has caused. */
+/** Returns the failures of pods that the next attempt was going to keep. Omits failures caused by another worker. */
 export function survivorFailures({ status, pods, nowMs }: Observed): Termination[] {
   if (!isPending(status)) return [];
   return pods.flatMap((pod) => {
@@ -79,7 +82,7 @@ function isPending(status: TrainingJobStatus): boolean {
   return replacedIn(status.recovery, (status.attempt ?? 0) + 1).length > 0 && !isTrue(status, 'Suspended');
 }
 
-/** Keeps the running pods and replaces all others. Even an unstarted pod goes, as its list of survivors is stale. */
+/** Keeps only the running pods. Even a pending pod is replaced, because its config lists outdated surviving pods. */
 export function keepRunningPods({ status, pods, nowMs }: Observed, job: Job): Recovery | undefined {
   const { replicas } = job.spec.workers;
   if (job.spec.failurePolicy.restartStrategy === 'Recreate') return undefined;

@@ -11,21 +11,19 @@ import { firstRankOf } from './restart.ts';
 import { endAttempt, releaseNodes } from './status/end-attempt.ts';
 import { completeStatus } from './status/status.ts';
 
-/**
- * Retry interval of a job that exceeds a quota. No event signals free quota, and some workers may already occupy nodes.
- */
+/** Retry interval of a job that exceeds a quota. The job must poll, because no event signals that quota is free. */
 const quotaRetryMs = 30_000;
 
-/** Retry interval during an outage. The work queue's backoff grows to five minutes, and would outlast most outages. */
+/** Retry interval during an API server outage. The work queue's backoff reaches 5 minutes, longer than most outages. */
 const outageRetryMs = 10_000;
 /** A conflict or a timeout is reported once the retries have failed for this long. */
 const transientMs = 5000;
 
 /**
- * Adjusts a plan after the API server rejected one of its actions. The job keeps trying until `limits.startupSeconds`
- * after the attempt started. If the cause is a quota or a transient error, such as an unreachable admission webhook,
- * the job then gives back its pods and its admission. For any other rejection of its pods, the job then fails. A
- * rejected deletion never fails a job.
+ * Adjusts a plan after the API server rejected one of its actions. The job retries until `limits.startupSeconds` after
+ * the attempt started. If its pods are still rejected then, the cause decides what happens. After a quota error or a
+ * transient error, such as an unreachable webhook, the job gives up its pods and its Kueue admission. After any other
+ * error, the job fails. A rejected deletion never fails a job.
  */
 export function afterRejection(observed: Observed, planned: Plan, rejection: ApiError): Plan {
   const { job, status, nowMs } = observed;
@@ -67,8 +65,8 @@ export function afterRejection(observed: Observed, planned: Plan, rejection: Api
 }
 
 /**
- * Lists all known template problems if the API server could not decode a pod (400). The server reports only the first
- * problem, often without its field.
+ * If the API server could not decode a pod (400), lists all known problems of the pod template. The server itself
+ * reports only the first problem, and often does not name the field.
  */
 function decodeProblems({ code }: ApiError, workers: TrainingJobSpec['workers'] | undefined): string[] {
   if (code !== 400 || workers === undefined) return [];

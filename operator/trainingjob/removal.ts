@@ -18,9 +18,9 @@ export interface Removal {
 }
 
 /**
- * Deletes each pod gracefully, once. A pod on a lost node stays Terminating forever, because no kubelet confirms its
- * termination. It is force-deleted `failurePolicy.forceDeleteAfterSeconds` after its grace period, although its process
- * may still be running.
+ * Deletes each pod gracefully. A pod on a lost node would stay Terminating forever, because no kubelet confirms its
+ * termination. So a pod that outlasts its grace period by `failurePolicy.forceDeleteAfterSeconds` is force-deleted,
+ * although its process may still be running.
  */
 export function removePods(observed: Observed, job: WithFailurePolicy, pods: readonly Pod[]): Removal {
   const removal: Removal = { actions: [] };
@@ -28,7 +28,7 @@ export function removePods(observed: Observed, job: WithFailurePolicy, pods: rea
   for (const pod of pods) {
     if (isTerminated(pod)) continue;
     const { name, uid = '', deletionTimestamp, deletionGracePeriodSeconds = 0, finalizers = [] } = pod.metadata;
-    // A terminating pod is deleted again to shorten a useless grace period, during which it holds quota and volumes.
+    // If a terminating pod cannot use its grace period, delete it again with a shorter period to free its resources.
     const grace = graceSeconds(observed, pod);
     const isGraceUseless = hasSilentKubelet(pod, observed.nodes) || !hasRun(pod);
     if (deletionTimestamp === undefined || (isGraceUseless && (grace ?? Infinity) < deletionGracePeriodSeconds)) {
@@ -42,7 +42,7 @@ export function removePods(observed: Observed, job: WithFailurePolicy, pods: rea
       removal.overdue ??= overdue(pod, dueMs, dueMs + forceAfterMs);
     if (leftMs <= 0 && finalizers.length === 0) removal.actions.push({ kind: 'deletePod', name, uid, graceSeconds: 0 });
     if (leftMs <= 0) continue;
-    // Requeue at the next of three moments: new pods stop waiting, the pod is reported, the pod is force-deleted.
+    // Requeue at the next deadline: when the grace period ends, when the pod counts as stuck, or at force-deletion.
     const nextMs = Math.min(...[1 - overdueMs, confirmationMs + 1 - overdueMs, leftMs].filter((ms) => ms > 0));
     removal.requeueAfterMs = Math.min(removal.requeueAfterMs ?? Infinity, nextMs);
   }
@@ -51,7 +51,7 @@ export function removePods(observed: Observed, job: WithFailurePolicy, pods: rea
 
 export const isTerminating = ({ metadata }: Pod) => metadata.deletionTimestamp !== undefined;
 
-/** Force-deletes a deleted job's pods that are stuck on a lost node, where they would keep holding their volumes. */
+/** Force-deletes stuck pods left by a deleted job of the same name. On a lost node, they would keep their volumes. */
 export function deleteOrphans(observed: Observed, plan: Plan): Plan {
   const terminating = observed.orphans.filter(isTerminating);
   if (observed.job === undefined || terminating.length === 0) return plan;
@@ -71,32 +71,32 @@ export function waitForEnd({ timeLeft }: Observed, job: WithFailurePolicy, pod: 
   };
 }
 
-/** A kubelet kills a worker at the end of its grace period, and takes some seconds to confirm that. */
+/** How long a pod may outlast its grace period before it counts as stuck. The kubelet needs time to confirm a kill. */
 const confirmationMs = 10_000;
 
-/** Whether a pod that is stuck terminating may block new pods. A pod on a lost node blocks them only by its volumes. */
+/** Whether a stuck pod may block new pods. If its node is lost, only a PersistentVolumeClaim can block new pods. */
 function mayBlock({ nodes }: Observed, pod: Pod): boolean {
   const hasClaim = pod.spec.volumes?.some(({ persistentVolumeClaim }) => persistentVolumeClaim !== undefined) === true;
   return hasClaim || !hasSilentKubelet(pod, nodes);
 }
 
-/** After a failure, the other workers need about 4 s to notice it, agree on its cause and exit. */
+/** The grace period after a worker fails. The other workers need about 4 s to notice, agree on the cause and exit. */
 const shortGraceSeconds = 5;
-/** With a grace period of zero, the pod would vanish before its devices are free, and the next pod be rejected. */
+/** Must not be 0: the pod would vanish before its devices are free, and the kubelet would reject the next pod. */
 const minGraceSeconds = 1;
 /** Kubernetes' default grace period. */
 const usualGraceSeconds = 30;
 
-/** The grace period with which to delete a pod that has nothing to save. Undefined to use the pod's own period. */
+/** Returns a shortened grace period if the pod has no checkpoint to save. Undefined means the pod's own period. */
 function graceSeconds({ status, nodes }: Observed, pod: Pod): number | undefined {
   const own = pod.spec.terminationGracePeriodSeconds ?? usualGraceSeconds;
   const failure = status.failures?.find((each) => each.attempt === status.attempt || each.pod === pod.metadata.name);
   if (!hasRun(pod)) return Math.min(minGraceSeconds, own);
-  // Neither a crash nor a lost node leaves a checkpoint to save.
+  // After a crash or the loss of the pod's node, no checkpoint can be saved, so use the short grace period.
   const hasCrashed = failure !== undefined && !isGracefulStop(failure);
   if (hasCrashed || hasSilentKubelet(pod, nodes)) return Math.min(shortGraceSeconds, own);
-  // A worker that is still starting has nothing to save either, so it gets at most the default grace period. Without
-  // access to Nodes, the same goes for any unready worker, because it may be on a lost node.
+  // A worker that is still starting has no checkpoint to save, so it gets at most the default grace period. If the
+  // operator cannot read Nodes, this limit applies to every unready worker, because the worker's node may be lost.
   const containers = pod.status?.containerStatuses ?? [];
   const maySave = containers.some(({ ready, started }) => ready || (started === true && nodes !== undefined));
   return !maySave && own > usualGraceSeconds ? usualGraceSeconds : undefined;
@@ -109,8 +109,9 @@ function untilForceDeletionMs({ metadata }: Pod, forceAfterMs: number, timeLeft:
 }
 
 /**
- * Whether new pods wait for this pod of an earlier attempt. They wait for rank 0's final checkpoint and for the
- * resources that a new group needs, but at most for the pod's grace period, since fencing makes an overlap safe.
+ * Whether new pods must wait for `pod`, which belongs to an earlier attempt. Waiting lets the old rank 0 save its final
+ * checkpoint, and frees resources for the new pods. The wait ends with the pod's grace period. An overlap is safe,
+ * because each attempt has its own connections and checkpoint directory.
  */
 export function isAwaited(
   { timeLeft, nodes }: Observed,
@@ -125,10 +126,7 @@ export function isAwaited(
   return !isReplacement || (indexOf(pod) === 0 && pod.status?.phase === 'Running');
 }
 
-/**
- * True if a deleted pod has terminated or was never scheduled, and is held only by finalizers. New workers need not
- * wait for it.
- */
+/** Whether only finalizers keep a deleted pod in existence, because the pod has ended or was never scheduled. */
 function isTerminated(pod: Pod): boolean {
   const { deletionTimestamp, finalizers = [] } = pod.metadata;
   if (deletionTimestamp === undefined || finalizers.length === 0) return false;

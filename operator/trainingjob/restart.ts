@@ -39,7 +39,7 @@ export interface Termination {
   rank: number;
   pod: string;
   node?: string | undefined;
-  /** Types of the pod's true conditions. */
+  /** The types of the pod's conditions whose status is True. */
   podConditions?: readonly string[];
   container?: string | undefined;
   exitCode?: number;
@@ -84,8 +84,8 @@ function labelNumber(pod: Pod, label: string): number {
 }
 
 /**
- * Finds the worker container by its config variable. It is not always first: a service mesh may inject a proxy before
- * it, and container statuses are unordered.
+ * Finds the worker container by the environment variable that holds its config. The worker is not always the first
+ * container, because a service mesh may inject a proxy before it.
  */
 export function workerContainer({ spec }: Pod): Container | undefined {
   return (
@@ -105,13 +105,12 @@ export function hasStarted(pod: Pod): boolean {
   return workerStatus(pod)?.started === true;
 }
 
-/** Whether the kubelet has reported that it has started the worker's container. */
+/** Whether the worker's container is running or has run, according to the kubelet. */
 export function hasRun(pod: Pod): boolean {
   const { state, lastState } = workerStatus(pod) ?? {};
   return (state?.running ?? state?.terminated ?? lastState?.terminated) !== undefined;
 }
 
-/** Parses the worker's termination message. Returns undefined if it is missing or invalid. */
 export function terminationMessageOf(pod: Pod): TerminationMessage | undefined {
   return parseMessage(workerStatus(pod)?.state?.terminated?.message);
 }
@@ -119,7 +118,7 @@ export function terminationMessageOf(pod: Pod): TerminationMessage | undefined {
 /** Derives the state of a pod's worker. `nowMs` is used for failures without a timestamp. */
 export function workerState(pod: Pod, nowMs: number): WorkerState {
   const status = workerStatus(pod);
-  // A container restart rule may have restarted the worker before its termination was observed.
+  // Check `lastState` first: a container restart rule may have restarted the worker before the operator saw it exit.
   const terminated = status?.lastState?.terminated ?? status?.state?.terminated;
   if (terminated !== undefined) {
     if (terminated.exitCode === 0) return { kind: 'succeeded' };
@@ -150,14 +149,14 @@ export function workerState(pod: Pod, nowMs: number): WorkerState {
   return { kind: 'waiting', problem: waitingProblem(pod, stuck) };
 }
 
-/** Leaves room for the pod, container and reason in an event, so that the last log line is not truncated. */
+/** The length of a log excerpt. An event also names the pod, container and reason, and must not cut off the log. */
 const excerptLength = 700;
 
 function logTailOf({ message = '' }: Terminated): string | undefined {
   return message.trim().slice(-2048) || undefined;
 }
 
-/** Details of the init container that failed the pod. Sidecars are skipped: the kubelet kills them afterwards. */
+/** Describes the init container that made the pod fail. Ignores sidecars, which the kubelet kills after a failure. */
 function initFailureOf({ spec, status }: Pod) {
   for (const { name, restartPolicy } of spec.initContainers ?? []) {
     const terminated = status?.initContainerStatuses?.find((each) => each.name === name)?.state?.terminated;
@@ -175,7 +174,7 @@ function terminationOf(pod: Pod, terminated: Terminated, nowMs: number): Termina
   const isTooLarge = exceedsArgumentLimit(terminated);
   const kind = isTooLarge ? 'configuration' : failureClass(terminated.exitCode);
   const logTail = reported === undefined ? logTailOf(terminated) : undefined;
-  // After a signal, omit the log, which does not explain it. Keep a one-line message, which may come from the node.
+  // If a signal stopped the worker, its log is irrelevant. Keep a one-line message, which may come from the node.
   const isUnrelated = (kind === 'killed' || kind === 'terminated') && logTail?.includes('\n') === true;
   const excerpt = isUnrelated ? undefined : logTail?.slice(-excerptLength);
   return {
@@ -211,7 +210,7 @@ function podDetails({ metadata, spec, status }: Pod) {
   return { pod: metadata.name, node: spec.nodeName || undefined, podConditions };
 }
 
-/** Classes that only indicate that the worker or a peer was stopped externally. */
+/** Failure classes that show only that this worker or a peer was stopped from outside, but not why. */
 const stoppedClasses: ReadonlySet<CauseClass> = new Set<CauseClass>([
   'terminated',
   'killed',
@@ -223,8 +222,8 @@ const stoppedClasses: ReadonlySet<CauseClass> = new Set<CauseClass>([
 ]);
 
 /**
- * Kubernetes sets the first of these pod conditions before it evicts or preempts a pod, and Kueue the second. With the
- * third, Kueue fails a pending pod that it had pinned to a node that is now drained or lost.
+ * Kubernetes sets DisruptionTarget before it evicts or preempts a pod, and Kueue sets TerminationTarget. Kueue sets
+ * TerminatedByKueue on a pending pod if the pod's assigned node is drained or lost.
  */
 const disruptions: readonly string[] = ['DisruptionTarget', 'TerminationTarget', 'TerminatedByKueue'];
 
@@ -237,8 +236,8 @@ function disruptionOf({ status }: Pod) {
 }
 
 /**
- * Reclassifies an externally stopped worker if its pod exceeded its deadline, or was evicted, preempted, or rejected by
- * the kubelet (OutOfcpu, NodeShutdown and so on). A worker that failed by itself keeps its class.
+ * If a worker was stopped from outside, takes a more specific failure class from its pod. The pod may have exceeded its
+ * deadline, or been evicted, preempted, or rejected by the kubelet. A worker that failed by itself keeps its class.
  */
 function withPodCause(pod: Pod, termination: Termination): Termination {
   if (!stoppedClasses.has(termination.class)) return termination;
@@ -266,7 +265,7 @@ function isStoppedByDeletion({ metadata }: Pod, { class: kind, reason, timeMs }:
   return kind === 'killed' && reason !== 'OOMKilled' && deletedMs <= timeMs;
 }
 
-/** Whether the pod has exceeded its deadline. The kubelet may report the exit first, so the times are checked too. */
+/** Whether the pod has exceeded its deadline. Also compares the times, since the kubelet may set the reason late. */
 function isPastDeadline({ spec, status }: Pod, { timeMs }: Termination): boolean {
   const activeSeconds = (timeMs - Date.parse(status?.startTime ?? '')) / 1000;
   return status?.reason === 'DeadlineExceeded' || activeSeconds >= (spec.activeDeadlineSeconds ?? Infinity);
@@ -308,7 +307,7 @@ function waitingProblem(pod: Pod, stuck: ReturnType<typeof stuckContainer>): str
     const { message, blamesHostPorts, blamesVolume } = parseSchedulingFailure(unscheduled.message ?? 'no node fits');
     const node = pod.spec.nodeSelector?.[hostnameLabel];
     const problem = `Unschedulable: ${node ? `it is pinned to node ${node}: ` : ''}${message}`;
-    // Add no advice on GPUs, taints or labels for a pinned pod. The scheduler's message also lists the other nodes.
+    // If the pod is pinned to a node, omit advice on GPUs, taints or labels, which may concern only other nodes.
     return node && !blamesHostPorts && !blamesVolume ? problem : withAdvice(problem, pod);
   }
   if (unscheduled?.reason === 'SchedulingGated') {
@@ -317,12 +316,11 @@ function waitingProblem(pod: Pod, stuck: ReturnType<typeof stuckContainer>): str
   if (unscheduled?.reason !== undefined) return explained(unscheduled);
   if (stuck === undefined) return otherWaitingProblem(pod);
   if (!isPullError(stuck.reason)) return explained(stuck);
-  // A kubelet alternates between these two reasons while it retries. One message for both keeps the status from
-  // changing each time.
+  // A kubelet alternates between ErrImagePull and ImagePullBackOff while it retries. Use one message for both reasons,
+  // so that the job's status does not keep changing.
   return `ImagePullBackOff: check that the image ${stuck.image} exists and that the nodes may pull it (imagePullSecrets)`;
 }
 
-/** Describes the first container that waits for a reason that is not part of a normal start. */
 function otherWaitingProblem({ status }: Pod): string | undefined {
   const waiting = [...(status?.initContainerStatuses ?? []), ...(status?.containerStatuses ?? [])]
     .flatMap(({ state }) => state?.waiting ?? [])
@@ -334,10 +332,10 @@ function explained({ reason = '', message = '' }: { reason?: string; message?: s
   return message === '' ? reason : withAdvice(`${reason}: ${message}`);
 }
 
-/** {@link causeDistances}, extended with the classes that only the operator detects. */
+/** {@link causeDistances}, plus the classes that only the operator detects. Lower means more likely the root cause. */
 const distances: Readonly<Record<CauseClass, number>> = {
   ...causeDistances,
-  // Deleting one pod makes all workers stop as `terminated`. The deletion outranks those exits, even if seen later.
+  // Deleting one pod makes all workers exit as `terminated`. Prefer the deletion as root cause, even if seen later.
   podDeleted: 0.5,
   exitCodeUnknown: 1,
   startupTimeout: 1,
@@ -351,7 +349,7 @@ const distances: Readonly<Record<CauseClass, number>> = {
   deadlineExceeded: 0,
 };
 
-/** Whether a worker has exited for a cause of its own, and not because it was stopped or lost a peer. */
+/** Whether a worker has failed by itself, as opposed to being stopped or losing a peer. */
 export function isOwnFailure({ class: kind, exitCode }: Termination): boolean {
   return exitCode !== undefined && distances[kind] === 0 && kind !== 'evicted';
 }
@@ -361,14 +359,15 @@ export function isCausedByOutage({ class: kind, reason }: Pick<Failure, 'class' 
   return reason === serviceUnavailable || kind === 'imageUnavailable';
 }
 
-/** Time to wait for the root cause if workers have reported only lost peers. */
+/** If the workers have reported only lost peers, the operator waits this long for the root cause to appear. */
 export const causeGraceMs = 3000;
 
 export type RootCause = { kind: 'known'; termination: Termination } | { kind: 'wait'; delayMs: number };
 
 /**
- * Selects the root cause by class (see {@link causeDistances}), then by finish time, then by rank. If only lost peers
- * are known and `others` workers are still running, asks the caller to wait `leftMs` for the actual cause.
+ * Selects the root cause by class (see {@link causeDistances}), then by finish time, then by rank. If all terminations
+ * are due to lost peers and some workers still run, asks the caller to wait `leftMs` for the actual cause.
+ * @param others the number of workers that are still running
  */
 export function rootCause(
   terminations: readonly [Termination, ...Termination[]],
@@ -383,8 +382,8 @@ export function rootCause(
 }
 
 /**
- * Failure causes that start with SIGTERM. All workers stop after the same step, and rank 0 needs time to save a
- * checkpoint.
+ * Failure classes in which a worker receives SIGTERM. All workers then stop after the same step, and rank 0 needs time
+ * to save a checkpoint.
  */
 const gracefulCauses: ReadonlySet<string> = new Set<CauseClass>([
   'terminated',
@@ -398,7 +397,6 @@ export function isGracefulStop(failure: Failure): boolean {
   return gracefulCauses.has(failure.class);
 }
 
-/** Converts a class to a condition reason: `allReduceTimeout` → `AllReduceTimeout`. */
 export function capitalised<Word extends string>(word: Word): Capitalize<Word> {
   return (word.charAt(0).toUpperCase() + word.slice(1)) as Capitalize<Word>;
 }

@@ -7,7 +7,7 @@ import type { Job } from './desired/labels.ts';
  */
 export function serviceAccountProblem(job: Job, operatorAccount: string | undefined): string | undefined {
   const spec = (job.spec.workers.template.spec ?? {}) as Partial<Pod['spec']>;
-  // The API server falls back to the deprecated field, and then to "default".
+  // Resolve the name as the API server does: `serviceAccountName`, the deprecated `serviceAccount`, or "default".
   const name = spec.serviceAccountName || spec.serviceAccount || 'default';
   if (`${job.namespace}/${name}` !== operatorAccount) return undefined;
   return `workers.template.spec.serviceAccountName: ${name} is the operator's service account; suspend or recreate the job, and use another one`;

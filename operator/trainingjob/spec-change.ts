@@ -29,7 +29,7 @@ export function specChangeEvents({ status, identity }: Observed, job: Job, worke
   if (worker === undefined) return [];
   const before = settingsOf(worker);
   const now = settingsOf(desiredPod(job, indexOf(worker), attemptOf(worker), ''));
-  // Ignore the version, because another operator version may have created the pod.
+  // Do not compare the operator version in the pod's config, because an operator upgrade is not a spec change.
   const { version: _, ...comparable } = before;
   const changed = Object.keys(comparable).filter(
     (name) => name in now && JSON.stringify(before[name]) !== JSON.stringify(now[name]),
@@ -40,7 +40,7 @@ export function specChangeEvents({ status, identity }: Observed, job: Job, worke
   return [normal('ChangeDeferred', `${fields}: the change takes effect when the workers next start; ${advice}`)];
 }
 
-/** Whether a new pod would get the same settings, from the same operator version. */
+/** Whether `worker` has the config that a new pod of `job` would get, including the operator version. */
 export function hasCurrentConfig(worker: Pod, job: Job): boolean {
   const before = settingsOf(worker);
   const now = settingsOf(desiredPod(job, indexOf(worker), attemptOf(worker), ''));

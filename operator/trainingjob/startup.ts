@@ -18,32 +18,32 @@ export interface Member {
 
 /** State of an attempt that is not training yet. */
 export type Startup =
-  /** Check again after `leftMs`, which may be infinite. */
+  /** The caller should check the attempt again after `leftMs`, which may be infinite. */
   | { kind: 'waiting'; wait: Wait; condition: DesiredCondition; leftMs: number }
   /** Only some workers were scheduled within the timeout. */
   | { kind: 'partiallyScheduled'; message: string }
   | { kind: 'timedOut'; termination: Termination };
 
 /**
- * Minimum time before image pull errors fail a job, enough for five pulls. If `startupSeconds` is shorter, the job
- * restarts instead.
+ * Image pull errors fail a job only after at least this time, which is enough for five pulls. If `startupSeconds` is
+ * shorter, the job restarts instead.
  */
 const minImagePullSeconds = 300;
 
-/** Only longer waits are reported, since Kueue briefly gates every new pod and a kubelet must create its sandbox. */
+/** Every new pod waits briefly for Kueue or for its sandbox. Only a wait longer than this is reported. */
 const usualDelayMs = 10_000;
 
 /**
  * Checks an attempt that is not training yet. The `limits.startupSeconds` timeout starts when the last worker is
- * scheduled, and again whenever any rank reports progress or an outage ends. A partially scheduled job releases its
- * nodes `startupSeconds` after its first worker was scheduled. This also breaks deadlocks with workloads that the
- * operator cannot see.
+ * scheduled. It restarts whenever a rank reports progress or an outage ends. A partially scheduled job releases its
+ * nodes `startupSeconds` after its first worker was scheduled. Releasing the nodes also breaks deadlocks with workloads
+ * that the operator cannot see.
  */
 export function checkStartup(observed: Observed, job: Job, members: readonly Member[]): Startup {
   const { attempt = 0, recovery, attemptStartTime } = observed.status;
   const size = job.spec.workers.replicas;
   const seconds = job.spec.limits.startupSeconds;
-  // Survivors were scheduled in an earlier attempt, so count them as scheduled when this attempt started.
+  // Pods that survived a failure were scheduled in an earlier attempt. Count them as scheduled at this attempt's start.
   const earliestMs = recovery && attemptStartTime ? Date.parse(attemptStartTime) : 0;
   const times = members.flatMap(({ pod }) => scheduledMs(pod) ?? []).map((ms) => Math.max(ms, earliestMs));
   const compilation = compilationOf(observed);
@@ -77,17 +77,17 @@ export function waitForScheduler(attempt: number): Wait {
   return { for: 'Node', message: `attempt ${attempt}: not all pods are scheduled yet` };
 }
 
-/** A reason, reported by Kubernetes or a worker, why an attempt's startup does not proceed. */
+/** What keeps an attempt from starting, as reported by Kubernetes or by a worker. */
 type Obstacle = Exclude<Wait, { leftMs: number }> | { for: 'Pod'; message: string };
 
-/** Returns the first obstacle, and the time after which a delay that is still normal would become an obstacle. */
+/** Returns the first obstacle to startup. After `recheckMs`, a wait that is still normal would count as an obstacle. */
 function findObstacle(observed: Observed, members: readonly Member[]): { obstacle?: Obstacle; recheckMs: number } {
   const { status, testimonies } = observed;
   const { attempt = 0, avoidedNodes } = status;
   const avoiding = avoidedNodes?.required ? `; avoiding ${avoidedNodes.names.join(', ')} after recent failures` : '';
   const describe = (pod: string, problem: string) => `attempt ${attempt}: ${pod} is waiting: ${problem}`;
   let recheckMs = Infinity;
-  // A pod without a node comes first, since the job cannot start without it.
+  // Check unscheduled pods first, since the job cannot start until every pod has a node.
   const ordered = members.toSorted((a, b) => Number(isScheduled(a.pod)) - Number(isScheduled(b.pod)));
   for (const { pod, state } of ordered) {
     if (state.kind !== 'waiting') continue;
@@ -102,7 +102,7 @@ function findObstacle(observed: Observed, members: readonly Member[]): { obstacl
     recheckMs = Math.min(recheckMs, leftMs);
   }
   const { pod = '', outage } = testimonies.find((each) => each.outage !== undefined) ?? {};
-  // Report an outage only once all workers run, since a lookup of a pod that has not started can look like one.
+  // Report an outage only once all workers run. Until then, a failed DNS lookup may just mean that a pod is not up yet.
   if (outage === undefined || !members.every((member) => hasRun(member.pod))) return { recheckMs };
   const isNewDnsOutage = outage.service === 'DNS' && status.waiting?.for !== 'DNS';
   const leftMs = isNewDnsOutage ? observed.timeLeft('new name', usualDelayMs) : 0;
@@ -121,7 +121,7 @@ function waitCauseOf(pod: Pod, status: TrainingJobStatus): Obstacle['for'] {
 
 type Compilation = TrainingJobStatus['compilation'];
 
-/** Compilation progress of the current attempt. The status stores it, so that a restarted operator knows its time. */
+/** The current attempt's compilation progress and when it last changed. Both survive an operator restart. */
 export function compilationOf({ status, compilation: reported, nowMs }: Observed): Compilation {
   const known = status.compilation?.attempt === status.attempt ? status.compilation : undefined;
   if (reported === undefined || reported.attempt !== status.attempt) return known;
@@ -132,8 +132,8 @@ export function compilationOf({ status, compilation: reported, nowMs }: Observed
 }
 
 /**
- * Like {@link compilationOf}, for tokenizing, planning, downloading and loading.
- * @param isUnhindered true if no shared service is down. The end of an outage counts as progress.
+ * Like {@link compilationOf}, but returns the progress of tokenizing, planning, downloading and loading.
+ * @param isUnhindered true if no shared service, such as DNS, is down. The end of an outage counts as progress.
  */
 export function preparationOf(observed: Observed, isUnhindered: boolean): TrainingJobStatus['preparation'] {
   const { status, preparation: reported, nowMs } = observed;
@@ -146,7 +146,6 @@ export function preparationOf(observed: Observed, isUnhindered: boolean): Traini
   return { ...reported, time: isSame ? known.time : timestamp(nowMs) };
 }
 
-/** Time at which a pod was scheduled, or undefined if it has no node. */
 export function scheduledMs({ metadata, spec, status }: Pod): number | undefined {
   const condition = status?.conditions?.find(({ type }) => type === 'PodScheduled');
   if (condition?.status === 'False') return undefined;
@@ -173,9 +172,9 @@ const unreadyAdvice =
   'its container is running; if its log does not say why it was not ready, check that no NetworkPolicy keeps the workers from connecting to each other';
 
 /**
- * Attributes a startup timeout to the blocking worker. If its container cannot start and the job has never trained, the
- * manifest is probably wrong, so the job fails instead of occupying nodes in further attempts.
- * @param outage what a worker reports about a service that does not answer
+ * Attributes a startup timeout to the worker that held up the start. If that worker's container cannot start and the
+ * job has never trained, the manifest is probably wrong. The job then fails, so that retries do not occupy nodes.
+ * @param outage a worker's error message about a service that does not answer
  */
 function startupTimeout(observed: Observed, job: Job, members: readonly Member[], outage?: string): Termination {
   const { status, nowMs } = observed;
@@ -193,15 +192,15 @@ function startupTimeout(observed: Observed, job: Job, members: readonly Member[]
   if (stuck !== undefined && !hasTrained(status) && startupSeconds >= minImagePullSeconds)
     return podTermination(pod, 'configuration', 'ContainerCannotStart', message, nowMs);
   const termination = podTermination(pod, 'startupTimeout', 'StartupTimeout', message, nowMs);
-  // The node is at fault only if a worker on another node has got further.
+  // Blame this pod's node only if a worker on another node is further along in its startup.
   const isAhead = (other: Member) => (state.kind === 'waiting' ? hasRun(other.pod) : isUp(other.state));
   const isCompared = members.some((other) => other.pod.spec.nodeName !== pod.spec.nodeName && isAhead(other));
   return isCompared ? termination : { ...termination, node: undefined };
 }
 
 /**
- * Delay before a job that released its nodes retries, at most `limits.startupSeconds` and the maximum backoff. It is
- * jittered per job and attempt, so that competing jobs do not collide again.
+ * How long a job waits before it retries after releasing its nodes. The delay is at most `limits.startupSeconds` and
+ * the maximum backoff. It is jittered per job and attempt, so that competing jobs do not collide again.
  */
 export function rescheduleDelayMs({ uid, spec: { limits, failurePolicy } }: Job, attempt: number): number {
   const maxDurationMs = Math.min(limits.startupSeconds, failurePolicy.backoff.maxSeconds) * 1000;
@@ -209,8 +208,8 @@ export function rescheduleDelayMs({ uid, spec: { limits, failurePolicy } }: Job,
 }
 
 /**
- * Describes a pod that has no sandbox yet. The kubelet reports the cause only in an event, which the operator has no
- * permission to read.
+ * Describes a pod that has no sandbox yet. The message points to `kubectl describe`, because the kubelet reports the
+ * cause only in an event, and the operator may not read events.
  */
 function sandboxProblem({ metadata, status }: Pod): string | undefined {
   const type = 'PodReadyToStartContainers';

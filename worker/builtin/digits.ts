@@ -36,8 +36,8 @@ const zero = 0x30;
 const nine = 0x39;
 
 /**
- * Parses `{ "data": [0,0.2,1,…] }`, with values from 0 to 1 and at most three decimals, into grayscale bytes. Avoids
- * JSON.parse, which would cost each worker half a second and 200 MB.
+ * Parses `{ "data": [0,0.2,1,…] }` into grayscale bytes. The values range from 0 to 1 and have at most three decimals.
+ * JSON.parse is not used, because it would cost each worker half a second and 200 MB.
  */
 export function parseDigits(text: Uint8Array): Uint8Array {
   const pixels = new Uint8Array(text.length);

@@ -32,7 +32,7 @@ export default defineTraining<Parameters, Targets, Logits>({
   model: async (tf, parameters) => {
     const { build, isAdapter } = await openLanguageModel(parameters);
     const options = { ...(await data.describe(parameters)).shape, packed: true, ...buildOptions(parameters) };
-    // If an adapter is continued, keep it unmerged in the reference too, so that both models share the frozen weights.
+    // When training resumes from a LoRA adapter, do not merge it into the reference, so both models share base weights.
     const referenceLora = isAdapter && options.lora ? { ...options.lora, dropout: 0 } : undefined;
     const reference = build(tf, { ...options, lora: referenceLora });
     const policy = build(tf, options);
@@ -65,7 +65,7 @@ export default defineTraining<Parameters, Targets, Logits>({
   },
 });
 
-/** For each pair, the implicit reward β log(π / π_ref) of the chosen answer minus that of the rejected one. */
+/** Returns reward(chosen) − reward(rejected) for each pair, where the implicit reward is β log(π / π_ref). */
 function rewardMargins(tf: Tf, { labels, weights }: Targets, logits: Logits): Tensor {
   const isLabel = tf.cast(tf.oneHot(labels, logits[0].shape.at(-1)!), 'float32');
   const [reference, policy] = logits.map((each) => tf.sum(tf.mul(isLabel, tf.logSoftmax(each)), -1));

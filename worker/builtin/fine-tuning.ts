@@ -78,7 +78,6 @@ export function optimizer(parameters: Parameters): OptimizerOptions {
   };
 }
 
-/** Refuses parameters that contradict each other. */
 export function checkValidation(parameters: Parameters, context: z.RefinementCtx): void {
   const { validationData, validationSplit, validationEverySteps: steps, validationEveryEpochs: epochs } = parameters;
   const refuse = (name: string, message: string) => context.addIssue({ code: 'custom', path: [name], message });
@@ -96,8 +95,9 @@ export const validationSchedule = ({ validationSplit, validationEverySteps, vali
 export type Split = 'training' | 'validation';
 
 /**
- * Assigns one sample of every `blockSize` consecutive samples to validation, which stratifies sorted data. A hash picks
- * that sample, because a fixed offset would find only one class in periodic data. Sample 0 is always in validation.
+ * Assigns one of every `blockSize` consecutive samples to validation, so that sorted data is split evenly by class. A
+ * hash picks the sample, because in periodic data a fixed offset would always hit the same class. Sample 0 is always in
+ * validation.
  * @param blockSize above 1, and not necessarily an integer
  */
 export function splitOf(index: number, blockSize = 10): Split {
@@ -110,7 +110,7 @@ export function splitOf(index: number, blockSize = 10): Split {
   return index === chosen ? 'validation' : 'training';
 }
 
-/** Assigns each of the `total` rows or images of `data` to a split. Throws ProgramError if none is left to train. */
+/** Returns a function that assigns each of `total` samples to a split. Throws ProgramError if training gets none. */
 export function splitterOf(
   { validationData, validationSplit = 0.1 }: Parameters,
   total: number,

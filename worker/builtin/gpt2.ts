@@ -5,8 +5,8 @@ import { fileTokens, syntheticTokens } from './tokens.ts';
 import { transformer, transformerOptimizer, transformerParameters } from './transformer.ts';
 
 /**
- * GPT-2 (Radford et al., 2019) without dropout: 124,475,904 parameters by default. Its 50,257 tokens are padded to a
- * multiple of 128 for tensor cores.
+ * GPT-2 (Radford et al., 2019) without dropout: 124,475,904 parameters by default. The vocabulary of 50,257 tokens is
+ * padded to a multiple of 128 for tensor cores.
  */
 export default defineTraining({
   parameters: z.object({

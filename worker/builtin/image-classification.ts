@@ -48,7 +48,10 @@ async function openImageModel(parameters: Parameters) {
   throw modelError(parameters.model, `image-classification needs a model of type vit or resnet, not ${type}`);
 }
 
-/** The class names. If the folder has the pretrained head's classes, they get the head's order to keep the head. */
+/**
+ * Returns the class names in label order, or undefined to use the subdirectory names. If the subdirectories match the
+ * pretrained model's classes, returns the model's order, so that its classification head can be reused.
+ */
 async function classesOf(parameters: Parameters): Promise<string[] | undefined> {
   if (parameters.classes !== undefined) return parameters.classes;
   const known = pretrainedLabels((await openImageModel(parameters)).config);

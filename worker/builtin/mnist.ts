@@ -97,10 +97,9 @@ function pick(digits: Digits, indices: ArrayLike<number>, shift: (i: number) => 
   return { x, y };
 }
 
-/** Lookup table from a byte to [0, 1]. */
 const greys = Float32Array.from({ length: 256 }, (_, grey) => grey / 255);
 
-/** Copies one shifted digit into a zeroed target. */
+/** Copies a digit into `target`, shifted by `down` rows and `right` columns. `target` must be filled with zeros. */
 function copyShifted(target: Float32Array, to: number, pixels: Uint8Array, from: number, [down, right]: Shift): void {
   const top = Math.max(0, down);
   const bottom = side + Math.min(0, down);

@@ -4,7 +4,7 @@ import { imageParameters, syntheticImages, widened } from './synthetic.ts';
 
 type Node = ReturnType<Tf['input']>;
 
-/** Bottleneck width and block count of each stage. A block's output has four times as many channels. */
+/** The bottleneck width and the number of blocks of each stage. A block outputs `4 * channels` channels. */
 const stages = [
   { channels: 64, blocks: 3 },
   { channels: 128, blocks: 4 },
@@ -13,8 +13,8 @@ const stages = [
 ];
 
 /**
- * ResNet-50 v1.5 (He et al., 2015), which puts each stage's stride in its first 3 × 3 convolution: 25,557,032 trainable
- * parameters for 224 × 224 images and 1000 classes.
+ * ResNet-50 v1.5 (He et al., 2015). Version 1.5 applies each stage's stride in the stage's first 3 × 3 convolution.
+ * With 224 × 224 images and 1000 classes, the model has 25,557,032 trainable parameters.
  */
 export default defineTraining({
   parameters: imageParameters({ smallest: 32, learningRate: 0.01 }),

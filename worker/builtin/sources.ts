@@ -27,7 +27,7 @@ const source = z.strictObject(
 );
 export type Source = z.output<typeof source> & { format?: (typeof textFormats)[number] | undefined };
 
-/** The schemas of `data` and `validationData`. Each takes a location, a source, or a list of locations and sources. */
+/** Builds the schemas of `data` and `validationData`. Each accepts a path or URL, a `Source`, or a list of either. */
 export function sourceParameters<Format extends z.ZodType<Source['format']>>(format: Format) {
   const list = z
     .array(source.extend({ format: format.optional() }))
@@ -44,8 +44,8 @@ export function sourceParameters<Format extends z.ZodType<Source['format']>>(for
 }
 
 /**
- * The location of a source's files. The Hub converts datasets to Parquet, with a folder for each subset and split.
- * @throws ProgramError for `owner/name` without a subset or split, which could also be a missing folder
+ * Returns the path or URL of a source's files. With a subset or split, this is the Hub's Parquet copy of the dataset.
+ * @throws ProgramError if `path` looks like `owner/name`, but is not a local folder and has no subset or split
  */
 export function locationOf({ path, subset, split }: Source): string {
   const onHub = `hf://datasets/${path}@refs/convert/parquet/${subset ?? 'default'}/${split ?? 'train'}/*.parquet`;
@@ -62,7 +62,7 @@ export function locationOf({ path, subset, split }: Source): string {
 export function numberRows(sources: readonly Float64Array[]): Uint32Array {
   const total = sources.reduce((sum, { length }) => sum + length, 0);
   const numbers = new Uint32Array(new SharedArrayBuffer(4 * total));
-  // A Map holds only 2²⁴ entries, so this is a hash table with linear probing.
+  // Use a hash table with linear probing, because a Map holds at most 2²⁴ entries.
   const capacity = Math.ceil(1.5 * total) + 1;
   const slotHashes = new Float64Array(capacity);
   const slotNumbers = new Uint32Array(capacity);
@@ -83,8 +83,8 @@ export function numberRows(sources: readonly Float64Array[]): Uint32Array {
 const maxSamples = 2 ** 28;
 
 /**
- * Mixes datasets into one epoch, in which a dataset's weight is its share of the samples. Like `all_exhausted` of
- * `interleave_datasets`, the epoch lasts until every dataset has been read in full, and datasets that run out repeat.
+ * Mixes datasets into one epoch. A dataset's weight is its share of the samples. The epoch lasts until every dataset
+ * has been read in full, and datasets that run out repeat. This matches `all_exhausted` in `interleave_datasets`.
  */
 export function mixture(
   name: string,

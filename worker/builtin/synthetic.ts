@@ -3,10 +3,10 @@ import { generator } from '../engine/random.ts';
 import type { Batch, DataContext } from '../program/define.ts';
 
 export interface ImageParameters {
-  /** Height and width in pixels; three channels. */
+  /** The height and width in pixels. Images have three channels. */
   imageSize: number;
   classes: number;
-  /** Width multiplier for the channels of every layer except the last. */
+  /** Multiplies the number of channels of every layer except the last. */
   width: number;
   learningRate: number;
 }
@@ -47,7 +47,7 @@ export function* syntheticImages(context: ImageContext): Generator<Batch> {
   }
 }
 
-/** All images followed by a repeat of the first ones, so that a batch can start at any offset. */
+/** Generates the distinct images and repeats the first images at the end, so that a batch can start at any offset. */
 function ring({ parameters: { imageSize, classes }, batchSize, seed }: ImageContext) {
   const pixels = imageSize * imageSize * 3;
   const count = distinct + batchSize - 1;
@@ -65,7 +65,6 @@ function ring({ parameters: { imageSize, classes }, batchSize, seed }: ImageCont
   return { x, y, pixels };
 }
 
-/** Paints one image and returns its class. */
 function fillImage(target: Float32Array, imageSize: number, classes: number, seed: number, image: number): number {
   const random = generator(seed, image);
   const label = Math.floor(random() * classes);

@@ -43,7 +43,7 @@ const data = textData<Parameters>({
     const classes = await classesOf(parameters, found);
     const names = classes.map(normalizedLabel);
     const labelled = found.filter((label) => label !== noLabel);
-    // The column holds the name of each class, or else its index.
+    // The label column holds either class names or class indices.
     const values = labelled.every((label) => names.includes(label)) ? names : indicesOf(classes);
     const classOf = corpus.labels.map((label) => {
       if (values.includes(label)) return values.indexOf(label);
@@ -83,8 +83,8 @@ const indicesOf = (classes: readonly string[]) => classes.map((_, index) => Stri
 const areIndices = (labels: readonly string[]) => indicesOf(labels).every((index) => labels.includes(index));
 
 /**
- * The class names by label. If the data has the classes of the pretrained head, by name or by index, they keep the
- * head's order, so that the head is kept.
+ * Returns the class names in label order. If the data's labels match the pretrained model's class names or indices,
+ * returns the model's order, so that its classification head can be reused.
  * @param labels the distinct labels of the training data
  */
 async function classesOf(parameters: Parameters, labels: readonly string[]): Promise<string[]> {

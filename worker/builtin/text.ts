@@ -43,20 +43,18 @@ interface TextTask<P> {
 const maxTextLength = 1024;
 const maxRowLength = 4096;
 
-/** The facts about the data that are needed to build the model. */
 interface DataDescription {
   shape: SampleShape;
   /** The distinct labels of the training data. `labels` and `splitAt` are missing if the data cannot be read. */
   labels?: readonly string[];
   /** Whether a row of `data` is for training or validation. Rows are numbered across all sources. */
   splitAt?: (row: number) => Split;
-  /** Whether the first source of validation rows has chats. */
+  /** Whether the validation rows include chat conversations. Only the first source is checked. */
   hasChats?: boolean;
 }
 
-/** The datasets of a program that reads text, and the shape of their samples. */
 export function textData<P extends Parameters>(task: TextTask<P>) {
-  /** Splits by row before packing, so that no document is in both splits. Each source is packed separately. */
+  /** Opens the sources. Rows are split into training and validation before packing, so no document is in both. */
   async function open(parameters: P) {
     const common = await task.corpusOptions(parameters);
     const openAll = (sources: readonly Source[]) =>
@@ -120,8 +118,8 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
 
   async function describe(parameters: P): Promise<DataDescription> {
     const withoutData = async (error: unknown) => {
-      // Ignore errors, so that `hayate validate` works without the data. The program's `data` reports them later. The
-      // exception is unavailable data in a worker: it must restart, or it would build another model than its peers.
+      // Ignore errors, so that `hayate validate` works without the data. The program's `data` reports them later. But
+      // if a worker finds the data unavailable, throw. Otherwise its model could differ from the other workers' models.
       if (error instanceof DataUnavailableError && configVariable in dataScope().host.env) throw error;
       const sequenceLength = parameters.sequenceLength ?? (await withinContext(maxTextLength, parameters));
       return { shape: { sequenceLength } };
@@ -144,14 +142,14 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
 }
 
 /**
- * Holds out rows of `data` such that equal rows are in the same split. Rows are counted across all corpora.
- * @param dataRows how many rows come from `data`. The other rows come from `validationData`.
+ * Assigns each row of `data` to training or validation. Duplicate rows get the same split.
+ * @param dataRows how many of the rows in `corpora` come from `data`. The later rows come from `validationData`.
  */
 function splitRows(parameters: Parameters, corpora: readonly Corpus[], dataRows: number) {
   const key = JSON.stringify(['row numbers', corpora.map(({ checksum, numRows }) => [checksum, numRows])]);
   const numbers = sharedAcrossThreads(key, () => numberRows(corpora.map(({ rowHashes }) => rowHashes)));
   const distinct = numbers.subarray(0, dataRows).reduce((count, number) => Math.max(count, number + 1), 0);
-  // If all rows are equal, split them by position. The data summary then reports the overlap of the two splits.
+  // If all rows are identical, split by row index instead. The data summary then reports that the splits overlap.
   const isByPosition = distinct === 1;
   const splitOfNumber = splitterOf(parameters, isByPosition ? dataRows : distinct);
   return {
@@ -162,8 +160,8 @@ function splitRows(parameters: Parameters, corpora: readonly Corpus[], dataRows:
 }
 
 /**
- * Takes `sequenceLength` from the dataset with the most tokens. `maxDocuments` must fit every training dataset, and for
- * preference pairs also every validation dataset.
+ * Chooses one sample shape for all datasets. `sequenceLength` comes from the dataset with the most tokens.
+ * `maxDocuments` is the maximum over the training datasets. For preference pairs, validation datasets count too.
  */
 function commonShape(
   partsOf: (split: Split, shape: SampleShape) => { corpus: Corpus; options: SampleOptions }[],

@@ -8,7 +8,7 @@ interface TokenParameters {
   vocabularySize: number;
 }
 
-/** Random walks over the vocabulary with steps of 1 to 4, so the lowest possible loss is ln 4. */
+/** Generates sequences in which each token id is the previous id plus 1 to 4, so the lowest possible loss is ln 4. */
 export function syntheticTokens({ sequenceLength, vocabularySize }: TokenParameters, seed: number): IndexedDataset {
   const getItem = (index: number) => {
     const random = generator(seed, index);
@@ -20,11 +20,11 @@ export function syntheticTokens({ sequenceLength, vocabularySize }: TokenParamet
   return { numSamples: 2 ** 16, getItem };
 }
 
-/** Sequences from a `.bin` file of little-endian uint16 token ids. In any other file, each byte is a token. */
+/** Reads token sequences from a file. A `.bin` file holds little-endian uint16 ids. In other files, a byte is an id. */
 export async function fileTokens(parameters: TokenParameters, file: string): Promise<IndexedDataset> {
   const { sequenceLength, vocabularySize } = parameters;
   const dataset = await tokenDataset(file, { sequenceLength, dtype: file.endsWith('.bin') ? 'uint16' : 'uint8' });
-  // The last sequence is left out if it is padded, so that all samples have the same number of labels.
+  // If the last sequence is padded, leave it out, so that all samples have the same number of labels.
   const { y: last } = await dataset.getItem(dataset.numSamples - 1);
   const numSamples = dataset.numSamples - Number(last.includes(ignoreIndex));
   if (numSamples < 1) throw new RangeError(`${file} has at most ${sequenceLength} tokens; lower sequenceLength`);

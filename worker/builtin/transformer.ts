@@ -22,7 +22,7 @@ interface Architecture {
   epsilon: number;
 }
 
-/** Pre-norm blocks and a final layer normalization of `[batchSize, length, hiddenSize]`, initialized as in GPT-2. */
+/** Applies pre-norm blocks and a final layer norm to `[batchSize, length, hiddenSize]`, with GPT-2's initialization. */
 export function transformer(tf: Tf, input: Node, architecture: Architecture): Node {
   const { layers, heads: numHeads, hiddenSize, causal, activation, epsilon } = architecture;
   const kernelInitializer = tf.initializers.randomNormal({ stddev: 0.02 });

@@ -10,7 +10,7 @@ import { readLayout } from './tensor-file.ts';
 import type { WriteOptions } from './write.ts';
 
 /**
- * Writes the best model so far, replacing that of this or any earlier attempt. It does not count as a checkpoint.
+ * Writes the best model so far, and removes the best models of earlier attempts. A best model is not a checkpoint.
  * @param content output of encodeCheckpoint
  * @throws StorageError
  */
@@ -40,7 +40,7 @@ export async function findBestModel(
   return undefined;
 }
 
-/** Like {@link findBestModel}, and also returns the model's step, which is undefined if the file is corrupt. */
+/** Like {@link findBestModel}, but also returns the model's step. The step is undefined if the file is corrupt. */
 export async function inspectBestModel(
   location: Pick<AttemptLocation, 'directory' | 'jobUid'>,
   storage: Storage,
@@ -51,11 +51,11 @@ export async function inspectBestModel(
   return { file, step: layout.ok ? layout.value.step : undefined };
 }
 
-/** The size of one read. S3 splits a read of this size into concurrent requests. */
+/** The size of one read while copying. On S3, a read of this size is split into concurrent requests. */
 const copyBytes = 32 << 20;
 
 /**
- * Makes another job's best model, or a checkpoint, the best model of this job. Throws StorageError.
+ * Copies `file`, which is a checkpoint or another job's best model, to this job's best model. Throws StorageError.
  * @param onProgress called with the bytes copied so far, unless the model is small
  */
 export async function copyBest(
@@ -79,7 +79,7 @@ export async function copyBest(
   const reported = (source: ReadableFile): ReadableFile => ({
     bytes: source.bytes,
     read: (offset, target) => {
-      // Capped, because a retried write reads its file again.
+      // Cap the progress at the total, because a retried write reads the same bytes again.
       bytes = Math.min(totalBytes, bytes + target.length);
       if (totalBytes > copyBytes) onProgress?.({ bytes, totalBytes });
       return source.read(offset, target);
@@ -95,9 +95,9 @@ const failureIn = (directory: string) => (cause: unknown) => {
 };
 
 /**
- * Makes a best model that {@link copyBest} took from another job refer to this job's frozen weights. The values are the
- * same, but their digests depend on the number of shards.
- * @param digests by the name of the weight
+ * Rewrites the digests of the frozen weights in a best model that {@link copyBest} copied from another job. Both jobs
+ * have the same frozen weights, but the digests differ if the jobs have different numbers of shards.
+ * @param digests this job's digests, by weight name
  * @throws StorageError
  */
 export async function relinkBest(
@@ -116,7 +116,7 @@ export async function relinkBest(
   });
 }
 
-/** The bytes of `source` from `offset` on, after `header`. */
+/** Streams `header`, followed by the bytes of `source` from `offset` to the end. */
 function contentOf(source: ReadableFile, offset = 0, header?: Uint8Array): Content {
   return async function* chunks() {
     if (header !== undefined) yield header;

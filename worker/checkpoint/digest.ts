@@ -8,15 +8,15 @@ import { runTasks } from './tasks/pool.ts';
 
 /** States with equal digests are bitwise identical. */
 export interface StateDigests {
-  /** See {@link digestTensors}. The frozen weights come last. */
+  /** One digest per tensor, from {@link digestTensors}. The frozen weights come last. */
   tensors: readonly string[];
-  /** Covers the counters and all tensors. */
+  /** Covers all tensors and the training counters, such as the step. */
   state: string;
   /** Covers trainable variables only, without optimizer slots or frozen weights. Shown to users. */
   weights: string;
 }
 
-/** For each tensor, the sha256 of each of its blocks, in hexadecimal and concatenated. */
+/** Returns one string per tensor: the concatenated hexadecimal SHA-256 digests of the tensor's 8 MiB blocks. */
 export function digestTensors(tensors: readonly StateTensor[]): Promise<string[]> {
   return runTasks(tensors, () => ({ kind: 'sha256' }));
 }
@@ -34,8 +34,8 @@ export async function digestState(state: TrainingState): Promise<StateDigests> {
 }
 
 /**
- * A digest that is equal on ranks with the same counters and replicated tensors. It uses CRC-32, since it only has to
- * detect accidents, and SHA-256 would take as long as loading the weights.
+ * Hashes the counters and the unsharded tensors, so that ranks can check that their copies agree. Tensors are hashed
+ * with CRC-32, which is enough to detect accidents. SHA-256 would take as long as loading the weights.
  */
 export async function replicaDigest(state: TrainingState): Promise<string> {
   const tensors = replicated(allTensors(state));
@@ -43,15 +43,14 @@ export async function replicaDigest(state: TrainingState): Promise<string> {
   return sha256([JSON.stringify(countersOf(state)), ...tensors.map((tensor, at) => line(tensor, checksums[at]!))]);
 }
 
-/** The digest of the sharded tensors among `tensors`. See {@link shardDigest}. */
 export async function digestShards(tensors: readonly StateTensor[]): Promise<string> {
   return shardDigest(sharded(tensors), await digestTensors(sharded(tensors)));
 }
 
 /**
  * Computes {@link StateDigests.weights} without hashing the rest of the state. With sharded weights, the digest depends
- * on the number of shards. A rank whose shards differ from their replicas on other ranks gets a different digest.
- * @param gather takes this rank's {@link digestShards} of the trained weights, and returns those of all ranks
+ * on the number of shards. If two ranks hold differing copies of the same shard, they get different digests.
+ * @param gather takes this rank's {@link digestShards} of the trained weights, and returns the digests of all ranks
  */
 export async function digestWeights(
   { step, tensors }: TrainingState,

@@ -10,7 +10,7 @@ export function jobIn(source: string): string | undefined {
   return /^job:(.+)$/.exec(source)?.[1];
 }
 
-/** Where a job exports its model. A later job of the same name replaces it. */
+/** The folder for a job's exported model. A later job with the same name overwrites the model. */
 export function modelDirectory(directory: string, { namespace, name }: Pick<JobFile, 'namespace' | 'name'>): string {
   return joinLocation(directory, 'models', namespace, name);
 }
@@ -27,8 +27,8 @@ export interface EarlierModelRequest {
 export type EarlierModel = { location: string } | { problem: string; kind: 'invalid' | 'missing' };
 
 /**
- * Finds the model that the latest job named `name` has exported. That job must have finished, since the folder
- * otherwise holds no model, a partial one, or that of an older job of the same name.
+ * Finds the model that the latest job named `name` has exported. Returns a problem if that job has not finished. Until
+ * then, its model folder may be empty, incomplete, or left over from an older job with the same name.
  * @throws StorageError
  */
 export async function finishedModel(
@@ -43,7 +43,7 @@ export async function finishedModel(
   if (name === job.name && exportsModel)
     return { kind: 'invalid', problem: 'this job would replace the model that it starts from; give it another name' };
   const location = modelDirectory(directory, { ...job, name });
-  // Skip the checks once this job has a checkpoint. It must not fail because the earlier job is being run again.
+  // Skip the checks once this job has a checkpoint, so that rerunning the earlier job cannot make this job fail.
   if ((await listCheckpoints({ directory, jobUid: job.uid }, storage)).length > 0) return { location };
 
   const latest = await earlierJob(directory, { ...job, name }, storage, startedMs);

@@ -4,7 +4,7 @@ import { parseBoundedJson } from '../io/json.ts';
 import type { FileAccess, Storage } from '../io/storage/storage.ts';
 import { isAbsent, storageError } from '../io/storage/storage-error.ts';
 
-/** A file that is absent or corrupt, and why. An unavailable file is a StorageError instead. */
+/** The result for a file that is absent or corrupt. If the storage is unavailable, a StorageError is thrown instead. */
 export interface UnusableFile {
   ok: false;
   reason: string;
@@ -14,13 +14,13 @@ export interface UnusableFile {
 
 export interface ReadableFile {
   bytes: number;
-  /** Fills `target` from `offset`. Returns the bytes read, which are fewer only at the end. Throws StorageError. */
+  /** Reads from `offset` into `target`. Returns the byte count, which is short only at EOF. Throws StorageError. */
   read: (offset: number, target: Uint8Array) => Promise<number>;
 }
 
 /**
- * Opens a regular file or an S3 object. There is nothing to close. Rejects pipes and devices: a pipe could block
- * forever, and opening a device may have side effects.
+ * Opens a regular file or an S3 object. The result need not be closed. Pipes and devices are reported as unusable,
+ * because a pipe could block forever, and opening a device may have side effects.
  * @throws StorageError if the storage is unavailable
  */
 export async function openFile(
@@ -38,7 +38,7 @@ export async function openFile(
 
 const gone: UnusableFile = { ok: false, reason: 'it does not exist', isGone: true };
 
-/** Passes the result of {@link openFile} to `read`. A file that is removed meanwhile is unusable. */
+/** Opens `file` and passes it to `read`. If the file is removed during the read, returns an {@link UnusableFile}. */
 export async function withFile<T>(
   file: string,
   storage: FileAccess,
@@ -62,7 +62,6 @@ export function memoryFile(content: Uint8Array): ReadableFile {
   return { bytes: content.length, read };
 }
 
-/** Reads up to `length` bytes at `offset`. Returns fewer only at end of file. */
 export async function readBytes(file: ReadableFile, offset = 0, length = file.bytes): Promise<Buffer> {
   const bytes = Buffer.alloc(length);
   return bytes.subarray(0, await file.read(offset, bytes));

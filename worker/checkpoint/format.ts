@@ -13,13 +13,14 @@ import { blockBytes, byteChunks, totalBytes } from './state-buffer.ts';
 /*
  * A checkpoint is a safetensors file (https://huggingface.co/docs/safetensors): an 8-byte little-endian header length,
  * a space-padded JSON header, and the contiguous tensor data. Python can read it with
- * safetensors.torch.load_file('step-100.safetensors'). The metadata holds `sha256`, a digest of the length and header,
- * and `hayate`, JSON with the non-tensor state needed to resume. If frozen weights stay in the files of the base model,
- * `referenced` lists them. That key is outside `hayate`, where version 0.4 would take an unknown field for corruption.
- * This way, 0.4 refuses the checkpoint as one of another model instead of discarding it.
+ * safetensors.torch.load_file('step-100.safetensors'). The header's metadata has these keys:
+ * - `sha256`: a digest of the length and the header.
+ * - `hayate`: JSON with the non-tensor state that is needed to resume.
+ * - `referenced`: the frozen weights that stay in the base model's files, if any. Inside `hayate`, this field would
+ *   make Hayate 0.4 discard the checkpoint as corrupt. As a separate key, it makes 0.4 report a different model.
  *
- * The file stores the replicated tensors, and is the index of the sharded tensors. Each shard has a file of its own, in
- * the same format, which stores that shard of each tensor as a vector.
+ * The main checkpoint file stores the replicated tensors and only lists the sharded tensors. Each shard has its own
+ * file in the same format. That file stores one shard of each tensor, as a vector.
  */
 const headerPrefix = '{"__metadata__":{"sha256":"';
 const lengthBytes = 8;
@@ -28,18 +29,18 @@ const digestEnd = lengthBytes + headerPrefix.length + 64;
 export const prefixBytes = digestEnd;
 const alignment = 64;
 const maxHeaderBytes = 64 << 20;
-/** Parses with limits, since a checkpoint may be untrusted `initialWeights` with a valid checksum. */
+/** Parses JSON with a size limit, because `initialWeights` may be an untrusted file with a valid checksum. */
 const parse = (json: string) => parseBoundedJson(json, 2_000_000);
 
 const digestText = z.string().regex(/^[0-9a-f]{64}$/);
 const name = z.string().min(1).max(1024);
 const shape = z.array(z.int().min(0)).max(16);
-/** See `digestTensors`. A sharded tensor has its {@link shardedDigest} instead. */
+/** The concatenated SHA-256 digests of a tensor's blocks. For a sharded tensor, the value is {@link shardedDigest}. */
 const blockDigests = z.string().regex(/^[0-9a-f]*$/);
-/** The capture group is the name of the index, without its extension or digest. */
+/** Matches a shard file's name. The group captures the main checkpoint file's name, without digest or extension. */
 export const shardFilePattern = /^([\w-]{1,64})\.shard-\d+-of-\d+\.[0-9a-f]{12}\.safetensors$/;
 const shardFile = z.strictObject({ name: z.string().regex(shardFilePattern), sha256: digestText });
-/** A shard file, which is in the directory of its index, with its {@link shardDigest}. */
+/** A shard file's name and {@link shardDigest}. The shard file is in the same directory as the main checkpoint file. */
 export type ShardFile = z.output<typeof shardFile>;
 const metadataSchema = z.strictObject({
   jobUid: z.string().min(1).max(256),
@@ -47,11 +48,10 @@ const metadataSchema = z.strictObject({
   /** Absent in shard files and in the file of frozen weights. */
   identity: identitySchema.optional(),
   earlyStopping: earlyStopping.optional(),
-  /** Tensors of the training state, in file order. Only the sharded ones have their shape here. */
+  /** The tensors of the training state, in file order. `shape` is set only for sharded tensors. */
   state: z.array(z.strictObject({ name, sha256: blockDigests, shape: shape.optional() })).max(100_000),
-  /** The shard files, by shard index. */
   shards: z.array(shardFile).max(100_000).optional(),
-  /** The frozen weights, whose data is stored once per job, in another file. See frozen.ts. */
+  /** The frozen weights. Their data is stored only once per job, in a separate file. See frozen.ts. */
   frozen: z.array(z.strictObject({ name, shape, sha256: blockDigests })).max(100_000),
   model: z
     .strictObject({
@@ -75,15 +75,13 @@ const tensorSchema = z.strictObject({
   data_offsets: z.tuple([z.int().min(0), z.int().min(0)]),
 });
 
-/** A tensor that a checkpoint lists. */
 export interface TensorEntry extends TensorSpec {
   sha256: string;
-  /** Its position in the file, in bytes. Undefined if it is sharded. */
+  /** The tensor's position in the file, in bytes. Undefined if the tensor is sharded. */
   offset: number | undefined;
 }
 
 export interface Layout extends Omit<Metadata, 'state' | 'frozen'> {
-  /** Tensors of the training state. */
   tensors: readonly TensorEntry[];
   frozen: readonly (TensorSpec & { sha256: string })[];
   /** The frozen weights that are not stored, since they come from `identity.baseFiles`. */
@@ -93,7 +91,6 @@ export interface Layout extends Omit<Metadata, 'state' | 'frozen'> {
 
 export type Decoded<T> = { ok: true; value: T } | { ok: false; reason: string };
 
-/** Checkpoint contents other than the training state. */
 interface CheckpointExtras {
   identity?: JobIdentity | undefined;
   model?: SavedModel | undefined;
@@ -109,14 +106,14 @@ export function shardDigest(tensors: readonly TensorSpec[], digests: readonly st
   return createHash('sha256').update(text).digest('hex');
 }
 
-/** The digest that the index lists for every sharded tensor, computed from the digests of the shard files. */
+/** Combines the digests of all shard files. The main checkpoint file lists the result for every sharded tensor. */
 export function shardedDigest(shardDigests: readonly string[]): string {
   return createHash('sha256').update(shardDigests.join()).digest('hex');
 }
 
 /**
  * Serializes a state into chunks to be written in order. The chunks alias the tensor memory.
- * @param digests sha256 of each tensor and then of each frozen weight, which the checkpoint only refers to
+ * @param digests the digests of the tensors, followed by the digests of the frozen weights
  */
 export function encodeCheckpoint(
   jobUid: string,
@@ -148,7 +145,7 @@ export function encodeCheckpoint(
   return [header, ...replicated(tensors).flatMap(({ data }) => byteChunks(data))];
 }
 
-/** Replaces the digests of the frozen weights in a valid header. The data that follows it stays valid. */
+/** Returns a copy of a valid header with new digests for the frozen weights. The file's tensor data needs no change. */
 export function withFrozenDigests(header: Buffer, layout: Layout, digests: ReadonlyMap<string, string>): Buffer {
   const { __metadata__: metadata } = parse(header.toString('utf8', lengthBytes)) as Header;
   const info = parse(metadata.hayate) as Metadata;
@@ -168,8 +165,8 @@ function checkpointHeader(tensors: readonly TensorSpec[], info: Metadata, refere
 }
 
 /**
- * Encodes the length prefix and header of a safetensors file that stores `tensors` contiguously. A tensor needs
- * `storedBytes` unless its `storedType` is F32, which is the default, or has 16 bits.
+ * Encodes the length prefix and header of a safetensors file that stores `tensors` contiguously. `storedType` defaults
+ * to F32. If the type is neither F32 nor a 16-bit type, `storedBytes` is required.
  */
 export function safetensorsHeader(
   tensors: readonly (TensorSpec & { storedType?: string; storedBytes?: number })[],
@@ -189,9 +186,7 @@ export function safetensorsHeader(
   return header;
 }
 
-/**
- * Bytes that {@link decodeLayout} needs, given a file's first {@link prefixBytes}. 0 if the file is not a checkpoint.
- */
+/** Returns how many bytes {@link decodeLayout} needs, given the start of a file. 0 if the file is not a checkpoint. */
 export function headBytes(prefix: Uint8Array): number {
   if (prefix.length < prefixBytes) return 0;
   const bytes = Buffer.from(prefix.buffer, prefix.byteOffset, prefixBytes);

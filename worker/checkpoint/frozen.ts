@@ -12,7 +12,7 @@ import { loadTensors, openTensors, readLayout, type StoredTensor } from './tenso
 
 export const namesOf = (tensors: readonly { name: string }[]) => tensors.map(({ name }) => name);
 
-/** Separates the frozen weights that a job stores from those that stay in the files of its base model. */
+/** Splits frozen weights into `stored`, which the job writes, and `referenced`, which stay in base model files. */
 export function splitFrozen<T extends TensorSpec>(frozen: readonly T[], referencedNames: readonly string[]) {
   const names = new Set(referencedNames);
   const { stored = [], referenced = [] } = Object.groupBy(frozen, ({ name }) =>
@@ -21,15 +21,15 @@ export function splitFrozen<T extends TensorSpec>(frozen: readonly T[], referenc
   return { stored, referenced };
 }
 
-/** The file's name. It is content-addressed, so a stale attempt cannot replace the file with other weights. */
+/** The file's name is a hash of the weights, so a stale attempt cannot overwrite the file with different weights. */
 function frozenName(frozen: Layout['frozen']): string {
   const text = JSON.stringify(frozen.map(({ name, shape, sha256 }) => [name, shape, sha256]));
   return `frozen-${createHash('sha256').update(text).digest('hex').slice(0, 16)}.safetensors`;
 }
 
 /**
- * Writes the frozen weights that all checkpoints of a job share. All `writers` must call it.
- * @returns the digests by which checkpoints refer to them
+ * Writes the frozen weights that all checkpoints of a job share. With sharded weights, every writing rank must call it.
+ * @returns the digest of each weight. Checkpoints use the digests to refer to the weights.
  * @throws StorageError
  */
 export async function writeFrozen(
@@ -51,7 +51,7 @@ export async function writeFrozen(
 }
 
 /**
- * Finds the frozen weights of a checkpoint in the job's directory, or next to a copy of the checkpoint.
+ * Opens a checkpoint's frozen weights. Their file is in the job's directory, or beside a checkpoint that was copied.
  * @throws StorageError if the storage is unavailable
  */
 export async function openFrozen(
@@ -73,8 +73,8 @@ export async function openFrozen(
 }
 
 /**
- * Reads the frozen weights that a checkpoint has stored into those of `frozen`, as {@link loadTensors} does.
- * @returns the reason if they are missing or corrupt
+ * Loads a checkpoint's stored frozen weights into the matching tensors of `frozen`. See {@link loadTensors}.
+ * @returns the reason if the weights are missing or corrupt
  * @throws StorageError if the storage is unavailable
  */
 export async function loadFrozen(

@@ -8,23 +8,21 @@ const span = z.object({
   /** Last step of the range. */
   step: z.int().min(1),
   steps: z.int().min(1),
-  /** The loss of the global batch. */
   loss: z.number(),
   learningRate: z.number().optional(),
   gradientNorm: z.number().optional(),
   seconds: z.number(),
-  /** Exposed communication on rank 0, included in `seconds`. */
+  /** The time that rank 0 waited for communication. It is included in `seconds`. */
   waitedSeconds: z.number(),
 });
 export type Span = z.output<typeof span>;
 const spanValues = ['loss', 'learningRate', 'gradientNorm', 'seconds', 'waitedSeconds'] as const;
 
-/** Validation metrics after a step. */
 export const validationResult = z.object({
   step: z.int().min(0),
   /** Keyed by name. Always includes `loss`. */
   metrics: z.record(z.string(), z.number()),
-  /** Whether the monitored metric is the best so far. */
+  /** Whether this result has the best value so far of the metric that selects the best model. */
   isBest: z.boolean(),
 });
 export type ValidationResult = Readonly<z.output<typeof validationResult>>;
@@ -33,7 +31,7 @@ const completion = z.object({ prompt: z.string(), completion: z.string() });
 export type Completion = z.output<typeof completion>;
 
 const predictions = z.object({
-  /** The completions from before training, and from the latest step that has any. */
+  /** Text that the model generated for sample prompts: before training, and at the latest step that generated text. */
   completions: z.array(z.object({ step: z.int().min(0), samples: z.array(completion) })).optional(),
   /** The confusion matrix of the latest validation, by actual and predicted class. */
   confusionMatrix: z.array(z.array(z.number())).optional(),
@@ -47,7 +45,7 @@ export const historySchema = z.object({
   program: z.string(),
   /** Number of ranks. */
   workers: z.int().min(1),
-  /** The latest changes of the number of ranks, each after `step`. */
+  /** The most recent changes in the number of ranks. Each change took place after its `step`. */
   resizes: z
     .array(z.object({ step: z.int(), from: z.int(), to: z.int() }))
     .max(1000)
@@ -60,7 +58,7 @@ export const historySchema = z.object({
   spans: z.array(span).max(1000),
   validations: z.array(validationResult).max(1000),
   stoppedEarly: z.string().optional(),
-  /** What changed or was lost when this job resumed. Later attempts keep reporting it. */
+  /** Warnings about what changed or was lost when the job resumed. They are stored so that restarts repeat them. */
   warnings: reportedWarnings.optional(),
   /** A summary of how the rows of each text dataset became samples. */
   data: z.array(z.string()).optional(),
@@ -75,13 +73,13 @@ export type History = z.output<typeof historySchema>;
 
 const maxResizes = 100;
 
-/** The resizes of a run that continues `earlier` after `step`, on `ranks` ranks. */
+/** Returns the resizes in `earlier`. If the run resumes with a different number of `ranks`, adds a resize at `step`. */
 export function resizesAfter(earlier: History | undefined, step: number, ranks: number): History['resizes'] {
   if (earlier === undefined || earlier.workers === ranks) return earlier?.resizes;
   return [...(earlier.resizes ?? []), { step, from: earlier.workers, to: ranks }].slice(-maxResizes);
 }
 
-/** Maximum points per curve. Beyond that, adjacent points are merged and each new point covers twice as many steps. */
+/** The maximum number of points per curve. When a curve is full, adjacent points are merged in pairs. */
 const maxSpans = 256;
 
 export function withStep(spans: readonly Span[], done: Omit<Span, 'steps'>): Span[] {
@@ -92,7 +90,6 @@ export function withStep(spans: readonly Span[], done: Omit<Span, 'steps'>): Spa
   return [...downsample(spans), step];
 }
 
-/** Downsamples a curve by a factor of two. */
 export function downsample(spans: readonly Span[]): Span[] {
   return spans.flatMap((span, at) => {
     const next = spans[at + 1];
@@ -115,8 +112,8 @@ function mergeSpans(first: Span, second: Span): Span {
 const maxValidations = 500;
 
 /**
- * Adds a result, replacing any from the same or a later step. Above the limit, drops every second result but keeps the
- * best.
+ * Appends `found`, and removes any existing results from `found.step` onward. If more than `maxValidations` results
+ * remain, drops every second result, but keeps `found` and the best result.
  */
 export function withValidation(validations: readonly ValidationResult[], found: ValidationResult): ValidationResult[] {
   const all = [...validations.filter(({ step }) => step < found.step), found];

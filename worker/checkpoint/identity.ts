@@ -4,25 +4,23 @@ import type { Counters } from './state.ts';
 
 /*
  * A job's identity is the settings and data that a checkpoint's tensors depend on, such as the seed and the datasets.
- * Each of them is an "aspect". Ranks compare their identities before the first step, and a resumed job compares its own
- * with the checkpoint's. Anything else, such as the world size or the engine, may change freely. See
- * docs/design/state-and-checkpoints.md.
+ * Each of these items is called an "aspect". Ranks compare their identities before the first step, and a resumed job
+ * compares its identity with the identity in the checkpoint. Anything else, such as the world size or the engine, may
+ * change freely. See docs/design/state-and-checkpoints.md.
  */
 
 interface Rule {
-  /** Names the aspect in messages. */
+  /** How messages name the compared value, for example "the seed". */
   what: string;
-  /** Describes a change, if the values would mean nothing to a user. Default: `what`, with both values. */
+  /** The message for a change. Set it if the old and new values, which the default message shows, are only digests. */
   change?: string;
-  /** The dataset that the aspect describes, if any. */
   dataset?: 'training' | 'validation';
-  /** The setting that determines the aspect. */
+  /** The setting that users must check or restore if the value differs. */
   setting: string;
-  /** On resume, a change is refused with this failure reason, or reported with this warning. */
+  /** What happens if the value has changed on resume: the job fails with the reason `refuse`, or warns with `warn`. */
   onResume: { refuse: string } | { warn: 'SettingsChanged' | 'DatasetChanged' };
   /** Set if a change makes earlier validation results incomparable, so that the best result is reset. */
   resetsBest?: true;
-  /** The value may differ between ranks. */
   isPerRank?: true;
 }
 
@@ -38,7 +36,7 @@ const validation = {
   resetsBest: true,
 } as const;
 
-/** Ordered from cause to effect, because ranks report only their first difference. */
+/** The values that are compared. Causes come before their effects, because ranks report only the first difference. */
 const rules = {
   seed: { what: 'the seed', setting: 'training.seed', onResume: settings },
   adapterBase: {
@@ -46,7 +44,7 @@ const rules = {
     setting: 'the model and revision of fromPretrained',
     onResume: { refuse: 'BaseModelChanged' },
   },
-  // A change is only a warning, because a full fine-tuning has all its weights in the checkpoint.
+  // A changed base model only causes a warning, because full fine-tuning stores all weights in the checkpoint.
   baseModel: {
     what: 'the base model, whose weights are not loaded again,',
     setting: 'the model and revision of fromPretrained',
@@ -103,33 +101,32 @@ const allRules = Object.entries(rules) as [Aspect, Rule][];
 const text = z.string().max(4096);
 
 export const baseFile = z.object({ name: text.regex(/^[^/]+\.safetensors$/), sha256: text });
-/** A file of the base model's weights. */
 export type BaseFile = z.output<typeof baseFile>;
 
-/** The identity is shown in messages, so it holds only digests of anything that may be secret. */
+/** What a checkpoint's tensors depend on. Messages show these values, so secrets are stored only as digests. */
 export const identitySchema = z.object({
-  /** By {@link Aspect}. An empty or missing value is unknown, and matches any other. */
+  /** The value of each {@link Aspect}. An empty or missing value means unknown, and never counts as a change. */
   aspects: z.record(text, text),
-  /** The version of the rules by which Hayate turns text rows into tokens. Absent without a text dataset. */
+  /** The version of Hayate's rules for turning text rows into tokens. Absent if the job has no text dataset. */
   encodingVersion: z.int().optional(),
-  /** Set if frozen weights are read from these files instead of being stored. They may move, but not change. */
+  /** The base model's files. Set if checkpoints rely on them for frozen weights. The files may move, but not change. */
   baseFiles: z.array(baseFile).max(10_000).optional(),
-  /** Set instead of `baseFiles` if checkpoints store all frozen weights, but the export copies from these files. */
+  /** The base model's files that an export copies from. Set instead of `baseFiles` if checkpoints store all weights. */
   copiedFiles: z.array(baseFile).max(10_000).optional(),
-  /** The name of a built-in program, or empty. */
+  /** The name of the built-in program. Empty if the job runs the user's own program. */
   builtin: text,
-  /** The source files of a module. */
+  /** The source files of the user's own program. */
   program: z.array(z.object({ file: text, sha256: text })).max(10_000),
-  /** A digest of each of training.parameters. */
+  /** The digest of each value in `training.parameters`, by name. */
   parameters: z.record(text, text),
   schedule: z.object({
     globalBatchSize: z.int(),
-    /** The batch size per rank. With the world size, it determines the first batch of a stream. */
+    /** The batch size per rank. Together with the world size, it determines an iterator's first batch. */
     batchSize: z.int(),
     accumulationSteps: z.int().min(1),
-    /** The updates of the whole job. 0 until the state to resume from is known. */
+    /** The number of optimizer updates in the whole job. It is 0 until the state to resume from is known. */
     totalUpdates: z.int(),
-    /** The end of the warmup, if the learning rate then decays until the job's last update. */
+    /** The update at which the warmup ends. Set only if the learning rate then decays until the job's last update. */
     decayStart: z.number().optional(),
     /** If set, `decayStart` is this share of `totalUpdates`. */
     warmupRatio: z.number().optional(),
@@ -137,7 +134,7 @@ export const identitySchema = z.object({
 });
 export type JobIdentity = z.output<typeof identitySchema>;
 
-/** The aspects that must be equal on all ranks, each with advice for when it differs. */
+/** Returns the values that must be equal on all ranks. Each has advice to show the user if the ranks disagree. */
 export function sharedParts({ aspects }: JobIdentity): { name: string; digest: string; advice: string }[] {
   return allRules
     .filter(([, { isPerRank }]) => !isPerRank)
@@ -151,12 +148,12 @@ export function sharedParts({ aspects }: JobIdentity): { name: string; digest: s
     }));
 }
 
-/** How an attempt continues from a state. Without a refusal or warnings, nothing of importance has changed. */
+/** The decision on resuming from a checkpoint. If there is no refusal and no warning, nothing important has changed. */
 export interface Resumption {
   /** Set if the job must not resume. `undo` is the remedy, worded to follow "apply it again with". */
   refusal?: { reason: string; problem: string; undo: string };
   warnings: Warning[];
-  /** Why the best validation result no longer counts, if it does not. */
+  /** Set if the best validation result must be reset. The text says what has changed. */
   bestReset?: string;
   decayShift: number;
   /** Which warning should also suggest starting a new job. Set if the training data or the program has changed. */
@@ -180,7 +177,7 @@ export function planResume(
   const decay = continueDecay(before, now, state);
   const refused = changes.find(({ onResume }) => 'refuse' in onResume);
   const isEncodedAnew = now.encodingVersion !== undefined && now.encodingVersion !== before.encodingVersion;
-  // Checkpoints do not record Hayate's version. One from before 0.4 is recognized by its lack of `validationRows`.
+  // Checkpoints do not record Hayate's version. A checkpoint from before 0.4 is recognized by lacking `validationRows`.
   const isTooOld = 'validationRows' in now.aspects && !('validationRows' in before.aspects);
 
   let refusal: Resumption['refusal'];
@@ -205,7 +202,7 @@ export function planResume(
   ];
   const isChanged = (dataset: Rule['dataset']) => changes.some((change) => change.dataset === dataset);
   const dataChanges = warnedOf('DatasetChanged');
-  // If a dataset has changed, leave out its parameter, since the warning about the dataset already reports it.
+  // If a dataset has changed, a warning already says so. Do not also report its `data` or `validationData` parameter.
   const covered = [isChanged('training') && 'data', isChanged('validation') && 'validationData'];
   const otherParameters = parameterChanges(before, now, now.builtin === '' ? [] : covered);
   const warning = (reason: Warning['reason'], texts: readonly string[], effect: string): Warning[] =>
@@ -236,19 +233,18 @@ export function planResume(
   };
 }
 
-/** The aspects that differ, each with a text for the user. */
 function changedAspects(before: JobIdentity, now: JobIdentity) {
   const isKnown = (aspect: Aspect) => Boolean(before.aspects[aspect] && now.aspects[aspect]);
   const differs = (aspect: Aspect) => isKnown(aspect) && before.aspects[aspect] !== now.aspects[aspect];
   const ignored = new Set<Aspect>();
-  // If the checkpoint has digests of the base model's files, those are compared later, instead of these aspects.
+  // If the checkpoint lists the base model's files, skip the base model here. The files' digests are compared later.
   if (before.baseFiles !== undefined) ignored.add('adapterBase').add('baseModel');
   const { batchSize, globalBatchSize } = before.schedule;
   if (batchSize !== now.schedule.batchSize || globalBatchSize !== now.schedule.globalBatchSize)
     ignored.add('firstBatch');
-  // Prefer rows to files. A built-in text program lists the training and validation files under both datasets.
+  // If row digests exist, ignore file digests. In built-in text programs, each file digest covers both datasets' files.
   if (isKnown('dataRows')) ignored.add('dataFiles').add('validationFiles');
-  // If only the training rows changed, keep the validation results, although the samples' length may have changed.
+  // If only the training rows changed, treat the validation data as unchanged, even if its sample length differs.
   if (differs('dataRows') && isKnown('validationRows') && !differs('validationRows'))
     ignored.add('validationSize').add('validationInputs').add('validationTargets');
 
@@ -264,7 +260,7 @@ function changedAspects(before: JobIdentity, now: JobIdentity) {
     .map(([aspect, rule]) => ({ ...rule, aspect, text: textOf(aspect, rule) }));
 }
 
-/** Names the first file of the base model that differs. Undefined if none does. */
+/** Describes the first base model file that is missing, changed or new. Undefined if the files are identical. */
 export function baseFileChange(before: readonly BaseFile[], now: readonly BaseFile[]): string | undefined {
   const digests = new Map(now.map(({ name, sha256 }) => [name, sha256]));
   for (const { name, sha256 } of before) {
@@ -277,8 +273,8 @@ export function baseFileChange(before: readonly BaseFile[], now: readonly BaseFi
 }
 
 /**
- * Whether a resize changes the per-rank batch size of an iterator in the user's program. `firstBatch` is set only for
- * iterators. Built-in programs are exempt, because their iterators do not depend on the number of ranks.
+ * Whether the user's own program reads from an iterator, and a new world size has changed the batch size per rank.
+ * `firstBatch` is set only for iterators. Built-in programs are exempt, because their iterators work at any world size.
  */
 function isOwnIteratorResharded(
   { schedule: was }: JobIdentity,
@@ -302,7 +298,7 @@ function programChanges(before: JobIdentity, now: JobIdentity): string[] {
   ];
 }
 
-/** Lists the changed parameters, which may affect what no aspect covers, such as augmentation or a custom loss. */
+/** Lists the changed `training.parameters`. They reveal changes that no other check sees, such as to augmentation. */
 export function parameterChanges(
   { parameters }: JobIdentity,
   now: JobIdentity,
@@ -317,9 +313,9 @@ export function parameterChanges(
 }
 
 /**
- * Continues a learning rate decay that ends with the job, after the number of updates has changed. If a new batch size
- * caused that, the rest of the decay is spread over the remaining updates. If only the job's length changed, the whole
- * decay is stretched, as in transformers, since a finished job would otherwise continue at its final rate.
+ * Adjusts the learning rate decay of a resumed job whose total number of updates has changed. If the batch size has
+ * changed, the remaining decay is spread over the remaining updates. If only the job's length has changed, the whole
+ * decay is stretched, as in transformers. Otherwise, extending a finished job would keep its final learning rate.
  */
 function continueDecay(
   before: JobIdentity,

@@ -21,9 +21,8 @@ import { removeOrphans } from './shard-files.ts';
  * has started. Exported models (rank/state) and TensorBoard logs (rank/tensorboard) are stored next to the jobs.
  */
 
-/** Identifies the checkpoint directory of an attempt. */
 export interface AttemptLocation {
-  /** checkpoint.directory. */
+  /** The job's `spec.checkpoint.directory`. */
   directory: string;
   jobUid: string;
   attempt: number;
@@ -32,7 +31,6 @@ export interface AttemptLocation {
 export interface CheckpointFile {
   path: string;
   attempt: number;
-  /** Taken from the file's name. */
   step: number;
 }
 
@@ -52,7 +50,6 @@ export function checkpointName(step: number): string {
   return `step-${step}.safetensors`;
 }
 
-/** Attempt numbers that have a directory. */
 export async function listAttempts(
   location: Pick<AttemptLocation, 'directory' | 'jobUid'>,
   storage: Storage,
@@ -78,14 +75,14 @@ export async function listCheckpoints(
 }
 
 /**
- * Higher-numbered attempts that already have a directory. They exist if the job's status was lost, because numbering
- * then restarts at 1.
+ * Attempts that have a higher number than the current attempt and already have a directory. This happens if the job's
+ * status was lost, because attempt numbers then restart at 1.
  */
 type LaterAttempts = ReadonlySet<number>;
 
 /**
- * Creates the directory of a new attempt, which fences writers of earlier attempts, and writes `jobInfo` to job.json.
- * Throws StorageError, so that an unwritable directory is reported before training starts.
+ * Creates the directory of a new attempt, and writes `jobInfo` to job.json. Earlier attempts stop writing once they see
+ * the new directory. Throws StorageError, so that an unwritable directory is reported before training starts.
  */
 export async function beginAttempt(
   location: AttemptLocation,
@@ -94,13 +91,13 @@ export async function beginAttempt(
 ): Promise<LaterAttempts> {
   const { attempt } = location;
   const attemptPath = attemptDirectory(location);
-  // Whether the job has written here before, guessed in case the listing fails. If it has, an error is retried.
+  // Errors are retried if the job has written here before. In case listing fails, guess that from the attempt number.
   let existed = attempt > 1;
   try {
     existed = (await storage.list(jobDirectory(location))).length > 0;
     await storage.createDirectory(attemptPath);
     const attempts = await listAttempts(location, storage);
-    // Frees the space of writes that a crash interrupted. A failure only wastes that space.
+    // Delete partial writes that a crash left behind. Ignore errors, because the leftovers only waste space.
     const earlier = attempts
       .filter((other) => other < attempt)
       .map((n) => attemptDirectory({ ...location, attempt: n }));
@@ -116,7 +113,7 @@ export async function beginAttempt(
   }
 }
 
-/** Throws StorageError if a later attempt has started. Ignores those in `before`, which predate this attempt. */
+/** Throws StorageError if a later attempt has started. `before` lists stale attempt directories to ignore. */
 export async function throwIfFenced(location: AttemptLocation, before: LaterAttempts, storage: Storage): Promise<void> {
   const { attempt } = location;
   const next = (await listAttempts(location, storage)).find((other) => other > attempt && !before.has(other));

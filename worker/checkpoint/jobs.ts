@@ -18,14 +18,12 @@ export function readJob(jobPath: string, storage: Storage): Promise<JobFile | un
   return readJson(joinLocation(jobPath, jobFileName), jobFile, storage);
 }
 
-/**
- * Lists the jobs in `directory`, skipping subdirectories whose name does not match their job.json. Throws StorageError.
- */
+/** Lists the jobs in `directory`. Skips a subdirectory unless it is named after its job's UID. Throws StorageError. */
 export async function listJobs(directory: string, storage: Storage): Promise<JobFile[]> {
   const jobs: JobFile[] = [];
   for (const jobUid of await listDirectory(directory, storage)) {
     const job = await readJob(jobDirectory({ directory, jobUid }), storage).catch((error: Error) => {
-      // Skip unreadable directories, such as those of other users on a shared volume, and lost+found.
+      // Skip unreadable directories, such as lost+found or another user's directory on a shared volume.
       if (codeOf(error.cause) !== 'EACCES') throw error;
       return undefined;
     });
@@ -44,12 +42,11 @@ export async function lastWrittenMs(directory: string, jobUid: string, storage: 
   return times.length === 0 ? undefined : Math.max(...times);
 }
 
-/** Whether checkpoint.resumeFrom is the job's name, or a URL that ends with its name or UID. */
+/** Whether `resumeFrom` refers to this job, either by name or by a URL that ends with the job's name or UID. */
 export function isNamedBy({ name, uid }: JobFile, resumeFrom: string): boolean {
   return [name, uid].includes(basename(resumeFrom));
 }
 
-/** Error message for when {@link earlierJob} finds no job. */
 export function missingJobMessage(directory: string, { namespace, name }: Pick<JobFile, 'namespace' | 'name'>): string {
   const why = isS3(directory)
     ? 'both jobs need the same checkpoint.directory'

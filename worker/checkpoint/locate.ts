@@ -6,15 +6,15 @@ import { listCheckpoints } from './job-directory.ts';
 import { type JobFile, lastWrittenMs, listJobs, readJob } from './jobs.ts';
 
 export interface StoredJob extends JobFile {
-  /** The job's checkpoint.directory. */
   directory: string;
   /** The job's checkpoints and its best model. */
   files: string[];
 }
 
 /**
- * Finds jobs without a cluster, from their job.json. Of several jobs with one name, returns the one that saved last.
- * @param location a `checkpoint.directory`, or `<job UID>` or `models/<namespace>/<name>` below it
+ * Finds jobs by reading their job.json files, so no cluster is needed. If several jobs have the same name, returns only
+ * the job that saved last.
+ * @param location a `checkpoint.directory`, or its subdirectory `<job UID>` or `models/<namespace>/<name>`
  * @throws StorageError
  */
 export async function locateJobs(location: string, storage: Storage): Promise<StoredJob[]> {

@@ -5,8 +5,8 @@ import { type ElementRange, rangeOf } from './shards.ts';
 
 /*
  * A piece is a run of tensor values that one rank has read and other ranks need. A rank cannot always read only its own
- * shard: a checksum covers a whole block, and each row of a PyTorch kernel has values of every shard. One rank then
- * reads all these values and sends them on. Pieces travel down a tree, so that a rank connects to only a few others.
+ * shard. A checksum covers a whole block, and each row of a PyTorch weight matrix has values of every shard. In these
+ * cases, one rank reads the values and forwards them. Pieces travel down a tree, so each rank needs few connections.
  */
 
 /** The ranks from `first` up to, but excluding, `end`. */
@@ -15,33 +15,33 @@ export interface RankRange {
   end: number;
 }
 
-/** Elements of a flattened tensor. Element k belongs at `first` + ⌊k / `width`⌋ × `stride` + k mod `width`. */
+/** Part of a flattened tensor. The piece's element k belongs at index first + ⌊k / width⌋ × stride + k mod width. */
 export interface Piece {
   name: string;
   first: number;
   width: number;
   stride: number;
-  /** The k of the first element in `data`. */
+  /** The index k of `data[0]`. It is above 0 if this piece was cut out of a larger piece. */
   offset: number;
-  /** The level of the routing tree at which the piece is split next. It is 0 on the rank that read the piece. */
+  /** The level of the routing tree where the piece is split next. It is 0 on the rank that read the piece. */
   depth: number;
   /** The ranks that get the piece. Together, they hold one or more whole copies of the tensor. Default: all ranks. */
   ranks?: RankRange | undefined;
-  /** Values in bfloat16 are widened only when they are placed. */
+  /** bfloat16 values are converted to float32 only when they are copied into the target tensor. */
   data: Floats;
 }
 
-/** Resolves once `rank` has {@link distribute}d the piece. */
+/** Sends a piece to `rank`. Resolves once that rank has stored and forwarded the piece with {@link distribute}. */
 export type SendPiece = (rank: number, piece: Piece & { ranks: RankRange }) => Promise<void>;
 
-/** How a rank reaches the others. Rank r holds shard r modulo the number of a tensor's shards. */
+/** Lets a rank send pieces to other ranks. If a tensor has n shards, rank r holds shard r mod n. */
 export interface Peers {
   rank: number;
   worldSize: number;
   send: SendPiece;
 }
 
-/** Creates a piece of consecutive elements, or of `width` columns from `first` on in a matrix of `stride` columns. */
+/** Creates a piece that starts at element `first`. With `width` and `stride`, it covers `width` columns of a matrix. */
 export function pieceOf(
   name: string,
   data: Floats,
@@ -61,10 +61,10 @@ function within(piece: Piece, range: ElementRange): Piece {
   return { ...piece, offset: start, data: data.subarray(start - offset, end - offset) };
 }
 
-/** Scratch for widening bfloat16, small enough to stay in the CPU cache until its rows are placed. */
+/** A buffer for converting bfloat16 to float32. It is small enough to stay in the CPU cache until it is copied out. */
 const widened = new Float32Array(2 ** 15);
 
-/** Copies a piece into `target`, which must cover it (or RangeError). Only a float32 target takes another type. */
+/** Copies a piece into `target`. Throws RangeError if it does not fit. Only float32 targets accept another dtype. */
 export function placePiece(piece: Piece, target: HostTensor): void {
   const { first, width, stride, offset, data } = piece;
   const start = first - rangeOf(target).first;
@@ -84,25 +84,25 @@ export function placePiece(piece: Piece, target: HostTensor): void {
   }
 }
 
-/** The number of consecutive ranks that together hold one copy of `tensors`, which is their largest shard count. */
+/** The number of consecutive ranks that together hold one copy of `tensors`. It equals the largest shard count. */
 export function ranksPerCopy(tensors: readonly TensorSpec[]): number {
   return tensors.reduce((most, { shard }) => Math.max(most, shard?.count ?? 1), 1);
 }
 
-/** Which values a rank reads, and for which ranks. */
+/** One rank's role in a group of ranks that load the weights together. */
 export interface ReadingShare {
-  /** The rank's place among the readers for `ranks`. */
+  /** This rank's index among the group's reading ranks, and the number of reading ranks. */
   reader: Shard;
   ranks: RankRange;
 }
 
 /**
- * Divides the ranks into groups. Each group reads all values once, and exchanges pieces only among its own ranks. The
- * ranks that hold one copy of the sharded state form a group, so with Hybrid sharding no value leaves its pod. If none
- * of those ranks can read, they join the previous group.
- * @param canRead by rank. Rank 0 must be able to read.
- * @param shards the ranks of one copy
- * @returns undefined for a rank that cannot read
+ * Divides the ranks into groups for loading. Each group reads all values once, and exchanges pieces only among its own
+ * ranks. A group is the ranks that hold one copy of the sharded state, so with Hybrid sharding no value leaves its pod.
+ * If no rank of a group can read, the group is merged into the previous group.
+ * @param canRead whether each rank can read the files. It must be true for rank 0.
+ * @param shards the number of ranks that hold one copy
+ * @returns each rank's role, or undefined for a rank that cannot read
  */
 export function planReading(canRead: readonly boolean[], shards: number): (ReadingShare | undefined)[] {
   const readers = [...canRead.keys()].filter((rank) => canRead[rank]);
@@ -115,7 +115,7 @@ export function planReading(canRead: readonly boolean[], shards: number): (Readi
   return shares;
 }
 
-/** The values of the ranks from `first` up to, but excluding, `end` go to rank `via`. */
+/** Values for the ranks in [`first`, `end`) are sent to rank `via`, which forwards them. */
 export interface Route {
   via: number;
   first: number;
@@ -123,13 +123,13 @@ export interface Route {
   depth: number;
 }
 
-/** The branches at each level of the tree. With 2, a rank has a third fewer connections, but sends a third more. */
+/** Branches per level of the routing tree. With 2, ranks would open a third fewer connections but send a third more. */
 const fanOut = 4;
 
 /**
- * The routes from `own` to all other ranks. The ranks are divided into four equal groups. The group that contains `own`
- * is divided again, and so on. Each other group is reached through the member with the same position as `own`, so all
- * ranks forward about equally much. With n ranks, there are at most 3⌈log₄ n⌉ routes and ⌈log₄ n⌉ hops.
+ * Returns the routes from rank `own` to all other ranks. The ranks are divided into four equal groups. The group that
+ * contains `own` is divided again, and so on. The i-th rank of one group sends to the i-th rank of each other group,
+ * which balances the forwarding. With n ranks, there are at most 3⌈log₄ n⌉ routes and ⌈log₄ n⌉ hops.
  */
 export function planRoutes(own: Shard): Route[] {
   const routes: Route[] = [];
@@ -147,8 +147,8 @@ export function planRoutes(own: Shard): Route[] {
 }
 
 /**
- * Places this rank's part of a piece, and sends the rest on. Resolves once all values are in the targets of their
- * ranks. A replicated tensor is not sent, because the ranks get those from rank 0.
+ * Copies this rank's part of a piece into `target`, and forwards the other ranks' parts. Resolves once every rank has
+ * stored its part. Pieces of a replicated tensor are not forwarded, because rank 0 sends such tensors separately.
  * @param peers required if `target` is a shard
  * @param place may run {@link placePiece} on another thread
  */

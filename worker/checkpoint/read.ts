@@ -13,7 +13,7 @@ import { countersOf, type TrainingState } from './state.ts';
 import { withoutSlots } from './state-buffer.ts';
 import { loadTensors, openTensors, readLayout } from './tensor-file.ts';
 
-/** What rank 0 asks of the other ranks while it restores a sharded state. See {@link runShardTask}. */
+/** A task that rank 0 sends to the other ranks while restoring a sharded checkpoint. See {@link runShardTask}. */
 export type ShardTask =
   | { kind: 'load'; file: string; part: 'frozen' | 'tensors' }
   | { kind: 'digest'; part: 'frozen' | 'weights'; referenced?: readonly string[] };
@@ -21,34 +21,33 @@ export type ShardTask =
 /** Conditions that a checkpoint must meet to be used. */
 export interface CheckpointRequirements {
   jobUid: string;
-  /** The state buffer. Names and shapes must match it. Reading overwrites it, even if the checkpoint is corrupt. */
+  /** The tensors to load into. Their names and shapes must match the checkpoint. A failed load also overwrites them. */
   initial: TrainingState;
-  /** The job's total steps, or a function of where it resumes. A checkpoint of a later step is not used. */
+  /** The job's total steps, or a function that computes the total. A checkpoint beyond the total is not used. */
   steps: number | ((start: Pick<TrainingState, 'step' | 'samples'>) => number);
   /**
-   * Fills `initial` with the state of step 0, without the base model's weights if `refersToBase`. It is called to
-   * recreate the frozen weights if their file is corrupt.
+   * Fills `initial` with the state of step 0. If `refersToBase` is true, the base model's weights are skipped. If the
+   * file of the frozen weights is corrupt, this function is called to recreate them.
    */
   initialize?: ((refersToBase: boolean) => Promise<unknown>) | undefined;
-  /** Set if `initial` has shards. Runs a task on the other ranks, and returns their results in the order of ranks. */
+  /** Runs a task on all other ranks, and returns their results in rank order. Set only if `initial` is sharded. */
   onPeers?: ((task: ShardTask) => Promise<readonly string[]>) | undefined;
-  /** Set together with `onPeers`. */
+  /** Sends tensor data to the other ranks. Set only if `initial` is sharded. */
   peers?: Peers | undefined;
 }
 
-/** Result of searching for a checkpoint to resume from. */
 export interface CheckpointSearch {
   /** Undefined if no file is usable, or if the newest checkpoint does not match the model. */
   state: TrainingState | undefined;
   /** The newest checkpoint. `mismatch` describes how it differs from the model. */
   newest?: CheckpointFile & Pick<Layout, 'frozen' | 'referenced' | 'identity' | 'history'> & { mismatch?: string };
-  /** Why the stored frozen weights were unusable, if they come from `initialize`. They must then be written again. */
+  /** Set if the saved frozen weights were unusable and were recreated. Gives the reason. They must be saved again. */
   frozenProblem?: string;
-  /** Files that could not be used. One that `isBeyondEnd` is intact, but has more steps than the job. */
+  /** The files that could not be used. If `isBeyondEnd` is true, the file is from a step after the job's last step. */
   skipped: readonly { file: string; reason: string; step: number; isBeyondEnd: boolean }[];
 }
 
-/** How often to search at most. A file can vanish during a search, if an earlier attempt is still pruning. */
+/** The search is repeated up to this limit if a file vanishes. An earlier attempt may still be deleting checkpoints. */
 const maxSearches = 5;
 
 /**
@@ -106,15 +105,15 @@ async function searchOnce(
       loadState({ ...opened, path: file.path }, requirements, storage),
     );
     if (read.ok) return { ...read.value, newest, skipped, hasVanishedFiles };
-    // Pruning removes the index before its shards, so a missing index means that the checkpoint was pruned.
+    // If the checkpoint's index file is gone, the checkpoint was pruned. Pruning deletes the index before the shards.
     skip(file, { ...read, isGone: (await modifiedMs(file.path, storage)) === undefined });
   }
   return { state: undefined, skipped, hasVanishedFiles };
 }
 
 /**
- * Validates a checkpoint and reads it into `requirements.initial`, except for its referenced weights. Throws
- * StorageError.
+ * Validates a checkpoint and loads it into `requirements.initial`. Frozen weights that exist only in the base model's
+ * files are not loaded. Throws StorageError.
  */
 export async function loadState(
   file: ReadableFile & { path: string },
@@ -133,7 +132,7 @@ export async function loadState(
     await Promise.allSettled([own, theirs]);
     return [await own, ...(await theirs)].find(Boolean);
   };
-  // Load the frozen weights first, because the fallback, `initialize`, also overwrites the trained weights.
+  // Load the frozen weights first. If that fails, `initialize` recreates them, and also overwrites the trained weights.
   const frozenProblem = await onAllRanks('frozen', loadFrozen(file.path, layout.value, frozen, storage, peers));
   if (frozenProblem !== undefined && !(await reinitializeFrozen(layout.value, requirements)))
     return { ok: false, reason: frozenProblem };
@@ -149,8 +148,8 @@ export async function loadState(
 }
 
 /**
- * Runs a task from rank 0 on this rank's shards. The replicated tensors come from rank 0 later.
- * @returns for `digest`, the digest; for `load`, why the checkpoint is unusable, or an empty string
+ * Loads or hashes this rank's shards at the request of rank 0. Rank 0 sends the unsharded tensors later.
+ * @returns the digest for a `digest` task. A `load` task returns an error message, or an empty string on success.
  * @throws StorageError
  */
 export async function runShardTask(
@@ -174,8 +173,8 @@ export async function runShardTask(
 }
 
 /**
- * Recreates the frozen weights of step 0, and returns whether they equal the checkpoint's. The result is false if their
- * source has changed, or if they are sharded differently.
+ * Recreates the frozen weights of step 0, and returns whether they match the digests in the checkpoint. They do not
+ * match if the source of the weights has changed, or if the weights are now sharded differently.
  */
 async function reinitializeFrozen(
   layout: Layout,
@@ -192,7 +191,7 @@ async function reinitializeFrozen(
   return layout.frozen.every(({ sha256 }, index) => sha256 === digests[index]);
 }
 
-/** Returns why a checkpoint does not belong to this job, or undefined if it does. */
+/** Returns an error message if a checkpoint belongs to another job, or is from after this job's last step. */
 function jobMismatch({ jobUid, step, samples }: Layout, requirements: CheckpointRequirements): string | undefined {
   if (jobUid !== requirements.jobUid) return `it belongs to another job (${jobUid})`;
   const steps = typeof requirements.steps === 'number' ? requirements.steps : requirements.steps({ step, samples });

@@ -6,7 +6,6 @@ import type { Storage } from '../io/storage/storage.ts';
 import { readJson } from './file.ts';
 import { resultName } from './job-directory.ts';
 
-/** Rank 0's final reports for a finished run. */
 const outcome = z.object({ report: workerReport, final: finalReport });
 export type RunResult = z.output<typeof outcome>;
 
@@ -16,14 +15,13 @@ const resultSchema = outcome.extend({
 });
 
 /**
- * Redacts secrets, except in the model's location, which `hayate export` reads: a bucket is often named after its
- * access key.
+ * Redacts secrets from a final report. The model's location is left intact, because `hayate export` needs it. Redaction
+ * could damage the location, since an S3 bucket often has the same name as its access key.
  */
 export function redactedReport({ model, ...rest }: FinalReport): FinalReport {
   return { ...new Redactor(process.env).value(rest), ...(model !== undefined && { model }) };
 }
 
-/** Writes result.json to the attempt's directory. */
 export async function writeResult(directory: string, of: RunResult, training: string, storage: Storage): Promise<void> {
   const result = { report: new Redactor(process.env).value(of.report), final: redactedReport(of.final) };
   const text = `${JSON.stringify({ training, ...result } satisfies z.input<typeof resultSchema>, null, 2)}\n`;
@@ -46,7 +44,7 @@ export async function readFinalReport(
   directory: string,
   storage: Storage,
 ): Promise<Pick<FinalReport, 'model'> | undefined> {
-  // Parse only this field, since another version of Hayate may have written the others.
+  // Parse only `final.model`, because another version of Hayate may have written other fields in another format.
   const schema = z.object({ final: finalReport.pick({ model: true }) });
   return (await readJson(joinLocation(directory, resultName), schema, storage))?.final;
 }

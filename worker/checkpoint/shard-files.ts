@@ -9,27 +9,27 @@ import { replicated, sharded } from './shards.ts';
 import { drainConcurrently } from './tasks/pool.ts';
 import { readLayout } from './tensor-file.ts';
 
-/** A rank's view of the ranks that save a sharded state together. */
+/** What a rank needs to save a sharded checkpoint together with the other ranks. */
 export interface ShardWriters {
   rank: number;
-  /** Access to the storage of rank 0. */
+  /** Reads and writes files in the storage that rank 0 uses for checkpoints. */
   files: FileAccess;
-  /** Resolves to the values of all ranks once all have called it with this channel. Rejects if the attempt ends. */
+  /** Resolves to every rank's `value` once all ranks have called it with `channel`. Rejects if the attempt ends. */
   allGather: (channel: string, value: string) => Promise<readonly string[]>;
 }
 
 /** The digests and shard files that a checkpoint's index file lists. */
 export interface IndexEntries {
-  /** In the order of the tensors. Only rank 0 computes the digests of the replicated tensors. */
+  /** One digest per tensor, in order. Only rank 0 computes the digests of the replicated tensors. */
   digests: string[];
   shards?: ShardFile[];
 }
 
 /**
- * Writes this rank's shards of `tensors`, unless a lower rank holds the same shards, and waits until all ranks have
- * written. The shards become part of a checkpoint only when rank 0 writes the index. File names include a digest of the
- * content, so the shards of an existing index are never overwritten with other values.
- * @param stem the name of the index, without its extension or digest
+ * Writes this rank's shards of `tensors`, and waits until all ranks have written their shards. If several ranks hold
+ * the same shards, only the lowest rank writes them. The shards become part of a checkpoint only when rank 0 writes the
+ * index file. File names include a digest of the content, so an existing checkpoint's shards never change.
+ * @param stem the name of the index file, without its extension or digest
  * @throws StorageError
  */
 export async function writeShards(
@@ -59,7 +59,7 @@ export async function writeShards(
   return { digests: entryDigests(tensors, whole, all), shards: all.map(fileOf) };
 }
 
-/** Merges the digests of the replicated tensors with those of all shard files, in the order of `tensors`. */
+/** Returns one digest per tensor. Replicated tensors use `whole`. Sharded tensors share one digest of all `shards`. */
 export function entryDigests(
   tensors: readonly StateTensor[],
   whole: readonly string[],
@@ -70,22 +70,22 @@ export function entryDigests(
   return tensors.map(({ shard }) => (shard ? common : (remaining.next().value ?? '')));
 }
 
-/** A file with which ranks find out at startup whether they share a volume. */
+/** The name of a test file. Ranks use it at startup to find out whether they share a volume. */
 export const probeName = 'probe';
 
-/** Removals run concurrently, since each rank has a file and a save waits for them, even during a preemption. */
+/** Shard files are removed concurrently. There is one per rank, and a save waits for the removal even if preempted. */
 const concurrentRemovals = 16;
 
 /**
- * Removes the shard files of a directory that no index refers to: those of removed checkpoints, of replaced best models
- * and of interrupted saves. No rank may be writing shards to it meanwhile.
+ * Removes the shard files that no index file refers to. Such files are left by removed checkpoints, replaced best
+ * models and interrupted saves. No rank may write shards to `directory` during the call.
  */
 export async function removeOrphans(directory: string, storage: Storage): Promise<void> {
   const names = new Set(await storage.list(directory));
   const orphans = new Set(
     [...names].filter((name) => {
       const stem = shardFilePattern.exec(name)?.[1];
-      // A step's shards are in use if its index file exists. An attempt saves each step once, so they cannot be stale.
+      // Keep a step's shards if its index file exists. An attempt saves each step only once, so the two always match.
       return stem === undefined ? name.startsWith(probeName) : !(stem !== 'best' && names.has(`${stem}.safetensors`));
     }),
   );

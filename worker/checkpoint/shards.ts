@@ -4,8 +4,8 @@ import type { Shard, StateTensor, TensorSpec } from '../graph/saved-model.ts';
 
 /*
  * Defines which elements of the state a rank holds. A tensor is either replicated, or flattened and cut into equal
- * shards. On one rank, all sharded trained tensors have the same `Shard`, and so do all sharded frozen weights. On the
- * host and in files, a shard has no padding.
+ * shards. On one rank, all sharded trainable tensors have the same shard index and count. All sharded frozen weights
+ * also share one index and count. In host memory and in files, a shard has no padding.
  */
 
 /** The elements from `first` up to, but excluding, `end` of a flattened tensor. */
@@ -27,7 +27,7 @@ export function heldElements(tensor: Omit<TensorSpec, 'name'>): number {
   return end - first;
 }
 
-/** A view of a shard of a whole tensor. Returns `tensor` itself if it is a shard already, or `shard` is undefined. */
+/** Returns a view of one shard of `tensor`. Returns `tensor` itself if it is a shard or `shard` is undefined. */
 export function takeShard(tensor: StateTensor, shard: Shard | undefined): StateTensor {
   if (shard === undefined || tensor.shard !== undefined) return tensor;
   const { first, end } = rangeOf({ ...tensor, shard });
@@ -42,12 +42,11 @@ export function replicated<T extends TensorSpec>(tensors: readonly T[]): T[] {
   return tensors.filter(({ shard }) => shard === undefined);
 }
 
-/** Empty if `end` is not above `first`. */
+/** Returns the intersection of two ranges. If they do not overlap, the result has `end` <= `first`. */
 export function overlap(a: ElementRange, b: ElementRange): ElementRange {
   return { first: Math.max(a.first, b.first), end: Math.min(a.end, b.end) };
 }
 
-/** The indices of the shards that have elements of `range`. */
 export function shardsOverlapping(shape: readonly number[], count: number, { first, end }: ElementRange): number[] {
   if (first >= end) return [];
   const length = shardElements(elementsOf(shape), count);

@@ -8,27 +8,25 @@ export interface StateLayout<T extends TensorSpec = TensorSpec> {
   frozen?: readonly T[];
 }
 
-/**
- * The largest state that counts as small: copying it is negligible, and hashing it is faster than starting a thread.
- */
+/** Up to this size, copying a training state costs almost nothing, and hashing it is faster than starting a thread. */
 export const smallStateBytes = 16 << 20;
 
 export function allTensors<T extends TensorSpec>({ tensors, frozen = [] }: StateLayout<T>): T[] {
   return [...tensors, ...frozen];
 }
 
-/** The float32 bytes of the tensors. For a sharded tensor, only this rank's shard counts. */
+/** The total size of the tensors in float32. For a sharded tensor, only this rank's shard counts. */
 export function totalBytes(tensors: readonly TensorSpec[]): number {
   return tensors.reduce((sum, tensor) => sum + 4 * heldElements(tensor), 0);
 }
 
-/** Omits the optimizer slots, which are named `<variable>/<slot>`. */
+/** Omits the optimizer's state tensors (slots), which are named `<variable>/<slot>`. */
 export function withoutSlots<T extends TensorSpec>(tensors: readonly T[]): T[] {
   const names = new Set(tensors.map(({ name }) => name));
   return tensors.filter(({ name }) => !names.has(name.slice(0, Math.max(0, name.lastIndexOf('/')))));
 }
 
-/** Undefined if the state is replicated. */
+/** The number of shards per sharded tensor, or undefined if every tensor is replicated. */
 export function shardCount(layout: StateLayout): number | undefined {
   return sharded(allTensors(layout))[0]?.shard?.count;
 }
@@ -37,7 +35,7 @@ export function hasShardedWeights(layout: StateLayout): boolean {
   return sharded(withoutSlots(allTensors(layout))).length > 0;
 }
 
-/** Allocates a rank's state buffer: zeroed shared memory, whose pages become resident when written. */
+/** Allocates a rank's training state in zeroed shared memory. A page becomes resident only when it is written. */
 export function allocateState(layout: StateLayout): TrainingState {
   const buffer = new SharedArrayBuffer(totalBytes(allTensors(layout)));
   let offset = 0;
@@ -53,7 +51,7 @@ export function specOf({ name, shape, shard }: TensorSpec): TensorSpec {
   return { name, shape, ...(shard && { shard }) };
 }
 
-/** Returns views of the shards that `layout` assigns to this rank. Tensors that are shards already stay unchanged. */
+/** Returns views of the shards that `layout` assigns to this rank. A tensor that is already a shard is unchanged. */
 export function takeShards(state: TrainingState, layout: StateLayout): TrainingState {
   if (shardCount(layout) === undefined) return state;
   const shards = new Map(allTensors(layout).map(({ name, shard }) => [name, shard]));
@@ -73,7 +71,6 @@ export const chunkBytes = 16 << 20;
 /** Checksums cover blocks of this size, so that a part of a tensor can be verified without reading all of it. */
 export const blockBytes = 8 << 20;
 
-/** Splits `data` into views of at most `maxBytes`. */
 export function byteChunks({ buffer, byteOffset, byteLength }: Floats, maxBytes = chunkBytes): Uint8Array[] {
   return Array.from({ length: Math.ceil(byteLength / maxBytes) }, (_, index) => {
     const at = index * maxBytes;
@@ -81,7 +78,7 @@ export function byteChunks({ buffer, byteOffset, byteLength }: Floats, maxBytes 
   });
 }
 
-/** A tensor as postMessage can carry it. postMessage would truncate a typed array's offset and length to 32 bits. */
+/** A tensor in a form for postMessage, which would truncate the offset and length of a typed array to 32 bits. */
 export interface PackedTensor extends TensorSpec {
   buffer: ArrayBufferLike;
   byteOffset: number;

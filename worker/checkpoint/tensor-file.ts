@@ -11,25 +11,23 @@ import { type ElementRange, overlap, rangeOf, shardsOverlapping, wholeTensor } f
 import { blockBytes, totalBytes } from './state-buffer.ts';
 import { drainConcurrently } from './tasks/pool.ts';
 
-/** The unit in which a tensor is read and verified. Its range is in elements of the whole tensor. */
+/** A part of a tensor that is read and verified as a unit. `first` and `end` index the elements of the whole tensor. */
 interface Block extends ElementRange {
   file: ReadableFile;
   offset: number;
   sha256: string;
-  /** Names the tensor, and the shard file if there is one. */
+  /** Names the tensor and, if it is sharded, the shard file. Used in error messages. */
   label: string;
 }
 
-/** A tensor of an open checkpoint, with any number of shards. */
+/** A tensor in an open checkpoint. Its values are either in the checkpoint file or spread over shard files. */
 export interface StoredTensor extends TensorSpec {
   sha256: string;
-  /** The element ranges of all blocks. */
   ranges: () => ElementRange[];
-  /** The blocks that overlap a range, in order. Opens only their files. Throws CorruptError or StorageError. */
+  /** Lists the blocks that overlap `range` in order, and opens their files. Throws CorruptError or StorageError. */
   blocks: (range: ElementRange) => Promise<Block[]>;
 }
 
-/** A part of a checkpoint is missing or damaged. */
 export class CorruptError extends Error {}
 
 /** Reads the header of a checkpoint, and checks the length of the file. */
@@ -41,7 +39,7 @@ export async function readLayout(file: ReadableFile): Promise<Decoded<Layout>> {
   return { ok: false, reason: cut ? `truncated in tensor ${cut.name}` : 'longer than its header says' };
 }
 
-/** The tensors of the checkpoint `file`, whose shard files are in the same directory. Reads nothing yet. */
+/** Lists the tensors of the checkpoint `file` without reading them. Shard files must be in the same directory. */
 export function openTensors(
   file: ReadableFile & { path: string },
   { tensors, shards = [] }: Layout,
@@ -61,7 +59,8 @@ export function openTensors(
           throw new CorruptError(`shard ${shard.name} lacks ${label}`);
         return split({ ...part, ...held, offset: part.offset, label: `${label} of shard ${shard.name}` }, range);
       };
-      // Open the shards concurrently: an export needs all, and from a volume, each request starts a process in a pod.
+      // Open the shard files concurrently, because opening can be slow: when `hayate export` reads from a volume, each
+      // request starts a process in a pod.
       const parts: Block[][] = [];
       await drainConcurrently(shardsOverlapping(shape, shards.length, range), concurrentReads, async (queue) => {
         for (const index of queue) parts[index] = await blocksOf(index);
@@ -89,7 +88,6 @@ async function openShard(path: string, { name, sha256 }: { name: string; sha256:
 
 const blockElements = blockBytes / 4;
 
-/** Cuts a contiguous part of a tensor into blocks. */
 function blockRanges({ first, end }: ElementRange): ElementRange[] {
   return Array.from({ length: Math.ceil((end - first) / blockElements) }, (_, at) => ({
     first: first + at * blockElements,
@@ -97,7 +95,7 @@ function blockRanges({ first, end }: ElementRange): ElementRange[] {
   }));
 }
 
-/** Splits a part of a tensor into its blocks that overlap `range`. The part's `sha256` joins the blocks' digests. */
+/** Splits a tensor or a shard into blocks, and returns the blocks that overlap `range`, each with its own digest. */
 function split({ file, label, offset, sha256, ...part }: Block, range: ElementRange): Block[] {
   return blockRanges(part).flatMap((block, at) => {
     const { first, end } = overlap(block, range);
@@ -110,9 +108,9 @@ function split({ file, label, offset, sha256, ...part }: Block, range: ElementRa
 const concurrentReads = 8;
 
 /**
- * Fills each target, whole or a shard, from the stored tensor of its name, and verifies every block that it reads.
- * A block with values of several shards is read by one of their ranks, so a target is complete only when all ranks
- * have returned.
+ * Fills each target from the stored tensor with the same name, and verifies every block. A target is a whole tensor or
+ * a shard. If a block spans the shards of several ranks, one of those ranks reads it and sends the others their values.
+ * A target is therefore complete only when this function has returned on all ranks.
  * @param peers required if a target is a shard
  * @returns the reason if a tensor is corrupt; the targets are overwritten even then
  * @throws StorageError
@@ -124,7 +122,7 @@ export async function loadTensors(
 ): Promise<string | undefined> {
   const byName = new Map(stored.map((tensor, position) => [tensor.name, { ...tensor, position }]));
   const reads: (() => Promise<unknown>)[] = [];
-  // These blocks are read in place, and then hashed on the thread pool.
+  // The blocks that belong to this rank's target alone. They are read directly into it, and verified afterwards.
   const inner: (StateTensor & { block: Block })[] = [];
   try {
     for (const target of targets) {
@@ -138,8 +136,7 @@ export async function loadTensors(
           const data = target.data.subarray(block.first - range.first, block.end - range.first);
           inner.push({ name: target.name, shape: [data.length], data, block });
           reads.push(() => readBlock(block, data));
-          // Rotate the reader among the ranks that share a block. Otherwise the first rank would read all small
-          // tensors.
+          // Ranks that share a block take turns as its reader. Otherwise one rank would read all small tensors.
         } else if (holders[source.position % holders.length] === peers!.rank) {
           const read = async () => pieceOf(target.name, await readVerified(block, block), block);
           reads.push(async () => await distribute(await read(), target, peers));
@@ -159,7 +156,7 @@ export async function loadTensors(
 }
 
 /**
- * Yields a range of a tensor, block by block. Each chunk is verified, and valid until the next one is requested.
+ * Yields a range of a tensor, one verified block at a time. An array is valid only until the next array is requested.
  * @throws CorruptError or StorageError
  */
 export async function* streamTensor(tensor: StoredTensor, range: ElementRange): AsyncGenerator<Float32Array> {
@@ -172,7 +169,6 @@ export async function* streamTensor(tensor: StoredTensor, range: ElementRange): 
   }
 }
 
-/** Returns the part of the block that is in `range`. */
 async function readVerified(
   block: Block,
   range: ElementRange,

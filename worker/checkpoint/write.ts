@@ -16,7 +16,7 @@ import { removeOrphans } from './shard-files.ts';
 export interface WriteOptions extends AttemptLocation {
   /** Number of checkpoints to retain, across all attempts. */
   keep: number;
-  /** Higher-numbered attempts that predate this one. See beginAttempt. */
+  /** Attempts that have a higher number than the current attempt but ran earlier. `beginAttempt` returns them. */
   later?: ReadonlySet<number>;
   /** Files that were corrupt when this attempt started. They do not count towards `keep`. */
   unusable?: ReadonlySet<string>;
@@ -38,14 +38,14 @@ export async function writeCheckpoint(step: number, content: Content, options: W
   } catch (cause) {
     throw storageError(attemptPath, `write the checkpoint of step ${step}`, cause);
   }
-  // The checkpoint is durable. A failed prune only wastes space, so it must not fail the run.
+  // The checkpoint is already saved. Ignore errors in deleting old checkpoints, since leftovers only waste space.
   await prune({ ...options, step }).catch(() => {});
   return file;
 }
 
 /**
- * Selects the files to remove after a write. Retains the newest `keep` usable files, preferring later attempts. A file
- * beyond the written step is never removed. Such a file was corrupt at resume time, or comes from a stale worker.
+ * Returns the checkpoint files to delete after a write. The newest `keep` usable files stay, ordered by attempt and
+ * then by step. Files with a higher step than `written` also stay: they are corrupt or come from a stale worker.
  */
 export function superseded(
   files: readonly CheckpointFile[],

@@ -5,10 +5,10 @@ import type { Transfer } from './transfer-times.ts';
 import type { Connection } from './transport/connection.ts';
 import type { AllReducePlan } from './types.ts';
 
-/** Per-thread all-reduce context. The threads of a rank share the memory, but each has its own sockets. */
+/** The all-reduce state that one thread sees. The threads of a rank share `memory`, but each has its own sockets. */
 export interface SharedAllReduce {
   plan: AllReducePlan;
-  /** Zero-based sequence number of the plan within the group. */
+  /** The number of plans that the ranks have opened before `plan`. */
   number: number;
   rank: number;
   memory: KernelMemory;
@@ -17,7 +17,7 @@ export interface SharedAllReduce {
   /** This thread's connection to each rank; undefined for this rank. */
   connections: readonly (Connection | undefined)[];
   timeoutMs: number;
-  /** Backing memory for transfer-times.ts: the channels' entries, then the compute thread's. */
+  /** The bucket timings of each comm thread, followed by the compute thread's timings. See transfer-times.ts. */
   times: SharedArrayBuffer;
 }
 
@@ -28,11 +28,11 @@ export interface SharedAllReduce {
 export interface AllReduce<Data = Float32Array | Uint16Array> {
   /** Buffer for the bucket's local gradients. A Uint16Array holds bfloat16. */
   outgoing(bucket: number): Data;
-  /** Sends a small bucket, or queues a large one for the channels. All ranks must submit buckets in the same order. */
+  /** Starts the bucket's all-reduce. Comm threads send large buckets. All ranks must submit in the same order. */
   submit(bucket: number): void;
   /** Blocks until the bucket is reduced. Returns the wait in seconds. Throws `AllReduceError`. */
   await(bucket: number): number;
-  /** The gradients summed over all ranks. Aliases `outgoing`, so it is valid until that buffer is refilled. */
+  /** Returns the gradients summed over all ranks. They are in the `outgoing` buffer, so refilling it destroys them. */
   reduced(bucket: number): Data;
   /** Timing of the bucket's last all-reduce, or undefined if there was none. */
   transfer(bucket: number): Transfer | undefined;

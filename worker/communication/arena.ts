@@ -6,7 +6,6 @@ import { type AllReducePlan, bucketWords } from './types.ts';
 
 /** Addresses of one thread's private buffers. */
 export interface ThreadSlots {
-  /** Scratch memory of the reduction kernel. */
   scratch: number;
   /** Three message headers: sent, received and expected. */
   headers: number;

@@ -1,4 +1,4 @@
-/** A thread that measures the links to other ranks, over the connections of one channel. See calibrate.ts. */
+/** A thread that measures the latency and bandwidth of the connections to other ranks. See calibrate.ts. */
 import { parentPort, workerData } from 'node:worker_threads';
 import { calibrate, neighbours, type Probe } from './calibrate.ts';
 import { receivers, senders } from './collective/chunks.ts';
@@ -9,7 +9,7 @@ import type { LinkConstants } from './types.ts';
 export interface CalibrateData {
   rank: number;
   ranksPerHost: number;
-  /** The channel's connection to each rank; undefined for this rank. */
+  /** One connection per rank. The entry for this rank is undefined. */
   connections: readonly (Connection | undefined)[];
 }
 
@@ -18,7 +18,7 @@ const ranks = { worldSize: connections.length, ranksPerHost };
 const streams = connections.map(openStream);
 const header = new Uint8Array(32);
 const nothing = new Uint8Array();
-/** Every socket can buffer at least this many unread bytes. */
+/** How many bytes a probe may write before it starts to read. Every socket can buffer at least this much. */
 const aheadBytes = 64 << 10;
 
 function probeOf({ next, previous }: { next: number; previous: number }): Probe {

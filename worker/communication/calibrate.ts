@@ -15,8 +15,9 @@ interface Neighbours {
 }
 
 /**
- * A rank's inter-host and intra-host neighbours. All ranks of a host send to the next host concurrently, as in an
- * all-reduce, so each measures its share of the host's link. `local` is omitted for a single host or one rank per host.
+ * Returns a rank's neighbours for measuring the links between hosts (`network`) and within a host (`local`). All ranks
+ * of a host send to the next host at once, as in an all-reduce, so each rank measures its share of the bandwidth. If
+ * there is only one host, or only one rank per host, `local` is omitted.
  */
 export function neighbours(
   rank: number,
@@ -40,19 +41,20 @@ const streamMessages = 64;
 const streamMessageBytes = 32 << 10;
 const sumBytes = 256 << 10;
 const reductionRepeats = 8;
-/** Floors that keep the cost model finite if the clock measures 0. */
+/** Lower bounds for measured times. They keep the cost model finite if the clock measures 0. */
 const minSeconds = 1e-7;
 const minSecondsPerByte = 1e-11;
 
 /**
- * Measures this rank's link and reduction speed. All ranks call it concurrently, so links carry traffic in both
- * directions, as in an all-reduce. `probe` is undefined for a single rank.
+ * Measures this rank's link and reduction speed. All ranks call this function concurrently, so links carry traffic in
+ * both directions, as in an all-reduce. If there is only one rank, `probe` is undefined.
  *
- * - α + 2o is the time of an empty message to the next rank.
- * - α + 2(P − 1)o is the time of an empty message to every other rank.
- * - β is derived from the best time for a stream of large messages.
+ * With P ranks, a latency of α, and a CPU overhead of o per send or receive:
+ * - Sending an empty message to the next rank takes α + 2o.
+ * - Sending an empty message to every other rank takes α + 2(P − 1)o.
  *
- * The first two are medians, so that they include the CPU contention that training will see too.
+ * Both times are measured as medians, so that they include the CPU contention that training will also see. The time per
+ * byte, β, comes from the fastest of several streams of large messages.
  */
 export function calibrate(probe: Probe | undefined, worldSize: number, seconds: () => number): LinkConstants {
   const gammaSecondsPerByte = measureReduction(worldSize, seconds);
@@ -70,7 +72,8 @@ export function calibrate(probe: Probe | undefined, worldSize: number, seconds: 
   // rank starts waiting, which would hide the latency.
   const one = median(measure(() => probe.next(1, 0), trips));
   const all = median(measure(() => probe.allToAll(), trips));
-  // With two ranks both times are equal. Only α + 2o is then known, which is all that the cost model needs.
+  // With two ranks, `one` and `all` measure the same thing, so latency and overhead cannot be told apart. The cost
+  // model then needs only their combined time.
   const overheadSeconds = Math.max(minSeconds, worldSize > 2 ? (all - one) / (worldSize - 2) / 2 : 0);
   const transfer = Math.min(...measure(stream)) - one;
   return {
@@ -82,8 +85,8 @@ export function calibrate(probe: Probe | undefined, worldSize: number, seconds: 
 }
 
 /**
- * Merges the calibration results of all ranks. Uses the slowest link, since it limits every rank, and the median of the
- * other constants.
+ * Merges the calibration results of all ranks. For bandwidth, takes the slowest link, since that link limits every
+ * rank. For all other constants, takes the median.
  */
 export function mergeConstants(all: readonly LinkConstants[]): LinkConstants {
   const local = all.flatMap((c) => c.localBetaSecondsPerByte ?? []);

@@ -33,13 +33,12 @@ export interface ChannelsOptions extends Omit<MeshOptions, 'fence'> {
   hasLargeSockets?: boolean;
 }
 
-/** A rank's connection parameters, excluding its host. */
 export interface Endpoint {
   port: number;
   channels: number;
 }
 
-/** More channels give no further speedup. */
+/** A channel is a comm thread with its own connection to each peer. More than four give no further speedup. */
 const maxChannels = 4;
 
 /** One channel per four cores, which leaves enough CPU for the engine. */
@@ -47,24 +46,24 @@ export function defaultChannels(cores: number): number {
   return Math.max(1, Math.min(maxChannels, Math.floor(cores / 4)));
 }
 
-/** Starts to listen for other ranks. Rejects with AllReduceError `portInUse`. */
+/** Starts to listen for other ranks. If the port is taken, rejects with AllReduceError `portInUse`. */
 export async function startChannels(options: ChannelsOptions): Promise<Channels> {
   const transport = await chooseTransport(options.transport ?? 'Auto', options.credentials);
   const mesh = await Mesh.listen(transport.connector, { ...options, fence: fenceHash(options.fence) });
   return new Channels(options, transport, mesh);
 }
 
-/** {@link Mesh} connection indexes: one for the compute thread, then one per comm thread. */
+/** Indexes of the {@link Mesh} connections to a peer. The compute thread and each comm thread have their own. */
 const computeChannel = 1;
 const firstThreadChannel = 2;
 
 /**
- * A failing rank broadcasts the root cause. After a connection breaks, this rank waits this long for such a report
- * before blaming the peer.
+ * When a connection breaks, this rank waits this long before it blames the peer. A failing rank broadcasts the root
+ * cause, and that report may still be on its way.
  */
 const rootCauseTimeoutMs = 200;
 
-/** Holds a few hundred queued messages. */
+/** The size of the queue from a comm thread to its sender thread. The queue holds a few hundred messages. */
 const queueBytes = 16 << 10;
 
 interface ActivePlan {
@@ -106,8 +105,8 @@ export class Channels {
   }
 
   /**
-   * Connects to all ranks, using the smallest channel count among them. After `connectTimeoutMs`, rejects with a
-   * `peerLost` error that names the missing ranks.
+   * Connects to all ranks, and uses the smallest channel count that any rank offers. If ranks are still missing after
+   * `connectTimeoutMs`, rejects with a `peerLost` error that names them.
    */
   async connect(peers: readonly ({ host: string } & Endpoint)[]): Promise<void> {
     this.#channels = Math.min(...peers.map((peer) => peer.channels));
@@ -116,7 +115,7 @@ export class Channels {
     for (const [rank, link] of this.#mesh.links().entries()) if (link !== undefined) void this.#listen(rank, link);
   }
 
-  /** Measures this rank's link. All ranks call it at the same time, after `connect` and before `open`. */
+  /** Measures the speed of this rank's connections. All ranks call it together, after `connect` and before `open`. */
   async calibrate(): Promise<LinkConstants> {
     const workerData: CalibrateData = {
       rank: this.#options.rank,
@@ -135,8 +134,8 @@ export class Channels {
   }
 
   /**
-   * Activates a plan. All ranks must open the same plans in the same order, each after the previous plan's all-reduces
-   * have completed.
+   * Activates an all-reduce plan. All ranks must open the same plans in the same order. The all-reduces of the previous
+   * plan must have completed.
    */
   async open(plan: AllReducePlan): Promise<SharedAllReduce> {
     if (this.#failure !== undefined) throw this.#failure;
@@ -160,8 +159,8 @@ export class Channels {
   }
 
   /**
-   * Starts a channel's comm thread. With small socket buffers, all ranks could deadlock in a write, so a separate
-   * sender thread is started too.
+   * Starts the comm thread of a channel. If the socket buffers are small, also starts a separate sender thread. Without
+   * that thread, all ranks could block in a write while no rank reads.
    */
   #startCommThread(channel: number, shared: SharedAllReduce): Worker[] {
     const areLarge = shared.connections.every((connection) => connection === undefined || hasLargeBuffer(connection));
@@ -181,7 +180,7 @@ export class Channels {
     return [reader, writer];
   }
 
-  /** Calls `listener` once with the first failure, whether from a thread, a peer or {@link abort}. */
+  /** Calls `listener` once, with the first failure. A failure can come from a thread, a peer or {@link abort}. */
   onFailure(listener: (error: AllReduceError) => void): void {
     this.#listeners.push(listener);
     if (this.#failure !== undefined) listener(this.#failure);
@@ -206,7 +205,7 @@ export class Channels {
     this.#mesh.close();
   }
 
-  /** Runs on exit, because a process cannot exit while one of its threads is blocked in a socket. */
+  /** Unblocks all threads on exit, because a process cannot exit while one of its threads is blocked on a socket. */
   readonly #resetConnections = () => {
     this.#mesh.reset();
   };
@@ -229,7 +228,6 @@ export class Channels {
     clearInterval(again);
   }
 
-  /** Waits for failures and broken connections that this rank's threads report. */
   async #monitorThreads(opened: ActivePlan): Promise<void> {
     while (this.#opened === opened && this.#failure === undefined) {
       await opened.state.alarmed();
@@ -248,7 +246,6 @@ export class Channels {
     this.abort(peerLostError(suspect, 'it closed the connection'));
   }
 
-  /** Handles a peer's control messages until its link closes. */
   async #listen(rank: number, link: Link): Promise<void> {
     try {
       for (;;) this.#onLinkMessage(rank, await link.next());
@@ -263,17 +260,17 @@ export class Channels {
     if (message.kind !== 'failed') return;
     const { code, message: text, blamedRank = rank } = message;
     const original = new AllReduceError(code, text, { blamedRank });
-    // Keep the code `nonFinite`. As `peerLost`, the failure would restart the job, which would only fail again.
+    // Keep the code `nonFinite`. Reporting `peerLost` instead would restart the job, which would only fail again.
     if (code === 'nonFinite') return this.abort(original);
-    // A report that a rank was lost, timed out or sent corrupt data is forwarded unchanged, even if it blames this
-    // rank. Any other failure is treated as the loss of the reporting rank.
+    // If the peer reports a lost rank, a timeout or corrupt data, forward the report unchanged, even if it blames this
+    // rank. Treat any other failure as the loss of the reporting peer.
     const isOfAllReduce = code === 'peerLost' || code === 'allReduceTimeout' || code === 'corruptFrame';
     const asPeerLost = new AllReduceError('peerLost', `rank ${rank} aborted the all-reduce: ${text}`, { blamedRank });
     const isBlamed = blamedRank === this.#options.rank;
     this.abort(isOfAllReduce && !isBlamed ? original : asPeerLost, toRecord(isOfAllReduce ? original : asPeerLost));
   }
 
-  /** Watchdog: aborts if a thread times out on a message or waits for a rank that has left. */
+  /** Periodically checks the threads. Aborts if a thread has waited too long, or waits for a rank that has left. */
   #startWatchdog({ plan, state }: ActivePlan): void {
     const { timeoutMs } = this.#options;
     const poll = () => {

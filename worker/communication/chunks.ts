@@ -5,21 +5,21 @@ import type { Kernel } from './reduce/kernel.ts';
 import { fromRecord, type SharedState, toRecord } from './shared-state.ts';
 import { ConnectionClosedError, type Stream } from './transport/stream.ts';
 
-/** Identifies the payload of a message. Both ends know it in advance. */
+/** Identifies the payload of a message. The sender and the receiver both know the id in advance. */
 export interface ChunkId {
-  /** Zero-based sequence number of the plan within the group. */
+  /** Zero-based number of the all-reduce plan. It grows each time that the ranks switch to a new plan. */
   plan: number;
   step: number;
   bucket: number;
   /** What the payload is. A `turn` has no payload: rank 0 sends it to announce which bucket is reduced next. */
   content: Content | 'turn';
-  /** In elements. For a `turn`, the number of slices to reduce. */
+  /** The payload's offset in elements. A `turn` message uses this field for the number of slices to reduce. */
   offset: number;
 }
 
 const contents: readonly ChunkId['content'][] = ['localGradient', 'sum', 'turn'];
 const words = headerBytes / 4;
-/** "HYP2" */
+/** "HYP2" in little-endian ASCII. */
 const magic = 0x32_50_59_48;
 
 export interface ChunkTransportOptions {
@@ -34,9 +34,9 @@ export interface ChunkTransportOptions {
 }
 
 /**
- * Sends and receives messages over blocking streams. The header has eight words: magic number, plan and content, step,
- * bucket, offset, byte length, and a two-word checksum. The receiver knows which header to expect and rejects any
- * other.
+ * Sends and receives messages over blocking streams. A message header has eight words: magic number, plan and content,
+ * step, bucket, offset, byte length, and a two-word checksum. The receiver knows which header to expect, and rejects a
+ * message with a different header.
  */
 export class ChunkTransport {
   readonly #options: ChunkTransportOptions;
@@ -57,7 +57,7 @@ export class ChunkTransport {
     for (const rank of to) this.#transfer('write', rank, name.bucket, 0, address, bytes);
   }
 
-  /** Blocks until the buffers of all but the last `maxPending` sent messages can be reused. */
+  /** Blocks until the buffers of the sent messages can be reused. The last `maxPending` messages may stay in flight. */
   flush(maxPending = 0): void {
     try {
       for (const stream of this.#options.streams) stream?.flush(maxPending);
@@ -74,8 +74,8 @@ export class ChunkTransport {
   }
 
   /**
-   * Receives rank 0's choice of the next bucket and slice count. `waiting` is a locally ready bucket, used in error
-   * messages.
+   * Receives rank 0's message that says which bucket to reduce next, and how many of its slices. `waiting` is a bucket
+   * that is ready on this rank. It is used only in error messages.
    */
   receiveTurn(plan: number, waiting: number): { bucket: number; slices: number } {
     this.#transfer('read', 0, waiting, 1, 0, 0);
@@ -145,8 +145,8 @@ export interface Waiting {
 }
 
 /**
- * Runs a blocking call and publishes the wait to the main thread's watchdog. If the connection breaks, throws the root
- * cause.
+ * Runs a blocking `operation`, and records the wait so that the main thread can detect a hang. If the connection
+ * breaks, throws an error with the root cause.
  */
 export function waitFor({ state, thread, rank, bucket }: Waiting, operation: () => void): void {
   state.block(thread, rank, bucket);

@@ -10,17 +10,18 @@ import { openStream } from './transport/connection.ts';
 import { QueuedStream } from './transport/queued-stream.ts';
 import type { Ring } from './transport/ring.ts';
 
-/** The range of a bucket that a program reduces. */
+/** Identifies the part of a gradient bucket that one collective reduces. */
 export interface Part {
   bucket: number;
   /** Element offset in the bucket. */
   first: number;
-  /** Zero-based, counted since the plan was opened. */
+  /** The training step, counted from 0 since the all-reduce plan was opened. */
   step: number;
 }
 
 /**
- * Executes the programs in collective/. Each comm thread has an instance, as does the compute thread for small buckets.
+ * Runs the send, receive and add steps of the algorithms in collective/. Each communication thread has an instance. The
+ * compute thread also has an instance, which reduces small buckets.
  */
 export class CollectiveExecutor {
   readonly state: SharedState;
@@ -31,7 +32,7 @@ export class CollectiveExecutor {
   readonly #kernel: Kernel;
 
   /**
-   * @param thread channel index, or the number of channels for the compute thread
+   * @param thread the index of the communication thread. The compute thread passes the number of such threads.
    * @param queue the sender thread's queue, if socket buffers are small; see transport/queued-stream.ts
    */
   constructor(shared: SharedAllReduce, thread: number, queue?: Ring) {
@@ -56,7 +57,7 @@ export class CollectiveExecutor {
     });
   }
 
-  /** Executes one program step. Throws `AllReduceError`. */
+  /** Executes one step of a collective algorithm. Throws `AllReduceError`. */
   execute(operation: Step, { bucket, first, step }: Part): void {
     if (operation.kind === 'flush') return this.chunks.flush(operation.maxPending);
     const offset = first + operation.offset;
@@ -72,7 +73,7 @@ export class CollectiveExecutor {
     );
   }
 
-  /** Reduces in place, in the order of testing/tree.ts. */
+  /** Sums the chunks of `ranks` in place. The order of the additions is fixed, and testing/tree.ts defines it. */
   #add(ranks: readonly number[], address: number, bytes: number, bucket: number, step: number): void {
     if (ranks.length === 1) return;
     const { memory, plan, rank } = this.#shared;
@@ -80,9 +81,9 @@ export class CollectiveExecutor {
     const isBfloat16 = plan.buckets[bucket]!.elementBytes === 2;
     if (this.#kernel.sum(address, sources, bytes, isBfloat16)) return;
     const wordsAt = (start: number) => new Uint32Array(memory.buffer, start, bytes / 4);
-    // This bit pattern is NaN both as one float32 and as two bfloat16.
+    // This bit pattern is NaN whether it is read as one float32 or as two bfloat16 values.
     if (plan.propagatesNonFinite) return void wordsAt(address).fill(0x7fc0_7fc0);
-    // Only the reducing rank sees all inputs, so only it can identify the source of a non-finite value.
+    // The sum is not finite. Find the ranks that sent non-finite values here, because only this rank sees all inputs.
     const exponents = isBfloat16 ? [0x7f80_0000, 0x7f80] : [0x7f80_0000];
     const isFinite = (source: number) =>
       exponents.every((bits) => wordsAt(source).every((word) => (word & bits) !== bits));

@@ -1,10 +1,11 @@
 /**
- * The comm thread of a channel. All-reduces its slices of large buckets sequentially.
+ * The communication thread of one channel. Large gradient buckets are cut into slices, which are spread over parallel
+ * channels. This thread all-reduces the slices of its channel, one at a time.
  *
  * All ranks must process slices in the same order, but their gradients become ready at different times. Rank 0
- * therefore picks its highest-priority ready slice, and the other ranks wait until theirs is ready. If no
- * higher-priority bucket can follow in this step, rank 0 schedules all remaining slices of the bucket back to back. The
- * order of submission is the same on all ranks, so FIFO order and sharded steps need no such messages.
+ * therefore announces its most urgent ready slice, and each other rank waits until it has that slice too. If no more
+ * urgent bucket can follow in this step, rank 0 announces all remaining slices of the bucket at once. In FIFO order or
+ * with sharding, nothing is announced: slices run in submission order, which is the same on all ranks.
  */
 import { workerData } from 'node:worker_threads';
 import { AllReduceError, corruptFrameError } from '../errors/all-reduce-error.ts';
@@ -24,11 +25,11 @@ import { bucketRows, bucketWords } from './types.ts';
 export interface CommThreadData {
   channel: number;
   shared: SharedAllReduce;
-  /** The sender thread's queue, or undefined if socket buffers are large enough. See transport/queued-stream.ts. */
+  /** The sender thread's queue. Undefined if the socket buffers suffice without it. See transport/queued-stream.ts. */
   queue: SharedArrayBuffer | undefined;
 }
 
-/** A bucket's slices on this channel. `done` counts completed slices since the plan was opened. */
+/** The slices of one bucket that this channel reduces. `done` counts completed slices across all steps. */
 interface Work {
   bucket: number;
   /** Lower is more urgent. */
@@ -62,7 +63,6 @@ const workItems = plan.buckets.flatMap((bucket): Work[] => {
   return slices.length === 0 ? [] : [{ bucket: id, priority: layer, slices, done: 0 }];
 });
 
-/** A scheduling decision: the next bucket and how many of its slices to reduce. */
 interface Turn {
   work: Work;
   slices: number;
@@ -80,7 +80,7 @@ function next(): Turn | undefined {
   const urgent = state.waitFor(mostUrgent);
   if (urgent === undefined) return undefined;
   if (isFifo) {
-    // Search again, since the first search may have missed a bucket that was submitted while it ran.
+    // Search again: an older bucket may have been submitted during the first search, and been missed.
     const oldest = mostUrgent()!;
     return { work: oldest, slices: slicesLeft(oldest) };
   }
@@ -96,7 +96,6 @@ function next(): Turn | undefined {
   return state.waitFor(() => (isSubmitted(work) ? { work, slices } : undefined));
 }
 
-/** Slices remaining in this step. */
 function slicesLeft({ slices, done }: Work): number {
   return slices.length - (done % slices.length);
 }
@@ -112,8 +111,8 @@ function isSubmitted({ bucket, slices, done }: Work): boolean {
 }
 
 /**
- * The submitted bucket with the lowest layer, which the next forward pass needs first. In FIFO order, the one submitted
- * first.
+ * Returns the submitted bucket with the lowest layer index, because the next forward pass needs that layer first. In
+ * FIFO order, returns the bucket that was submitted first.
  */
 function mostUrgent(): Work | undefined {
   const urgency = (work: Work) => (isFifo ? state.ticket(work.bucket) : work.priority);

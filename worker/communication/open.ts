@@ -6,7 +6,7 @@ import { CollectiveExecutor } from './collective-executor.ts';
 import { fromRecord, type SharedState, toRecord } from './shared-state.ts';
 import { bucketWords } from './types.ts';
 
-/** How much later the compute thread times out than the main thread, whose error can name the stalled rank. */
+/** Added to the compute thread's timeout, so that the main thread times out first and can name the stalled rank. */
 const graceMs = 5000;
 
 /** Opens the all-reduce on a thread that may block, usually the compute thread. Training starts at `firstStep`. */
@@ -46,7 +46,6 @@ export function openAllReduce(shared: SharedAllReduce, firstStep = 0): AllReduce
   };
 }
 
-/** Runs the callback and propagates an AllReduceError to all threads. */
 function orFail(state: SharedState, operation: () => void): void {
   try {
     operation();
@@ -57,13 +56,13 @@ function orFail(state: SharedState, operation: () => void): void {
 }
 
 /**
- * All-reduces small buckets on the compute thread, since waking another thread would cost more than sending them.
- * `send` broadcasts the local gradient. The peers' gradients stay in the socket buffers until `reduceUntil` reads them
- * in submission order.
+ * All-reduces small gradient buckets on the compute thread, because waking another thread would take longer. `send`
+ * broadcasts the local gradient. The peers' gradients stay in the socket buffers until `reduceUntil` reads them in
+ * submission order.
  */
 class SmallBuckets {
   readonly #thread: CollectiveExecutor;
-  /** Each bucket's program, split into the parts for `send` and `reduceUntil`. */
+  /** The operations of each bucket's all-reduce. `send` runs `sent`, and `reduceUntil` runs `summed`. */
   readonly #programs: readonly { sent: Step | undefined; summed: readonly Step[] }[];
   readonly #submitted: { bucket: number; step: number }[] = [];
 
@@ -82,7 +81,6 @@ class SmallBuckets {
     if (sent !== undefined) this.#thread.execute(sent, { bucket, step, first: 0 });
   }
 
-  /** Reduces submitted buckets in order, up to and including the given one. */
   reduceUntil(lastBucket: number): void {
     while (this.#submitted.some(({ bucket }) => bucket === lastBucket)) {
       const { bucket, step } = this.#submitted.shift()!;

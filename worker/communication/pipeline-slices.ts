@@ -1,6 +1,6 @@
 import type { Step } from './collective/step.ts';
 
-/** A slice of a bucket and this rank's program for it. */
+/** A slice of a gradient bucket. `program` lists the operations, such as sends, that this rank runs to reduce it. */
 interface Part {
   /** Element offset in the bucket. */
   offset: number;
@@ -16,8 +16,8 @@ export function* pipelineSlices(parts: readonly Part[]): Generator<{ operation: 
   for (const { offset, program } of parts) {
     const steps = program.map((operation) => ({ operation, offset }));
     const first = firstMessages(program);
-    // Never move the next slice's sends ahead of this slice's flush. The flush would wait for those sends, which the
-    // peer reads only after its own flush, so both ranks would deadlock.
+    // Never move the next slice's sends ahead of this slice's flush, or both ranks deadlock. The flush would wait for
+    // those sends, but the peer reads them only after its own flush.
     const last = program.findLastIndex(({ kind }) => kind === 'send' || kind === 'flush');
     yield* steps.slice(0, first);
     yield* rest;
@@ -27,7 +27,7 @@ export function* pipelineSlices(parts: readonly Part[]): Generator<{ operation: 
   yield* rest;
 }
 
-/** Length of the longest prefix of sends in which no destination repeats. */
+/** Counts the sends at the start of `program`, stopping before a second send to the same rank. */
 function firstMessages(program: readonly Step[]): number {
   const reached = new Set<number>();
   for (const [i, step] of program.entries()) {

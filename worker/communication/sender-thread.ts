@@ -1,4 +1,4 @@
-/** Writes a channel's messages, so that its comm thread can read concurrently. See transport/queued-stream.ts. */
+/** A thread that sends queued messages, so that the communication thread can receive at the same time. */
 import { workerData } from 'node:worker_threads';
 import { AllReduceError } from '../errors/all-reduce-error.ts';
 import type { SharedAllReduce } from './all-reduce.ts';
@@ -9,10 +9,9 @@ import { writeQueued } from './transport/queued-stream.ts';
 import { Ring } from './transport/ring.ts';
 
 export interface SenderThreadData {
-  /** Has the same connections as the comm thread. */
+  /** Contains the same connections that the communication thread uses. */
   shared: SharedAllReduce;
   queue: SharedArrayBuffer;
-  /** Thread index in the shared state. */
   thread: number;
 }
 

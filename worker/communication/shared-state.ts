@@ -7,7 +7,7 @@ export interface FailureRecord {
   blamedRank?: number | undefined;
 }
 
-/** Indexes of the global words. Comm threads wait on `doorbell`, and the main thread on `alarm`. */
+/** Indexes into the shared Int32Array. Communication threads wait on `doorbell`. The main thread waits on `alarm`. */
 const words = {
   claimed: 0,
   failureLength: 1,
@@ -19,15 +19,15 @@ const words = {
   tickets: 7,
 } as const;
 
-/** Maximum communicating threads per rank: the compute thread, comm threads and sender threads. */
+/** The maximum number of threads that a rank uses for communication, including its compute thread. */
 export const maxThreads = 16;
-/** Per-thread words: the message count, and the peer (rank + 1) and bucket that the thread is blocked on. */
+/** Each thread stores its message count (`moved`). While blocked, it also stores `bucket` and `peer` (as rank + 1). */
 const wordsPerThread = 4;
 const threadWords = { moved: 0, peer: 1, bucket: 2 } as const;
 
 /**
- * Per-bucket words: steps submitted, steps completed, unfinished slices of the current step, and the sequence number of
- * the last submit.
+ * Each bucket stores how many of its all-reduces were `submitted` and are `done`. `left` counts the unfinished slices
+ * of the current all-reduce. `ticket` is the sequence number of the latest `submit` call for the bucket.
  */
 const wordsPerBucket = 4;
 const bucketWords = { submitted: 0, done: 1, left: 2, ticket: 3 } as const;
@@ -35,14 +35,13 @@ const bucketWords = { submitted: 0, done: 1, left: 2, ticket: 3 } as const;
 const firstThread = 8;
 const failureText = 4 * (firstThread + maxThreads * wordsPerThread);
 const headerBytes = 4096;
-/** Sentinel in a bucket's `done` word after a failure. */
+/** After a failure, every bucket's `done` counter is set to this value. */
 const failed = -1;
 
 export function stateBytes(buckets: number): number {
   return headerBytes + 4 * wordsPerBucket * buckets;
 }
 
-/** The rank and the bucket that a thread waits for. */
 export interface Blocked {
   peer: number;
   bucket: number;
@@ -51,8 +50,8 @@ export interface Blocked {
 }
 
 /**
- * Synchronization state of a rank's threads, stored at the start of their shared memory. Bucket steps are one-based and
- * counted since the plan was opened.
+ * Synchronizes the threads of a rank through the first bytes of their shared memory. Each gradient bucket counts its
+ * own steps, starting at 1 when the all-reduce is opened.
  */
 export class SharedState {
   readonly #words: Int32Array;
@@ -65,7 +64,7 @@ export class SharedState {
     this.#text = new Uint8Array(memory, failureText, headerBytes - failureText);
   }
 
-  /** Zero-based training step at which the plan was opened. Used in error messages. */
+  /** The zero-based training step at which the all-reduce was opened. Used in error messages. */
   get firstStep(): number {
     return Atomics.load(this.#words, words.firstStep);
   }
@@ -83,8 +82,8 @@ export class SharedState {
   }
 
   /**
-   * Called by the compute thread when the local gradients of `bucket` are ready. The channels reduce them in `parts`
-   * slices. Returns the bucket's step number.
+   * Called by the compute thread when the local gradients of `bucket` are ready. The communication threads then reduce
+   * the bucket in `parts` slices. Returns the bucket's step number.
    */
   submit(bucket: number, parts: number): number {
     Atomics.store(this.#words, this.#at(bucket, 'left'), parts);
@@ -94,7 +93,7 @@ export class SharedState {
     return step;
   }
 
-  /** Marks one slice as reduced. The last slice wakes the compute thread. */
+  /** Marks one slice of `bucket` as reduced. After the last slice, wakes the compute thread. */
   finish(bucket: number): void {
     if (Atomics.sub(this.#words, this.#at(bucket, 'left'), 1) > 1) return;
     const done = this.#at(bucket, 'done');
@@ -103,10 +102,7 @@ export class SharedState {
     Atomics.notify(this.#words, done);
   }
 
-  /**
-   * Blocks until all submitted steps of `bucket` are reduced. Returns the failure record on failure, or undefined after
-   * `timeoutMs`.
-   */
+  /** Blocks until all submitted steps of `bucket` are reduced, or until a failure. Returns undefined on a timeout. */
   wait(bucket: number, timeoutMs: number): FailureRecord | 'done' | undefined {
     const at = this.#at(bucket, 'done');
     const target = this.submitted(bucket);
@@ -118,10 +114,7 @@ export class SharedState {
     }
   }
 
-  /**
-   * Blocks a comm thread until `find` returns a value, retrying after each submit. Returns undefined after shutdown or
-   * failure.
-   */
+  /** Blocks until `find` returns a value, retrying after each `submit`. Returns undefined on shutdown or failure. */
   waitFor<T>(find: () => T | undefined): T | undefined {
     for (;;) {
       const doorbell = Atomics.load(this.#words, words.doorbell);
@@ -136,7 +129,7 @@ export class SharedState {
     return Atomics.load(this.#words, words.closed) !== 0 || this.failure() !== undefined;
   }
 
-  /** Starts shutdown. Comm threads finish their current work. */
+  /** Starts the shutdown. The communication threads first finish their current work. */
   close(): void {
     Atomics.store(this.#words, words.closed, 1);
     this.#ring();
@@ -163,14 +156,13 @@ export class SharedState {
     return peer < 0 ? undefined : { peer, bucket: bucket!, moved: moved! };
   }
 
-  /** Whether any thread waits for another rank. */
   get isBlocked(): boolean {
     return Array.from({ length: maxThreads }, (_, thread) => this.blocked(thread)).some((one) => one !== undefined);
   }
 
   /**
-   * Reports a broken connection to `peer` and waits for the main thread to determine the root cause. Returns that
-   * failure, or `fallback` after `timeoutMs`.
+   * Reports a broken connection to `peer`, and waits for the main thread to determine the root cause. Returns the
+   * failure that the main thread records, or `fallback` after `timeoutMs`.
    */
   suspect(peer: number, fallback: FailureRecord, timeoutMs: number): FailureRecord {
     Atomics.compareExchange(this.#words, words.suspect, 0, peer + 1);

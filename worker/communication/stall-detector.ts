@@ -9,20 +9,20 @@ export interface Stall {
 
 /**
  * Finds the rank that stalls an all-reduce. Most ranks wait for a peer that is itself waiting. After half the timeout,
- * each rank broadcasts which peer it waits for. After the full timeout, it follows this wait-for chain to its end.
+ * each rank broadcasts which peer it waits for. After the full timeout, each rank follows this chain of peers to its
+ * end.
  */
 export class StallDetector {
   readonly #timeoutMs: number;
-  /** Per thread: when the current wait began, and whether it was broadcast. */
+  /** For each thread: when its current wait began, and whether the other ranks have been told. */
   readonly #waits: ({ blocked: Blocked; sinceMs: number; isReported: boolean } | undefined)[] = [];
-  /** Per rank: the peer that it last reported waiting for, and when. */
+  /** For each rank: the peer that the rank last reported waiting for, and the time of that report. */
   readonly #reports = new Map<number, { peer: number; ms: number }>();
 
   constructor(timeoutMs: number) {
     this.#timeoutMs = timeoutMs;
   }
 
-  /** Records that `rank` is waiting for `peer`. */
   recordWait(rank: number, peer: number, nowMs: number): void {
     this.#reports.set(rank, { peer, ms: nowMs });
   }

@@ -1,11 +1,11 @@
-/** Timing of a bucket's last all-reduce on one rank. */
+/** Timing of the most recent all-reduce of a gradient bucket on one rank. */
 export interface Transfer {
-  /** Timestamps of the step's clock: {@link monotonicMs} or GPU events. */
+  /** `started` and `ended` come from the clock that times the step: {@link monotonicMs} or GPU events. */
   started: number;
   ended: number;
   /** Time spent on this bucket, excluding preemptions. Defaults to the whole interval from `started` to `ended`. */
   busyMs?: number;
-  /** On a GPU, the collectives into which the bucket was cut. */
+  /** On a GPU, a bucket may be split into several collectives. This lists the size and timing of each collective. */
   launches?: readonly { elements: number; started: number; ended: number }[];
   /** The peer that this rank waited for longest, if known. */
   latest?: { rank: number; waitedMs: number } | undefined;
@@ -24,15 +24,15 @@ export function timesMemory(buckets: number, threads: number): SharedArrayBuffer
 }
 
 /**
- * Records all-reduce timings per thread and bucket. Each thread writes only its own entries. The compute thread reads
- * all of them once the bucket is reduced.
+ * Records all-reduce timings per communication thread and bucket. Each thread writes only its own entries. Once a
+ * bucket is reduced, the compute thread reads the entries of all threads.
  */
 export class TransferTimes {
   readonly #all: Float64Array;
   readonly #buckets: number;
   readonly #thread: number;
 
-  /** @param thread the thread whose times are written */
+  /** @param thread the index of the thread that this instance records times for */
   constructor(memory: SharedArrayBuffer, buckets: number, thread: number) {
     this.#all = new Float64Array(memory);
     this.#buckets = buckets;
@@ -59,7 +59,6 @@ export class TransferTimes {
     this.#all[at + fields.waitedMs] = waitedMs;
   }
 
-  /** Marks the end of work on a bucket, on completion or preemption. */
   end(bucket: number): void {
     const at = this.#at(this.#thread, bucket);
     const nowMs = monotonicMs();
@@ -67,7 +66,6 @@ export class TransferTimes {
     this.#all[at + fields.endedMs] = nowMs;
   }
 
-  /** Timing of the last all-reduce of `bucket`, merged over all threads. Undefined if there was none. */
   read(bucket: number): Transfer | undefined {
     const threads = this.#all.length / (fieldsPerBucket * this.#buckets);
     const noted = Array.from({ length: threads }, (_, thread) => {

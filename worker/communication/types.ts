@@ -1,24 +1,24 @@
 /**
- * All-reduce algorithms of CPUs. One-shot is an all-gather followed by a local reduction. Two-shot is a
+ * The all-reduce algorithms for CPUs. One-shot is an all-gather followed by a local reduction. Two-shot is a
  * reduce-scatter followed by an all-gather.
  */
 export const collectives = ['one-shot', 'recursive-doubling', 'two-shot'] as const;
-/** Between GPUs, NCCL chooses the algorithm. */
+/** GPUs always use `nccl`, which leaves the choice of algorithm to NCCL. */
 export type Collective = (typeof collectives)[number] | 'nccl';
 
 /**
- * The collectives of a sharded step, whose buckets have one row for each rank of a group.
+ * The collectives of sharded training. Their buckets are matrices with one row for each participating rank.
  *
- * The bucket of an all-to-all holds two such matrices. Rank i sends row j of the first to rank j, which receives it in
- * row i of the second. A rank's own rows stay as they are.
+ * An all-to-all bucket holds a send matrix followed by a receive matrix. Row j of rank i's send matrix arrives in row i
+ * of rank j's receive matrix. A rank sends nothing to itself.
  */
 export const phases = ['reduce-scatter', 'all-gather', 'all-to-all'] as const;
 export type Phase = (typeof phases)[number];
 
-/** Where a collective runs: among the ranks of one pod, or among the ranks with the same local rank in all pods. */
+/** Which ranks take part in a collective: the ranks of one pod, or the ranks with the same local rank in all pods. */
 export type Level = 'withinPod' | 'betweenPods';
 
-/** In elements. Aligns parts, chunks and shards to 64 bytes, for vectorized loads. */
+/** Bucket parts, chunks and shards are aligned to this many elements (64 bytes), for vectorized loads. */
 export const alignment = 16;
 
 /** A range of a variable's gradient within a bucket, in elements. */
@@ -31,27 +31,27 @@ export interface BucketPart {
 }
 
 /**
- * Gradients of adjacent layers that are all-reduced together, or part of one large gradient. `layer` is the lowest of
- * these layers. Lower layers have priority, because the forward pass needs them first.
+ * A buffer that is all-reduced as a unit. It holds the gradients of adjacent layers, or part of one large gradient.
+ * `layer` is the lowest layer in the bucket. Lower layers have priority, because the forward pass needs them first.
  */
 export interface Bucket {
   id: number;
   layer: number;
   elements: number;
   parts: readonly BucketPart[];
-  /** The bucket has no parts and holds counts from the host. See step/loss-scales.ts and step/step-skipper.ts. */
+  /** If set, the bucket holds no gradients, but counts from the host, such as token counts. See step/loss-scales.ts. */
   holdsCounts?: boolean;
   /** 2 if the bucket is all-reduced in bfloat16. Defaults to 4. */
   elementBytes?: number | undefined;
-  /** Set if the bucket belongs to a sharded step, and is not all-reduced. See schedule/sharding.ts. */
+  /** With sharded training, the collective that runs instead of an all-reduce. See schedule/sharding.ts. */
   phase?: Phase | undefined;
-  /** Set with {@link phase}. */
+  /** Set only if {@link phase} is set. */
   level?: Level | undefined;
-  /** With {@link phase}: the number of ranks at that level. */
+  /** The number of ranks that take part in the collective. Set only if {@link phase} is set. */
   shards?: number | undefined;
-  /** Buckets with the same region share one buffer. Each must be awaited and read before the next is filled. */
+  /** Buckets with the same region share one buffer. A bucket must be awaited and read before the next is filled. */
   region?: number;
-  /** The mean number of times that a step runs the collective, if that is not 1. */
+  /** How often the collective runs per step, on average. Defaults to 1. */
   repeats?: number;
 }
 
@@ -59,23 +59,23 @@ export function bucketBytes({ elements, elementBytes = 4 }: Pick<Bucket, 'elemen
   return elements * elementBytes;
 }
 
-/** On CPUs, collectives move 4-byte words, which hold one float32 or two bfloat16. */
+/** The bucket's size in 4-byte words, the unit of CPU collectives. A word holds one float32 or two bfloat16 values. */
 export function bucketWords(bucket: Pick<Bucket, 'elements' | 'elementBytes'>): number {
   return Math.ceil(bucketBytes(bucket) / 4);
 }
 
-/** The number of rows of a bucket. One that is all-reduced has a single row. */
+/** The number of rows in a bucket's matrix. An all-reduce bucket has a single row. */
 export function bucketRows({ phase, shards = 1 }: Pick<Bucket, 'phase' | 'shards'>): number {
   return phase === 'all-to-all' ? 2 * shards : shards;
 }
 
-/** The bytes that each rank sends in a collective with a {@link Phase}: one row to each of its peers. */
+/** The bytes that a rank sends in a reduce-scatter, all-gather or all-to-all: one row of the bucket to each peer. */
 export function shardedSentBytes(bucket: Bucket): number {
   const peers = (bucket.shards ?? 1) - 1;
   return (peers * bucketBytes(bucket)) / bucketRows(bucket);
 }
 
-/** The buckets that hold gradients, and not counts, norms or gathered weights. */
+/** Selects the buckets that hold gradients. Other buckets hold counts, norms or gathered weights. */
 export function gradientBuckets<T extends Bucket>(buckets: readonly T[]): T[] {
   return buckets.filter(({ parts }) => parts.length > 0);
 }
@@ -90,8 +90,8 @@ export interface LinkConstants {
   /** Latency of a message. */
   alphaSeconds: number;
   /**
-   * Inverse bandwidth per direction while all ranks send. With several hosts, this describes a rank's share of the
-   * inter-host link.
+   * Inverse bandwidth in each direction while all ranks send. With several hosts, the bandwidth is one rank's share of
+   * the link between hosts.
    */
   betaSecondsPerByte: number;
   /** Inverse intra-host bandwidth. Absent if there is only one kind of link. */
@@ -101,15 +101,14 @@ export interface LinkConstants {
   /** CPU seconds to send or receive a message. */
   overheadSeconds: number;
   /**
-   * NCCL's measured times, by increasing size. They replace the formulas, and `betaSecondsPerByte` is then the inverse
-   * bus bandwidth of the largest.
+   * Measured NCCL all-reduce times, in order of increasing size. If set, they replace the cost model's formulas.
+   * `betaSecondsPerByte` is then the inverse bus bandwidth of the largest all-reduce.
    */
   allReduceTimes?: readonly AllReduceTime[] | undefined;
 }
 
 export interface ScheduledBucket extends Bucket {
   collective: Collective;
-  /** Human-readable reason for choosing the collective. */
   reason: string;
 }
 
@@ -124,13 +123,13 @@ export interface AllReducePlan extends Ranks {
   order: 'Priority' | 'FIFO';
   /** Set if the next step needs all gradients before it can update any weight, as with clipping by global norm. */
   awaitsAll?: boolean | undefined;
-  /** Set if GPUs must reproduce their sums. See schedule/launches.ts. */
+  /** The chunk size of a deterministic GPU run. Fixed chunks make NCCL sums reproducible. See schedule/launches.ts. */
   fixedChunkBytes?: number | undefined;
   /** Maximum message size on CPUs. */
   chunkBytes: number;
-  /** Maximum bytes that a channel reduces without preemption. Defaults to 4 MiB. */
+  /** Large buckets are reduced in slices of this size, so that an urgent bucket can go in between. Default: 4 MiB. */
   sliceBytes?: number;
-  /** If set, a non-finite sum reaches all CPU ranks as NaN instead of failing the all-reduce. GPUs always do this. */
+  /** If set, a non-finite sum does not fail a CPU all-reduce. All ranks receive NaN instead, as GPU ranks always do. */
   propagatesNonFinite?: boolean;
   buckets: readonly ScheduledBucket[];
 }

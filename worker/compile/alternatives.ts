@@ -14,11 +14,11 @@ import { Planner } from './planner.ts';
 import { maxRecomputationLevel } from './recomputation/select.ts';
 import { stepWork } from './step-work.ts';
 
-/* Estimates what a job would need or gain with other ranks, another batch size or other parameters. */
+/* Estimates the memory and speed that a job would have with a different world size, batch size or other settings. */
 
 /**
- * Estimates the fewest ranks with which the job meets its memory budget, which must be set. Keeps the batch size per
- * rank, and adds only whole pods. Returns undefined if no number of ranks is enough.
+ * Estimates how many ranks the job needs to meet its memory budget. The job must have a budget. The estimate keeps the
+ * batch size per rank and adds only whole pods. Returns undefined if no number of ranks is enough.
  */
 export async function fewestRanks(planner: Planner): Promise<number | undefined> {
   const { request, target, machine, search, traces } = planner;
@@ -28,21 +28,22 @@ export async function fewestRanks(planner: Planner): Promise<number | undefined>
   const smallest = (await search.smallest()).strategy;
   const maxSharding = request.quantizedBits === undefined ? 'Full' : 'Hybrid';
   const kind = sharding === 'Auto' ? maxSharding : sharding;
-  // Use as many segments as possible, unless the model has repeated layers, whose segments are short already.
+  // Split the forward pass into as many segments as possible. Models with repeated layers already have short segments.
   const forwardSegments = traces.training.graph.repeats ? smallest.forwardSegments : maxForwardSegments;
   const sharded =
     smallest.sharding === kind ? smallest : { ...smallest, sharding: kind, regathered: 1, forwardSegments };
   const peakAt = async (worldSize: number) => {
     const other = planner.with({ ranks: { worldSize, ranksPerPod: Math.min(worldSize, ranksPerPod) } });
     const estimate = await other.estimator.estimate(worldSize === 1 ? { ...smallest, sharding: 'None' } : sharded);
-    // More ranks need more memory for NCCL, which lowers the budget. Add the lost bytes to the peak instead.
+    // With more ranks, NCCL takes more memory and the budget shrinks. The search needs a fixed budget, so add the
+    // difference to the peak.
     const lostBytes = budgetBytes - other.machine.deviceBytes;
     return estimate!.deviceBytes + lostBytes;
   };
   return await smallestWorldSize(peakAt, { ranksPerPod, budgetBytes });
 }
 
-/** Estimates the largest batch size per rank that meets the budget without micro-batches. Returns 0 if none does. */
+/** Estimates the largest batch size per rank that fits the memory budget without micro-batches, or 0 if none fits. */
 export async function largestBatchSize(planner: Planner): Promise<number> {
   const { request, target, machine, search } = planner;
   const smallest = await search.smallest();
@@ -69,7 +70,6 @@ export interface FewerPods {
   pods: number;
   gradientAccumulationSteps: number;
   updateSeconds: number;
-  /** The host memory of a pod. */
   hostBytes: number;
 }
 
@@ -81,7 +81,7 @@ export async function fewerPods(planner: Planner, chosen: Candidate): Promise<Fe
   for (let pods = 1; pods * ranksPerPod < worldSize; pods++) {
     const stepsFactor = worldSize / (pods * ranksPerPod);
     const secondsToBeat = best?.updateSeconds ?? updateSeconds(chosen);
-    // Skip pod counts that cannot win. A step without the optimizer still takes at least half the time of a full step.
+    // Skip pod counts that cannot be faster. Even without an optimizer update, a step takes at least half as long.
     const minComputeSeconds = (stepsFactor * chosen.computeSeconds) / 2;
     if (!Number.isInteger(stepsFactor) || minComputeSeconds > secondsToBeat) continue;
     const gradientAccumulationSteps = stepsFactor * steps;
@@ -103,7 +103,7 @@ export async function fewerPods(planner: Planner, chosen: Candidate): Promise<Fe
   return best;
 }
 
-/** The job's plan with 4-bit quantization between pods, if it can run and is sufficiently faster than `chosen`. */
+/** Returns a plan with 4-bit communication between pods, if that plan can run and is clearly faster than `chosen`. */
 export async function withInt4(planner: Planner, chosen: Candidate): Promise<Candidate | undefined> {
   const { request, target, machine } = planner;
   if (target.compiler === undefined || request.quantizedBits === 4) return undefined;
@@ -112,14 +112,11 @@ export async function withInt4(planner: Planner, chosen: Candidate): Promise<Can
   return isWorthIt && canRun(candidate, machine) ? candidate : undefined;
 }
 
-/**
- * Says why no plan can run, and what would help this job.
- * @param best the candidate that comes closest
- */
+/** Explains why the job has no runnable plan, and suggests remedies. `best` is the plan that comes closest. */
 export async function explainRefusal(planner: Planner, best: Candidate, isEstimate: boolean): Promise<string> {
   const { machine, capacityBytes } = planner;
   const { deviceBytes: budgetBytes } = machine;
-  // If the candidate is within the memory budget, it was refused because it needs shared checkpoint storage.
+  // If `best` fits the memory budget, then it was refused because it needs shared checkpoint storage.
   if (best.deviceBytes <= budgetBytes) {
     const problem = 'the job fits only with memory.sharding: Full, but its pods do not share checkpoint.directory';
     return `${problem}; ${sharedStorageAdvice}`;
@@ -151,7 +148,7 @@ async function shardingRemedies(planner: Planner): Promise<Remedy[]> {
   return remedies;
 }
 
-/** The bytes that a frozen weight takes in NF4, with its share of the scales. */
+/** The bytes per parameter in NF4, including the overhead of the scales. */
 const nf4Bytes = 0.57;
 
 /** Lists changes to the program that would save memory, each with an estimate of its largest possible saving. */

@@ -6,8 +6,8 @@ import type { HostTensor, SavedModel, TensorSpec } from '../graph/saved-model.ts
 import { frozenBaseWeights, isWorthReferring } from '../models/hugging-face/base-model.ts';
 
 /*
- * A checkpoint may refer to the base model's frozen weights instead of storing them. These weights bypass the state
- * buffer. They are loaded from the base model's files to the device in rounds, each of which fills one staging buffer.
+ * A checkpoint may refer to the base model's frozen weights instead of storing them. These weights are loaded from the
+ * base model's files straight to the device. They are loaded in rounds, and each round fills one staging buffer.
  */
 
 /** A frozen weight, or this rank's shard of it, with the type that it has on the device. */
@@ -21,7 +21,7 @@ export function expectedBaseWeights({ pretrained }: SavedModel, layout: StateLay
   return new Set(frozenBaseWeights(pretrained, layout).map(({ name }) => name));
 }
 
-/** The size of one round of loading: enough to keep eight threads busy, and to make the barriers negligible. */
+/** The bytes loaded per round: enough to keep eight threads busy, and to make the waits between rounds negligible. */
 const roundBytes = 64 << 20;
 
 /** A weight's size in the staging buffer. It is the same on all ranks, and a multiple of 4. */
@@ -31,8 +31,8 @@ export function stagedBytes({ shape, shard, isBfloat16 }: BaseWeight): number {
 }
 
 /**
- * Divides the weights into rounds, identically on all ranks. A round has only replicated weights or only shards, and
- * exceeds `maxBytes` only if it has a single weight.
+ * Divides the weights into rounds, identically on all ranks. A round never mixes replicated and sharded weights. A
+ * weight that is larger than `maxBytes` gets its own round.
  */
 export function planRounds(weights: readonly BaseWeight[], maxBytes = roundBytes): BaseWeight[][] {
   return [replicated(weights), sharded(weights)].flatMap((ofKind) => {
@@ -54,7 +54,6 @@ export function stagingBytes(rounds: readonly BaseWeight[][]): number {
   return Math.max(0, ...rounds.map((round) => round.reduce((sum, weight) => sum + stagedBytes(weight), 0)));
 }
 
-/** The weights of a round, as views of the staging buffer. */
 export function stagedIn(staging: SharedArrayBuffer, round: readonly BaseWeight[]): HostTensor[] {
   let offset = 0;
   return round.map((weight) => {

@@ -50,7 +50,6 @@ export interface BuildRequest extends PlannerOptions {
   parameters: unknown;
   /** Samples per rank and step. */
   batchSize: number;
-  /** See {@link CaptureRequest.paddingSamples}. */
   paddingSamples?: number;
   seed: number;
   engine: Engine;
@@ -58,13 +57,13 @@ export interface BuildRequest extends PlannerOptions {
   data?: DataSource;
   /** The rank whose data shard is opened. Defaults to 0. */
   rank?: number;
-  /** Shares the result of the search between ranks and attempts. See `choosePlan`. */
+  /** Caches the chosen plan, so that other ranks and restarts need not search for it. See `choosePlan`. */
   planCache?: ExecutableStore;
-  /** Called before planning and compiling, which take much longer. */
+  /** Called once the model is traced, before the much slower planning and compiling. */
   onTraced?: (traced: TracedTraining) => void;
 }
 
-/** The options of a {@link BuildRequest} that follow from a job's spec and its number of ranks. */
+/** Derives options of a {@link BuildRequest} from a job's spec and its number of ranks. */
 export function buildOptionsOf(
   { training, memory, communication, pod }: Pick<WorkerConfig, 'training' | 'memory' | 'communication' | 'pod'>,
   ranks: { worldSize: number; ranksPerPod: number },
@@ -87,21 +86,18 @@ export function buildOptionsOf(
   };
 }
 
-/** The samples of a step of `worldSize` ranks. */
 export function globalBatchSizeOf({ batchSize, paddingSamples = 0 }: BuildRequest, worldSize: number): number {
   return batchSize * worldSize - paddingSamples;
 }
 
-/** A compiled training program. */
 export interface CompiledTraining {
   request: BuildRequest;
-  /** The graph that runs. With the XLA engine, its nodes are segments. */
+  /** The graph that runs. With the XLA engine, each node is a segment: a group of kernels compiled together. */
   graph: Graph;
-  /** The graph of single kernels. */
+  /** The traced graph, with one node per kernel. */
   captured: Graph;
   /** Human-readable notes on how the step was compiled. */
   notes: readonly string[];
-  /** See `Planner.ignoredSettings`. */
   ignoredSettings: readonly string[];
   optimizer: OptimizerOptions;
   /** Human-readable notes on the time and memory cost of the optimizer options. */
@@ -110,28 +106,26 @@ export interface CompiledTraining {
   buckets: readonly Bucket[];
   /** Set if a loss term's denominator, such as its number of unmasked tokens, varies with the batch. */
   counts: CountPlan | undefined;
-  /** Set if steps with non-finite values are skipped. */
+  /** The all-reduce bucket in which ranks agree to skip a step with non-finite values. Set if skipping is enabled. */
   skipVote: Bucket | undefined;
-  /** The engine that computes `counts`. It is synchronous, since reading from XLA would stall it in every step. */
+  /** The engine that computes `counts`. It is never XLA, because reading the counts would stall XLA in every step. */
   countEngine: Engine;
   plan: Plan;
   update: ModelledUpdate;
   machine: Machine;
-  /** Set if the plan has a pool on a GPU. */
+  /** A breakdown of the GPU's memory. Set if the plan allocates from a GPU memory pool. */
   memoryAccount: MemoryAccount | undefined;
-  /** Set on rank 0 only. */
+  /** The best sharded and unsharded plans, for checking the choice at another bandwidth. Set on rank 0 only. */
   shardingComparison: ShardingComparison | undefined;
   strategy: Strategy;
   sharding: PlannedSharding;
-  /** Set if weights are sharded. */
   gathers: WeightGathers | undefined;
   device: 'cpu' | 'gpu';
   initializers: StateInitializers;
-  /** See {@link expectedBaseWeights}. */
+  /** The names of the weights that a new job reads from its base model instead of storing them in checkpoints. */
   baseWeights: ReadonlySet<string>;
   model: SavedModel;
   objective: Objective;
-  /** Set if the program has validation data. */
   validation?: { evaluation: EvaluationPlan; monitor: Monitor };
 }
 
@@ -140,7 +134,7 @@ export type TracedTraining = Pick<CompiledTraining, 'initializers' | 'model'>;
 
 export type PlannedTraining = Omit<CompiledTraining, 'request' | 'data' | 'countEngine'>;
 
-/** Compiles a program to a graph and a memory plan. Throws for any program error detectable before the first step. */
+/** Compiles a program to a graph and a memory plan. Throws for any program error that is detectable before training. */
 export async function buildTraining(request: BuildRequest): Promise<CompiledTraining> {
   const { engine, program, parameters, batchSize, seed, rank = 0, ranks } = request;
   const worldSize = ranks?.worldSize ?? 1;
@@ -153,7 +147,7 @@ export async function buildTraining(request: BuildRequest): Promise<CompiledTrai
   return { request, data, countEngine, ...planned };
 }
 
-/** Like {@link buildTraining}, but needs no engine. Used for predictions. */
+/** Like {@link buildTraining}, but needs no engine. `hayate plan` and `hayate validate` call it directly. */
 export async function planTraining(
   request: Omit<BuildRequest, 'engine'> & Pick<CaptureRequest<unknown>, 'example'>,
   target: PlanTarget,
@@ -230,7 +224,7 @@ function memoryAccountOf({ target, machine }: Planner, compiled: CompiledPlan, p
   return { totalBytes: gpu.totalBytes, poolBytes, ...plan, ...allowancesOf(gpu, machine) };
 }
 
-/** Compiles another forward pass with the weights of a training step, such as that of a smaller validation batch. */
+/** Compiles an extra forward pass that shares the training weights, for example for a smaller validation batch. */
 export async function compileEvaluation(
   { request, graph, gathers }: CompiledTraining,
   traced: EvaluationGraph,
@@ -260,7 +254,7 @@ export function hostBytes(planned: PlannedTraining, worldSize: number): number {
 export function hostMemoryProblem(planned: PlannedTraining, pod: PodResources | undefined): string | undefined {
   const { worldSize, ranksPerPod } = planned.machine;
   const neededBytes = ranksPerPod * hostBytes(planned, worldSize);
-  // Warn only if the pod is too small even without the generous allowance for the runtime.
+  // Warn only if the pod is too small even without `runtimeBytes`, which is a generous estimate.
   if (neededBytes - ranksPerPod * runtimeBytes[planned.device] <= (pod?.memoryBytes ?? Infinity)) return undefined;
   return (
     `a pod needs about ${formatBytes(neededBytes)} of host memory, but has ${formatBytes(pod!.memoryBytes!)}, ` +
@@ -268,10 +262,10 @@ export function hostMemoryProblem(planned: PlannedTraining, pod: PodResources | 
   );
 }
 
-/** Builds the summary that is sent to the main thread and the other ranks. */
+/** Summarizes the compiled training program for the main thread and the other ranks. */
 export async function describeTraining(training: CompiledTraining): Promise<BuildSummary> {
   const { request, captured: graph, optimizer } = training;
-  // Predicting the memory of stock TensorFlow.js takes another trace, so only rank 0, which reports it, does so.
+  // Predicting the peak memory of stock TensorFlow.js needs another trace. Only rank 0 reports it, so others skip it.
   const comparesWithStock = (request.rank ?? 0) === 0 && request.engine.compiler === undefined;
   return {
     kind: 'built',
@@ -326,7 +320,7 @@ export function parameterCount(graph: Graph): number {
   return graph.variables.reduce((sum, { value }) => sum + (graph.values[value]?.bytes ?? 0) / 4, 0);
 }
 
-/** SHA-256 of everything that must match across ranks: the graph, its constants, the events and the optimizer. */
+/** The SHA-256 of everything that all ranks must share: the graph, its constants, its schedule and the optimizer. */
 function planHash({ graph, plan, optimizer }: PlannedTraining): string {
   const hash = createHash('sha256');
   const { constants, ...structure } = graph;

@@ -13,30 +13,30 @@ import type { CompiledPlan } from './plan-builder.ts';
 import { largestAutotuningBytes } from './plan-target.ts';
 import type { Planner } from './planner.ts';
 
-/** The result of a search. It is all that another rank, or a later attempt, needs to build the same plan. */
+/** The result of a strategy search. With it, another rank or a later attempt can build the same plan. */
 interface Choice {
   strategy: Strategy;
-  /** The peak that the GPU pool was sized for. All ranks use it, to get the pool in which the plan was verified. */
+  /** The peak memory used to size the GPU memory pool. All ranks reuse it, so that their pools have the same size. */
   reservedForBytes: number;
   autotuningBytes: number;
-  /** Tells the user what the memory budget costs, if anything. */
+  /** If the fastest plan was not chosen, a message that tells the user why, and how much slower this plan is. */
   searchNote?: string | undefined;
-  /** The strategy that `Auto` might prefer at another bandwidth. */
+  /** The best sharded strategy if `strategy` is unsharded, and vice versa. It may be faster on another network. */
   alternative?: Candidate | undefined;
-  /** The estimate of `strategy`. Unset if there was nothing to choose from. */
+  /** The estimated time and memory of `strategy`. Unset if only one strategy was possible. */
   estimate?: Candidate | undefined;
 }
 
 interface ChosenPlan extends CompiledPlan, Omit<Choice, 'reservedForBytes' | 'autotuningBytes'> {
-  /** Set if a pool was reserved for the plan. */
+  /** The size of the GPU memory pool, if a pool was reserved for the plan. */
   poolBytes?: number | undefined;
   isStored?: true;
 }
 
 /**
  * Compiles the best plan that fits the machine.
- * @param store may hold the choice of rank 0 or of an earlier attempt, which spares the search. A new choice is stored.
- * @throws ConfigurationError if no plan fits, with the smallest budget and what would help
+ * @param store caches the chosen strategy. If rank 0 or an earlier attempt has stored a choice, the search is skipped.
+ * @throws ConfigurationError if no plan fits. The message gives the smallest possible budget, and advice.
  */
 export async function choosePlan(planner: Planner, store?: ExecutableStore): Promise<ChosenPlan> {
   const { search, builder, machine, target, request } = planner;
@@ -59,7 +59,8 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
       plan = { ...choice, ...(await compile(choice.strategy)), poolBytes, isStored: true };
       // The stored choice may no longer fit, since another version of XLA may need more memory.
       if (plan.peakBytes <= machine.deviceBytes) {
-        // If this rank's pool is too small, reserve again, which throws. All ranks must run the same plan.
+        // If this rank's pool is too small, fail by calling reservePool again, which throws. A new search is not an
+        // option, because all ranks must run the same plan.
         if (plan.peakBytes > (poolBytes ?? Infinity)) request.reservePool?.(plan.peakBytes);
         return plan;
       }
@@ -70,13 +71,13 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
     plan = { ...found.choice, ...found.plan, poolBytes: found.poolBytes };
     return plan;
   } finally {
-    // Unload executables only after the search, so that later candidates can reuse those of earlier candidates.
+    // Unload unused executables only after the search, because candidate plans often share executables.
     const kept = new Set(plan?.computations);
     target.compiler?.unload(compiled.difference(kept));
   }
 }
 
-/** If fragmentation keeps a plan from fitting its pool, its peak is taken to be this multiple of the limit. */
+/** If a plan does not fit the pool due to fragmentation, its peak counts as the memory limit times this factor. */
 const fragmentedExcess = 1.02;
 const maxOverestimate = 1.25;
 

@@ -16,24 +16,22 @@ import { withWholeFeeds } from './rewrites/micro-batches.ts';
 import { type ModelledUpdate, timeOfUpdate, type WeightedUpdate } from './update-operations.ts';
 
 /*
- * Estimates a strategy by building its plan without compiling it. For a deep model of identical layers, it builds two
- * shallow versions and extrapolates, because memory, computation and communication all grow linearly with the depth. An
- * estimate thus takes the same time at any depth.
+ * Estimates the memory and time of a strategy by building its plan without compiling it. If a deep model has identical
+ * layers, the estimator builds two shallow versions and extrapolates, because all costs grow linearly with the depth.
+ * An estimate thus takes the same time at any depth.
  */
 
-/** The figures of one plan that was built. */
 interface Sample {
-  /** The peak live bytes of each phase of the step. Each phase's peak grows with the depth at its own rate. */
+  /** The peak live bytes of each phase (see {@link peaksByPhase}). The peaks grow with depth at different rates. */
   peaks: ReadonlyMap<string, number>;
   residentBytes: number;
-  /** See `stepHostBytes`. */
   hostBytes: number;
   forwardSeconds: number;
   recomputedSeconds: number;
   update: ModelledUpdate;
 }
 
-/** Plans that were built, with weights that sum to 1. The estimate of a strategy is their weighted average. */
+/** A strategy's estimate is the weighted sum of these samples. The weights sum to 1, and may be negative. */
 type Samples = readonly { weight: number; sample: Sample }[];
 
 /** Eight links of NDR InfiniBand, as in a DGX H100. */
@@ -49,7 +47,7 @@ export class Estimator {
     this.#builder = builder;
   }
 
-  /** What a strategy costs on the builder's machine. Undefined if it does not apply to the model. */
+  /** Estimates the memory and time of a strategy. Resolves to undefined if the model cannot use the strategy. */
   async estimate(strategy: Strategy): Promise<Estimate | undefined> {
     const samples = await this.#samplesOf(strategy);
     if (samples === undefined) return undefined;
@@ -74,12 +72,11 @@ export class Estimator {
     };
   }
 
-  /** The data for predicting a strategy's time on any network. The strategy must apply to the model. */
+  /** Returns the input that `timeOfUpdate` needs to time a strategy. The model must be able to use the strategy. */
   async updates(strategy: Strategy): Promise<WeightedUpdate[]> {
     return updatesOf((await this.#samplesOf(strategy))!);
   }
 
-  /** See `CostModel`. */
   async secondsOnFastNetwork(strategy: Strategy): Promise<number> {
     const { machine } = this.#builder;
     const link = { ...machine.link, bitsPerSecond: Math.max(machine.link.bitsPerSecond, fastBitsPerSecond) };
@@ -131,7 +128,7 @@ export class Estimator {
     };
   }
 
-  /** The bytes that validation needs besides the resident ones. Cached, since many strategies validate the same way. */
+  /** The bytes that validation needs on top of the resident memory. Cached, since many strategies share the result. */
   async #validationBytesOf(strategy: Strategy, step: OrderedStep, periods: number | undefined): Promise<number> {
     const gathering = step.gathers && [strategy.sharding, strategy.forwardSegments];
     const key = JSON.stringify([periods, strategy.microBatches, strategy.lossChunks, gathering]);
@@ -159,15 +156,16 @@ function updatesOf(samples: Samples): WeightedUpdate[] {
 }
 
 /**
- * Picks two shallow depths, counted in repeated groups of layers (periods), and the weights that extrapolate them to
- * the full depth. Both models end in the same segments as the full model. Undefined if this would save no work.
+ * Picks two shallow depths and the weights that extrapolate from them to the full depth. Depths are counted in periods,
+ * which are the repeated groups of layers. Both shallow models end in the same segments (separately compiled parts) as
+ * the full model. Returns undefined if the shallow models would save no work.
  */
 function shallowDepths(repeats: Repeats, forwardSegments: number): { periods: number; weight: number }[] | undefined {
   const segmentBlocks = blocksPerSegment(repeats, forwardSegments);
   // A cycle is the smallest number of periods that fills whole segments.
   let cycle = 1;
   while ((cycle * repeats.blocks) % segmentBlocks !== 0) cycle += 1;
-  // Build at least two segments, because the first segment differs from the later ones.
+  // Build at least two segments, because the first segment differs from all later segments.
   let fewer = repeats.count % cycle;
   while (fewer * repeats.blocks < 2 * segmentBlocks) fewer += cycle;
   const more = fewer + cycle;
@@ -179,7 +177,7 @@ function shallowDepths(repeats: Repeats, forwardSegments: number): { periods: nu
   ];
 }
 
-/** Splits a strategy with a fractional value into a weighted sum: level 2.25 is 0.75 × level 2 + 0.25 × level 3. */
+/** Splits a strategy with a fractional setting into a weighted sum: level 2.25 is 0.75 × level 2 + 0.25 × level 3. */
 function uniformStrategies(strategy: Strategy): { strategy: Strategy; weight: number }[] {
   const dimension = (['recomputation', 'regathered'] as const).find((name) => !Number.isInteger(strategy[name]));
   if (dimension === undefined) return [{ strategy, weight: 1 }];
@@ -192,8 +190,8 @@ function uniformStrategies(strategy: Strategy): { strategy: Strategy; weight: nu
 
 /**
  * The peak memory of each phase. A phase is the forward or backward work of one layer. From the first repeated layer
- * on, layers are numbered from the end of the model, so that a phase has the same name at every depth. The first
- * repeated segment is left out, because it differs from the later ones.
+ * on, layers are numbered from the end of the model. A phase thus has the same name at every depth. The first repeated
+ * segment is left out, because it differs from all later segments.
  */
 function peaksByPhase(graph: Graph, plan: Plan, nodeBytes: (node: Node) => number, forwardSegments: number) {
   const repeats = graph.repeats!;

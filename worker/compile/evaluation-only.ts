@@ -3,8 +3,9 @@ import { leafLayers } from '../graph/layers.ts';
 import type { TrainingProgram } from '../program/define.ts';
 
 /**
- * Adapts a program to a job with `steps: 0`, which validates its initial model. Freezes the layers to save gradients
- * and optimizer state. The last layer stays trainable, because a training state needs a trained weight.
+ * Adapts a program for a job with `steps: 0`, which only validates its initial model. Layers are frozen, so that they
+ * need no memory for gradients or optimizer state. The last layer stays trainable, because the training state must have
+ * at least one trainable weight.
  * @throws ConfigurationError if the program has no validation
  */
 export function forEvaluation(program: TrainingProgram): TrainingProgram {

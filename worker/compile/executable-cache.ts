@@ -17,7 +17,7 @@ const ownFile = /^[0-9a-f]{64}\.xla(\.[0-9a-f-]+\.tmp)?$/;
 
 export const defaultCacheDirectory = (env: NodeJS.ProcessEnv) => cacheRoot(env, 'executables');
 
-/** Prepends a SHA-256 of the key and the executable. XLA may abort the process if it loads a corrupt executable. */
+/** Prepends a SHA-256 checksum to the executable, because loading a corrupt executable can make XLA abort. */
 export function withChecksum(key: string, executable: Uint8Array): Buffer {
   return Buffer.concat([checksum(key, executable), executable]);
 }
@@ -33,15 +33,14 @@ function checksum(key: string, executable: Uint8Array): Buffer {
 }
 
 interface Entries {
-  /** Undefined if the file is absent. */
   read(file: string): Promise<Uint8Array | undefined>;
   write(file: string, entry: Uint8Array): Promise<void>;
 }
 
 /**
- * A compilation cache with one file per executable, in a directory that processes may share, or in S3.
+ * A compilation cache with one file per executable. `directory` is a path or an S3 URL, and processes may share it.
  * @param warn called for each corrupt entry, and for the first I/O error
- * @param maxBytes a directory evicts its least recently used entries beyond this size
+ * @param maxBytes above this size, a local cache evicts its least recently used entries
  */
 export function openExecutableCache(
   directory: string,
@@ -52,7 +51,7 @@ export function openExecutableCache(
   const fileOf = (key: string) => joinLocation(directory, `${key}.xla`);
   let hasFailed = false;
   const attempt = async <T>(verb: string, operation: () => Promise<T>) => {
-    // After an error, stop using S3, whose retries delay the start. Keep using a directory, which may be read-only.
+    // After an error, stop using S3, because its retries delay startup. A local directory may still be readable.
     if (hasFailed && isS3(directory)) return undefined;
     return await operation().catch(({ message }: Error) => {
       if (!hasFailed)
@@ -87,7 +86,7 @@ function inObjectStore(directory: string, storage: Storage): Entries {
   };
 }
 
-/** Cache entries in a directory. Unlike `Storage`, it reads safely during a replacement, and records each use. */
+/** Uses the file system instead of `Storage`, to read safely while a file is replaced and to record each file's use. */
 function inDirectory(directory: string, maxBytes: number): Entries {
   return {
     async read(file) {

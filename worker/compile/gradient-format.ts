@@ -6,20 +6,19 @@ import type { PlanTarget } from './plan-target.ts';
 import { hasSeveralPods } from './planned-sharding.ts';
 import { shardableWeights } from './segments/all-gathers.ts';
 
-/** The format in which gradients are sent between ranks. */
 export interface GradientFormat extends Pick<StepOptions, 'gradientType' | 'quantizedBits'> {
   /** Messages about the requested settings that have no effect. */
   ignored: string[];
 }
 
 /**
- * Decides which of `communication.quantization` and `communication.gradientPrecision` applies to a model on its ranks.
- * The rest of the planner reads only the result.
- * @throws ConfigurationError if quantization applies, but cannot work
+ * Decides whether `communication.quantization` or `communication.gradientPrecision` applies to this model and these
+ * ranks. The rest of the planner reads the result instead of the two settings.
+ * @throws ConfigurationError if quantization applies, but the sharding or the engine does not support it
  */
 export function gradientFormatOf(requested: SearchOptions, graph: Graph, { compiler }: PlanTarget): GradientFormat {
   const { gradientType = 'f32', quantizedBits, sharding, ranks, singleRank } = requested;
-  // Only XLA can send gradients in bfloat16. `chooseEngine` warns if a job requests that from another engine.
+  // Only XLA can send gradients in bfloat16. With any other engine, `chooseEngine` warns about the setting.
   const mayRound = !singleRank && compiler !== undefined;
   if (quantizedBits === undefined) return { gradientType: mayRound ? gradientType : 'f32', quantizedBits, ignored: [] };
 

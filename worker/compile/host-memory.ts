@@ -12,11 +12,11 @@ import type { Machine } from './machine.ts';
 import type { PlannedSharding } from './planned-sharding.ts';
 
 /*
- * The host memory of a rank has three parts: its state, the buffers of its step and, on a CPU, the planned peak of its
- * engine. It excludes what the program allocates itself, such as a dataset.
+ * Estimates a rank's host memory: the training state, the buffers of a step and, on a CPU, the engine's planned peak.
+ * The estimate excludes what the training program allocates itself, such as a dataset.
  */
 
-/** Allowance for Node.js, its threads and the engine's libraries. On a GPU they include CUDA and XLA's compiler. */
+/** Host memory for Node.js, its threads and native libraries. On a GPU, this covers CUDA and XLA's compiler. */
 export const runtimeBytes = { cpu: 2 ** 30, gpu: 6 * 2 ** 30 };
 
 interface State {
@@ -25,16 +25,16 @@ interface State {
   baseWeights: ReadonlySet<string>;
 }
 
-/** The host memory for the runtime, the state buffer and its copies, and the staging of the base model's weights. */
+/** The host memory for {@link runtimeBytes}, the training state, its snapshot, and weight load or export buffers. */
 export function stateHostBytes(state: State, { worldSize, ranksPerPod, device, precision }: Machine): number {
   const layout = stateLayout(state);
   const { stored, referenced } = splitFrozen(layout.frozen ?? [], [...state.baseWeights]);
-  // At most two ranks hold the in-memory snapshot, but all pods have the same memory request, so all count it.
+  // Count the in-memory snapshot on every rank. At most two ranks hold it, but all pods have the same memory request.
   const snapshotBytes = worldSize === 1 || shardCount(layout) ? 0 : totalBytes(layout.tensors);
   const typed = referenced.map((each) => ({ ...each, isBfloat16: precision === 'bfloat16' && each.shape.length > 1 }));
-  // XLA copies what it sends to a GPU into page-locked memory.
+  // On a GPU, count the staged weights twice, because XLA copies them into page-locked memory before the transfer.
   const loadBytes = (device === 'gpu' ? 2 : 1) * stagingBytes(planRounds(typed));
-  // Only rank 0 holds a whole tensor while it exports sharded weights, so spread its size over the pod's ranks.
+  // To export sharded weights, rank 0 holds one whole tensor at a time. Spread that memory over the pod's ranks.
   const largestBytes = allTensors(state.initializers).reduce((most, each) => Math.max(most, totalBytes([each])), 0);
   const exportBytes = hasShardedWeights(layout) ? Math.ceil(largestBytes / ranksPerPod) : 0;
   const heldBytes = totalBytes([...layout.tensors, ...stored]);
@@ -47,7 +47,7 @@ interface Step {
   sharding: PlannedSharding;
   device: 'cpu' | 'gpu';
   optimizer: OptimizerOptions;
-  /** Whether batches are loaded one accumulation window early, to count their tokens. See step/loss-scales.ts. */
+  /** Whether batches are loaded one optimizer update ahead, to count their tokens. See step/loss-scales.ts. */
   countsAhead: boolean;
 }
 
@@ -58,7 +58,7 @@ export function stepHostBytes(step: Step, worldSize: number): number {
   return readAheadBytes(step) + (step.sharding.kind === 'None' ? allReducedBytes : communicationBytes(step.graph));
 }
 
-/** The host memory of the prefetch queue and, with `countsAhead`, of the batches of two accumulation windows. */
+/** The host memory of the prefetch queue. With `countsAhead`, it includes the batches of two optimizer updates. */
 export function readAheadBytes({ graph, optimizer, countsAhead }: Step): number {
   const { slots, bytes } = queueSize(feedSpecs(graph));
   const heldBatches = countsAhead ? 2 * (optimizer.gradientAccumulationSteps ?? 1) : 0;

@@ -11,7 +11,7 @@ import type { TensorSpec } from '../graph/saved-model.ts';
 import type { OptimizerOptions } from '../program/define.ts';
 import type { PlannedSharding } from './planned-sharding.ts';
 
-/** Describes the state of step 0 without allocating it. */
+/** Describes the tensors of the initial training state without allocating them. */
 export type StateInitializers = StateLayout<TensorSpec & { initialization: Initialization }>;
 
 export function stateInitializers(
@@ -49,7 +49,7 @@ export function stateLayout(
   });
 }
 
-/** Computes the state of step 0 in place and in parallel, except for the `skipped` tensors. */
+/** Fills the tensors of `state` with their initial values, in parallel. Leaves the `skipped` tensors unchanged. */
 export async function initializeState(
   initializers: StateInitializers,
   state: TrainingState,
@@ -66,9 +66,7 @@ export async function initializeState(
   await runTasks(fills, ({ fill }) => ({ kind: 'fill', fill }));
 }
 
-/**
- * Names of a variable's state tensors. Gradient accumulators are not saved, because they are zero at every checkpoint.
- */
+/** The names of a variable's state tensors. A gradient accumulator has none, because it is zero at every checkpoint. */
 export function tensorNames({ name, kind }: Variable, optimizer: OptimizerOptions): string[] {
   if (kind === 'accumulated') return [];
   return kind === 'averaged' ? [name] : [name, ...slotNamesOf(optimizer).map((slot) => `${name}/${slot}`)];

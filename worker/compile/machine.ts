@@ -8,7 +8,7 @@ import type { PodRanks } from './planned-sharding.ts';
 import type { KernelWork } from './recomputation/costs.ts';
 
 /**
- * What a job runs on, as the cost model sees it. It follows from the job's spec and the model of the device. Nothing is
+ * The cost model's description of a job's hardware. It is derived from the job's spec and the device model. Nothing is
  * measured, so that every rank, every restart and `hayate plan` choose the same plan.
  */
 export interface Machine extends Required<PodRanks> {
@@ -18,58 +18,54 @@ export interface Machine extends Required<PodRanks> {
   deviceBytes: number;
   /** The host memory of a pod, or infinity. */
   hostBytes: number;
-  /** Whether the planner may rely on all pods writing to the checkpoint directory. */
+  /** Whether the planner may assume that all pods can write to the checkpoint directory. */
   hasSharedStorage: boolean;
   speeds: Speeds;
   link: Record<keyof Link, number>;
 }
 
-/** The speeds that the kernels of one rank attain. */
 export interface Speeds {
   matmulFlopsPerSecond: number;
   attentionFlopsPerSecond: number;
   memoryBytesPerSecond: number;
   /** The time to launch a kernel that is not fused. */
   kernelSeconds: number;
-  /** The time to launch a segment, including the cost of the fusion that is lost at its borders. */
+  /** The time to launch a segment, a separately compiled part of a step. Includes the cost of missed kernel fusion. */
   segmentSeconds: number;
-  /** The fixed time of each collective in a sharded step. On a CPU, it is spent waking communication threads. */
+  /** The fixed overhead of each collective in sharded training. On a CPU, this is the time to wake up threads. */
   collectiveSeconds: number;
-  /** The time between two steps, for loading a batch and reporting. It is 0 on a GPU, which computes meanwhile. */
+  /** The time to load a batch and report progress between steps. It is 0 on a GPU, where it overlaps with compute. */
   stepSeconds: number;
 }
 
 export type LinkOverrides = { [Figure in keyof Link]?: number | undefined };
 
-/** The part of a {@link Machine} that a job's spec states. */
 export interface MachineOptions extends MemoryOptions {
-  /** Defaults to one rank. */
   ranks?: PodRanks;
-  /** `communication.bandwidth`. */
+  /** The network bandwidth from `communication.bandwidth` in the job's spec. */
   bitsPerSecond?: number | undefined;
-  /** Overrides the assumed properties of the network. */
   link?: LinkOverrides | undefined;
   pod?: PodResources | undefined;
-  /** See `memory.sharding`. Defaults to `Auto`. */
   sharding?: ShardingKind | 'Auto' | undefined;
 }
 
 /** The network that is assumed by default: ordinary Ethernet. */
 const defaultLink = { bitsPerSecond: 25e9, latencySeconds: 50e-6 };
 
-/** The fractions of a GPU's published peaks that kernels reach. Fitted to the H200 times in docs/benchmarks.md. */
+/** The fraction of a GPU's published peak speed that kernels reach. Fitted to the H200 times in docs/benchmarks.md. */
 const gpuEfficiency = { matmul: 0.65, attention: 0.3, memory: 0.55 };
-/** NCCL's bus bandwidth on 8 H100 is 370 of NVLink's 450 GB/s (NVIDIA/nccl-tests#212). */
+/** On 8 H100s, NCCL reaches a bus bandwidth of 370 GB/s, out of NVLink's 450 GB/s (NVIDIA/nccl-tests#212). */
 const gpuLinkEfficiency = 0.82;
 
-/** One core of a 2 GHz Xeon with XLA. Steps of small transformers took 1.1 to 1.3 times the estimate. */
+/**
+ * The speed of one 2 GHz Xeon core with XLA. Measured steps of small transformers took 1.1 to 1.3 times as long as
+ * these figures predict.
+ */
 const core = { flopsPerSecond: 4e10, memoryBytesPerSecond: 4e9 };
 /** Cores beyond this number add no memory bandwidth. */
 const maxCoresForMemory = 8;
-/** The bus bandwidth of a host's loopback device. */
 const loopbackBitsPerSecond = 16e9;
 
-/** @param gpu undefined for CPUs */
 export function machineOf(
   options: MachineOptions,
   gpu: GpuModel | undefined,
@@ -87,9 +83,9 @@ export function machineOf(
     deviceBytes: options.budgetBytes ?? Infinity,
     // By default, assume that a node has at least as much host memory as GPU memory.
     hostBytes: memoryBytes ?? ranksPerPod * (gpu?.memoryBytes ?? Infinity),
-    // If the user chose `Full`, assume shared storage: the operator and the workers verify it.
+    // `Full` sharding needs shared storage, so assume that it exists. The operator and the workers check this.
     hasSharedStorage: hasSharedStorage || options.sharding === 'Full',
-    // A CPU request is a minimum, so a rank with less than one core usually still gets one.
+    // Assume at least one core per rank. A CPU request is only a minimum, so a rank usually gets a whole core.
     speeds: gpu ? gpuSpeeds(gpu, precision) : cpuSpeeds(Math.max(1, cpus / ranksPerPod)),
     link: {
       bitsPerSecond: link.bitsPerSecond ?? options.bitsPerSecond ?? defaultLink.bitsPerSecond,
@@ -111,7 +107,7 @@ function gpuSpeeds(gpu: GpuModel, precision: EngineSettings['precision']): Speed
   };
 }
 
-/** XLA computes bfloat16 in float32 on CPUs, so the precision does not change the speed of arithmetic. */
+/** The speeds of `cores` CPU cores. They do not depend on the precision, since XLA computes in float32 on CPUs. */
 function cpuSpeeds(cores: number): Speeds {
   return {
     matmulFlopsPerSecond: cores * core.flopsPerSecond,

@@ -21,12 +21,11 @@ import { scalesWithBatch, withMicroBatchAccumulation, withWholeFeeds } from './r
 import { type ModelledUpdate, updateOperations } from './update-operations.ts';
 
 export interface PlannerOptions extends SearchOptions, MachineOptions {
-  /** `communication.algorithm`. */
+  /** The job's `communication.algorithm` setting. */
   algorithm?: string;
   compilation?: CompileOptions;
-  /** Called for each strategy that is estimated. */
   onEstimate?: () => void;
-  /** Called before a strategy is compiled. Another may follow if it does not fit. */
+  /** Called before a strategy is compiled. If the result does not fit in memory, it is called for the next strategy. */
   onCompile?: (sharding: PlannedSharding) => void;
 }
 
@@ -36,9 +35,8 @@ export interface Traces {
   optimizer: OptimizerOptions;
   training: CapturedTraining;
   evaluation: EvaluationGraph | undefined;
-  /** The signatures of the training graph's layers. See `layerSignatures`. */
   signatures: readonly string[];
-  /** A cache of rewritten graphs, by source graph and `Derivation` as JSON. Undefined marks an impossible rewrite. */
+  /** Rewritten graphs, keyed by source graph and then by `Derivation` as JSON. Undefined marks a failed rewrite. */
   derived: Map<Graph, Map<string, Graph | undefined>>;
 }
 
@@ -50,8 +48,8 @@ type Derivation =
 export type CompiledPlan = Awaited<ReturnType<PlanBuilder['compile']>>;
 
 /**
- * Builds the plan of a strategy. Given `periods`, a method builds a shallower model, with only that many periods of the
- * repeated layers. Methods return undefined if the strategy does not apply to the model.
+ * Builds the execution plan for a strategy. Methods return undefined if the strategy does not apply to the model. The
+ * parameter `periods` asks for a shallower model, whose repeated group of layers occurs only `periods` times.
  */
 export class PlanBuilder {
   readonly request: PlanRequest;
@@ -66,7 +64,7 @@ export class PlanBuilder {
     this.machine = machine;
   }
 
-  /** Builds the whole plan, compiles it, and sizes it with the compiler's figures. */
+  /** Builds and compiles the plan for the full model, and computes its memory use from the sizes that XLA reports. */
   async compile(strategy: Strategy) {
     const step = await this.orderStep(strategy);
     if (step === undefined) throw new RangeError(`${JSON.stringify(strategy)} does not apply to this model`);
@@ -114,7 +112,7 @@ export class PlanBuilder {
       : eagerStep(graph, optimizer, options);
   }
 
-  /** Orders the nodes of validation, which runs one micro-batch at a time. Undefined without validation. */
+  /** Orders the nodes of the validation graph, which runs one micro-batch at a time. Undefined without validation. */
   async orderEvaluation(
     { microBatches, lossChunks }: Strategy,
     { gathers }: OrderedStep,
@@ -142,14 +140,13 @@ export class PlanBuilder {
     };
   }
 
-  /** Whether both the step and validation can be built with this number of periods. */
+  /** Whether the training and validation graphs can both be shortened to `periods` repetitions of their layers. */
   canFold(periods: number): boolean {
     const { training, evaluation } = this.traces;
     const graphs = evaluation === undefined ? [training.graph] : [training.graph, evaluation.graph];
     return graphs.every((graph) => this.#folded(graph, periods) !== undefined);
   }
 
-  /** Traces a micro-batch, folds its layers, adds the accumulators, and chunks the loss. */
   async #stepGraph({ microBatches, lossChunks, sharding }: Strategy, periods: number | undefined) {
     const whole = this.traces.training.graph;
     const traced = await this.#ofMicroBatch(whole, microBatches, async (request) => {
@@ -202,7 +199,7 @@ export class PlanBuilder {
   }
 }
 
-/** Swallows a GraphError from tracing another batch size, which means that the model hard-codes its batch size. */
+/** Swallows a GraphError. When tracing at a new batch size, that error means that the model hard-codes the size. */
 export function ignoreFixedBatchSize(error: unknown): undefined {
   if (!(error instanceof GraphError)) throw error;
 }

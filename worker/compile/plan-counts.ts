@@ -4,15 +4,15 @@ import type { Schedule } from '../memory/event.ts';
 import { planStep } from '../memory/plan.ts';
 import { outputBytes } from './plan-target.ts';
 
-/** Computes the counts of the loss terms, such as unmasked tokens, from a batch alone. */
+/** Computes the denominator of each loss term, such as the number of unmasked tokens, from the batch alone. */
 export interface CountPlan {
-  /** Its only output holds one count per term. */
+  /** The graph's only output holds one count per loss term. */
   graph: Graph;
   schedule: Schedule;
   terms: number;
   /** Whether the loss is a single sum divided by its count, with no other terms. */
   isSingleMean: boolean;
-  /** The bucket that all-reduces the counts. Its id follows the gradient buckets. Undefined for a single rank. */
+  /** The bucket that all-reduces the counts. Its id comes after the gradient buckets. Undefined for a single rank. */
   bucket: Bucket | undefined;
 }
 
@@ -32,12 +32,11 @@ export function planCounts(graph: Graph, gradients: readonly Bucket[], isSingleM
   return { graph, schedule: steady, terms, isSingleMean, bucket };
 }
 
-/** All-reduces the number of ranks that have seen a non-finite value. See step/step-skipper.ts. */
+/** Plans the bucket whose all-reduce counts the ranks that saw a non-finite value. See step/step-skipper.ts. */
 export function planSkipVote(earlier: readonly Bucket[]): Bucket {
   return { id: earlier.length, layer: 1, elements: 1, parts: [], holdsCounts: true };
 }
 
-/** The buckets of the all-reduce plan: gradients, then counts. */
 export function allBuckets({
   buckets,
   counts,

@@ -10,14 +10,14 @@ import { type CompiledTraining, compileEvaluation } from './build.ts';
 import { type EvaluationPlan, traceEvaluation, withRepeatsOf } from './plan-evaluation.ts';
 import { targetOf } from './plan-target.ts';
 
-/** Decodes several sequences in chunks. See `DecodingGraph`. */
+/** Decodes several sequences with a KV cache, `chunkLength` tokens per forward pass. See `DecodingGraph`. */
 export interface CachedDecoder extends DecodingShape {
   kind: 'cached';
   plan: EvaluationPlan;
   cache: readonly CacheEntry[];
 }
 
-/** Decodes one sequence with any model. Its feeds are the last `maxLength` tokens and a one-hot position. */
+/** Decodes one sequence without a KV cache. Its inputs are the last `maxLength` tokens and a one-hot position. */
 export interface UncachedDecoder {
   kind: 'uncached';
   plan: EvaluationPlan;
@@ -26,16 +26,16 @@ export interface UncachedDecoder {
 
 export interface DecodingRequest extends Pick<CompletionOptions, 'model' | 'maxNewTokens'> {
   prompts: number;
-  /** Tokens of the longest prompt, at most {@link trainedLengthOf}. */
+  /** The number of tokens in the longest prompt. It is at most {@link trainedLengthOf}. */
   promptLength: number;
 }
 
-/** Limits the KV cache, which is in host memory and must fit in the pod's allowance for the runtime. */
+/** Limits the KV cache. The cache is in host memory, and must fit in `runtimeBytes` (see host-memory.ts). */
 const maxCacheBytes = { cpu: 2 ** 29, gpu: 2 ** 31 };
 
 /**
- * The fixed cost of a pass, in tokens: reading all weights takes about as long as computing this many tokens. If the
- * weights must be all-gathered first, the cost is `gatherSlowdown` times higher.
+ * The fixed cost of a forward pass, in tokens: reading all weights takes about as long as computing this many tokens.
+ * If the weights must be all-gathered first, the cost is `gatherSlowdown` times higher.
  */
 const tokensPerWeightRead = { cpu: 48, gpu: 256 };
 const gatherSlowdown = 64;
@@ -45,7 +45,7 @@ export function trainedLengthOf({ captured }: CompiledTraining): number {
   return captured.values[captured.feeds[0]?.value ?? -1]?.shape[1] ?? Infinity;
 }
 
-/** Compiles the fastest decoder that stays within the predicted peak of the job. */
+/** Compiles the fastest text decoder that stays within the job's predicted peak memory. */
 export async function planDecoder(
   training: CompiledTraining,
   request: DecodingRequest,
@@ -77,9 +77,9 @@ export async function planDecoder(
 }
 
 /**
- * Chooses the fastest chunk length C. One graph processes both the prompts and the new tokens, which saves a second
- * compilation. The graph runs promptLength / C + maxNewTokens times, and each run costs a fixed time plus the time of C
- * tokens.
+ * Chooses the fastest chunk length C, the number of tokens per forward pass. One graph processes both the prompts and
+ * the new tokens, which saves a second compilation. The graph runs promptLength / C + maxNewTokens times, and each run
+ * costs a fixed time plus the time of C tokens.
  */
 function fastestShape(
   training: CompiledTraining,
@@ -93,14 +93,13 @@ function fastestShape(
   return { batchSize: prompts, chunkLength, maxLength: promptLength + maxNewTokens };
 }
 
-/** The most rows of logits that validation holds at once. The memory budget already has room for that many. */
+/** The most rows of logits that validation holds at once. The memory budget has room for these rows in decoding too. */
 function headRowsOf(training: CompiledTraining): number {
   const { request, validation } = training;
   const { batchSize, lossChunks } = validation?.evaluation ?? { ...request, lossChunks: 1 };
   return Math.ceil((batchSize * trainedLengthOf(training)) / lossChunks);
 }
 
-/** Undefined if the model cannot use a cache. */
 async function traceDecoding(training: CompiledTraining, { model }: DecodingRequest, shape: DecodingShape) {
   const { request, captured } = training;
   const program: TrainingProgram = { ...request.program, model: (tf) => model(tf, shape.maxLength) };
@@ -108,7 +107,7 @@ async function traceDecoding(training: CompiledTraining, { model }: DecodingRequ
   try {
     return await captureDecoding({ ...request, ...options, program, variables: captured.variables }, shape);
   } catch (error) {
-    // A model may not support more positions than it trains on. It then decodes without a cache.
+    // If the model rejects sequences that are longer than in training, fall back to decoding without a KV cache.
     if (shape.maxLength > trainedLengthOf(training) && isModelError(error)) return undefined;
     throw error;
   }
@@ -116,9 +115,9 @@ async function traceDecoding(training: CompiledTraining, { model }: DecodingRequ
 
 const isModelError = (error: unknown) => error instanceof GraphError || error instanceof ProgramError;
 
-/** Takes the place of the loss, so that only a token id leaves the device. `position` is one-hot, `[1, length]`. */
+/** Used as the loss function, but returns the token id predicted at `position`, a one-hot `[1, length]` tensor. */
 const nextToken: LossFunction = (tf, position, logits) => {
-  // Reducing each row first lets the output head run in chunks.
+  // Take the argmax of every row before selecting the position, so that the output head can run in chunks.
   const tokens = tf.cast(tf.argMax(logits, -1), 'float32');
   return { sum: tf.sum(tf.mul(tokens, tf.reshape(tf.cast(position, 'float32'), tokens.shape))), count: 1 };
 };

@@ -10,18 +10,16 @@ import type { WeightGathers } from './segments/all-gathers.ts';
 import { defaultForwardSegments, type OutlineOptions } from './segments/outline.ts';
 import { type SegmentedInference, segmentInference } from './segments/segments.ts';
 
-/** The plan for evaluating one validation batch. */
 export interface EvaluationPlan extends EvaluationGraph {
-  /** The graph of single kernels. It differs from `graph` if that is segmented. */
+  /** The traced graph, with one node per kernel. In contrast, `graph` may have one node per compiled segment. */
   captured: Graph;
   schedule: Schedule;
-  /** Only the all-gathers of `schedule`. With sharded weights, a rank that has run out of batches runs this. */
+  /** Only the all-gathers of `schedule`. A rank without batches runs them, because its peers need its weight shards. */
   idle: Schedule | undefined;
-  /** Maps frozen weights, shards and buffers in this graph to the same values in the training graph. */
+  /** Maps the ids of frozen weights, shards and buffers in this graph to their ids in the training graph. */
   shared: ReadonlyMap<ValueId, ValueId>;
   /** Peak bytes on top of the memory that training keeps resident. */
   extraBytes: number;
-  /** Samples per pass. */
   batchSize: number;
   lossChunks: number;
 }
@@ -32,7 +30,6 @@ export interface OrderedEvaluation {
   plan: (trained: Graph, bytesOf: PlanTarget['bytesOf']) => EvaluationPlan;
 }
 
-/** Traces the evaluation of the model whose training step is the given graph. */
 export async function traceEvaluation(
   request: CaptureRequest<unknown>,
   trained: Graph,
@@ -43,12 +40,12 @@ export async function traceEvaluation(
   return { graph: withRepeatsOf(trained, graph), metrics };
 }
 
-/** Copies the training graph's repeated blocks to `graph`, another forward pass of the same model. */
+/** Copies `repeats` from the training graph to `graph`, which must be another forward pass of the same model. */
 export function withRepeatsOf({ repeats, layerCount }: Graph, graph: Graph): Graph {
   return repeats && graph.layerCount === layerCount ? { ...graph, repeats } : graph;
 }
 
-/** Orders the nodes of validation. `lossChunks` has no effect if a metric needs all logits at once. */
+/** Orders the nodes of the validation graph. `lossChunks` is ignored if a metric needs all logits at once. */
 export function orderEvaluation(
   { graph: captured, metrics }: EvaluationGraph,
   { compiler }: PlanTarget,

@@ -25,41 +25,39 @@ export interface StepOptions {
   singleRank?: boolean;
   /** If positive, even a single rank collects its gradients in buckets, to check that they are finite. */
   maxSkippedSteps?: number | undefined;
-  /** The job has `steps: 0`. Its step then only lays out the weights: it has no events, and nothing to compile. */
+  /** Whether the job has `steps: 0`. The plan then only places the weights in memory, and runs no training step. */
   onlyEvaluates?: boolean;
-  /** Defaults to one rank. */
   ranks?: PodRanks;
   /** Defaults to `None`. Any other kind needs XLA. */
   sharding?: ShardingKind | undefined;
   bucketSizes?: BucketSizes;
-  /** The element type in which XLA all-reduces gradients or, with sharding, sends them between pods. Default: f32. */
+  /** The dtype of gradients in XLA's all-reduce. With sharding, it applies only between pods. Default: f32. */
   gradientType?: 'f32' | 'bf16';
-  /** See `communication.quantization`, and `gradientFormatOf` for where this and `gradientType` apply. */
+  /** The bits per value for `communication.quantization`. `gradientFormatOf` decides whether quantization applies. */
   quantizedBits?: QuantizedBits | undefined;
-  /** This and the following options fix a dimension of the `Strategy`, which the planner otherwise chooses. */
+  /** Each of the next four options overrides one field of the `Strategy`. The planner chooses the unset fields. */
   forwardSegments?: number | undefined;
   recomputation?: number | undefined;
   microBatches?: number | undefined;
   regathered?: number | undefined;
 }
 
-/** A step whose order is decided. Its memory can be planned once its segments, if any, are compiled. */
+/** A training step with a fixed execution order. With XLA, compile its nodes before calling `plan`. */
 export interface OrderedStep {
   graph: Graph;
   /** The nodes of `graph` that run. */
   nodes: readonly Node[];
   buckets: readonly Bucket[];
   sharding: PlannedSharding;
-  /** Set if weights are sharded. */
   gathers?: WeightGathers | undefined;
-  /** The forward and the recomputed work of one micro-batch. */
+  /** The work of one micro-batch's forward pass, and the part that activation checkpointing recomputes. */
   recomputation: RecomputedWork;
   secondsOf: (node: Node, speeds: Speeds) => number;
-  /** Plans the memory. `globalNormBytes` is the part of the peak due to clipping by global norm, if known. */
+  /** Plans the memory. `globalNormBytes` is how much clipping by global norm adds to the peak, or 0 if unknown. */
   plan: (bytesOf: PlanTarget['bytesOf']) => { plan: Plan; globalNormBytes: number };
 }
 
-/** Orders a step for an engine that runs one kernel at a time. */
+/** Decides the execution order of a training step for an engine that runs one kernel at a time. */
 export function eagerStep(captured: Graph, optimizer: OptimizerOptions, options: StepOptions): OrderedStep {
   const { recycling, bucketSizes, maxSkippedSteps, microBatches } = options;
   const graph = withRecomputation(captured, options.recomputation ?? 0, options.forwardSegments);
@@ -87,7 +85,7 @@ export function eagerStep(captured: Graph, optimizer: OptimizerOptions, options:
     return { plan: planned, globalNormBytes: planned.peak.bytes - withoutNorm.peak.bytes };
   };
   const costs = eagerCosts(graph);
-  // Find the recomputed nodes. Their outputs are new values, whose ids follow those of the captured graph.
+  // Find the recomputed nodes. Their outputs are new values, so their ids are higher than any id in `captured`.
   const copies = graph.nodes.filter(({ outputs: [output = -1] }) => output >= captured.values.length);
   const forward = graph.nodes.filter(({ role }) => role === 'forward');
   const recomputation = { forward: forward.map(costs.workOf), recomputed: copies.map(costs.workOf) };
@@ -104,7 +102,7 @@ export function eagerStep(captured: Graph, optimizer: OptimizerOptions, options:
   };
 }
 
-/** Orders a step for an engine that compiles segments. */
+/** Decides the execution order of a training step for XLA, which compiles groups of kernels (segments). */
 export function segmentedStep(
   captured: Graph,
   optimizer: OptimizerOptions,
@@ -117,9 +115,9 @@ export function segmentedStep(
   const { worldSize = 1, ranksPerPod = 1 } = ranks ?? {};
   const sharding = { ...plannedSharding(captured, kind, ranks), ...(quantizedBits && { quantizedBits }) };
   const hasMicroBatches = microBatches * (optimizer.gradientAccumulationSteps ?? 1) > 1;
-  // If a rank's working copy holds whole weights, gathering them again needs no communication, so always do so.
+  // If each rank has the whole weights, an all-gather needs no communication. Then always regather them for backward.
   const regathered = sharding.frozenShards === 1 ? 1 : (options.regathered ?? 0);
-  // On GPUs, buckets are split at run time, once the link and the segments are timed. See schedule/launches.ts.
+  // On GPUs, do not limit the bucket size here. schedule/launches.ts splits buckets at run time, using measured times.
   const maxBucketBytes = bucketSizes?.maxBytes ?? (device === 'gpu' ? 2 ** 40 : defaultMaxBucketBytes);
   const skipsNonFinite = Boolean(maxSkippedSteps);
   const allReduce = singleRank && !skipsNonFinite ? undefined : { worldSize, gradientType, maxBucketBytes };
@@ -157,7 +155,7 @@ export function plannedSharding(captured: Graph, kind: ShardingKind, ranks: PodR
   return { kind, shards: ranks?.worldSize ?? 1, frozenShards, weights };
 }
 
-/** See `StepVariants.resetLoss`. */
+/** Whether the loss, which is summed over micro-batches, must be zeroed between gradient accumulation steps. */
 function resetsLoss({ gradientAccumulationSteps = 1 }: OptimizerOptions, { microBatches = 1 }: StepOptions): boolean {
   return gradientAccumulationSteps > 1 && microBatches > 1;
 }
@@ -176,7 +174,7 @@ function constraintBytes(graph: Graph, bytesOf: PlanTarget['bytesOf'], recycling
   );
 }
 
-/** Plans a weight constraint, which assigns its variable and needs no communication. */
+/** Plans the graph of a weight constraint, such as max-norm. It overwrites one variable, without communication. */
 export function planConstraint(graph: Graph, nodeBytes: (node: Node) => number, recycling: boolean): Plan {
   return planStep({ graph, nodeBytes, buckets: [], optimizerSlots: 0, singleRank: true, recycling });
 }

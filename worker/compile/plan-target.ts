@@ -27,7 +27,7 @@ export interface PlanTarget {
   gpu?: GpuModel | undefined;
   /** Undefined for CPUs, and if the memory is unlimited. */
   memory?: GpuMemory | undefined;
-  /** Set if `bytesOf` is an estimate, and not the engine's own figure. */
+  /** True if `bytesOf` returns estimates instead of sizes that the engine reports. */
   isEstimate?: boolean;
 }
 
@@ -41,16 +41,16 @@ export function targetOf(engine: Engine): PlanTarget {
 }
 
 export interface MemoryOptions {
-  /** The limit for the predicted peak of a rank. By default there is none. */
+  /** The limit for a rank's predicted peak memory. By default there is no limit. */
   budgetBytes?: number | undefined;
   /** The budget that the job would have with another number of ranks. NCCL's memory depends on that number. */
   budgetBytesOn?: (ranks: Ranks) => number;
-  /** `memory.budget`, which may exceed what the GPU allows. */
+  /** The job's `memory.budget` setting. Unlike `budgetBytes`, it is not capped at the GPU's capacity. */
   requestedBudgetBytes?: number | undefined;
   /**
-   * Sizes a GPU's pool for a plan, before that is compiled. Returns the pool's size, which is at least `peakBytes`.
+   * Reserves the GPU memory pool before a plan is compiled. Returns the pool's size, which is at least `peakBytes`.
    * @param autotuningBytes see {@link largestAutotuningBytes}
-   * @throws EngineError `outOfMemory` if other processes hold too much of the GPU
+   * @throws EngineError `outOfMemory` if other processes hold too much of the GPU's memory
    */
   reservePool?: ((peakBytes: number, autotuningBytes?: number) => number) | undefined;
 }
@@ -61,12 +61,12 @@ export interface PoolSizes {
   poolBytes: number;
 }
 
-/** The smallest pool. Opening the GPU autotunes a tiny convolution, which takes 64 MiB of guard memory. */
+/** Minimum size of the GPU memory pool. At startup, XLA autotunes a tiny convolution with 64 MiB of red zones. */
 const minPoolBytes = 128 * 2 ** 20;
 
 /**
- * Resolves `memory.budget`. There is no default on a CPU, and no budget exceeds the capacity of a GPU.
- * @param pool the GPU pool to reserve. Without it, only the pool's size is computed, assuming an idle GPU.
+ * Resolves `memory.budget`. On a CPU, there is no default budget. On a GPU, the budget is capped at the GPU's capacity.
+ * @param pool the GPU memory pool to reserve. If omitted, the pool's size is only computed, assuming an idle GPU.
  * @param onReserved is called even if the pool is too small
  */
 export function memoryOptionsOf(
@@ -100,7 +100,7 @@ export function memoryOptionsOf(
   return { budgetBytes, budgetBytesOn, requestedBudgetBytes: requestedBytes, reservePool };
 }
 
-/** The most memory that autotuning takes for one op of these segments. */
+/** The most memory that XLA needs to autotune a single matmul or convolution in `segments`. */
 export function largestAutotuningBytes(segments: readonly Node[]): number {
   const sizes = segments.map(computationOf).flatMap(({ calls, values }) => {
     const sizesOf = (ids: readonly number[]) => ids.map((id) => tensorBytes(values[id]!));
@@ -109,7 +109,7 @@ export function largestAutotuningBytes(segments: readonly Node[]): number {
   return sizes.reduce((largest, bytes) => Math.max(largest, bytes), 0);
 }
 
-/** Sizes the nodes of a step without compiling them. */
+/** Returns a `bytesOf` function that estimates the memory of each node without compiling the node. */
 export function estimatedBytes({ compiler, bytesOf }: PlanTarget): PlanTarget['bytesOf'] {
   if (compiler === undefined) return bytesOf;
   const { settings, computeCapability } = compiler;
@@ -124,7 +124,7 @@ export function oncePerNode(bytesOf: (node: Node) => number): (node: Node) => nu
 }
 
 /**
- * A target for predictions that compile nothing, as on a machine without the job's engine.
+ * Creates a target that estimates memory without compiling, for example on a machine that lacks the job's engine.
  * @param isCompiled whether the job runs on XLA
  * @param gpu by default, a Hopper GPU with unlimited memory
  */
@@ -141,7 +141,6 @@ export function estimatedTarget(
   return { ...eager, compiler, gpu, memory, bytesOf: estimatedBytes({ ...eager, compiler }) };
 }
 
-/** Peak bytes that `engine` allocates while running a node of `graph`. */
 export function nodeBytes(engine: Engine, graph: Graph): (node: Node) => number {
   const valueOf = (id: number) => graph.values[id] as Value;
   return oncePerNode((node) => engine.runBytes(node, valueOf));

@@ -3,19 +3,18 @@ import type { QuantizedBits } from '../engine/block-quantization.ts';
 
 export interface PlannedSharding {
   kind: ShardingKind;
-  /** Rank r holds shard r of all optimizer slots, and of the trained `weights`. */
+  /** The number of shards of the optimizer state and of the trained `weights`. Rank r holds shard r. */
   shards: number;
-  /** Rank r holds shard r mod `frozenShards` of the frozen `weights`. */
+  /** The number of shards of the frozen `weights`. Rank r holds shard r mod `frozenShards`. */
   frozenShards: number;
-  /** Names of trained and frozen weights. */
+  /** The names of the sharded weights, both trained and frozen. */
   weights: ReadonlySet<string>;
-  /** Set if the gradients and updates of the trained `weights` cross the network quantized. */
+  /** If set, the gradients and updates of the trained `weights` are quantized before they cross the network. */
   quantizedBits?: QuantizedBits;
 }
 
 export interface PodRanks {
   worldSize: number;
-  /** Defaults to 1. */
   ranksPerPod?: number;
 }
 
@@ -23,7 +22,7 @@ export function hasSeveralPods({ worldSize, ranksPerPod = 1 }: PodRanks = { worl
   return worldSize > ranksPerPod;
 }
 
-/** The number of ranks over which the working copy of the weights, which all-gathers start from, is sharded. */
+/** The number of ranks across which the weights stay sharded between uses. 1 means that each rank keeps a full copy. */
 export function workingShards(kind: ShardingKind, { worldSize, ranksPerPod = 1 }: PodRanks = { worldSize: 1 }): number {
   return { None: 1, Optimizer: 1, Hybrid: ranksPerPod, Full: worldSize }[kind];
 }

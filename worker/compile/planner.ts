@@ -23,19 +23,18 @@ import { microBatchObstacle } from './rewrites/micro-batches.ts';
  * `estimator`. `builder` then builds that strategy's plan. See choose-plan.ts.
  */
 export class Planner {
-  /** The request, with the gradient format that applies instead of the requested one. */
+  /** The caller's request, with its gradient precision and quantization replaced by the settings that take effect. */
   readonly request: PlanRequest;
   readonly target: PlanTarget;
   readonly traces: Traces;
   readonly machine: Machine;
-  /** The largest budget that a rank can have, or infinity. */
+  /** The largest memory budget that the device allows for one rank. Infinity if the device's memory is unknown. */
   readonly capacityBytes: number;
   readonly builder: PlanBuilder;
   readonly estimator: Estimator;
   readonly search: ShardingSearch;
-  /** Why micro-batches are ruled out, if they are. */
+  /** The reason why the batch cannot be split into micro-batches. Undefined if it can be split. */
   readonly microBatchObstacle: string | undefined;
-  /** Messages about the settings that are ignored or capped. */
   readonly ignoredSettings: readonly string[];
   readonly #requested: PlanRequest;
 
@@ -73,7 +72,7 @@ export class Planner {
     this.search = new ShardingSearch(options, this.estimator, this.machine);
   }
 
-  /** A planner with other options or another target. It reuses the trace, so the changes must not affect the graph. */
+  /** Copies the planner with new options or a new target. `changes` must not affect the graph, which is reused. */
   with(changes: Partial<PlannerOptions> & { gradientAccumulationSteps?: number }, target = this.target): Planner {
     const { gradientAccumulationSteps, ...options } = changes;
     const { budgetBytes, budgetBytesOn } = this.#requested;

@@ -4,18 +4,18 @@ import { elementsOf } from '../engine/tensor.ts';
 import { macCount } from '../graph/cost-model.ts';
 import type { Graph, Node } from '../graph/graph.ts';
 
-/** What one rank gets done in a step. */
 export interface StepWork {
-  /** Token ids in the local batch, including padding. Unset if the model has no such input. */
+  /** The number of tokens in this rank's batch, including padding. Unset if the model takes no token ids. */
   tokens?: number;
   /** FLOPs of the matmuls, convolutions and attention in the forward and backward passes, without recomputation. */
   modelFlops: number;
-  /** The GPU's peak at the job's precision. Unset on CPUs and unknown GPUs. */
+  /** The GPU's peak FLOP/s at the job's precision. Unset on CPUs and unknown GPUs. */
   peakFlopsPerSecond?: number;
 }
 
 /**
- * @param graph the traced step, before recomputation and micro-batches
+ * Counts the tokens and FLOPs that one rank processes in a step.
+ * @param graph the traced step, before activation recomputation is added and the batch is split into micro-batches
  * @param gpu the name of the device, for example 'NVIDIA H200'
  */
 export function stepWork(graph: Graph, gpu: string | undefined, precision: EngineSettings['precision']): StepWork {
@@ -33,8 +33,8 @@ export function stepWork(graph: Graph, gpu: string | undefined, precision: Engin
 }
 
 /**
- * A node's multiply-accumulates for model FLOPs utilization. Attention is counted as in PaLM (arXiv:2204.02311,
- * appendix B): in full despite a causal mask, and without the scores that its gradient recomputes.
+ * Counts a node's multiply-accumulates for MFU. Attention is counted as in PaLM (arXiv:2204.02311, appendix B). A
+ * causal mask does not reduce the count, and the scores that the backward pass recomputes are left out.
  */
 function modelMacs(graph: Graph, node: Node): number {
   const macs = macCount(graph, { ...node, attrs: { ...node.attrs, causal: false } });

@@ -13,7 +13,7 @@ import type { Machine } from './machine.ts';
 import type { StepWork } from './step-work.ts';
 import type { WeightedUpdate } from './update-operations.ts';
 
-/** Sent by the compute thread after compilation. Ranks differ only in `choices`, the predicted peak and their shard. */
+/** Describes a rank's compiled training step. The compute thread sends this message after compilation. */
 export interface BuildSummary {
   kind: 'built';
   /** Hash of the graph and memory plan. Must match across ranks. */
@@ -22,21 +22,20 @@ export interface BuildSummary {
   /** Undefined on CPUs. */
   memoryAccount?: MemoryAccount | undefined;
   gradientAccumulationSteps: number;
-  /** Human-readable notes on the choices made for this rank's device and on the cost of the optimizer options. */
+  /** Notes for the user on what the planner chose for this rank's device, and on what the optimizer options cost. */
   choices: readonly string[];
-  /** Gradient buckets in layer order, then any bucket of counts. The all-reduce plan is built from them. */
+  /** The buckets to all-reduce. The gradient buckets come first, in layer order, followed by any bucket of counts. */
   buckets: readonly Bucket[];
-  /** See `AllReducePlan.awaitsAll`. */
+  /** Whether all gradients must be reduced before any weight is updated, as with clipping by global norm. */
   awaitsAll: boolean;
   sharding: ShardingKind;
-  /** What this rank holds of the state. */
+  /** The weights and optimizer state that this rank holds. */
   layout: StateLayout;
-  /** The frozen weights that the device holds in bfloat16. */
   bfloat16Weights: ReadonlySet<string>;
   hasInitialWeights: boolean;
   /** Host memory to request for this rank. */
   hostBytes: number;
-  /** Predicted peak memory with the TensorFlow.js gradient tape (graph/stock). 0 with XLA, and on ranks above 0. */
+  /** The peak memory that plain TensorFlow.js would need, for comparison. Computed only on rank 0 without XLA. */
   stockPeakBytes: number;
   engine: EngineName;
   layers: number;
@@ -44,17 +43,17 @@ export interface BuildSummary {
   stepWork?: StepWork;
   /** Training samples of all ranks, if the program declares their number. */
   datasetSize?: number | undefined;
-  /** Time per layer, normalized to a one-second step. */
+  /** The estimated time of each layer, as a fraction of the step time. */
   work: readonly Layer[];
   /** False with gradient accumulation, micro-batches, sharding or training.maxSkippedSteps. */
   allReducesEveryStep: boolean;
-  /** See `ModelledUpdate`. */
+  /** The operations of one optimizer update, used to predict its duration. */
   operations: readonly Operation[];
   /** Set on rank 0 only. */
   shardingComparison?: ShardingComparison | undefined;
   /** Set if gradients are all-reduced directly between GPUs. */
   device?: DeviceHandshake;
-  /** Index 0 holds the name of layer 1. Rank 0 only. */
+  /** Set on rank 0 only. Layers are numbered from 1, so index 0 holds the name of layer 1. */
   layerNames?: readonly string[];
   /** Only on rank 0, which writes checkpoints. */
   model?: SavedModel;
@@ -62,22 +61,21 @@ export interface BuildSummary {
   stepMemory?: StepMemory;
   /** The optimizer's options as text. Only on rank 0, for the report. */
   optimizer?: Record<string, string>;
-  /** The program's `initialWeights`. Only on rank 0, which broadcasts its state, unless weights are sharded. */
+  /** Where the initial weights come from. Set on rank 0, and also on all other ranks if the weights are sharded. */
   initialWeights?: string;
   /** A summary of how the rows of each text dataset became samples. */
   data?: string[];
-  /** Set if the program has validation data. */
   monitor?: Monitor;
-  /** Whether the program validates periodically, and so stores its best model. */
+  /** Whether the job saves its best model. True if the program validates periodically. */
   savesBest?: boolean;
   hasCallbacks?: boolean;
 }
 
-/** The data for checking whether `memory.sharding: Auto` would choose another strategy at another bandwidth. */
+/** The data needed to check whether `memory.sharding: Auto` would choose differently at another network bandwidth. */
 export interface ShardingComparison {
   machine: Machine;
   chosen: ComparedPlan;
-  /** The best sharded strategy if `chosen` is unsharded, and vice versa. */
+  /** If `chosen` is unsharded, this is the best sharded plan. Otherwise it is the best unsharded plan. */
   alternative: ComparedPlan;
 }
 
@@ -86,7 +84,6 @@ export interface ComparedPlan {
   terms: readonly WeightedUpdate[];
 }
 
-/** The summary with the job's identity, which a worker's compute thread adds. */
 export interface IdentifiedBuild extends BuildSummary {
   identity: JobIdentity;
 }

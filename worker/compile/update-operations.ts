@@ -12,23 +12,22 @@ import type { Plan } from '../memory/plan.ts';
 import type { UpdateTime } from './budget/estimate.ts';
 import type { Machine, Speeds } from './machine.ts';
 
-/** The data for predicting the time of a plan on any link. */
+/** Describes one optimizer update of a plan, so that its duration can be predicted for any network. */
 export interface ModelledUpdate {
   sharding: ShardingKind;
   buckets: readonly Bucket[];
-  /** See `AllReducePlan.awaitsAll`. */
   awaitsAll: boolean;
   /** The operations of one optimizer update, at the speeds of the job's `Machine`. */
   operations: readonly Operation[];
 }
 
-/** One shallow model's update and its weight. The weighted sum approximates the full model. See estimator.ts. */
+/** The update of one shallow version of the model. The weighted sum approximates the full model. See estimator.ts. */
 export interface WeightedUpdate {
   weight: number;
   update: ModelledUpdate;
 }
 
-/** Simulates an update on the machine's links. The result does not depend on `communication.order`. */
+/** Predicts the time of an optimizer update on `machine`. The result does not depend on `communication.order`. */
 export function timeOfUpdate(terms: readonly WeightedUpdate[], machine: Machine): UpdateTime {
   const { worldSize, ranksPerPod: ranksPerHost, device, link } = machine;
   const constants = assumedConstants(link, ranksPerHost, device);
@@ -44,11 +43,11 @@ export function timeOfUpdate(terms: readonly WeightedUpdate[], machine: Machine)
     waitedSeconds += weight * predictUpdate(operations, plan, constants).waitedSeconds;
     if (terms.length > 1) linkSeconds += weight * predictUpdate(scaled(operations, 0), plan, constants).seconds;
   }
-  // Wait at least for the traffic that exceeds the computation. Extrapolating from shallow models can give less.
+  // Extrapolation can underestimate the waiting time. It is at least the transfer time minus the compute time.
   return { computeSeconds, exposedSeconds: Math.max(0, waitedSeconds, linkSeconds - computeSeconds) };
 }
 
-/** The `communication` settings that the engine offers against a slow network. */
+/** The gradient compression options that the engine supports. They are suggested to users whose network is slow. */
 export function remediesOf(isXla: boolean): Remedies {
   return { bfloat16: isXla, int4Bytes: isXla ? quantizedElementBytes(4) : undefined };
 }
@@ -57,13 +56,12 @@ export interface PlannedUpdate {
   graph: Graph;
   plan: Plan;
   buckets: readonly Bucket[];
-  /** Steps per update. */
   gradientAccumulationSteps: number;
   /** Whether a step applies its own gradients, instead of leaving them to the next step. */
   isDrained: boolean;
 }
 
-/** A negligible time for host work and for an eager engine's updates, which the cost model cannot estimate. */
+/** A negligible placeholder time for work that the cost model cannot estimate, such as work on the host. */
 const nominalSeconds = 1e-9;
 
 /** Lists the operations of a rank in one optimizer update, as the input for `predictUpdate`. */
@@ -107,7 +105,7 @@ export function updateOperations(
   ];
 }
 
-/** The timeline activity of an event, or undefined if the event continues the current activity. */
+/** Returns how the timeline labels an event. Undefined if the event belongs to the activity before it. */
 export function activityOf(
   event: Event,
   { graph, bucketLayers }: { graph: Graph; bucketLayers: readonly number[] },

@@ -46,17 +46,15 @@ function notBatches(part: string, dataset: unknown): ProgramError {
   );
 }
 
-/** Describes one tensor that a graph reads from each batch. */
 export interface FeedSpec
   extends Pick<Feed, 'part' | 'name' | 'index' | 'preprocessing' | 'isProbability'>,
     Pick<Value, 'shape' | 'dtype'> {
-  /** Number of classes, if this feed holds the class indices for a built-in loss. */
+  /** The number of classes, if this tensor holds class indices. */
   classes: number | undefined;
-  /** A label that is valid even if it is not a class. */
+  /** A label that the loss ignores, such as -100. It is accepted although it is not a class index. */
   ignoreIndex?: number | undefined;
 }
 
-/** Returns one spec per feed of `graph`, in order. */
 export function feedSpecs(graph: Graph): FeedSpec[] {
   return batchFeeds(graph).map(({ value, labels, ...feed }) => {
     const { shape, dtype } = graph.values[value] as Value;
@@ -65,15 +63,14 @@ export function feedSpecs(graph: Graph): FeedSpec[] {
 }
 
 /**
- * Returns the tensors of a batch in the order of `specs`. Throws a {@link ProgramError} that lists every tensor that is
- * missing or has the wrong length or invalid values.
- * @param which names the batch in the error
+ * Returns the tensors of a batch in the order of `specs`. If any tensors are missing, or have the wrong length or
+ * invalid values, throws a {@link ProgramError} that lists them all.
+ * @param which the name of the batch in error messages
  */
 export function feedsOf(specs: readonly FeedSpec[], batch: Batch, which: string): HostData[] {
   const problems = [...problemsOfParts(specs, batch)];
   if (problems.length > 0) throw new ProgramError('badBatch', `${which}: ${problems.join('; ')}`);
   const feeds = specs.map((feed) => {
-    // Sample weights default to 1.
     const data =
       dataOf(batch, feed) ?? (feed.part === 'sampleWeight' ? new Float32Array(feed.shape[0] ?? 0).fill(1) : undefined);
     const converted = isPixels(data) && feed.preprocessing === undefined ? normalized(data) : data;
@@ -85,7 +82,10 @@ export function feedsOf(specs: readonly FeedSpec[], batch: Batch, which: string)
   return feeds;
 }
 
-/** Reports an `x` or `y` with another structure than the model's, and a `sampleWeight` that the first batch lacked. */
+/**
+ * Yields a message if the structure of `x` or `y` does not match the model. Also yields a message if this batch has
+ * `sampleWeight`, but the first batch did not.
+ */
 function* problemsOfParts(feeds: readonly FeedSpec[], batch: Batch): Iterable<string> {
   for (const part of ['x', 'y'] as const) {
     const own = feeds.filter((feed) => feed.part === part);
@@ -130,7 +130,7 @@ function problemsOf(feed: FeedSpec, data: unknown): string[] {
     const wrong = `${name} has ${data.length} values, but shape [${shape.join(', ')}] needs ${elements}`;
     return [wrong + adviceOn(feed, data.length / elements)];
   }
-  // Accept labels slightly outside [0, 1], as scaling can produce them. A label of 2 or -1 makes the loss unbounded.
+  // Labels of 2 or -1 make the loss unbounded. Accept labels slightly outside [0, 1], which scaling can produce.
   const outside = feed.isProbability && data.find((label) => label <= -1 || label >= 2);
   if (outside !== undefined) {
     const advice = 'number two classes 0 and 1, or for more, write sparseSoftmaxCrossEntropy';
@@ -150,10 +150,7 @@ function problemsOf(feed: FeedSpec, data: unknown): string[] {
   return [`${name} has class ${wrong}, but the model's classes are 0 … ${classes - 1}${advice}`];
 }
 
-/**
- * Returns a hint if sparse and one-hot labels were confused, or if weights are per time step. `ratio` is the actual
- * length divided by the expected length.
- */
+/** Suggests a fix for a tensor of the wrong length. `ratio` is the actual length divided by the expected length. */
 function adviceOn({ part, shape, classes }: FeedSpec, ratio: number): string {
   if (part === 'sampleWeight' && ratio > 1 && Number.isInteger(ratio))
     return '; to weight each time step, yield y: { labels, weights } and write the loss as a function';
@@ -162,7 +159,7 @@ function adviceOn({ part, shape, classes }: FeedSpec, ratio: number): string {
   return ratio * (shape.at(-1) ?? 1) === 1 ? '; for class indices, write sparseSoftmaxCrossEntropy' : '';
 }
 
-/** The class count and the ignored label, if the program passes `value` to tf.oneHot. */
+/** If the program passes the tensor `value` to tf.oneHot, returns the number of classes and the label to ignore. */
 function oneHotLabels(graph: Graph, value: number): Pick<FeedSpec, 'classes' | 'ignoreIndex'> {
   const root = (id: unknown) => graph.values[id as number]?.aliasOf ?? id;
   const node = graph.nodes.find(({ kernel, inputs }) => kernel === 'OneHot' && root(inputs['indices']) === value);

@@ -18,7 +18,7 @@ export interface DataTimeouts {
   /** Delay after which a slow batch triggers a warning. */
   slowMs: number;
   warn: (message: string) => void;
-  /** Called every few seconds while text is prepared, which also restarts the timeouts. */
+  /** Called every few seconds while a text dataset is read or tokenized. Such progress also restarts the timeouts. */
   onProgress?: (tokenizedRows: number | undefined) => void;
 }
 
@@ -46,7 +46,8 @@ export class DataThread implements DataSource {
     this.#timeouts = timeouts;
     this.#thread = new Worker(new URL('./thread.ts', import.meta.url), { name: 'data', workerData: request });
     this.#thread.on('message', (message: FromData) => this.#onMessage(message));
-    // No 'error' handler is needed. An uncaught error also terminates the compute thread, and the worker reports it.
+    // No 'error' handler is needed. An uncaught error on the data thread also terminates this (compute) thread, and the
+    // worker reports that failure.
     this.#thread.on('exit', (code) => {
       this.#report(new ProgramError('threw', exitMessage(code)));
       this.#hasExited = true;
@@ -105,7 +106,6 @@ export class DataThread implements DataSource {
     }
   }
 
-  /** Awaits `pending`. Warns after `slowMs` and terminates the thread after `maxMs`. */
   async #withTimeout<T>(pending: Promise<T>, maxMs: number, what: string): Promise<T> {
     const late = (ms: number) => `data of the training program has not yielded ${what} in ${ms / 1000} s`;
     const onTimeout = () => this.#fail(new DataUnavailableError(late(maxMs), { blamedRank: this.#rank }));

@@ -3,7 +3,7 @@ import { z } from 'zod';
 import { ProgramError } from '../errors/program-error.ts';
 import type { Dataset, DatasetInfo } from '../program/define.ts';
 
-/** The metadata is limited because every checkpoint has it in its header. */
+/** A dataset's metadata is limited in size, because every checkpoint stores it in its header. */
 const maxMetadataBytes = 4 << 20;
 
 export function infoOf(data: Dataset): DatasetInfo {
@@ -11,7 +11,7 @@ export function infoOf(data: Dataset): DatasetInfo {
   return { ...(classes && { classes }), ...(metadata && { metadata }) };
 }
 
-/** Throws {@link ProgramError} if saving as JSON would change the metadata, for example a Map or NaN in it. */
+/** Throws {@link ProgramError} if the metadata is too large or has a value that JSON cannot store, such as NaN. */
 export function checkMetadata(metadata: unknown = {}): void {
   const [issue] = z.record(z.string(), z.json()).safeParse(metadata).error?.issues ?? [];
   if (issue !== undefined) {
@@ -23,7 +23,7 @@ export function checkMetadata(metadata: unknown = {}): void {
     throw new ProgramError('badBatch', `metadata of data exceeds ${maxMetadataBytes >> 20} MiB; keep it in a file`);
 }
 
-/** Throws {@link ProgramError} if a label or a feature has another meaning in validation than in training. */
+/** Throws {@link ProgramError} if the validation data encodes a label or feature differently from the training data. */
 export function checkSameEncoding(training: DatasetInfo, { classes = [], metadata }: DatasetInfo): void {
   const expected = training.metadata?.['csv'];
   const actual = metadata?.['csv'];

@@ -8,9 +8,7 @@ export function isTfDataset(dataset: Dataset): dataset is TfDataset {
   return typeof iterator === 'function' && typeof batch === 'function';
 }
 
-/**
- * Yields each element of a dataset once, as a batch of any size. Throws {@link ProgramError} for non-numeric elements.
- */
+/** Yields each element of a dataset as one batch. Throws {@link ProgramError} if an element is not numeric. */
 export async function* tfDataBatches(dataset: TfDataset): AsyncGenerator<Batch, void, undefined> {
   const iterator = await dataset.iterator();
   for (;;) {
@@ -41,7 +39,7 @@ function arraysOf(name: string, value: unknown): Batch['x'] {
   if (typeof value !== 'object' || value === null || Array.isArray(value)) return arrayOf(name, value);
   if (ArrayBuffer.isView(value) || isTensor(value)) return arrayOf(name, value);
   const columns = Object.entries(value);
-  // A row from tf.data.csv: its columns are the features of a single input.
+  // An object of scalars is a row from tf.data.csv. Its columns become the features of a single input.
   if (columns.every(([, cell]) => typeof cell !== 'object')) {
     return Float32Array.from(columns, ([column, cell]) => numberOf(`${name}.${column}`, cell));
   }

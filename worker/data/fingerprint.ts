@@ -17,29 +17,29 @@ export interface DatasetFingerprint extends SampleDigests {
   numSamples: number | undefined;
   /** Digest of the names and sizes of the files that Hayate's dataset functions opened. Empty if there are none. */
   files: string;
-  /** Digest of the content of all rows of a built-in text program's split. Empty for other programs. */
+  /** For a built-in text program, a digest of all rows in the dataset split. Empty for other programs. */
   rows: string;
 }
 
-/** Tells whether two ranks or attempts have the same data, without reading all of it. */
+/** Digests that show whether two ranks or two attempts have the same data, without reading all of the data. */
 export interface DataFingerprint {
   training: DatasetFingerprint;
   validation: DatasetFingerprint | undefined;
   /** Digest of this rank's first batch, if the program shards its data itself. */
   firstBatch: string;
-  /** Digest of the vocabularies. */
+  /** Digest of the tokenizers' vocabularies. */
   tokenizer: string;
-  /** Set if the program's use of random numbers may give ranks the same batches, or leak validation samples. */
+  /** A warning, set if the program's randomness may give ranks identical batches or leak validation samples. */
   randomnessProblem: string | undefined;
-  /** A warning, set if batches need padding and the program's own iterator must provide it. */
+  /** A warning, set if the data is an iterator and the global batch size is not a multiple of the number of ranks. */
   paddingProblem?: string | undefined;
-  /** The summaries of the text datasets. They are reported, but not compared. */
+  /** Summaries of the text datasets. They are shown to the user, and are not part of the comparison. */
   summaries: readonly DataSummary[];
 }
 
 export const unknownSamples: SampleDigests = { inputs: '', targets: '' };
 
-/** Few samples are probed, because each is read twice and may cost an image decode or a request. */
+/** The number of samples in a digest. It is small, since each sample is read twice and may need a decode or request. */
 const probedSamples = 16;
 
 export function digestBatches(batches: readonly (Batch | undefined)[]): SampleDigests {
@@ -55,9 +55,9 @@ export function digestBatches(batches: readonly (Batch | undefined)[]): SampleDi
 
 /**
  * Computes the digests of a dataset. They cover a whole in-memory dataset, some samples of an indexed dataset, or the
- * first batch of a stream. It reads twice, to detect random augmentation. It never throws, because training reports
- * unreadable data later.
- * @param open returns the dataset; a stream must start again
+ * first batch of a stream. Samples are read twice, to detect random augmentation. This function never throws, because
+ * training reports unreadable data later.
+ * @param open returns the dataset. A stream must restart from its beginning on each call.
  * @returns the digests, whether reading called Math.random, and whether both reads had the same inputs
  */
 export async function probe(
@@ -89,7 +89,7 @@ async function firstBatchOf(dataset: IterableDataset | TfDataset): Promise<Batch
   return value ?? undefined;
 }
 
-/** Shorter inputs are not compared, because they may be equal by chance. */
+/** {@link beginAlike} needs at least this many input values, because fewer values may be equal by chance. */
 const minComparedValues = 16;
 
 /** Whether two datasets begin with the same inputs. False if a dataset is unreadable. */
@@ -103,7 +103,6 @@ export async function beginAlike(...datasets: [Dataset, Dataset]): Promise<boole
   }
 }
 
-/** The values of the first input, for the first samples or the first batch. */
 async function leadingInputs(dataset: Dataset): Promise<number[]> {
   const valuesOf = (batch: Batch | undefined) =>
     Array.from<number>(ArrayBuffer.isView(batch?.x) ? batch.x : (Object.values(batch?.x ?? {})[0] ?? []));
@@ -114,7 +113,7 @@ async function leadingInputs(dataset: Dataset): Promise<number[]> {
 }
 
 async function readSamples(dataset: IndexedDataset): Promise<(Batch | undefined)[]> {
-  // A sharded dataset is probed only at its start, because random access reads a whole block per sample.
+  // For a ShardedDataset, read only the first samples, because each random access reads a whole block of rows.
   const length = dataset instanceof ShardedDataset ? Math.min(dataset.numSamples, probedSamples) : dataset.numSamples;
   return await Promise.all(spread(length, probedSamples).map((index) => peekSample(dataset, index)));
 }

@@ -6,12 +6,12 @@ import { originalIndices } from './random-split.ts';
 import { perSample } from './rows.ts';
 import { type DataPart, isMapStyle, peekSample } from './samples.ts';
 
-/** A dataset may be remote or endless, so only its beginning is read. Arrays in memory are always read in full. */
+/** The time limit for scanning a dataset, which may be remote or endless. Arrays in memory are scanned in full. */
 const maxReadMs = 2000;
 
 /**
- * Names the sample and the input of the first value that is NaN or infinite. Samples count from 0.
- * @param clock in milliseconds
+ * Finds the first NaN or infinity in a dataset. Returns a message that names its input and its zero-based sample index.
+ * @param clock returns the time in milliseconds
  */
 export async function findNonFinite(
   part: DataPart,

@@ -3,8 +3,8 @@ import { basename } from 'node:path';
 import { crc32 } from 'node:zlib';
 
 /*
- * Dataset functions such as `imageFolder` register the files that they open here, for the fingerprint of the data. The
- * result of a program's `data` is not enough, since the program may wrap, split or concatenate datasets.
+ * Dataset functions such as `imageFolder` register each file that they open, so that the data fingerprint covers it.
+ * The dataset that a program returns may not reveal its files, because programs wrap, split and concatenate datasets.
  */
 
 /** Dataset functions register `files` and `tokenizer`. The built-in text programs also register each split's `rows`. */
@@ -13,7 +13,7 @@ type Kind = 'files' | 'tokenizer' | 'rows';
 /** The inputs that this thread has opened. Undefined on threads that compute no fingerprint. */
 let opened: { kind: Kind; describe: () => unknown }[] | undefined;
 
-/** @param describe returns JSON that changes with the input, but not with its location. It is called at most once. */
+/** @param describe returns JSON that depends on the input's content, but not its path. It is called at most once. */
 export function registerInput(kind: Kind, describe: () => unknown): void {
   opened?.push({ kind, describe });
 }
@@ -26,7 +26,7 @@ export function stopRegistering(): void {
   opened = undefined;
 }
 
-/** Removes the inputs of a kind, and returns their digest. Empty if there are none. The order does not matter. */
+/** Unregisters all inputs of a kind, and returns an order-independent digest of them, or '' if there are none. */
 export function takeInputs(kind: Kind): string {
   const taken = opened?.filter((input) => input.kind === kind) ?? [];
   opened = opened?.filter((input) => input.kind !== kind);
@@ -37,7 +37,7 @@ export function takeInputs(kind: Kind): string {
   }
 }
 
-/** A short digest of JSON. It detects accidents, not attacks. */
+/** A short digest of a JSON value. It detects accidental changes, but is too short to be secure. */
 export function digestOf(value: unknown): string {
   return createHash('sha256')
     .update(JSON.stringify([value]))
@@ -48,7 +48,7 @@ export function digestOf(value: unknown): string {
 /** The last part of a path or URL. A URL's query is dropped, because it may hold a signature that expires. */
 export const nameOf = (location: string): string => basename(location.split('?')[0]!);
 
-/** At most `count` evenly spaced indices below `length`, with the first and the last. */
+/** Returns at most `count` evenly spaced indices from 0 to `length - 1`, including both ends. */
 export function spread(length: number, count: number): number[] {
   const taken = Math.min(length, count);
   return Array.from({ length: taken }, (_, at) => Math.round((at * (length - 1)) / Math.max(1, taken - 1)));

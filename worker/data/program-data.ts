@@ -46,7 +46,7 @@ const paddedStream =
 interface ReadOptions {
   warn?: (message: string) => void;
   progress?: DataScope['progress'];
-  /** Allows loader threads for indexed datasets. */
+  /** If set, indexed datasets can be read on a pool of loader threads. */
   pool?: PoolOptions;
 }
 
@@ -56,7 +56,6 @@ interface Randomness {
   isReadRandom: boolean;
 }
 
-/** Reads a program's data on the calling thread and its loader pool. */
 export class ProgramData implements DataSource {
   readonly example: Example | undefined;
   readonly samples: number | undefined;
@@ -102,7 +101,7 @@ export class ProgramData implements DataSource {
     const opened = { data, scope, pool: new LoaderPool(scope, options.pool) };
     if (isTfDataset(data)) {
       const elements = batchesOf('data', data);
-      // This element is read for the fingerprint that the ranks compare. Training reads it again.
+      // Read the first element for the data fingerprint, which the ranks compare. Training reads the element again.
       const { value: first, isRandom: isReadRandom } = await withMathRandom(0, 'probe', () => elements.next());
       await elements.return();
       const example = first.done === true ? undefined : { ...first.value, isElement: true };
@@ -122,13 +121,13 @@ export class ProgramData implements DataSource {
     return this.#dataset instanceof ShardedDataset;
   }
 
-  /** The summaries of the text datasets opened so far, limited to what fits into a job's status. */
+  /** Returns summaries of the text datasets opened so far. Their number is limited to fit into a job's status. */
   get summaries(): DataSummary[] {
     const all = [...this.#scope.summaries.values()];
     return all.filter(({ warning }, at) => at <= 2 * maxSources || warning !== undefined).slice(0, 3 * maxSources);
   }
 
-  /** Opens the validation data and reads some fixed samples of both datasets. Call it before training. */
+  /** Fingerprints the training and validation data by reading a few fixed samples of each. Call it before training. */
   fingerprint(): Promise<DataFingerprint> {
     return withScope(this.#scope, async () => {
       const dataset = this.#dataset;
@@ -172,7 +171,7 @@ export class ProgramData implements DataSource {
   findNonFinite(specs: readonly FeedSpec[], clock: () => number): Promise<string | undefined> {
     return withScope(this.#scope, async () => {
       const { example } = this;
-      // Data without floats, such as images and tokens, cannot have NaN. It is skipped, as it is slow to open and read.
+      // Skip integer data, such as images and tokens. It cannot contain NaN, and is slow to open and read.
       if (example === undefined || !specs.some((spec) => dataOf(example, spec) instanceof Float32Array)) return;
       const dataset = isMapStyle(this.#dataset) || isTfDataset(this.#dataset) ? this.#dataset : [example];
       const found = await findNonFinite('data', dataset, specs, clock);
@@ -182,7 +181,7 @@ export class ProgramData implements DataSource {
     });
   }
 
-  /** Whether training and validation data begin with the same inputs, as when both use the same random numbers. */
+  /** Whether training and validation data start with equal inputs, which suggests that they share random numbers. */
   async #beginsLikeValidation(): Promise<boolean> {
     const first = this.#opened?.first ?? this.example;
     const training = isMapStyle(this.#dataset) ? this.#dataset : first && [first];
@@ -289,7 +288,7 @@ export class ProgramData implements DataSource {
     }
   }
 
-  /** Returns the batches from `startStep`. Reuses the iterator from `open` if the shard and step match. */
+  /** Returns the batches from `shard.startStep` on. Reuses the iterator of `open` if it has the same shard and step. */
   async #from(shard: DataShard & StepRange): Promise<BatchGenerator> {
     const opened = this.#opened;
     this.#opened = undefined;

@@ -1,7 +1,7 @@
 import { type DType, elementsOf, type HostData } from '../engine/tensor.ts';
 import type { Preprocessing } from '../program/pixels.ts';
 
-/** The input tensors of a graph, in feed order. */
+/** A batch as the input tensors of a graph, in the order of the graph's inputs. */
 export interface PreparedBatch {
   samples: number;
   /** Valid until the next batch is requested. */
@@ -20,12 +20,12 @@ export interface TensorSpec {
 export interface BatchQueue {
   parts: readonly TensorSpec[];
   slots: number;
-  /** The counters indexed by the constants below, followed by the sample count of each slot. */
+  /** Four counters (`written`, `released`, `wakeups`, `ended`), followed by the number of samples in each slot. */
   counters: Int32Array<SharedArrayBuffer>;
   memory: SharedArrayBuffer;
 }
 
-/** Indices of the counts of batches written by the writer and released by the reader. */
+/** Indices into `counters`: how many batches the writer has written, and how many the reader has released. */
 const written = 0;
 const released = 1;
 /** Index of the counter that the reader waits on. It is incremented for each batch and when the queue closes. */
@@ -37,10 +37,10 @@ const firstSlot = 4;
 const ends = ['open', 'done', 'failed'] as const;
 export type QueueOutcome = Exclude<(typeof ends)[number], 'open'>;
 
-/** One batch in use, one ready and one being written. */
+/** A queue holds at least three batches: one in use, one ready, and one being written. */
 const minSlots = 3;
 const maxSlots = 64;
-/** Prefetch budget for small batches, so that the threads need not wake each other at every step. */
+/** Target size of a queue. Many small batches fit, so the two threads need not wake each other at every step. */
 const defaultBytes = 4 << 20;
 
 const aligned = (part: TensorSpec) => Math.ceil(((part.preprocessing ? 1 : 4) * elementsOf(part.shape)) / 64) * 64;
@@ -94,7 +94,7 @@ export async function writeBatches(
   }
 }
 
-/** Called by the writer, or by the thread that terminated the writer. */
+/** Marks the queue as done or failed, and wakes the reader. If the writer is terminated, another thread calls this. */
 export function closeQueue(queue: BatchQueue, end: QueueOutcome): void {
   Atomics.store(queue.counters, ended, ends.indexOf(end));
   notifyReader(queue);
@@ -129,7 +129,6 @@ export async function* readBatches(queue: BatchQueue): AsyncGenerator<PreparedBa
   }
 }
 
-/** The tensors of each slot. */
 function tensorsOf({ parts, slots, memory }: BatchQueue): HostData[][] {
   let offset = 0;
   return Array.from({ length: slots }, () =>

@@ -5,12 +5,12 @@ import { infoOf } from './dataset-info.ts';
 import { checkMapStyle, gather, isMapStyle } from './samples.ts';
 import { ShardedDataset } from './shards/sharded-dataset.ts';
 
-/** Maps a subset's `getItem` to its indices in the whole dataset, so that errors use the program's own numbering. */
+/** The indices of each subset in the whole dataset, keyed by `getItem`. Error messages report these indices. */
 export const originalIndices = new WeakMap<IndexedDataset['getItem'], Uint32Array>();
 
 /**
- * Splits a dataset into disjoint random subsets, like PyTorch's `random_split`. The split depends only on the size of
- * the dataset and the arguments, so `data` and `validation.data` get the same one on every rank and after a restart.
+ * Splits a dataset into disjoint random subsets, like PyTorch's `random_split`. The split depends only on the dataset's
+ * size and the arguments. `data` and `validation.data` thus get the same split on every rank and after a restart.
  * @param lengths numbers of samples that add up to `numSamples`, or fractions that add up to 1
  * @param seed independent of `training.seed`, so that runs with different seeds validate on the same samples
  * @throws ProgramError if the lengths do not add up, a subset would be empty, or the dataset has no fast random access
@@ -42,7 +42,7 @@ export function randomSplit<const Lengths extends readonly number[]>(
   return subsets as { [Part in keyof Lengths]: IndexedDataset };
 }
 
-/** Fractions are rounded down, and the remaining samples go to the first subsets. */
+/** Converts `lengths` to sample counts. Fractions are rounded down, and leftover samples go to the first subsets. */
 function countsOf(lengths: readonly number[], numSamples: number): number[] {
   if (!Array.isArray(lengths)) throw invalid(`needs a list of lengths, such as [0.9, 0.1], not ${textOf(lengths)}`);
   const sum = (values: readonly number[]) => values.reduce((total, each) => total + each, 0);

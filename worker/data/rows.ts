@@ -6,7 +6,7 @@ import { type FeedSpec, feedsOf } from './batch.ts';
 import type { PreparedBatch } from './queue.ts';
 import type { DataShard } from './source.ts';
 
-/** The tensors of one sample, in the order of a graph's feeds. */
+/** The tensors of one sample, in the order of the graph's inputs. */
 type Row = readonly HostData[];
 
 export const perSample = ({ shape }: FeedSpec): number => elementsOf(shape.slice(1));
@@ -36,7 +36,6 @@ export async function* rowsOf(
   }
 }
 
-/** Infers the batch size from the length of the first input. */
 function samplesIn(batch: Batch, specs: readonly FeedSpec[], which: string): number {
   const [input] = specs;
   if (input === undefined) return 0;
@@ -47,7 +46,6 @@ function samplesIn(batch: Batch, specs: readonly FeedSpec[], which: string): num
   throw new ProgramError('badBatch', `${which}: ${problem}`);
 }
 
-/** Shuffles samples in a buffer of `size` samples. */
 export async function* shuffled(
   rows: AsyncIterable<Row>,
   size: number,
@@ -92,8 +90,8 @@ export async function* repeated(
 }
 
 /**
- * Shards samples into one rank's batches. Each global batch is split into consecutive blocks of `batchSize` in rank
- * order, and padded with its last sample. The last batch may be smaller.
+ * Groups samples into the batches of one rank. Each global batch is split into consecutive blocks of `batchSize`, one
+ * block per rank. A short block is padded with the global batch's last sample. The final batch may be smaller.
  */
 export async function* batchesOfRows(
   rows: AsyncIterable<Row>,

@@ -1,8 +1,8 @@
 import { ProgramError, textOf } from '../errors/program-error.ts';
 
 /**
- * A corrupt or truncated sample. If `getItem` throws it, the sample is skipped as long as the program's
- * `maxSkippedSamples` allows, like `ignore_errors` of a Keras input pipeline. Any other error fails the attempt.
+ * Reports a corrupt or truncated sample. If `getItem` throws this error, the sample is skipped, as with `ignore_errors`
+ * in a Keras input pipeline. The program's `maxSkippedSamples` limits the skips. Any other error fails the attempt.
  * @example
  * const error = new SampleError('train.jsonl', 'line 12', new SyntaxError('unexpected end of input'));
  */
@@ -20,7 +20,7 @@ export class SampleError extends ProgramError {
   }
 }
 
-/** A sample whose JSON has more values than this is corrupt. As objects, they would take 256 MiB. */
+/** A sample with more JSON values than this counts as corrupt. Parsing this many objects would take 256 MiB. */
 export const maxSampleValues = 4_000_000;
 
 export type SkippedSample = Pick<SampleError, 'file' | 'position' | 'message'>;
@@ -36,7 +36,7 @@ export class SkipBudget {
     this.#warn = warn;
   }
 
-  /** Logs a sample that the caller then omits. Throws {@link ProgramError} if it exceeds the budget. */
+  /** Logs a sample that the caller skips. Throws {@link ProgramError} if too many samples have been skipped. */
   readonly skip = ({ file, position, message }: SkippedSample): void => {
     const key = `${file}\0${position}`;
     if (this.#skipped.has(key)) return;

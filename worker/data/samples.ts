@@ -21,7 +21,7 @@ export function isMapStyle(dataset: Dataset): dataset is ArrayDataset | IndexedD
   );
 }
 
-/** The number of samples per epoch, if the data declares it. Throws {@link ProgramError} if it is invalid. */
+/** Returns the number of samples per epoch, if declared. Throws {@link ProgramError} if that number is invalid. */
 export function datasetSize(data: Dataset): number | undefined {
   const { numSamples: size } = data as Partial<ArrayDataset>;
   if (size === undefined || (Number.isInteger(size) && size > 0)) return size;
@@ -32,14 +32,15 @@ type Shard = Pick<DataContext<unknown>, 'rank' | 'worldSize' | 'batchSize'>;
 type ShuffledShard = Shard & Pick<DataContext<unknown>, 'seed' | 'startSample'> & { globalBatchSize?: number };
 
 export interface BatchIndices {
-  /** Position of the batch in the global sample stream. */
+  /** Position of the batch's first sample in the sequence of samples that all ranks read together. */
   first: number;
   indices: number[];
 }
 
 /**
- * A rank's training batches, indefinitely. Each epoch has every sample once, in an order derived from the seed. The
- * global stream depends on neither the world size nor the batch size. Padding repeats the last sample of its step.
+ * Yields the sample indices of a rank's training batches, indefinitely. Each epoch has every sample once, in an order
+ * derived from the seed. That order depends on neither the world size nor the batch size. If the global batch does not
+ * divide evenly among the ranks, it is padded by repeating its last sample.
  */
 export function* shuffledIndices(
   numSamples: number,
@@ -60,7 +61,7 @@ export function* shuffledIndices(
   }
 }
 
-/** A rank's validation batches. The last one may be smaller. */
+/** Yields the sample indices of a rank's validation batches. The last batch may be smaller. */
 export function* sequentialIndices(numSamples: number, { rank, worldSize, batchSize }: Shard): Generator<BatchIndices> {
   for (let first = rank * batchSize; first < numSamples; first += worldSize * batchSize)
     yield { first, indices: Array.from({ length: Math.min(batchSize, numSamples - first) }, (_, at) => first + at) };
@@ -98,9 +99,9 @@ export function rejectUnknownKeys(
 
 const maxReplacements = 100;
 
-/** A dataset whose random access is expensive can choose the replacements of its corrupt samples. */
+/** A dataset that can restrict which samples replace a corrupt sample. This helps if random access is expensive. */
 export interface SampleSource extends IndexedDataset {
-  /** The range of indices from which a corrupt sample's replacement is drawn. Must be pure. Default: all indices. */
+  /** Returns the indices that may replace the corrupt sample at `index`. Must be pure. Default: all indices. */
   replacementRange?: (
     index: number,
     context: { seed: number; epoch: number; attempt: number },
@@ -108,9 +109,9 @@ export interface SampleSource extends IndexedDataset {
 }
 
 /**
- * Calls `getItem` with a generator seeded by the sample's position in the global stream, which makes augmentation
- * independent of threads, ranks and restarts. A corrupt sample is passed to `skip`. With `replace`, a sample chosen by
- * the same seed takes its place, so that no other sample moves; otherwise the result is undefined.
+ * Loads one sample with `getItem`. The random generator is seeded by `position`, the sample's place in the training
+ * order, so augmentation is independent of threads, ranks and restarts. If the sample is corrupt, calls `skip` and
+ * returns undefined. With `replace`, returns a reproducibly chosen substitute instead, so later samples do not shift.
  */
 export async function loadSample(
   data: SampleSource,
@@ -142,7 +143,7 @@ export async function loadSample(
   );
 }
 
-/** Reads a sample outside of training. Returns undefined for a corrupt sample, which training reports later. */
+/** Reads a sample for inspection. If the sample is corrupt, returns undefined and leaves the error to training. */
 export async function peekSample(data: IndexedDataset, index: number): Promise<Batch | undefined> {
   try {
     return await data.getItem(index, generator(0, index));

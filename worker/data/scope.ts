@@ -3,48 +3,46 @@ import { availableParallelism } from 'node:os';
 import { withoutSeed } from '../program/seeded-random.ts';
 import { SkipBudget } from './sample-error.ts';
 
-/** Tells the user how the rows of a text dataset were turned into samples. */
+/** Describes for the user how the rows of a text dataset were turned into samples. */
 export interface DataSummary {
-  /** The rows kept, cut and dropped, and the share of padding. */
+  /** States how many rows were kept, truncated and dropped, and what fraction of the tokens is padding. */
   message: string;
-  /** Set if rows do not fit. */
+  /** Reports problems, such as rows that are too long or have no label. */
   warning: string | undefined;
   /** The text of one row, with its labels marked. */
   sample: string | undefined;
 }
 
-/** The most sources that a built-in program's `data` may list. */
+/** The maximum number of data sources in the `data` parameter of a built-in program. */
 export const maxSources = 32;
 
-/** The properties of the process that reading data depends on. */
 export interface Host {
   env: Readonly<Record<string, string | undefined>>;
-  /** Milliseconds since 1970, comparable with the times of files. */
+  /** Milliseconds since 1970, comparable with file timestamps. */
   clock: () => number;
   cores: number;
-  /** The memory that the container can still use. */
   availableBytes: () => number;
 }
 
 /**
- * The number of rows tokenized so far, or `reading` for any other progress. `waiting` means that loading is blocked on
- * an operation that has its own timeout.
+ * A number is the count of rows tokenized so far. `reading` reports any other progress. `waiting` means that loading is
+ * blocked on an operation that has its own timeout.
  */
 export type DataProgress = number | 'reading' | 'waiting';
 
-/** What the loader offers to dataset functions such as `imageFolder`, which programs call without a context. */
+/** Context for dataset functions such as `imageFolder`. Programs do not pass it, so it is kept in AsyncLocalStorage. */
 export interface DataScope {
   host: Host;
-  /** Skips a corrupt sample while streaming or indexing files. A `getItem` function throws SampleError instead. */
+  /** Skips a corrupt sample while files are streamed or indexed. In `getItem`, throw SampleError instead. */
   skip: SkipBudget['skip'];
   /** Logs a warning once per rank. */
   warn: (message: string) => void;
   progress: (progress: DataProgress) => void;
-  /** One summary for each text dataset, however often the dataset is opened. */
+  /** One summary for each text dataset, even if the dataset is opened several times. */
   summaries: Map<string, DataSummary>;
   /** See {@link sharedAcrossThreads}. */
   shared: Map<string, unknown>;
-  /** Class names by label. The first dataset of a program that has classes sets them. */
+  /** Class names, indexed by label. They come from the first dataset that defines classes. */
   classes?: readonly string[] | undefined;
 }
 
@@ -79,21 +77,21 @@ export function withScope<T>(scope: DataScope, body: () => T): T {
   return storage.run(scope, body);
 }
 
-/** The scope of the running `data` or `validation.data`. Call this while creating a dataset, and not in `getItem`. */
+/** The scope of the program's current `data` or `validation.data` call. Call it only while creating a dataset. */
 export function dataScope(): DataScope {
   return storage.getStore() ?? createScope();
 }
 
 /**
- * Computes a value, such as an index, once per rank. Loader threads get a structured clone of the value when they call
- * the program's `data` again, so put large values in a SharedArrayBuffer. If `create` is async, await the result.
+ * Computes a value, such as an index, once per rank. Each loader thread runs the program's `data` function again, and
+ * gets a structured clone of the value. Put large values in a SharedArrayBuffer. Await an async `create`'s result.
  */
 export function sharedAcrossThreads<T>(key: string, create: () => T): T | Awaited<T> {
   const { shared } = dataScope();
   if (!shared.has(key)) {
     const value = withoutSeed(create);
     shared.set(key, value);
-    // Do not cache a rejection. The program may catch the error, and the loader threads must then not receive it.
+    // Do not cache a rejected promise. The program may catch the error, and loader threads must not get it again.
     if (value instanceof Promise) value.catch(() => shared.delete(key));
   }
   return shared.get(key) as T;

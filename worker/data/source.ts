@@ -4,17 +4,15 @@ import { withTf } from '../program/with-tf.ts';
 import type { FeedSpec } from './batch.ts';
 import type { PreparedBatch } from './queue.ts';
 
-/** Identifies a rank's shard of the data. */
 export interface DataShard extends Pick<DataContext<unknown>, 'rank' | 'worldSize' | 'batchSize' | 'seed'> {
-  /** Defaults to `worldSize` × `batchSize`. If it is smaller, each step is padded by repeating one of its samples. */
+  /** Defaults to `worldSize` × `batchSize`. With a smaller value, each step is padded with a repeated sample. */
   globalBatchSize?: number;
-  /** See `Counters.dataStreams`. */
+  /** How many streams of samples a sharded dataset interleaves. */
   dataStreams?: number | undefined;
 }
 
 export type Context = DataShard & Pick<DataContext<unknown>, 'parameters' | 'startStep' | 'startSample'>;
 
-/** The argument of a program's `data`. */
 export function dataContextOf(context: Context): DataContext<unknown> {
   return withTf({ globalBatchSize: context.worldSize * context.batchSize, ...context });
 }
@@ -22,18 +20,17 @@ export function dataContextOf(context: Context): DataContext<unknown> {
 /** The zero-based steps from `startStep` (inclusive) to `steps` (exclusive). */
 export interface StepRange {
   startStep: number;
-  /** Samples of the global stream consumed before `startStep`. */
+  /** How many samples all ranks together have consumed before `startStep`. */
   startSample: number;
   steps: number;
 }
 
-/** Checked training and validation batches. The iterators throw a ProgramError if the program's data is invalid. */
+/** Provides training and validation batches. The iterators throw a ProgramError if the program's data is invalid. */
 export interface DataSource {
   /** The first batch or sample; undefined if there is none. */
   readonly example: Example | undefined;
   /** Size of the training set, if the program declares it. */
   readonly samples: number | undefined;
-  /** Whether the training set is a `ShardedDataset`. */
   readonly isSharded?: boolean;
   /** This rank's shard of each global batch. */
   training(specs: readonly FeedSpec[], shard: DataShard & StepRange): AsyncIterator<PreparedBatch, unknown>;

@@ -20,7 +20,7 @@ const { program, directory, rawParameters, context } = request;
 const failed = (error: unknown) =>
   post({ kind: 'failed', failure: failureOf(error, undefined, moduleFile(program, directory)) });
 
-/** Opens the program's data, and then fills the queues that the compute thread sends. */
+/** Opens the program's datasets, then writes batches into each queue that it receives from the compute thread. */
 async function serveData(): Promise<void> {
   startRegistering();
   const loaded = await loadProgram(program, directory, context.seed);
@@ -46,13 +46,13 @@ async function serveData(): Promise<void> {
   });
 }
 
-/** `beforeExit` fires if the event loop empties before the first batch arrives. */
+/** Reports a hang in the program's `data`. `beforeExit` fires if the event loop empties before the first batch. */
 process.once('beforeExit', () =>
   failed(new ProgramError('threw', 'data of the training program waits for a promise that never settles')),
 );
 serveData().catch(failed);
 
-/** Drops x, which may be large. Graph capture needs x only to count the samples in a `tf.data` element. */
+/** Drops the input x, which may be large. A `tf.data` element keeps x, since tracing needs it to count the samples. */
 function withoutInput(example: Example): Example {
   return example.isElement === true ? example : { ...example, x: new Float32Array() };
 }

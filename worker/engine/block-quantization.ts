@@ -1,16 +1,16 @@
 /*
- * The format in which `communication.quantization` sends a vector of float32 values. The kernels that encode and decode
- * it are in xla/lowering/kernels/block-quantization.ts.
+ * The format in which `communication.quantization` sends a vector of float32 values. The encoding and decoding kernels
+ * are in xla/lowering/kernels/block-quantization.ts.
  *
- * The vector is padded with zeros to an even number of blocks of 64 values. A block's scale is its largest magnitude
- * divided by the largest level (7 or 127), rounded to bfloat16. Each value is stored as the nearest level, in two's
- * complement. The product of a level and a scale is exact in float32, so all processors decode the same bits, whether
- * or not they fuse it with an addition. A block with NaN or infinity has a non-finite scale, and so decodes to
- * non-finite values.
+ * The vector is padded with zeros to an even number of blocks of 64 values. Each value is rounded to a level: a two's
+ * complement integer that is multiplied by the block's scale. The scale is the block's largest magnitude divided by the
+ * largest level (7 or 127), rounded to bfloat16. The product of a level and a scale is exact in float32. All processors
+ * therefore decode the same bits, with or without fused multiply-add. A block with NaN or infinity has a non-finite
+ * scale, and so decodes to non-finite values.
  *
  * The encoding is a row of 32-bit words: the levels of all blocks, then their scales. Both are interleaved for vector
  * instructions. With w words per block, word j holds the levels j, j + w, j + 2w, … of its block, from the lowest bits.
- * With b blocks, word j of the scales holds those of the blocks j and j + b/2.
+ * With b blocks, word j of the scale section holds the scales of blocks j and j + b/2.
  */
 
 export type QuantizedBits = 4 | 8;

@@ -2,7 +2,7 @@
 export class ByteMeter {
   live = 0;
   peak = 0;
-  /** Bytes by buffer, for callers that know only the buffer when it is freed. */
+  /** The size of each tracked buffer, so that callers can free a buffer without knowing its size. */
   readonly tracked = new Map<object, number>();
 
   track(buffer: object, bytes: number): void {

@@ -17,11 +17,10 @@ export interface EngineRequest {
   gradientPrecision?: WorkerConfig['communication']['gradientPrecision'];
 }
 
-/** The selected engine and the reason for it, or a failure class with all problems found. */
+/** On success, the selected engine and why it was selected. On failure, the kind of failure and all problems found. */
 export type EngineChoice =
   | { ok: true; engine: EngineName; settings: EngineSettings; reason: string; warnings: readonly string[] }
   | { ok: false; class: 'configuration'; problems: readonly string[] }
-  /** The engine for GPUs is not installed. */
   | { ok: false; class: 'engineMissing'; settings: EngineSettings; problems: readonly string[] };
 
 const engines: readonly EngineName[] = ['wasm', 'cpu', 'node', 'xla'];
@@ -29,8 +28,8 @@ const devices: readonly EngineSettings['device'][] = ['cpu', 'gpu'];
 const precisions = { Float32: 'float32', TF32: 'tf32', BFloat16: 'bfloat16' } as const;
 
 /**
- * Selects the engine. On the CPU the precedence is HAYATE_ENGINE, XLA if installed, then WASM. A GPU
- * uses XLA, or tfjs-node-gpu with HAYATE_ENGINE=node, and never falls back to the CPU.
+ * Selects the engine. On the CPU, it uses HAYATE_ENGINE if set, else XLA if installed, else WASM. On a GPU, it uses
+ * XLA, or tfjs-node-gpu if HAYATE_ENGINE is `node`. A GPU job never falls back to the CPU.
  */
 export function chooseEngine(
   overrides: EngineOverrides,

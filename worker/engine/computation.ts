@@ -17,9 +17,8 @@ export function tensorBytes({ shape, type }: TensorType): number {
   return elementsOf(shape) * elementBytes[type];
 }
 
-/** A buffer on which collectives run. */
 export interface CommunicationBuffer extends TensorType {
-  /** Buffers with the same region share their memory, so writing to one overwrites the others. */
+  /** Buffers with the same region number share memory, so a write to one buffer overwrites the other buffers. */
   region?: number | undefined;
 }
 
@@ -34,12 +33,12 @@ export interface Computation {
   /** The type of each tensor. A kernel's output is converted to the type that is declared here. */
   values: readonly TensorType[];
   parameters: readonly number[];
-  /** In topological order. `origin` names the layer in error messages. `isFloat32` opts out of bfloat16. */
+  /** The kernel calls, in topological order. `origin` names the layer in errors. `isFloat32` disables bfloat16. */
   calls: readonly (KernelCall & { origin?: string; isFloat32?: boolean })[];
   /** The values that are returned in new buffers. */
   results: readonly number[];
   /** In-place updates through buffer donation: `value` overwrites the parameter at position `parameter`. */
   updates: readonly { parameter: number; value: number }[];
-  /** Whether all ranks run it on the same inputs and must get the same bits, even if the job is not deterministic. */
+  /** Set if all ranks run this computation on equal inputs and need bit-identical results, even without determinism. */
   isReplicated?: boolean;
 }

@@ -5,11 +5,11 @@ import { formatBytes } from '../format.ts';
 import type { MemoryAccount } from './device-memory.ts';
 import { type DeviceAllReduce, type Diagnostics, type MemoryPool } from './engine.ts';
 
-/* What GPUs do after they connect and before they train. All ranks call these functions at the same time. */
+/* Checks and measurements that run after NCCL has connected, before training. All ranks must call them together. */
 
 /**
- * Runs each distinct collective of a plan once, so that NCCL runs out of memory now rather than during training. NCCL
- * allocates buffers on the first use of each algorithm, and picks the algorithm by the collective's kind and size.
+ * Runs each distinct collective once, so that an out-of-memory error in NCCL occurs now instead of during training.
+ * NCCL picks an algorithm by a collective's kind and size, and allocates the algorithm's buffers on first use.
  * Throws like {@link DeviceAllReduce.check}.
  */
 export function warmUpCollectives(allReduce: DeviceAllReduce, buckets: readonly Bucket[]): void {
@@ -27,8 +27,8 @@ export function warmUpCollectives(allReduce: DeviceAllReduce, buckets: readonly 
 }
 
 /**
- * Checks that the GPU has room for the executables. The driver allocates their memory only when they first run.
- * @throws EngineError `outOfMemory` if the free memory is less than the allowance for executables
+ * Checks that the GPU has room for the XLA executables. The driver allocates their memory only when they first run.
+ * @throws EngineError `outOfMemory` if less than `executablesBytes` is free
  */
 export function requireRoomForExecutables({ executablesBytes }: MemoryAccount, pool: MemoryPool): void {
   const freeBytes = pool.freeBytes();
@@ -38,20 +38,20 @@ export function requireRoomForExecutables({ executablesBytes }: MemoryAccount, p
   throw new EngineError('outOfMemory', `${problem}; ${advice}`);
 }
 
-/** The measured sizes, 4 KiB to 256 MiB. Beyond that, time is nearly proportional to size even on InfiniBand. */
+/** The all-reduce sizes to measure: 4 KiB to 256 MiB. For larger sizes, time is nearly proportional to size. */
 const sizesBytes = Array.from({ length: 9 }, (_, at) => 4096 * 4 ** at);
-/** Measuring stops once an all-reduce takes this long. Latency is then negligible, so larger sizes add nothing. */
+/** Larger sizes are skipped once an all-reduce takes this long, because latency is then negligible. */
 const longSeconds = 0.015;
 const rounds = 3;
-/** The timed all-reduces run back to back, as in training. An untimed one before them synchronizes the ranks. */
+/** How many all-reduces are timed back to back, as in training. An untimed all-reduce first synchronizes the ranks. */
 const timedLaunches = 2;
-/** A lower bound on measured times. The cost model needs positive values even below the clock's resolution. */
+/** Measured times are raised to this minimum. The clock may report 0, but the cost model needs positive times. */
 const minSeconds = 1e-7;
 
 /**
- * Measures the time of NCCL's all-reduce by size with the GPU clock. All ranks get the same result.
+ * Times NCCL's all-reduce for several sizes with the GPU clock. All ranks get the same result.
  * Throws like {@link DeviceAllReduce.check}.
- * @param maxBytes the largest bucket. Larger sizes are not measured, so that calibration fits wherever training does.
+ * @param maxBytes the size of the largest gradient bucket. To save memory, sizes stop at `max(maxBytes, 16 MiB)`.
  */
 export function calibrateDevices(
   engine: Pick<Diagnostics, 'mark' | 'between' | 'clearMarks'>,

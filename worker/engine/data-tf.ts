@@ -8,7 +8,7 @@ chainOps();
 // Suppresses TensorFlow.js's suggestion to install tfjs-node.
 core.env().set('PROD', true);
 
-// Seed `shuffle` from Math.random, which all ranks seed alike. Its default seed, the clock, differs between ranks.
+// By default, `shuffle` is seeded from the clock, which differs between ranks. Use Math.random, which does not.
 const shuffle = Reflect.get(data.Dataset.prototype, 'shuffle');
 data.Dataset.prototype.shuffle = function (bufferSize, seed, reshuffleEachIteration) {
   return shuffle.call(this, bufferSize, seed || String(Math.random()), reshuffleEachIteration);

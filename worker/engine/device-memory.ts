@@ -2,14 +2,14 @@ import { formatBytes } from '../format.ts';
 
 /*
  * How a rank's GPU memory is divided. XLA allocates from one pool, which also holds the buffers of the collectives. The
- * CUDA driver allocates more memory outside the pool. That amount is not known in advance, so an estimate (an
- * allowance) is set aside for each of its uses.
+ * CUDA driver allocates more memory outside the pool, and the amount is not known in advance. For each of the driver's
+ * uses, an estimated amount is therefore reserved. This amount is called an allowance.
  */
 
 export interface GpuMemory {
-  /** See {@link nominalBytesOf}. */
+  /** The GPU's memory size, rounded down by {@link nominalBytesOf}. */
   totalBytes: number;
-  /** HAYATE_GPU_MEMORY_LIMIT_MIB: the largest pool of a rank that shares its GPU. */
+  /** The maximum size of XLA's memory pool, from HAYATE_GPU_MEMORY_LIMIT_MIB. It lets a rank share its GPU. */
   limitBytes?: number | undefined;
 }
 
@@ -18,23 +18,22 @@ export interface Ranks {
   ranksPerPod: number;
 }
 
-/** The allowances for what the driver allocates outside the pool. */
+/** The memory that is reserved for the CUDA driver's allocations outside XLA's memory pool. */
 export interface Allowances {
   /** The CUDA context, with the kernels and handles of cuBLAS and cuDNN. */
   contextBytes: number;
-  /** The modules and CUDA graphs of the executables, which are loaded when they first run. */
+  /** The CUDA modules and CUDA graphs of the executables. They are loaded when an executable first runs. */
   executablesBytes: number;
   /** The connections of all NCCL communicators. */
   communicatorsBytes: number;
 }
 
-/** A breakdown of all memory that a rank holds on its GPU. */
 export interface MemoryAccount extends Allowances {
   totalBytes: number;
   poolBytes: number;
   /** The predicted peak within the pool. */
   peakBytes: number;
-  /** The part of `peakBytes` that the buffers of collectives take. */
+  /** The part of `peakBytes` that is used by collective communication buffers. */
   collectiveBytes: number;
 }
 
@@ -50,9 +49,10 @@ export function nominalBytesOf(reportedBytes: number): number {
 }
 
 /**
- * The memory set aside for each use outside the pool, as a share of the GPU with an upper limit. A communicator took
- * about 1.3 GiB on an H100 with NVLink SHARP (openxla/xla#9845). Qwen3-30B-A3B loads up to 1,900 executables, which are
- * assumed to take 1 MiB each. The GPU report checks the first two figures, but not the communicator's.
+ * The memory reserved for each use outside XLA's pool: a share of the GPU's memory, up to `maxBytes`. A communicator
+ * took about 1.3 GiB on an H100 with NVLink SHARP (openxla/xla#9845). Qwen3-30B-A3B loads up to 1,900 executables,
+ * which are assumed to take 1 MiB each. `npm run gpu-report` checks `context` and `executables`, but not
+ * `communicator`.
  */
 const allowances = {
   context: { share: 0.05, maxBytes: 1.25 * gib },
@@ -60,7 +60,7 @@ const allowances = {
   communicator: { share: 0.03, maxBytes: 1.5 * gib },
 };
 
-/** The allowances depend only on the job's spec and its GPU model, so that every rank and restart plans alike. */
+/** The result depends only on the job's spec and the GPU model, so that all ranks and restarts get the same plan. */
 export function allowancesOf({ totalBytes }: GpuMemory, ranks: Ranks): Allowances {
   const bytesOf = ({ share, maxBytes }: typeof allowances.context) => Math.ceil(Math.min(share * totalBytes, maxBytes));
   return {
@@ -70,15 +70,15 @@ export function allowancesOf({ totalBytes }: GpuMemory, ranks: Ranks): Allowance
   };
 }
 
-/** A sharded step with two levels has three communicators: all ranks, within a pod, and between pods. */
+/** Several pods with several ranks each may need three communicators: all ranks, within a pod, and between pods. */
 function maxCommunicators({ worldSize, ranksPerPod }: Ranks): number {
   if (worldSize === 1) return 0;
   return ranksPerPod > 1 && worldSize > ranksPerPod ? 3 : 1;
 }
 
 /**
- * The size of the largest pool that leaves the allowances free.
- * @param freeBytes the driver's free memory once the CUDA context exists. By default, the rank has the GPU to itself.
+ * The largest size of XLA's memory pool that still leaves room for the driver's own allocations.
+ * @param freeBytes the free GPU memory once the CUDA context exists. By default, the rank has the GPU to itself.
  */
 export function capacityOf(gpu: GpuMemory, ranks: Ranks, freeBytes = Infinity): number {
   const { contextBytes, executablesBytes, communicatorsBytes } = allowancesOf(gpu, ranks);
@@ -93,20 +93,20 @@ export function defaultBudgetOf(gpu: GpuMemory, ranks: Ranks): number {
 
 /** XLA's autotuner puts each buffer between two red zones of 8 MiB. */
 const redZonesBytes = 16 * 2 ** 20;
-/** The assumed workspace of autotuning. XLA drops a candidate whose workspace does not fit, after waiting 10 s. */
+/** The workspace assumed for autotuning. If an algorithm's workspace does not fit, XLA waits 10 s and then skips it. */
 const autotuningWorkspaceBytes = gib;
 
-/** What XLA takes from the pool to autotune one matmul or convolution: its operands, and two copies of its result. */
+/** The memory that XLA needs to autotune one matmul or convolution, including two copies of the op's result. */
 export function autotuningBytesOf(operandSizes: readonly number[], resultSizes: readonly number[]): number {
   const sizes = [...operandSizes, ...resultSizes, ...resultSizes];
   return sizes.reduce((sum, bytes) => sum + bytes + redZonesBytes, autotuningWorkspaceBytes);
 }
 
-/** The most by which a pool may exceed the planned peak, unless autotuning an op needs more. */
+/** The pool exceeds the planned peak by at most `bytes` plus `share` of the peak, unless autotuning needs more. */
 const maxPoolHeadroom = { bytes: 2 * gib, share: 1 / 8 };
 
 /**
- * The size of the pool for a plan: the planned peak plus headroom. The headroom takes at most half of the spare memory,
+ * The size of XLA's memory pool: the planned peak plus headroom. The headroom takes at most half of the spare memory,
  * because the driver may also need more than was estimated. A small job leaves most of the GPU to other processes.
  * @param autotuningBytes the memory to autotune the plan's largest op. The pool holds nothing else during compilation.
  */
@@ -128,12 +128,11 @@ export function partsOf(account: MemoryAccount) {
     context: contextBytes,
     executables: executablesBytes,
     communicators: communicatorsBytes,
-    // The difference can be negative, because XLA rounds a pool's size up.
+    // Clamp to 0, because XLA rounds the pool's size up, which can make the difference negative.
     unused: Math.max(0, totalBytes - poolBytes - contextBytes - executablesBytes - communicatorsBytes),
   };
 }
 
-/** Describes the breakdown of the GPU's memory in one sentence, without a period. */
 export function describeAccount(account: MemoryAccount): string {
   const { totalBytes, poolBytes, peakBytes, collectiveBytes } = account;
   const { contextBytes, executablesBytes, communicatorsBytes } = account;

@@ -12,8 +12,8 @@ export type EngineName = 'wasm' | 'cpu' | 'node' | 'xla';
 export interface EngineSettings {
   device: 'cpu' | 'gpu';
   /**
-   * Matmuls and convolutions round their inputs to a 10-bit (tf32, GPU only) or 7-bit (bfloat16) mantissa and
-   * accumulate in float32. Only `xla` honors it.
+   * The input precision of matmuls and convolutions, which always accumulate in float32. tf32 has a 10-bit mantissa and
+   * requires a GPU. bfloat16 has a 7-bit mantissa. Only the `xla` engine uses this setting.
    */
   precision: 'float32' | 'tf32' | 'bfloat16';
   /** Restricts `xla` on a GPU to kernels with bitwise reproducible results. */
@@ -25,7 +25,6 @@ export const hostFloat32: EngineSettings = { device: 'cpu', precision: 'float32'
 /** Identifies a device-to-host copy. 0 means already complete. */
 export type Transfer = number;
 
-/** Asynchronous device-to-host copies. */
 export interface Transfers {
   arrived(transfer: Transfer): boolean;
   /** Blocks until the copy completes. */
@@ -33,12 +32,12 @@ export interface Transfers {
 }
 
 /**
- * Executes kernels on tensors. There is no garbage collection: a tensor lives until {@link Engine.free}, which the
- * memory plan schedules. An engine belongs to one thread. Every call may throw {@link EngineError}.
+ * Executes kernels on tensors. Tensors are not garbage-collected: the caller must release each tensor with
+ * {@link Engine.free}. An engine belongs to one thread. Every call may throw {@link EngineError}.
  */
 export interface Engine extends Diagnostics {
   readonly name: EngineName;
-  /** Set if the engine runs compiled segments instead of single kernels. */
+  /** Set if the engine runs compiled parts of the graph (segments) instead of single kernels. */
   readonly compiler?: Compiler | undefined;
   /** Asynchronous device-to-host copies. Absent if all copies are synchronous. */
   readonly transfers?: Transfers | undefined;
@@ -51,13 +50,13 @@ export interface Engine extends Diagnostics {
   upload(data: HostData | Floats, shape: readonly number[], dtype: DType, storage?: ElementType): Handle;
   /** Runs a kernel and returns new handles. Reshape, Identity, ExpandDims and a same-type Cast alias their input. */
   run(call: KernelCall, inputs: Readonly<Record<string, Handle | readonly Handle[]>>): Handle[];
-  /** Releases a handle. The buffer is freed with its last handle. */
+  /** Releases a handle. A buffer is freed when its last handle is released. */
   free(handle: Handle): void;
   /** Copies a tensor to the host. Synchronizes with the device. */
   read(handle: Handle): HostData;
   /**
-   * Fills `target`, which may be shared memory, from a float32 tensor starting at element `first`.
-   * With {@link transfers} the copy is asynchronous.
+   * Copies a float32 tensor into `target`, starting at the tensor's element `first`. `target` may be shared memory. If
+   * the engine has {@link transfers}, the copy is asynchronous.
    */
   send(handle: Handle, target: Float32Array, first?: number): Transfer;
   /** Peak bytes that `run(call)` allocates: its outputs plus scratch memory. */
@@ -68,11 +67,11 @@ export interface Engine extends Diagnostics {
 /** An engine without a compiler. It runs one kernel or one weight update at a time. */
 export interface EagerEngine extends Engine, Updates {}
 
-/** Serialized executables by cache key, a SHA-256 in hex. */
+/** A cache of serialized executables. Each key is a SHA-256 digest in hex. */
 export interface ExecutableStore {
-  /** Resolves to undefined if the entry is absent or corrupt, and the caller must compile it. Never rejects. */
+  /** Resolves to undefined if the entry is absent or corrupt. Never rejects. */
   get(key: string): Promise<Uint8Array | undefined>;
-  /** Never rejects: training continues without a cache. */
+  /** Never rejects, because training can continue without the cache. */
   put(key: string, executable: Uint8Array): Promise<void>;
 }
 
@@ -85,31 +84,31 @@ export interface CompileProgress {
 
 export interface CompileOptions {
   store?: ExecutableStore | undefined;
-  /** Called before the first executable and after each one. */
+  /** Called once at the start, and then each time an executable is ready. */
   onProgress?: ((progress: CompileProgress) => void) | undefined;
 }
 
-/** The kernel that runs the {@link Computation} in its `computation` attribute on its `tensors` input. */
+/** The name of the kernel that runs a compiled {@link Computation}, given in the call's `computation` attribute. */
 export const segmentKernel = 'Segment';
 
 export function computationOf({ attrs }: KernelCall): Computation {
   return attrs['computation'] as Computation;
 }
 
-/** Ahead-of-time compilation of the segments of a step, and the buffers that they work on. */
+/** Compiles the parts of a step (segments) ahead of time, and manages their gradient buffers. */
 export interface Compiler {
   readonly settings: EngineSettings;
-  /** For example 9.0. It is 0 on the CPU. */
+  /** The GPU's CUDA compute capability, for example 9.0. It is 0 on the CPU. */
   readonly computeCapability: number;
   /** Undefined on the CPU. */
   readonly pool: MemoryPool | undefined;
   /**
-   * Must complete before the engine runs or sizes these computations. Compiles on other threads.
-   * @returns notes for the user, such as an attention that cuDNN cannot fuse
-   * @throws EngineError `kernelMissing`, naming the layer, if a kernel has no lowering
+   * Compiles on background threads. Await the result before passing these computations to `run` or `runBytes`.
+   * @returns notes for the user, for example that cuDNN cannot fuse an attention layer
+   * @throws EngineError `kernelMissing` if a kernel has no XLA implementation. The message names the layer.
    */
   compile(computations: readonly Computation[], options: CompileOptions): Promise<string[]>;
-  /** Frees the executables of computations that will not run, unless other computations share them. */
+  /** Frees the executables of `computations`. An executable is kept if another computation still uses it. */
   unload(computations: Iterable<Computation>): void;
   /** Page-locks host memory until the engine is disposed, so that a GPU copies to it directly. Throws EngineError. */
   pin(memory: Uint8Array): void;
@@ -117,7 +116,7 @@ export interface Compiler {
   allocateGradients(types: readonly CommunicationBuffer[]): Handle[];
   /** CPU only: writes gradients that were all-reduced on the host into `buffer`, starting at element `first`. */
   writeRange(buffer: Handle, first: number, data: Float32Array | Uint16Array): void;
-  /** On the CPU, copies the bits of a bfloat16 buffer from element `first` on. */
+  /** CPU only: copies the raw bits of a bfloat16 buffer into `target`, starting at the buffer's element `first`. */
   readRange(buffer: Handle, first: number, target: Uint16Array): void;
   overwrite(buffer: Handle, data: Float32Array): void;
 }
@@ -128,8 +127,8 @@ export interface MemoryPool {
   /** The GPU's memory that no process holds. */
   freeBytes(): number;
   /**
-   * Allocates the pool as one region, unless the process already has a pool. Call this before using the engine.
-   * Otherwise the pool grows in regions of doubling size, which suits only work without a plan.
+   * Allocates the pool as one contiguous region, unless the process already has a pool. Call this before using the
+   * engine. Without this call, the pool grows in regions of doubling size, which is unsuitable for a planned step.
    * @returns the size of the process's pool
    */
   reserve(bytes: number): number;
@@ -143,9 +142,9 @@ export interface DeviceMemory {
   limit: number;
   /** The largest single allocation. */
   largest: number;
-  /** The bytes that the pool has taken from the driver. */
+  /** The bytes that XLA's memory pool has allocated from the CUDA driver. */
   reserved: number;
-  /** The driver's free bytes, read at most a second ago. */
+  /** The free bytes that the CUDA driver reports. The value is at most one second old. */
   free: number;
 }
 
@@ -176,16 +175,16 @@ export interface AllReduceWatchdog {
 export interface DevicePlace {
   rank: number;
   worldSize: number;
-  /** Set for a sharded step with two levels. Ranks of a pod are consecutive. */
+  /** Set if some collectives run within pods and others between pods. The ranks of a pod are consecutive. */
   ranksPerPod?: number | undefined;
 }
 
-/** One collective on a range of a gradient buffer, in elements. */
+/** One collective on a range of a gradient buffer. `first` and `elements` count elements, not bytes. */
 export interface DeviceCollective {
   bucket: number;
-  /** Undefined for an all-reduce. Otherwise the range consists of equal shards, one for each rank of `level`. */
+  /** The kind of collective, or undefined for an all-reduce. If set, the range has one equal shard per participant. */
   phase?: Phase | undefined;
-  /** Whether the collective runs within or between pods. Without {@link DevicePlace.ranksPerPod}, all ranks join. */
+  /** Whether the collective runs within or between pods. Ignored unless {@link DevicePlace.ranksPerPod} is set. */
   level?: Level | undefined;
   first: number;
   elements: number;
@@ -204,38 +203,36 @@ export interface DeviceAllReduce {
   readonly library: string;
   /** Creates the NCCL unique id. Rank 0 calls this, and all ranks pass the result to {@link connect}. */
   getUniqueId(): Uint8Array;
-  /**
-   * Blocks until all ranks have connected. Throws AllReduceError `peerLost` or `allReduceTimeout`, or an EngineError.
-   */
+  /** Blocks until all ranks have connected. Throws AllReduceError (`peerLost`, `allReduceTimeout`) or EngineError. */
   connect(uniqueId: Uint8Array, place: DevicePlace, watch: AllReduceWatchdog): void;
   /**
-   * Allocates zeroed `f32` or `bf16` gradient buffers, and invalidates earlier ones. The buffers may be donated, and
-   * belong to the all-reduce.
+   * Allocates zeroed `f32` or `bf16` gradient buffers, and invalidates all previously allocated buffers. This object
+   * owns the buffers, but they may be donated to XLA executions.
    */
   allocate(buffers: readonly CommunicationBuffer[]): Handle[];
   /**
-   * Launches a collective in place on a buffer from {@link allocate}. It runs after previously enqueued compute and
-   * after all earlier collectives of its level, and overlaps with later compute and with the other level. All ranks
-   * must launch the same collectives in the same order. A bucket may have several collectives, and its memory must not
-   * be used until {@link join}.
-   * @returns if `isTimed`, the start and end timing marks, readable after {@link join}
+   * Launches a collective in place on a buffer from {@link allocate}. It runs after previously enqueued compute, and
+   * after earlier collectives with the same `level`. It overlaps with later compute, and with collectives of a
+   * different `level`. All ranks must launch the same collectives in the same order. A bucket may have several
+   * collectives. Do not use the bucket's memory before calling {@link join}.
+   * @returns the start and end timing marks if `isTimed` is true. They can be read after {@link join}.
    */
   start(collective: DeviceCollective, tensor: Handle, isTimed?: boolean): TimedTransfer | undefined;
   /**
-   * Makes later executions wait for the bucket's collectives. The host and direct downloads do not wait.
+   * Makes later GPU executions wait for the bucket's collectives. The host and direct copies to the host do not wait.
    * @param isTimed whether the wait counts towards {@link waitedSeconds}
    */
   join(bucket: number, isTimed?: boolean): void;
-  /** Starts the all-reduce of a bucket of at most 1,024 host values. It bypasses the compute stream. */
+  /** Starts an all-reduce of up to 1,024 values from host memory. It does not wait for the compute stream. */
   startFromHost(bucket: number, values: Float32Array): void;
   /** Blocks until the sums of {@link startFromHost} have arrived. Throws like {@link check}. */
   awaitOnHost(bucket: number): Float32Array;
   /**
-   * Overwrites host memory with that of rank 0, and invalidates the buffers of {@link allocate}. All ranks call it with
-   * arrays of the same sizes. It blocks, and throws like {@link check}.
+   * Copies rank 0's `arrays` into the `arrays` of all other ranks, and invalidates the buffers from {@link allocate}.
+   * All ranks must call this method with arrays of the same sizes. It blocks, and throws like {@link check}.
    */
   broadcast(arrays: readonly Uint8Array[]): void;
-  /** Exposed communication: the seconds that the GPU has stalled in timed joins since the previous call. */
+  /** Returns how many seconds the GPU has stalled in {@link join} calls with `isTimed` since this method last ran. */
   waitedSeconds(): number;
   /** Throws AllReduceError after a failure. Values read from the GPU are valid only if a later check succeeds. */
   check(): void;

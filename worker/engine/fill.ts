@@ -1,7 +1,10 @@
 import { nf4BlockSize, nf4Runs, quantizeNf4 } from './nf4.ts';
 import { fillUniform, generator } from './random.ts';
 
-/** Uniform in mean ± scale, or normal with a standard deviation of `scale`, truncated at `limit` times that. */
+/**
+ * With `limit`, a normal distribution with standard deviation `scale`, truncated at `limit` standard deviations.
+ * Without `limit`, a uniform distribution in `mean` ± `scale`.
+ */
 export interface Distribution {
   mean: number;
   scale: number;
@@ -16,13 +19,12 @@ interface QuantizedFill {
   elements: number;
 }
 
-/** A serializable description of a tensor's values, from which any thread computes the same values. */
+/** A serializable description of a tensor's values. Every thread computes the same values from it. */
 export type Fill = number | SeededDistribution | QuantizedFill;
 
-/** The initial values of a tensor. */
 export type Initialization = Fill | (() => Float32Array);
 
-/** Fills `target` with the flattened tensor from element `first` on. An element's value does not depend on `first`. */
+/** Fills `target` with a slice of a tensor's initial values, starting at flat index `first`. */
 export function initializeTensor(target: Float32Array, initialization: Initialization, first = 0): Float32Array {
   if (typeof initialization === 'function') target.set(initialization().subarray(first, first + target.length));
   else if (initialization === 0) clear(target);
@@ -36,10 +38,9 @@ export function initializeTensor(target: Float32Array, initialization: Initializ
   return target;
 }
 
-/** 256 KiB of floats, which stay in the cache between sampling and quantization. */
+/** A chunk is 256 KiB of floats, so it stays in the CPU cache between sampling and quantization. */
 const nf4BlocksPerChunk = 1024;
 
-/** Fills `target` with a range of an NF4 tensor. Samples and quantizes only the blocks that the range needs. */
 function fillQuantized({ nf4, elements }: QuantizedFill, target: Float32Array, first: number): void {
   const chunk = new Float32Array(nf4BlocksPerChunk * nf4BlockSize);
   const end = first + target.length;
@@ -55,7 +56,7 @@ function fillQuantized({ nf4, elements }: QuantizedFill, target: Float32Array, f
   }
 }
 
-/** Each block of this many values has its own generator for rejected samples, so blocks can be filled separately. */
+/** Normal samples are drawn in blocks of this size. Blocks are seeded separately, so any block can be filled alone. */
 const normalBlock = 2 ** 14;
 
 function fillNormal(
@@ -89,7 +90,7 @@ const stripArea = 9.91256303526217e-3;
 
 const density = (x: number) => Math.exp(-0.5 * x * x);
 
-/** Widths of the strips of equal area that cover the density, from the bottom up, and then 0. */
+/** The ziggurat covers the density with strips of equal area. These are their widths, bottom first, followed by 0. */
 const widths = new Float64Array(strips + 1);
 widths.set([stripArea / density(tailStart), tailStart]);
 for (let strip = 2; strip < strips; strip++) {
@@ -99,9 +100,9 @@ for (let strip = 2; strip < strips; strip++) {
 const heights = widths.map(density);
 
 /**
- * Turns uniform samples in [0, 1) into normal ones, in place. Unless truncated, 97 % of them need only a table lookup.
- * @param limit truncates the distribution, in standard deviations
- * @param random replaces rejected samples
+ * Converts uniform samples in [0, 1) to normal samples in place. Without truncation, 97 % need only a table lookup.
+ * @param limit where to truncate the distribution, in standard deviations
+ * @param random draws replacements for rejected samples
  */
 function toNormal(samples: Float32Array, mean: number, stddev: number, limit: number, random: () => number): void {
   for (let at = 0; at < samples.length; ) {

@@ -1,6 +1,5 @@
 import type { EngineSettings } from './engine.ts';
 
-/** The published figures of a kind of GPU. */
 export interface GpuModel {
   /** The name that `hayate plan --gpu` takes. */
   name: string;
@@ -9,9 +8,9 @@ export interface GpuModel {
   /** The memory size that CUDA reports, rounded down. */
   memoryBytes: number;
   memoryBytesPerSecond: number;
-  /** The bandwidth to the node's other GPUs in each direction: NVLink if it connects all of them, otherwise PCIe. */
+  /** The one-way bandwidth between GPUs. This is NVLink's if NVLink connects all GPUs of a node, otherwise PCIe's. */
   linkBytesPerSecond: number;
-  /** The peak without sparsity, with float32 accumulation. */
+  /** The peak throughput, without sparsity and with float32 accumulation. */
   flopsPerSecond: Readonly<Record<EngineSettings['precision'], number>>;
 }
 
@@ -19,7 +18,7 @@ type Row = [deviceName: RegExp, capability: number, multiprocessors: number, GiB
 type Bandwidths = [memoryGBps: number, linkGBps: number];
 type Teraflops = [float32: number, tf32: number, bfloat16: number];
 
-/** From NVIDIA's data sheets and white papers. The first match wins, so variants precede the plain (SXM) model. */
+/** From NVIDIA's data sheets. The first matching row is used, so variants such as PCIe come before the SXM model. */
 const rows: Readonly<Record<string, Row>> = {
   l4: [/\bL4\b/, 8.9, 58, 22, 300, 32, 30.3, 60, 121],
   l40s: [/\bL40S\b/, 8.9, 142, 44, 864, 32, 91.6, 183, 362],
@@ -51,10 +50,9 @@ export const gpuModels: readonly GpuModel[] = Object.entries(rows).map(
   }),
 );
 
-/** Stands in for a GPU whose model is unknown. */
 export const defaultGpu = gpuModels.find(({ name }) => name === 'h100')!;
 
-/** Looks up a device name such as 'NVIDIA H200'. A MIG instance matches nothing, as it has only part of a GPU. */
+/** Looks up a device name such as 'NVIDIA H200'. Returns undefined for a MIG instance, which is only part of a GPU. */
 export function gpuModelOf(deviceName: string): GpuModel | undefined {
   return deviceName.includes('MIG') ? undefined : gpuModels.find(({ name }) => rows[name]![0].test(deviceName));
 }

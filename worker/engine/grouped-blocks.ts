@@ -2,51 +2,49 @@ import type { KernelCall } from './kernel-call.ts';
 import { elementsOf } from './tensor.ts';
 
 /*
- * How XLA's grouped matmul cuts its rows into blocks of a static size. Each block has the rows of only one group.
- * Larger blocks need fewer copies of weights, but waste more rows on padding.
+ * On XLA, a grouped matmul splits its input rows into blocks of a static size. All rows of a block belong to one group,
+ * such as one expert. Larger blocks need fewer copies of the weights, but waste more rows on padding.
  */
 
 const aligned = (size: number, rows: number) => Math.min(rows, 16 * Math.ceil(size / 16));
 
-/** The blocks on a GPU. Each group has one block that reads its matrix in place. Extra blocks need a copy of it. */
+/** The blocks on a GPU. A group's first block reads the group's weights in place. Extra blocks copy the weights. */
 export interface GpuBlocking {
   blockRows: number;
-  /** The number of extra blocks that suffices for any routing, so that no row is dropped. */
+  /** The worst-case number of extra blocks. It suffices for any routing, so no row is ever dropped. */
   maxExtraBlocks: number;
 }
 
-/** The smallest block. With fewer rows, copying a block's matrix would take longer than multiplying by it. */
+/** With fewer rows per block, copying the weights for a block would take longer than the block's matmul. */
 const minGpuBlockRows = 256;
 
-/** Sizes blocks at half the mean group. A GPU multiplies even unused blocks, so it computes 1.5 times the rows. */
+/** Makes a block half the mean group size. A GPU also multiplies unused blocks, so it processes 1.5 times `rows`. */
 export function gpuBlocking(rows: number, numGroups: number): GpuBlocking {
   const blockRows = aligned(Math.max(rows / numGroups / 2, minGpuBlockRows), rows);
-  // The most extra blocks are needed if all rows go to one group, which leaves the other groups' first blocks empty.
+  // In the worst case, all rows go to one group, and the first blocks of all other groups stay empty.
   return { blockRows, maxExtraBlocks: Math.max(1, Math.floor((rows - 1) / blockRows)) };
 }
 
-/** The size of a large block relative to the mean group. With balanced routing, each group then fits one block. */
+/** The size of a large block, relative to the mean group size. With balanced routing, each group fits in one block. */
 const cpuCapacityFactor = 1.0625;
 
-/** A CPU cuts each group into as many large blocks as it fills, and uses small blocks for the remaining rows. */
+/** The two block sizes on a CPU. A group fills large blocks first, and its remaining rows go in small blocks. */
 export function cpuBlockRows(rows: number, numGroups: number): { large: number; small: number } {
   const large = aligned((cpuCapacityFactor * rows) / numGroups, rows);
   return { large, small: aligned(large / 4, rows) };
 }
 
-/** A GroupedLinear or its GroupedLinearGrad. */
+/** The dimensions of a GroupedLinear or GroupedLinearGrad kernel. */
 export interface GroupedMatMul {
   /** The number of tokens times k, where k is the number of groups per token. */
   rows: number;
   numGroups: number;
   /** The height and width of a group's matrix. */
   features: readonly [number, number];
-  /** The size of a row of `x`. */
   inputFeatures: number;
   isGradient: boolean;
 }
 
-/** Describes a grouped matmul or its gradient. Returns undefined for other kernels. */
 export function groupedMatMulOf(
   { kernel, inputs, outputs }: KernelCall,
   shapeOf: (id: number) => readonly number[],
@@ -59,13 +57,13 @@ export function groupedMatMulOf(
   return { rows, numGroups: numGroups!, features: [height!, width!], inputFeatures, isGradient };
 }
 
-/** What the lowering of a grouped matmul computes and stores. */
+/** The compute and memory costs of a grouped matmul on XLA. */
 export interface BlockedWork {
   /** Multiply-accumulates, including padding. On a CPU, this assumes a balanced routing. */
   macs: number;
-  /** The elements of all copies of rows and matrices. A CPU holds copies for only one block of each size. */
+  /** The total elements in temporary copies of rows and weights. A CPU copies only one large and one small block. */
   temporaries: number;
-  /** The part of `temporaries` that copies each operand. GPU matmuls with the same operand and groups share it. */
+  /** The part of `temporaries` that is a copy of each operand. On a GPU, matmuls share the copy of a common operand. */
   sharedCopies: { weights: number; x: number };
 }
 
@@ -82,7 +80,7 @@ export function blockedWork(
   }
   const { blockRows, maxExtraBlocks } = gpuBlocking(rows, numGroups);
   const allRows = (numGroups + maxExtraBlocks) * blockRows;
-  // The gradient adds up its blocks with another matmul.
+  // The gradient kernel uses one more matmul to sum the results of each group's blocks.
   const summedRows = isGradient ? numGroups * maxExtraBlocks : 0;
   const extraMatrices = maxExtraBlocks * matrix;
   return {

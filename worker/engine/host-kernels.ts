@@ -1,9 +1,9 @@
 import { hostKernelsWasm } from './generated/host-kernels.ts';
 
 /*
- * Arithmetic on weights in host memory, in WebAssembly with SIMD, so that an export needs no XLA. The values pass
- * through the module's memory in tiles that stay in the cache. Each result depends only on its own inputs and position,
- * and so not on how a tensor is divided among calls and threads.
+ * Arithmetic on weights in host memory. It uses WebAssembly with SIMD, so that exporting a model does not need XLA.
+ * Values are copied through the WebAssembly memory in tiles that fit in the CPU cache. The results do not depend on how
+ * a tensor is divided among calls and threads.
  */
 
 type Round = (values: number, halves: number, count: number, random: number) => void;
@@ -76,7 +76,7 @@ export function widenBfloat16(
   return target.subarray(0, halves.length);
 }
 
-/** The exponent bits of a bfloat16, or of a float32's upper half. They are all set in an infinity or a NaN. */
+/** Masks the exponent of a bfloat16 or of a float32's upper 16 bits. Infinity and NaN have all exponent bits set. */
 const exponentBits = 0x7f80;
 const scannedHalves = 8192;
 
@@ -98,9 +98,10 @@ export function areFinite(values: Float32Array | Uint16Array): boolean {
 export type HalfType = 'bfloat16' | 'float16';
 
 /**
- * Rounds to the nearest value, ties to even, like PyTorch. Returns the bits in `halves`, which may overlay `values`.
- * @param seed selects stochastic rounding (Gupta et al., 2015), in which the nearer neighbor is the more likely result.
- * The random number for `values[i]` is a hash of its bits and of `seed + i`.
+ * Rounds float32 values to `dtype`, to nearest with ties to even, like PyTorch. The resulting bits are written to
+ * `halves`, which may share memory with `values`.
+ * @param seed enables stochastic rounding (Gupta et al., 2015), which picks the nearer neighbor more often. The random
+ * number for `values[i]` is a hash of its bits and of `seed + i`.
  */
 export function roundToHalves(
   values: Float32Array,
@@ -121,7 +122,7 @@ export function roundToHalves(
   return halves;
 }
 
-/** `scale · left · right`, for `[rows, rank]` and `[rank, columns]`. */
+/** The matrix `scale · left · right`, where `left` is `[rows, rank]` and `right` is `[rank, columns]`. */
 export interface LowRankUpdate {
   left: Float32Array;
   right: Float32Array;

@@ -1,6 +1,6 @@
 /** A kernel invocation. Tensors are referenced by their graph value ids. */
 export interface KernelCall {
-  /** Name of a TensorFlow.js kernel or of one in tfjs/kernels. */
+  /** The name of a built-in TensorFlow.js kernel, or of a custom kernel in tfjs/kernels. */
   kernel: string;
   /** Keyed by TensorFlow.js input name, in argument order. */
   inputs: Readonly<Record<string, number | readonly number[]>>;

@@ -2,19 +2,19 @@ import { kernelsWith, pageBytes } from './host-kernels.ts';
 import { elementsOf } from './tensor.ts';
 
 /*
- * 4-bit NormalFloat (Dettmers et al., 2023, "QLoRA"), with the values of bitsandbytes without double quantization.
- * A matrix is quantized in PyTorch's order, `[outputs, inputs]`, in blocks that each have their own scale. A stack
- * of experts, `[experts, outputs, inputs]`, has that order already.
+ * 4-bit NormalFloat (Dettmers et al., 2023, "QLoRA"). The results match bitsandbytes without double quantization. A
+ * matrix is quantized in PyTorch's order, `[outputs, inputs]`, in blocks that each have their own scale. Stacked expert
+ * matrices, `[experts, outputs, inputs]`, are already in that order.
  *
- * The result is a vector of 32-bit words, so that it passes through checkpoints and transfers like any float32 tensor:
- * first the absolute maximum of each block, then the codes, eight to a word from its lowest bits. A word of codes may
- * read as NaN, so it must be copied as bytes and never as a number.
+ * The result is a vector of 32-bit words, so checkpoints and transfers treat it like any float32 tensor. It holds the
+ * absolute maximum of each block, followed by the 4-bit codes. Each word packs eight codes, lowest bits first. A word
+ * of codes may look like NaN, so it must be copied as bytes and never as a number.
  */
 
 export const nf4BlockSize = 64;
 export const nf4WordsPerBlock = nf4BlockSize / 8;
 
-/** The quantiles of the normal distribution, scaled to [−1, 1]. From appendix E of the paper. */
+/** The quantiles of the normal distribution, scaled to [−1, 1]. From appendix E of the QLoRA paper. */
 export const nf4Levels = Float32Array.from([
   -1, -0.6961928009986877, -0.5250730514526367, -0.39491748809814453, -0.28444138169288635, -0.18477343022823334,
   -0.09105003625154495, 0, 0.07958029955625534, 0.16093020141124725, 0.24611230194568634, 0.33791524171829224,
@@ -30,9 +30,9 @@ export const nf4Blocks = (shape: readonly number[]) => Math.ceil(elementsOf(shap
 export const nf4Shape = (shape: readonly number[]) => [nf4Blocks(shape) * (1 + nf4WordsPerBlock)];
 
 /**
- * Locates the quantized form of a matrix's elements from `first` up to `end`: one range of words for the maxima, and
- * one for the codes. `from` is a range's offset if only these elements are quantized, and `to` is its offset in the
- * whole quantized matrix. `first` must be the start of a block.
+ * Returns where the elements from `first` up to `end` belong in a quantized matrix. The result has two ranges of words:
+ * the block maxima and the codes. `from` is a range's offset when these elements are quantized alone. `to` is the
+ * range's offset in the whole quantized matrix. `first` must be the start of a block.
  */
 export function nf4Runs(elements: number, first: number, end: number): { from: number; to: number; length: number }[] {
   const block = first / nf4BlockSize;
@@ -46,7 +46,7 @@ export function nf4Runs(elements: number, first: number, end: number): { from: n
 /** This many blocks fit into one page of WebAssembly memory. */
 const blocksPerCall = 128;
 
-/** The kernel, and views of its memory. `table` is copied to `tableAt`. */
+/** Returns the WebAssembly kernels and views of their memory. Copies `table` to the byte offset `tableAt`. */
 function kernelWith(table: Float32Array) {
   const kernel = kernelsWith(pageBytes);
   const { buffer } = kernel.memory;
@@ -58,7 +58,7 @@ function kernelWith(table: Float32Array) {
   return { ...kernel, floats, maxima, codes, tableAt };
 }
 
-/** @param values `[outputs, inputs]` */
+/** @param values a matrix in the order `[outputs, inputs]` */
 export function quantizeNf4(values: Float32Array): Float32Array {
   const { quantize, floats, maxima, codes, tableAt } = kernelWith(midpoints);
   const blocks = nf4Blocks([values.length]);

@@ -7,7 +7,7 @@ import { NodeDevice } from './tfjs/node.ts';
 import { loadWasmModule, WasmDevice } from './tfjs/wasm.ts';
 import { openXlaEngine } from './xla/open.ts';
 
-/** Opens an engine for the calling thread. Throws EngineError `engineMissing` if it is not installed. */
+/** Opens an engine for the calling thread. Throws EngineError `engineMissing` if the engine is not installed. */
 export function openEngine(name: Exclude<EngineName, 'xla'>, settings?: EngineSettings): Promise<EagerEngine>;
 export function openEngine(name: EngineName, settings?: EngineSettings): Promise<Engine>;
 export async function openEngine(name: EngineName, settings: EngineSettings = hostFloat32): Promise<Engine> {

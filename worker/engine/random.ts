@@ -43,8 +43,8 @@ export interface Uniform {
 }
 
 /**
- * Fills `target` with min + width × u. The 24-bit fraction u hashes the index and key with two rounds of the
- * MurmurHash3 finalizer (Appleby, 2011).
+ * Fills `target` with min + width × u, where u is a 24-bit fraction. u is a hash of the element's index and the key,
+ * computed with two rounds of the MurmurHash3 finalizer (Appleby, 2011).
  * @param start the index of the first value
  */
 export function fillUniform({ key: [first, second], min, width }: Uniform, target: Float32Array, start = 0): void {

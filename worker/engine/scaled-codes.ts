@@ -1,11 +1,11 @@
 import { areFinite, kernelsWith } from './host-kernels.ts';
 
 /*
- * FP8 and MXFP4 store a matrix as small floats, its codes, and one scale for each block of them. The element types are
- * those of the OCP Microscaling Formats Specification 1.0.
+ * FP8 and MXFP4 store each element of a matrix as a small float, called a code. Each block of codes shares one scale.
+ * The element types are defined in the OCP Microscaling Formats Specification 1.0.
  */
 
-/** `e2m1` has two codes in a byte, of which the low four bits come first. */
+/** `e2m1` packs two codes into a byte. The first code is in the low four bits. */
 export type CodeType = 'e4m3' | 'e2m1';
 
 export const codesPerByte = { e4m3: 1, e2m1: 2 } as const;
@@ -28,12 +28,12 @@ const tables = {
   e8m0: ofEachByte((byte) => [byte === 255 ? Number.NaN : 2 ** (byte - 127)]),
 };
 
-/** Converts scales that are stored as powers of two. */
+/** Decodes E8M0 scales, which are powers of two, into `scales`. */
 export function fromE8m0(bytes: Uint8Array, scales: Float32Array): void {
   for (let at = 0; at < bytes.length; at++) scales[at] = tables.e8m0[bytes[at]!]!;
 }
 
-/** Some rows of a matrix, or of a stack of matrices. */
+/** Quantized rows of a matrix, or of a stack of matrices. */
 export interface ScaledCodes {
   type: CodeType;
   codes: Uint8Array;
@@ -41,18 +41,18 @@ export interface ScaledCodes {
   /** The number of columns that share one scale. The last block of a row may have fewer. */
   blockColumns: number;
   scales: Float32Array;
-  /** For each row, the index in `scales` of its first block. */
+  /** For each row, the index in `scales` of the row's first scale. */
   firstScales: Int32Array;
 }
 
-/** 64 KiB of float32, which stay in the cache until they are copied. */
+/** Rows are decoded in tiles of about 64 KiB, so that a tile stays in the CPU cache until it is copied out. */
 const tileElements = 2 ** 14;
 /** Spare bytes after each array, because the kernels read and write whole SIMD vectors. */
 const slackBytes = 16;
 
 /**
- * Writes each code times its scale to `values`, rounded once to float32.
- * @returns whether no value is NaN or infinite
+ * Multiplies each code by its scale, and writes the product to `values`, rounded once to float32.
+ * @returns whether all values are finite
  */
 export function dequantizeCodes(source: ScaledCodes, values: Float32Array): boolean {
   const { type, codes, columns, blockColumns, scales, firstScales } = source;

@@ -1,10 +1,9 @@
-/** Element type of a tensor. A bool takes one byte, the others four. */
 export type DType = 'float32' | 'int32' | 'bool';
 
 /** Elements of a tensor on the host, row-major, in the array type of its {@link DType}. */
 export type HostData = Float32Array | Int32Array | Uint8Array;
 
-/** Values in float32, or the bits of values in bfloat16. */
+/** A Float32Array holds float32 values. A Uint16Array holds the bits of bfloat16 values. */
 export type Floats = Float32Array | Uint16Array;
 
 export function floatsLike<T extends Floats>(values: T, length: number): T {
@@ -22,14 +21,12 @@ export function elementsOf(shape: readonly number[]): number {
   return shape.reduce((product, size) => product * size, 1);
 }
 
-/** The size of a tensor. `dtype` is a string so that TensorFlow.js dtypes are accepted too. */
 export function bytesOf({ shape, dtype }: { shape: readonly number[]; dtype: string }): number {
   return elementsOf(shape) * (dtype === 'bool' ? 1 : 4);
 }
 
 export const hostArrays = { float32: Float32Array, int32: Int32Array, bool: Uint8Array };
 
-/** Converts `data` to the typed array for `dtype`, copying only if necessary. */
 export function ofType(data: HostData, dtype: DType): HostData {
   return data instanceof hostArrays[dtype] ? data : new hostArrays[dtype](data);
 }
@@ -62,5 +59,5 @@ export function allFinite(values: ArrayLike<number>): boolean {
   return true;
 }
 
-/** Arrays that are never modified. Tracing can compare them by identity instead of element by element. */
+/** Arrays that are never modified. Tracing compares these arrays by identity instead of element by element. */
 export const immutableData = new WeakSet<HostData>();

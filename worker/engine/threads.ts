@@ -1,9 +1,8 @@
 import { configVariable } from '@hayate/crds/worker-config.ts';
 
 /**
- * Number of threads that one op may use: the cores divided by the ranks that share them, at least 1. With a hosts file
- * (HAYATE_HOSTS_FILE) all ranks of the job share this machine. Without one, only the ranks of the same worker share its
- * cores. XLA's own variable PJRT_NPROC overrides the number.
+ * Number of threads that one op may use: `cores` divided by {@link localRankCount}, and at least 1. XLA's own variable
+ * PJRT_NPROC overrides the number.
  */
 export function intraOpThreads(env: NodeJS.ProcessEnv, cores: number): number {
   const requested = Number(env['PJRT_NPROC']);
@@ -11,7 +10,10 @@ export function intraOpThreads(env: NodeJS.ProcessEnv, cores: number): number {
   return Math.max(1, Math.floor(cores / localRankCount(env)));
 }
 
-/** Number of ranks that share the cores. An invalid configuration is tolerated here and reported elsewhere. */
+/**
+ * Number of ranks that share the cores: the ranks of this worker or, if HAYATE_HOSTS_FILE is set, all ranks of the job.
+ * An invalid configuration is tolerated here and reported elsewhere.
+ */
 export function localRankCount(env: NodeJS.ProcessEnv): number {
   const isShared = env['HAYATE_HOSTS_FILE'] !== undefined;
   try {

@@ -1,12 +1,12 @@
 import { kernelsWith } from './host-kernels.ts';
 import { type Floats, floatsLike } from './tensor.ts';
 
-/** Rows and columns of a tile. The kernel's memory holds two tiles of float32. */
+/** The matrix is transposed in square tiles with this many rows and columns. */
 const side = 512;
-/** The stride of a tile's rows. With a power of two, all elements of a column would compete for one CPU cache set. */
+/** The row stride of a tile. It is padded, because a power of two would map a whole column to one CPU cache set. */
 const pitch = side + 32;
 
-/** Transposes a matrix with `rows` rows. With a `window`, it reverses all axes of `[rows, inputs, window]`. */
+/** Transposes a matrix with `rows` rows. If `window` is given, turns `[rows, n, window]` into `[window, n, rows]`. */
 export function transposeMatrix<T extends Floats>(
   values: T,
   rows: number,

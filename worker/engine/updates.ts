@@ -5,7 +5,7 @@ export type ReducedGradient = Float32Array | Handle;
 
 /** Clipping and regularization, applied in this order before the {@link OptimizerStep}'s update rule. */
 export interface GradientTransforms {
-  /** Scales the gradient down if the norm computed by `gradientNorm` exceeds this value. */
+  /** The maximum gradient norm. The norm is computed beforehand by steps of kind `gradientNorm`. */
   clipNorm?: number;
   /** Clips each gradient element to [−clipValue, clipValue]. */
   clipValue?: number;
@@ -18,7 +18,8 @@ export interface GradientTransforms {
 /**
  * One optimizer operation on one variable. The formulas are in tfjs/optimizer.ts.
  *
- * `gradientNorm` only accumulates the norm of the gradients for later updates. `starts` resets it first.
+ * A `gradientNorm` step updates no variable. It adds the gradient to the running norm that `clipNorm` uses. If `starts`
+ * is true, the running norm is reset first.
  */
 export type OptimizerStep = GradientTransforms &
   (
@@ -55,12 +56,11 @@ export function slotNamesOf(settings: { kind: string; momentum?: number; centere
   }
 }
 
-/** In-place variable updates. */
 export interface Updates {
   /**
-   * Applies an optimizer step with the mean gradient `reduced` × `scale`. `slots` follows {@link slotNamesOf}. A
-   * gradient shorter than the variable updates the slice that starts at `first`.
-   * Returns false for a non-finite gradient.
+   * Updates `variable` in place with the mean gradient `reduced` × `scale`. `slots` holds the optimizer state in the
+   * order of {@link slotNamesOf}. If the gradient is shorter than the variable, only the slice starting at `first` is
+   * updated. Returns false if the gradient is not finite.
    */
   update(
     variable: Handle,

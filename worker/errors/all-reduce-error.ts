@@ -39,7 +39,7 @@ export class AllReduceError extends Error {
   }
 }
 
-/** The all-reduce timed out waiting for `rank` in the zero-based training `step`. */
+/** Creates the error for an all-reduce that timed out waiting for `rank`. `step` is zero-based. */
 export function timeoutError(
   { rank, bucket, layer, step }: { rank: number; bucket: number; layer: number; step: number },
   timeoutMs: number,
@@ -51,8 +51,8 @@ export function timeoutError(
 }
 
 /**
- * A reduced gradient in the zero-based `step` is NaN or infinite. `ranks` lists the ranks with non-finite inputs, and
- * is empty if finite inputs overflowed.
+ * Creates the error for a reduced gradient that is NaN or infinite. `step` is zero-based. `ranks` lists the ranks whose
+ * local gradients were not finite. It is empty if only the sum overflowed.
  */
 export function nonFiniteError(
   ranks: readonly number[],

@@ -1,6 +1,6 @@
 import { ProgramError } from './program-error.ts';
 
-/** A data source is slow or unreachable. The job restarts even if this error recurs, unlike other `data` errors. */
+/** A data source is slow or unreachable. Unlike other data errors, this error restarts the job even if it recurs. */
 export class DataUnavailableError extends ProgramError {
   readonly blamedRank: number | undefined;
   /** Set if a remote service does not answer. The job then retries for as long as the outage lasts. */
@@ -17,7 +17,7 @@ export class DataUnavailableError extends ProgramError {
 
 const transientCodes = new Set(['EIO', 'ESTALE', 'ETIMEDOUT', 'ENOTCONN', 'EHOSTDOWN', 'EMFILE', 'ENFILE']);
 
-/** Returns undefined unless `cause` is a fault of the volume or host, such as a lost NFS or FUSE mount. */
+/** Wraps `cause` if it is a transient I/O error, such as a lost NFS or FUSE mount. Otherwise returns undefined. */
 export function asUnavailable(file: string, cause: unknown): DataUnavailableError | undefined {
   const { code = '', message } = (cause ?? {}) as NodeJS.ErrnoException;
   return transientCodes.has(code) ? new DataUnavailableError(`cannot read ${file}: ${message}`, { cause }) : undefined;

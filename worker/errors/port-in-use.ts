@@ -4,7 +4,6 @@ export class PortInUseError extends Error {
   readonly retryable = false;
 }
 
-/** @param advice how to resolve the conflict */
 export function portInUse(host: string, port: number, advice: string, cause: unknown): PortInUseError {
   const taken = /EADDRINUSE|in use/.test(String(cause));
   const why = taken ? 'is in use by another program' : `cannot be opened (${String(cause)})`;

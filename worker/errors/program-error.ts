@@ -7,7 +7,7 @@ export type ProgramErrorCode =
   | 'moduleFailed'
   | 'notAProgram'
   | 'threw'
-  /** `data` or `validation.data` threw. These do IO, so the error may be transient. */
+  /** The program's `data` or `validation.data` function threw. Both do I/O, so the error may be transient. */
   | 'dataThrew'
   | 'badOptimizer'
   | 'badBatch'
@@ -38,7 +38,7 @@ export class ConfigurationError extends Error {
   }
 }
 
-/** Runs user code and wraps anything it throws in a {@link ProgramError} that names `part`. */
+/** Runs `body`, which calls the user's function named `part`. Wraps any error in a {@link ProgramError}. */
 export function callProgram<T>(part: string, body: () => T): T {
   try {
     return body();
@@ -47,7 +47,6 @@ export function callProgram<T>(part: string, body: () => T): T {
   }
 }
 
-/** Wraps an error thrown by the program's `part` in a {@link ProgramError}. */
 export function asProgramError(part: string, error: unknown): ProgramError {
   if (error instanceof ProgramError) return error;
   const code = part === 'data' || part === 'validation.data' ? 'dataThrew' : 'threw';
@@ -56,7 +55,7 @@ export function asProgramError(part: string, error: unknown): ProgramError {
   });
 }
 
-/** A hint for ENOENT on a relative path. Empty for other errors. */
+/** Returns a hint if `error` is an ENOENT for a relative path, and '' otherwise. */
 export function adviceOnPath(error: unknown): string {
   if (!isNativeError(error)) return '';
   const { code, path }: NodeJS.ErrnoException = error;
@@ -70,7 +69,7 @@ const maxCharacters = { error: 4000, value: 200 };
 /** Formats any value that a program threw or returned, including null and objects without `toString`. */
 export function textOf(value: unknown): string {
   try {
-    // An error from another thread is not a native error here.
+    // Check `instanceof` too, because `isNativeError` is false for an error that came from another thread.
     const isError = isNativeError(value) || value instanceof Error;
     if (isError) return `${value.name}: ${value.message}`.slice(0, maxCharacters.error);
     const text = inspect(value, { depth: 1, compact: true, breakLength: Number.POSITIVE_INFINITY });

@@ -2,7 +2,7 @@ import type { Graph, Node, Value, Variable } from './graph.ts';
 
 /**
  * Adds gradient accumulation to a training step. Each trainable variable gets an accumulator variable. The step adds
- * its gradient to the accumulator, and the total becomes the variable's local gradient.
+ * the variable's gradient to the accumulator, and then uses the sum as this rank's gradient.
  */
 export function withGradientAccumulation(graph: Graph): Graph {
   const values: Value[] = [...graph.values];

@@ -7,7 +7,7 @@ const shapeOf = (graph: Graph, id: ValueId | undefined) => graph.values[id ?? -1
 const reductions = new Set(['Sum', 'Mean', 'Max', 'Min', 'SoftmaxCrossEntropy']);
 const linearKernels = new Set('Add AddN Cast Concat Mean Neg Pack Reshape Sub Sum'.split(' '));
 
-/** Whether a scalar that aggregates the batch is used nonlinearly, as in sum / count, RMSE or the Dice loss. */
+/** Whether the graph reduces the batch to a scalar and then uses it nonlinearly, as RMSE or the Dice loss does. */
 export function hasNonlinearAggregate(graph: Graph): boolean {
   const nodes = forwardNodes(graph);
   const fromBatch = dependentsOf(nodes, [...batchFeeds(graph), ...graph.randomInputs]);
@@ -34,7 +34,7 @@ export function comparesSamples(graph: Graph, batchSize: number): boolean {
     const operands = [inputs['a'], inputs['b']] as ValueId[];
     if (!operands.every((id) => fromBatch.has(id))) return false;
     const shape = shapeOf(graph, outputs[0]);
-    // Attention has at least one matrix per sample, so a matmul with fewer matrices must mix samples.
+    // Attention has at least one matrix per sample. If a batched matmul has fewer matrices, it mixes samples.
     if (kernel.endsWith('MatMul')) return shape.length === 2 || elementsOf(shape.slice(0, -2)) < batchSize;
     const isBroadcast = (axis: number) =>
       operands.some((id) => (shapeOf(graph, id).at(axis - shape.length) ?? 1) === 1);
@@ -43,7 +43,7 @@ export function comparesSamples(graph: Graph, batchSize: number): boolean {
   });
 }
 
-/** Why masked padding would change the result of a training graph, or undefined if no reason is known. */
+/** Explains why padding a batch with masked samples would change the result. Undefined if no reason is known. */
 export function paddingObstacle(graph: Graph, batchSize: number): string | undefined {
   if (graph.variables.some(({ kind }) => kind === 'averaged'))
     return 'the model keeps batch statistics, as batch normalization does';

@@ -39,15 +39,14 @@ import { buildModel, type CaptureRequest, checkQuantization, exampleFor, outputs
 import { prune } from './prune.ts';
 import { Recording } from './recording.ts';
 
-/** A program's training step as a graph. */
 export interface CapturedTraining {
   graph: Graph;
-  /** Initial values by variable index. They depend only on the seed. Deferred weights have placeholders. */
+  /** Initial values by variable index, determined by the seed. Large weights initialized later have placeholders. */
   initial: Float32Array[];
-  /** Topology and frozen weights, for checkpoints and exports. */
+  /** The model's topology and frozen weights, for checkpoints and exports. */
   described: DescribedModel;
   objective: Objective;
-  /** Computes each loss term's count, such as its tokens, from a batch. Undefined without `lossScale` feeds. */
+  /** Computes a batch's count for each loss term, such as its number of tokens. Unset if no term needs `lossScale`. */
   countGraph: Graph | undefined;
   /** Whether the loss is one mean, without further terms or regularizers. */
   isSingleMean: boolean;
@@ -63,7 +62,7 @@ export async function captureTraining<P>(request: CaptureRequest<P>): Promise<Ca
   try {
     return await captureStep(request, false);
   } catch (error) {
-    // Trace again with stack traces, which are slow, so that this error can point to the program's line.
+    // Trace again and record stack traces, so that the error points to a line of the program. Recording them is slow.
     if (error instanceof GraphError && error.code === 'noGradient') await captureStep(request, true);
     throw error;
   }
@@ -93,7 +92,7 @@ async function captureStep<P>(request: CaptureRequest<P>, keepsStacks: boolean):
     const loss = recording.valueOf(run.result.loss);
     const trainable = recording.weights.filter((weight) => weight.trainable);
     const sources = trainable.map(({ value }) => value);
-    // A custom gradient may use ops that not every engine has a kernel for.
+    // Decompose 3D and indexing ops here too. A custom gradient may use them, but some engines have no such kernels.
     const gradients = backend.record(recording, () => {
       if (onlyEvaluates) return zeroGradients(recording, sources);
       using _kernels = decompose({ ...ops3d, ...indexing });
@@ -120,15 +119,14 @@ async function captureStep<P>(request: CaptureRequest<P>, keepsStacks: boolean):
   return captured;
 }
 
-/** @param obstacle why the result would depend on the padding, or on how the samples are split */
+/** @param obstacle the reason why padding the batch, or splitting it differently, would change the result */
 function unevenBatchError(obstacle: string): ConfigurationError {
   const problem = `the ranks do not divide training.globalBatchSize, and masking the spare places would change the result, because ${obstacle}`;
   return new ConfigurationError([`${problem}; make it a multiple of the number of ranks`], 'unevenBatch');
 }
 
-/** A graph that evaluates a model on one validation batch. */
 export interface EvaluationGraph {
-  /** Its only output holds the statistics of all metrics, concatenated. */
+  /** The graph evaluates one validation batch. Its only output is the concatenated statistics of all metrics. */
   graph: Graph;
   /** The layout of each metric's statistics. The first metric is the loss. */
   metrics: readonly MetricLayout[];
@@ -174,7 +172,7 @@ export async function captureEvaluation<P>(
   });
 }
 
-/** Traces one pass of decoding with a cache. Returns undefined if the model has a layer that cannot use one. */
+/** Traces one decoding pass with a KV cache. Returns undefined if a layer of the model does not support the cache. */
 export async function captureDecoding<P>(
   request: CaptureRequest<P> & Pick<Graph, 'variables'>,
   shape: DecodingShape,
@@ -195,7 +193,7 @@ export async function captureDecoding<P>(
   });
 }
 
-/** The variables of the training step that a forward pass has read. */
+/** Selects the variables in `trained` that the recorded forward pass uses. */
 function usedVariables(recording: Recording, trained: readonly Variable[]): Variable[] {
   const weights = new Map(recording.weights.toReversed().map((weight) => [weight.name, weight]));
   return trained.flatMap((variable) => {
@@ -208,7 +206,7 @@ interface Session {
   model: LayersModel;
   recording: Recording;
   backend: CaptureBackend;
-  /** The weights by checkpoint name. A name has two weights if a reference model shares it. */
+  /** The weights by checkpoint name. If a reference model has a weight of the same name, both weights are listed. */
   weights: ReadonlyMap<string | undefined, readonly Weight[]>;
   seed: number;
   describe: ReturnType<typeof describeModel>;
@@ -265,7 +263,7 @@ function inputFeeds<P>({ model, recording }: Session, { batchSize, example }: Ca
   return { list, tensors };
 }
 
-/** Adds one feed per target of the objective, in order. */
+/** Adds a graph input (feed) for each target of the loss, in order. */
 function feedTargets({ recording }: Session, { targets }: Objective, { list }: Feeds): Tensor[] {
   return targets.map(({ shape, dtype, ...feed }) => {
     const tensor = recording.feed(shape, dtype);
@@ -286,7 +284,7 @@ function forward<T>(session: Session, body: () => T): { result: T; tape: TapeNod
     return recording.pendingSeed;
   };
   using _random = override(Math, { random });
-  // Stack traces must reach through TensorFlow.js to the user's code.
+  // Raise the limit, so that stack traces reach past the frames of TensorFlow.js to the user's code.
   using _traces = override(Error, { stackTraceLimit: 100 });
   using _gradients = fixCustomGrad();
   using _kernels = decompose(decompositions);
@@ -305,7 +303,7 @@ interface TapeEngine {
   state: { activeTape: TapeNode[] };
 }
 
-/** Applies the model. Forward nodes recorded afterwards belong to the loss and the metrics. */
+/** Applies the model, then sets `recording.isLoss`, so that later ops count as part of the loss or the metrics. */
 function predict<P>(session: Session, request: CaptureRequest<P>, { tensors, list }: Feeds, training: boolean) {
   const { model, attention, recording } = session;
   const inputs = tensors.map((tensor, index) => normalizeInput(tensor, list[index]?.preprocessing));
@@ -321,7 +319,7 @@ function predict<P>(session: Session, request: CaptureRequest<P>, { tensors, lis
   return { ...outputs, objective, routings };
 }
 
-/** The weights that have a gradient, or that the forward pass has assigned, such as moving averages. */
+/** Lists the weights that training changes, through a gradient or through an assignment such as a moving average. */
 function variablesOf({ recording, backend, weights }: Session, gradients: ReadonlyMap<ValueId, ValueId>): Variable[] {
   const variables: Variable[] = [];
   for (const { name, value, read, shape, layer, trainable } of recording.weights) {
@@ -344,7 +342,7 @@ function variablesOf({ recording, backend, weights }: Session, gradients: Readon
   return variables;
 }
 
-/** Captures a constraint as a graph that computes the variable's new value from its current one. */
+/** Traces a weight constraint, such as `maxNorm`, as a graph that maps the variable's value to its new value. */
 function constraintGraph(backend: CaptureBackend, variable: Variable, constraint: Weight['constraint'] & {}): Graph {
   const recording = new Recording(backend, new Map());
   const weight = recording.feed(variable.shape, 'float32');
@@ -373,7 +371,7 @@ function finish(recording: Recording, parts: Pick<Graph, 'variables' | 'feeds' |
   return fuse(withEmbeddingSizes(graph));
 }
 
-/** Normalizes a channels-last feed of values from 0 to 255. */
+/** Normalizes a channels-last image with pixel values from 0 to 255. */
 function normalizeInput(pixels: Tensor, preprocessing: Preprocessing | undefined): Tensor {
   if (preprocessing === undefined) return pixels;
   const { scale, offset } = affineOf(preprocessing);
@@ -386,7 +384,7 @@ function constantOf(values: Float32Array): Tensor {
   return new Set(values).size === 1 ? tf.scalar(values[0] as number) : tf.tensor1d(values);
 }
 
-/** Sets `numEmbeddings` on the feeds that index an embedding or another `tf.gather`, directly or after a reshape. */
+/** Sets `numEmbeddings` on each graph input that passes indices to an embedding or `tf.gather`, even via a reshape. */
 function withEmbeddingSizes(graph: Graph): Graph {
   const sizes = new Map<ValueId, number>();
   const limit = (value: ValueId, size: number) => sizes.set(value, Math.min(size, sizes.get(value) ?? size));

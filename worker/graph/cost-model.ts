@@ -4,12 +4,12 @@ import type { KernelCall } from '../engine/kernel-call.ts';
 import { bytesOf, elementsOf } from '../engine/tensor.ts';
 import { type Graph, inputsOf, type Node, type ValueId } from './graph.ts';
 
-/** Multiply-accumulates (MACs) that a CPU or GPU performs, roughly, in the time it takes to move one byte. */
+/** Roughly how many multiply-accumulates (MACs) a CPU or GPU performs in the time that it takes to move one byte. */
 const macsPerByte = 5;
 
 /**
- * Splits the step time among layers with a roofline model: each kernel is bound by either arithmetic or memory traffic,
- * both estimated from tensor shapes.
+ * Splits the step time among layers with a roofline model. Each kernel is limited by either arithmetic or memory
+ * traffic, and both are estimated from tensor shapes.
  */
 export function estimateLayerCosts(graph: Graph, stepSeconds: number): Layer[] {
   const layers = Array.from({ length: graph.layerCount }, () => ({ forward: 0, backward: 0, gradientBytes: 0 }));
@@ -40,7 +40,7 @@ export function nodeCost(graph: Graph, node: Node): number {
   return Math.max(macCount(graph, node) / macsPerByte, bytes);
 }
 
-/** The multiply-accumulates of a convolution, matmul, attention or their gradients, without padding. 0 for others. */
+/** Counts the multiply-accumulates of a convolution, matmul or attention, or of its gradient. 0 for other kernels. */
 export function macCount(graph: { values: readonly { shape: readonly number[] }[] }, node: KernelCall): number {
   const shapeOf = (id: unknown) => graph.values[id as ValueId]?.shape ?? [];
   const { inputs, attrs, kernel } = node;
@@ -52,12 +52,12 @@ export function macCount(graph: { values: readonly { shape: readonly number[] }[
   const grouped = groupedMatMulOf(node, shapeOf);
   if (grouped) return grouped.rows * elementsOf(grouped.features);
   if (kernel.startsWith('Attention')) {
-    // The gradient has two matmuls for each forward one, and recomputes the scores.
+    // The forward pass has 2 matmuls. The backward pass has 4, plus 1 to recompute the attention scores.
     const matmuls = kernel === 'Attention' ? 2 : 5;
     return (matmuls * elementsOf(shapeOf(inputs['q'])) * (shapeOf(inputs['k'])[1] ?? 1)) / (attrs['causal'] ? 2 : 1);
   }
   if (!/Conv2[dD]/.test(kernel)) return 0;
-  // Each output element is a dot product with its channel's filter. Each gradient costs the same.
+  // Each output element is a dot product with its channel's filter. Each gradient costs as much as the forward pass.
   const result = inputs['dy'] === undefined ? output : shapeOf(inputs['dy']);
   const filter = inputs['filter'] === undefined ? output : shapeOf(inputs['filter']);
   const channels = (attrs['dataFormat'] === 'NCHW' ? result[1] : result.at(-1)) ?? 1;

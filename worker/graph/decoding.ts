@@ -5,34 +5,33 @@ import { leafLayers } from './layers.ts';
 import type { Recording } from './recording.ts';
 
 export interface DecodingShape {
-  /** The number of sequences that are decoded together. */
   batchSize: number;
-  /** The number of tokens of each sequence in one pass. */
+  /** The number of tokens per sequence that one forward pass processes. */
   chunkLength: number;
   /** The maximum length of a sequence. The model is built for this length. */
   maxLength: number;
 }
 
-/** A tensor of the decoding cache. The graph takes it as a feed, and returns its update as an output. */
+/** A tensor of the decoding (KV) cache. The graph takes the tensor as an input, and outputs an update for it. */
 export interface CacheEntry {
-  /** How the output updates the entry: it is appended to a `past`, `[batchSize, tokens, …]`, and replaces a `state`. */
+  /** A `past` has the shape `[batchSize, tokens, …]`, and each update is appended. A `state` is overwritten. */
   kind: 'past' | 'state';
   shape: readonly number[];
-  /** An index into the graph's outputs. */
+  /** The index of the graph output that updates this entry. */
   output: number;
 }
 
 /**
- * One pass of greedy decoding. Its feeds are the tokens, their positions, a mask that is 0 for padding, and the cache.
- * Its first output is the most likely next token at each position. That output and the first three feeds have the shape
- * `[batchSize, chunkLength]`.
+ * One forward pass of greedy decoding. The inputs are the tokens, their positions, a mask that is 0 for padding, and
+ * the cache. The first output is the most likely next token at each position. The tokens, the positions, the mask and
+ * the first output have the shape `[batchSize, chunkLength]`.
  */
 export interface DecodingGraph {
   graph: Graph;
   cache: readonly CacheEntry[];
 }
 
-/** Layers that support cached decoding: they treat each token alone, or use the {@link DecodingCache}. */
+/** Layers that support cached decoding: they process each token independently, or use the {@link DecodingCache}. */
 const cachingLayers = new Set([
   ...'InputLayer Dense Activation Add Multiply Dropout Rescaling RmsNormalization Scale SwiGlu RoutedExperts'.split(
     ' ',
@@ -41,7 +40,7 @@ const cachingLayers = new Set([
   ...'PositionEmbedding CausalAttention LatentAttention GatedDeltaRule Mamba2'.split(' '),
 ]);
 
-/** Whether a model gives the same logits for chunks with a cache as for whole sequences. Custom layers may not. */
+/** Whether decoding in chunks with a cache gives the same logits as whole sequences. False for custom layers. */
 export function supportsCache(model: LayersModel): boolean {
   const [input, ...others] = model.inputs;
   if (others.length > 0 || input?.shape.length !== 2 || model.outputs.length > 1) return false;
@@ -65,24 +64,27 @@ export function supportsCache(model: LayersModel): boolean {
   });
 }
 
-/** Makes a model accept chunks. It was built for the full length, because LongRoPE's frequencies depend on that. */
+/**
+ * Makes a model accept `chunkLength` tokens at a time. The model cannot simply be built for that length, because
+ * LongRoPE's frequencies depend on the full sequence length.
+ */
 export function resizeToChunks(model: LayersModel, chunkLength: number): void {
   for (const layer of leafLayers(model).filter((each) => each.getClassName() === 'Reshape'))
     Object.assign(layer, { targetShape: (layer.getConfig()['targetShape'] as number[]).with(0, chunkLength) });
 }
 
-/** Turns the uses of the cache into feeds and outputs of a graph. */
+/** Records how layers use the decoding cache during tracing. Reads become graph inputs, and updates become outputs. */
 export class CacheRecorder implements DecodingCache {
   readonly maxLength: number;
   readonly tokens: Tensor;
   readonly positions: Tensor;
   readonly isToken: Tensor;
   readonly feeds: Feed[] = [];
-  /** The outputs that update the cache, which are all outputs of the graph but the first. */
+  /** The graph outputs that update the cache. They follow the graph's first output, the next tokens. */
   readonly outputs: ValueId[] = [];
   readonly entries: CacheEntry[] = [];
   readonly #recording: Recording;
-  /** The cache feed of each tensor, so that layers that share their keys and values also share one entry. */
+  /** Maps a key or value tensor to its cache input, so that layers with shared keys and values share a cache entry. */
   readonly #pastOf = new Map<string, ValueId>();
 
   constructor(

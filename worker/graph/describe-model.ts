@@ -13,13 +13,12 @@ import { deduplicateLayerNames } from './weight-names.ts';
 
 export interface DescribedModel {
   model: SavedModel;
-  /** Weights that training does not change. */
   frozen: StateTensor[];
 }
 
 /**
- * Reads the model's topology and initial weights, so it must be called before the model runs. The returned function
- * takes the graph's variables, treats all other weights as frozen, and builds the description for checkpoints.
+ * Reads the model's topology and initial weights, so call it before the model runs. Returns a function that builds the
+ * model description for checkpoints. That function treats every weight that is not in `variables` as frozen.
  */
 export function describeModel<P>(
   model: LayersModel,

@@ -3,14 +3,14 @@ import { GraphError } from '../errors/graph-error.ts';
 import type { RandomInput } from './graph.ts';
 
 /**
- * Infers the distribution of `sample` by sampling the standard uniform and normal distributions with the same seed.
- * `sample` must be an affine transform of one of them. Runs on the current backend.
+ * Infers the distribution of `sample`. It draws standard uniform and standard normal values with the same seed, and
+ * `sample` must be an affine transform of either draw. Runs on the current backend.
  */
 export function distributionOf(sample: Float32Array, seed: number): RandomInput['distribution'] {
   const shape = [sample.length];
   const uniform = fit(sample, tf.randomUniform(shape, 0, 1, 'float32', seed));
   const normal = fit(sample, tf.randomNormal(shape, 0, 1, 'float32', seed));
-  // One or two values fit both distributions. Prefer the parameters with fewer digits, as a user would write them.
+  // A sample of one or two values fits both distributions. Choose the fit with fewer digits, as a user would write it.
   const isNormal = normal !== undefined && (uniform === undefined || digits(normal) < digits(uniform));
   if (isNormal) return { kind: 'normal', mean: normal.offset, stddev: normal.factor };
   if (uniform !== undefined) return { kind: 'uniform', min: uniform.offset, max: uniform.offset + uniform.factor };
@@ -39,7 +39,7 @@ function fit(sample: Float32Array, reference: Tensor): { factor: number; offset:
   const exact = spread === 0 ? 0 : (sample[low] as number) - factor * (standard[low] as number);
   const tolerance = 1e-5 * (Math.abs(factor) + Math.abs(exact) + 1e-30);
   const nice = { factor: rounded(factor), offset: rounded(exact) };
-  // Also try the unrounded fit, for a parameter such as √2. Two values always fit exactly, so it needs at least three.
+  // Also try the unrounded fit, for a parameter such as √2. Skip it for one or two values, which always fit exactly.
   const candidates = sample.length > 2 ? [nice, { factor, offset: exact }] : [nice];
   return candidates.find((fitted) =>
     sample.every((x, i) => Math.abs(x - fitted.factor * standard[i]! - fitted.offset) <= tolerance),
@@ -56,7 +56,7 @@ function extremes(values: Float32Array): [number, number] {
   return [low, high];
 }
 
-/** Removes float32 noise from a fitted parameter to recover the literal in the program. */
+/** Rounds away the float32 error in a fitted parameter, to recover the number that the user's program specifies. */
 function rounded(value: number): number {
   return Number(value.toPrecision(6)) === 0 || Math.abs(value) < 1e-7 ? 0 : Number(value.toPrecision(5));
 }

@@ -5,18 +5,21 @@ import type { ModelMetadata } from './saved-model.ts';
 
 /** An example batch, used to infer the dtype and length of y and whether there are sample weights. */
 export interface Example extends Batch {
-  /** True for a `tf.data` element. Its sample count may differ from the batch size and is inferred from x. */
+  /** True if the example is an element of a `tf.data` dataset. It may then have any number of samples. */
   isElement?: boolean;
-  /** Explicit sample count, for an example whose x was dropped by the data thread. */
+  /** The number of samples. Set if the data thread has dropped `x`, which normally determines the number. */
   samples?: number;
   metadata?: ModelMetadata;
 }
 
-/** Moves the preprocessing of a batch's images to `metadata`, since arrays lose their properties between threads. */
+/**
+ * Converts a batch to an example. The `preprocessing` property of each image array is copied to `metadata`, because a
+ * typed array loses its properties when it is sent to another thread.
+ */
 export function exampleOf(batch: Batch, { classes, metadata: dataset }: DatasetInfo): Example {
   const inputs: [string, Preprocessing][] = [];
   let hasImages = false;
-  // A null y is reported when the batch is checked.
+  // Tolerate a null `y` here. The later validation of the batch reports it.
   const converted = mapBatch({ ...batch, ...(batch.y === null && { y: {} }) }, (array, { part, name }) => {
     if (!isPixels(array)) return array;
     hasImages = true;
@@ -37,7 +40,7 @@ export function resizeExample(example: Example, inputName: string, perSample: nu
   if (example.isElement !== true) return example;
   const x = ArrayBuffer.isView(example.x) ? example.x : example.x[inputName];
   const exampleSamples = example.samples ?? (x?.length ?? 0) / perSample;
-  // Wrong lengths are reported when the first batch is checked.
+  // If the length is invalid, leave the example unchanged. The validation of the first batch reports the error.
   if (!Number.isInteger(exampleSamples) || exampleSamples === 0) return example;
   return mapBatch(example, (array, { part }) => {
     const length = part === 'x' ? 0 : (array.length / exampleSamples) * samples;
@@ -45,7 +48,6 @@ export function resizeExample(example: Example, inputName: string, perSample: nu
   });
 }
 
-/** Maps every array of a batch and preserves its structure. */
 export function mapBatch({ x, y, sampleWeight }: Batch, change: (array: BatchData, key: FeedKey) => BatchData): Batch {
   const changed = (part: FeedKey['part'], data: NonNullable<Batch['y']>) =>
     ArrayBuffer.isView(data)

@@ -1,9 +1,9 @@
 import { type Graph, inputsOf, type Node, type ValueId } from './graph.ts';
 
 /**
- * Operator fusion: merges two nodes if nothing else reads the tensor between them, which saves a buffer and a pass over
- * memory. Fuses a convolution or matmul with its bias and ReLU, batch normalization with its residual and ReLU, and the
- * corresponding gradients.
+ * Fuses pairs of nodes if no other node reads the tensor between them. Each fusion saves a buffer and a pass over
+ * memory. A convolution or matmul is fused with its bias and ReLU. Batch normalization is fused with its residual and
+ * ReLU. The corresponding gradient nodes are fused too.
  */
 export function fuse(graph: Graph): Graph {
   const fused = fuseOnce(fuseOnce(fuseOnce(graph, poolingGradient), bias), activation);
@@ -11,8 +11,8 @@ export function fuse(graph: Graph): Graph {
 }
 
 /**
- * Tries to fuse `node` with the producer of one of its inputs, and returns undefined if it cannot. `producer` returns a
- * value's producer only if the value has a single consumer.
+ * Tries to fuse `node` with the node that produces one of its inputs. Returns undefined if the rule does not apply.
+ * `producer(id)` returns undefined unless the value `id` has exactly one consumer.
  */
 type FusionRule = (
   graph: Graph,
@@ -34,7 +34,7 @@ function fuseOnce(graph: Graph, rule: FusionRule): Graph {
   return { ...graph, nodes: nodes.filter((node) => !removed.has(node)).map((node, id) => ({ ...node, id })) };
 }
 
-/** Use count of each value: as a node input, alias target, output, loss or local gradient. */
+/** Counts the uses of each value. Aliases, graph outputs, the loss and the variables' gradients also count as uses. */
 function readerCounts(graph: Graph): Map<ValueId, number> {
   const counts = new Map<ValueId, number>();
   const read = (id: ValueId) => counts.set(id, (counts.get(id) ?? 0) + 1);
@@ -87,7 +87,7 @@ const poolingGradient: FusionRule = (_graph, node, soleProducer) => {
   return { replaced, fused: { ...node, kernel: 'MaxPoolReluGrad', inputs: replaced.inputs, attrs: replaced.attrs } };
 };
 
-/** ReLU gradient, followed by the gradient of the preceding batch normalization. `y` is the ReLU's output. */
+/** Fuses a ReLU's gradient into the gradient of the batch normalization before that ReLU. `y` is the ReLU's output. */
 const normalizationGradient: FusionRule = (graph, node, soleProducer) => {
   if (node.kernel !== 'BatchNormTrainingGrad' || node.inputs['y'] !== undefined) return undefined;
   const replaced = soleProducer(node.inputs['dy'] as ValueId);
@@ -135,8 +135,8 @@ const normalizationRelu: FusionRule = (graph, node, soleProducer) => {
   if (node.kernel !== 'Relu') return undefined;
   const replaced = soleProducer(node.inputs['x'] as ValueId);
   if (replaced?.kernel !== 'BatchNormTraining' || replaced.outputs[0] !== node.inputs['x']) return undefined;
-  // Do not fuse if the normalization's gradient lacks the input `y`, since the backward pass then needs the output
-  // before the ReLU. A residual is the exception, because a separate ReluGrad then runs first.
+  // Fusing discards the tensor before the ReLU. If the normalization's gradient has no input `y`, the backward pass
+  // still needs that tensor, so do not fuse. With a residual, fusing is safe, because a separate ReluGrad runs first.
   const isPlain = graph.nodes.some(({ inputs }) => inputs['mean'] === replaced.outputs[1] && inputs['y'] === undefined);
   if (isPlain && replaced.inputs['residual'] === undefined) return undefined;
   const outputs = [node.outputs[0] as ValueId, ...replaced.outputs.slice(1)];

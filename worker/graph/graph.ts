@@ -13,11 +13,14 @@ export interface Value {
   dtype: DType;
   bytes: number;
   aliasOf?: ValueId;
-  /** The element type in memory. It is set only in a segmented graph; see compile/segments. */
+  /** The element type in memory. Set only after the graph is split for compilation; see compile/segments. */
   storage?: ElementType;
 }
 
-/** Only whole segments have the roles `backward`, `update` and `copy`. A `copy` moves data to or from a collective. */
+/**
+ * What a node does in a training step. `backward`, `update` and `copy` are used only for segments, which are separately
+ * compiled groups of nodes. A `copy` moves data to or from the buffer of a collective.
+ */
 export type Role = 'forward' | 'inputGradient' | 'weightGradient' | 'backward' | 'update' | 'copy';
 
 /** One kernel call. Its inputs and outputs are graph values. */
@@ -26,9 +29,8 @@ export interface Node extends KernelCall {
   /** The node's layer. Layers are numbered from 1, in the order in which the forward pass first uses them. */
   layer: number;
   role: Role;
-  /** Set if the node computes a loss, a regularizer or a metric, or a gradient of these. Unset for the model. */
+  /** True if the node is part of a loss, a regularizer or a metric, including their gradients. */
   isLoss?: boolean;
-  /** The index of the node's chunk, if it is part of a chunked loss. See compile/rewrites/chunk-loss.ts. */
   chunk?: number;
 }
 
@@ -47,7 +49,7 @@ export interface Variable {
   layer: number;
   kind: 'trained' | 'averaged' | 'accumulated';
   localGradient: ValueId;
-  /** A graph that reassigns this variable after each update. */
+  /** The weight constraint, such as max-norm, as a graph. It is applied to the variable after each update. */
   constraint?: Graph | undefined;
 }
 
@@ -56,31 +58,29 @@ export interface Constant {
   value: ValueId;
   data: Float32Array | Int32Array | Uint8Array;
   /**
-   * The weight's name, if the constant is a frozen weight. `data` then holds the initial values, which a resumed run
-   * replaces from its checkpoint.
+   * The name of the frozen weight that this constant holds, if any. A resumed run replaces `data` with saved values.
    */
   weight?: string;
 }
 
-/** A tensor other than a variable that outlives a step, and that the step's segments update in place. */
+/** A tensor that persists across steps and is updated in place, such as optimizer state. Variables are not included. */
 export type Resident = { value: ValueId } & (
   | { kind: 'slot'; variable: number; slot: number }
   /** A buffer on which collectives run. See `CommunicationBuffer.region`. */
   | { kind: 'gradients'; region?: number }
-  /** Sums of gradients in a sharded step. Initially zero. */
+  /** A buffer that accumulates gradients in sharded training. Initially zero. */
   | { kind: 'accumulator' }
-  /** The relative error with which this rank quantized its last gradients. Initially zero. */
+  /** The relative quantization error of this rank's latest gradients. Initially zero. */
   | { kind: 'roundingError' }
   /** This rank's index within a group of `size` ranks that are `stride` apart. */
   | { kind: 'groupRank'; size: number; stride: number }
   /**
-   * The loss, which the host reads during the next step. It keeps one buffer, because allocating a new one would move
-   * the next step's buffers, and XLA would have to update its CUDA graphs in every step.
+   * The loss, which the host reads during the next step. The loss always uses the same buffer. A new allocation would
+   * change the addresses of other buffers, and XLA would have to update its CUDA graphs in every step.
    */
   | { kind: 'loss' }
   /** The squared global gradient norm that the last update used for clipping. It is negative before any update. */
   | { kind: 'squaredNorm' }
-  /** Whether all losses so far were finite. */
   | { kind: 'lossIsFinite' }
 );
 
@@ -88,34 +88,34 @@ export type Resident = { value: ValueId } & (
 export interface RandomInput {
   value: ValueId;
   distribution: { kind: 'uniform'; min: number; max: number } | { kind: 'normal'; mean: number; stddev: number };
-  /** For activation checkpointing: the index of the random input whose numbers this input reproduces. */
+  /** For activation checkpointing: the index of another random input. This input gets the same random numbers. */
   repeats?: number;
 }
 
 /** A tensor supplied by each batch: a model input, labels or sample weights. */
 export interface Feed {
   part: 'x' | 'y' | 'sampleWeight';
-  /** The key within that part of the batch, or the part's name if it is a single array. */
+  /** The tensor's key in `batch[part]`. If `batch[part]` is a single array, the name is equal to `part`. */
   name: string;
-  /** The feed's position in y, if the batch may give y as a list. */
+  /** The tensor's index in `y`. Set only if a batch may provide `y` as a list. */
   index?: number;
   value: ValueId;
   /** Set for an image that is uploaded as uint8 and normalized by the graph. */
   preprocessing?: Preprocessing;
   /** Set for the class indices of a built-in loss. */
   labels?: { classes: number; ignoreIndex: number | undefined };
-  /** Set if the feed holds probabilities: the labels of a sigmoid cross-entropy with no mask and no weights. */
+  /** True if the tensor holds the labels of an unmasked, unweighted sigmoid cross-entropy, which are probabilities. */
   isProbability?: true;
-  /** Set if the feed holds indices, such as token ids: the number of rows of the smallest table that they index. */
+  /** If the tensor holds indices such as token ids: the number of rows in the smallest table that they index. */
   numEmbeddings?: number;
 }
 
-/** A scalar that normalizes a loss term by its global count. See `normalizeLoss`. */
+/** A scalar input that turns the sum of a loss term into a mean over all ranks. See `normalizeLoss`. */
 export interface LossScaleFeed extends Pick<Feed, 'name' | 'value'> {
   part: 'lossScale';
 }
 
-/** `[batchSize]`, 1 for a sample and 0 for padding. See loss/padding.ts. */
+/** An input of shape `[batchSize]` that is 1 for a real sample and 0 for padding. See loss/padding.ts. */
 export interface SampleMaskFeed extends Pick<Feed, 'name' | 'value'> {
   part: 'sampleMask';
 }
@@ -131,11 +131,10 @@ export interface Graph {
   constants: readonly Constant[];
   residents?: readonly Resident[];
   randomInputs: readonly RandomInput[];
-  /** Ordered x, y, sampleWeight, sampleMask, lossScale. */
+  /** The graph's inputs, in the order x, y, sampleWeight, sampleMask, lossScale. */
   feeds: readonly (Feed | SampleMaskFeed | LossScaleFeed)[];
   loss?: ValueId;
   outputs: readonly ValueId[];
-  /** Layers are numbered from 1 to layerCount. */
   layerCount: number;
   /** Set for a deep model with identical layers. See `withRepeats`. */
   repeats?: Repeats | undefined;
@@ -146,7 +145,7 @@ export interface Repeats {
   firstLayer: number;
   period: number;
   count: number;
-  /** The residual blocks in a period. A transformer layer has two: the attention and the MLP. */
+  /** The number of residual blocks in each group. A transformer layer has two: the attention and the MLP. */
   blocks: number;
 }
 
@@ -160,9 +159,8 @@ export function isView(graph: Pick<Graph, 'values'>, { outputs: [output = -1] }:
   return rootOf(graph, output) !== output;
 }
 
-/** All values that a node reads, in input order. */
 export function inputsOf(node: Pick<Node, 'inputs'>): ValueId[] {
-  // This is the planner's hottest function, and the loop is several times faster than flat().
+  // A loop is several times faster than flat(), and the planner spends more time here than in any other function.
   const ids: ValueId[] = [];
   for (const name in node.inputs) {
     const input = node.inputs[name]!;
@@ -172,12 +170,12 @@ export function inputsOf(node: Pick<Node, 'inputs'>): ValueId[] {
   return ids;
 }
 
-/** The feeds that the data loader supplies. */
+/** The graph's inputs that come from the data loader. */
 export function batchFeeds(graph: Pick<Graph, 'feeds'>): Feed[] {
   return graph.feeds.filter((feed) => feed.part !== 'sampleMask' && feed.part !== 'lossScale');
 }
 
-/** The sources and all values that are computed from them. */
+/** Returns the values in `sources`, and all values that depend on them directly or indirectly. */
 export function dependentsOf(nodes: readonly Node[], sources: readonly { value: ValueId }[]): Set<ValueId> {
   const reached = new Set(sources.map(({ value }) => value));
   for (const node of nodes) {

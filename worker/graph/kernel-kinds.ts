@@ -2,7 +2,7 @@ import { type KernelCall, unaryKernels } from '../engine/kernel-call.ts';
 
 type Call = Pick<KernelCall, 'kernel'>;
 
-/** Matmuls, grouped matmuls, convolutions, attention and their gradients, which run on tensor cores. */
+/** Whether a kernel runs on tensor cores: a matmul, grouped matmul, convolution or attention, or its gradient. */
 export function isContraction({ kernel }: Call): boolean {
   return /MatMul|Conv[23][dD]|^Attention|^GroupedLinear/.test(kernel);
 }

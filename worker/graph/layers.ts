@@ -2,7 +2,6 @@ import { type LayersModel, type Tensor, tf, type Variable } from '../engine/tf.t
 import { GraphError, missingOp } from '../errors/graph-error.ts';
 import type { Recording } from './recording.ts';
 
-/** Reason and alternative for each unsupported layer class. */
 const alternatives: Readonly<Record<string, string>> = {
   CategoryEncoding: 'it reads tensor data on the host; encode categories in data, or use embedding',
   RandomWidth: 'its output shape changes at every step; change the width of images in data',
@@ -16,7 +15,6 @@ const advice: Readonly<Record<string, string>> = {
   SeparableConv2D: "write dataFormat: 'channelsLast', or useBias: false",
 };
 
-/** Throws a {@link GraphError} that lists all unsupported layers of the model, with alternatives. */
 export function rejectUnsupportedLayers(model: LayersModel): void {
   const problems = leafLayers(model).flatMap((layer) => {
     const why = alternatives[layer.getClassName()];
@@ -26,8 +24,8 @@ export function rejectUnsupportedLayers(model: LayersModel): void {
 }
 
 /**
- * Throws {@link GraphError} if the program used trainable weights that the model does not track and that would
- * therefore never be updated: those of layers nested in a custom layer, or a bare `tf.variable`.
+ * Throws {@link GraphError} if the program uses trainable weights that the model does not track, because they would
+ * never be updated. Examples are a bare `tf.variable`, and the weights of a layer nested in a custom layer.
  */
 export function rejectUntrackedWeights(recording: Recording): void {
   const { state } = tf.engine() as unknown as { state: { registeredVariables: Record<string, Variable> } };
@@ -67,14 +65,12 @@ export function addLayerNameToErrors(model: LayersModel): void {
   }
 }
 
-/** Throws {@link GraphError} if a layer returned a promise. */
 function requireSync<T>(returned: T): T {
   if (!(returned instanceof Promise)) return returned;
   returned.catch(() => undefined); // it may reject later, because capture has no tensor data
   throw new GraphError('dataDependent', 'call returns a promise; compute with tf ops only, without async and await');
 }
 
-/** All layers, with nested models flattened. */
 export function leafLayers(model: LayersModel): Layer[] {
   return model.layers.flatMap((layer) => {
     const inner = (layer as Partial<Pick<LayersModel, 'layers'>>).layers;
@@ -88,7 +84,7 @@ export type Layer = LayersModel['layers'][number];
 export interface Weight {
   originalName: string;
   val: Variable;
-  /** From `tf.constraints`. It is applied after each update. */
+  /** A constraint from `tf.constraints`, which is applied to the weight after each update. */
   constraint: { apply: (weight: Tensor) => Tensor } | null;
 }
 

@@ -20,21 +20,19 @@ export interface CaptureRequest<P> {
   parameters: P;
   /** Samples per rank and step. */
   batchSize: number;
-  /** The number of padding samples in the batches of all ranks together. See `splitBatch`. Defaults to 0. */
+  /** The number of padding samples in the global batch. See `splitBatch`. Defaults to 0. */
   paddingSamples?: number;
-  /** Determines the initial weights. */
   seed: number;
-  /** A batch from which the dtype and shape of y are inferred. See `objectiveOf`. */
+  /** An example batch, used to infer the dtype and shape of y. See `objectiveOf`. */
   example?: Example | undefined;
   /** Records attention layers as Attention and AttentionGrad kernels, which only the XLA engine has. */
   fusedAttention?: boolean;
-  /** The job has `steps: 0`. Its step only defines the weights' layout, so it is traced with gradients of zero. */
+  /** Set if the job has `steps: 0`. The training step is then traced with zero gradients, only to lay out weights. */
   onlyEvaluates?: boolean;
-  /** Defaults to `sampled`. */
+  /** Whether large weights are initialized at once (`sampled`, the default) or later (`deferred`). */
   largeWeights?: LargeWeights;
 }
 
-/** The example, resized to the requested batch size. */
 export function exampleFor<P>({ example, batchSize }: CaptureRequest<P>, model: LayersModel): Batch | undefined {
   const [input] = model.inputs;
   if (example === undefined || input === undefined) return example;
@@ -43,7 +41,7 @@ export function exampleFor<P>({ example, batchSize }: CaptureRequest<P>, model: 
 }
 
 /**
- * Builds the program's model. Layers without a seed get one that depends on `seed`. Throws {@link GraphError} if the
+ * Builds the program's model. If a layer has no seed, its seed is derived from `seed`. Throws {@link GraphError} if the
  * model cannot be trained.
  */
 export async function buildModel<P>({
@@ -106,7 +104,6 @@ function notAModel(returned: unknown): GraphError {
   );
 }
 
-/** Names and shapes of the model's outputs. */
 export function outputsOf(model: LayersModel, predictions: readonly { shape: readonly number[] }[]): Output[] {
   return predictions.map(({ shape }, index) => ({ name: model.outputNames[index] ?? `output${index}`, shape }));
 }
@@ -150,7 +147,7 @@ export function checkQuantization(origins: ReadonlyMap<object, WeightOrigin>, is
   }
 }
 
-/** The same request with another batch size. The example batch is not resized. */
+/** Returns a copy of `request` with another batch size. The example batch is not resized. */
 export function withBatchSize<Request extends CaptureRequest<unknown>>(request: Request, batchSize: number): Request {
   const { example } = request;
   const batch = example?.isElement === true ? {} : { samples: request.batchSize };

@@ -13,41 +13,42 @@ import { isContraction } from './kernel-kinds.ts';
 import { longestRun } from './repeats.ts';
 
 /**
- * Assigns each node to a segment. With n forward segments, there are 2n − 1 in total. Segment `middle` = n − 1 ends the
- * forward pass and begins the backward pass. Segment 2 × middle − s is the backward pass of segment s.
+ * Splits a graph into segments, which XLA compiles separately. With n forward segments, there are 2n − 1 in total.
+ * Segment `middle` = n − 1 ends the forward pass and begins the backward pass. The backward pass of segment s is
+ * segment 2 × middle − s.
  */
 export interface Partition {
-  /** By node id. */
+  /** The segment index of each node, by node id. */
   segmentOf: readonly number[];
   middle: number;
 }
 
-/** More segments overlap more communication and save more memory, but each costs a launch and prevents some fusion. */
+/** More segments hide more communication and save more memory, but each segment adds a launch and limits fusion. */
 const maxForwardSegments = 8;
-/** The least work per segment, in the units of `nodeCost`. With less, a GPU would wait for the host. */
+/** The minimum work per segment, in the units of `nodeCost`. With smaller segments, a GPU would wait for the host. */
 const minGpuSegmentCost = 1e9;
 /** A CPU is about this much slower than a GPU, so even a much smaller model is worth cutting into segments. */
 export const cpuSlowdown = 20;
-/** The most activations that may be live at a cut. This rules out cuts within an unrolled recurrent layer. */
+/** The graph is cut only where at most this many activations are live. This rules out cuts inside an unrolled RNN. */
 const maxLiveValues = 8;
 /**
- * A stretch of more nodes than this without a possible cut is taken to be an unrolled loop. The loop becomes part of
- * the middle segment, because it would otherwise hand hundreds of buffers to its backward segment.
+ * If more than this many consecutive nodes cannot be cut, they are assumed to be an unrolled loop. The loop goes into
+ * the middle segment, together with its backward pass. Otherwise hundreds of buffers would cross between segments.
  */
 const maxUncutNodes = 1000;
-/** A model with at least this many identical blocks, about 14 transformer layers, is cut only between blocks. */
+/** A model with at least this many identical residual blocks (14 transformer layers) is cut only between blocks. */
 const minRepeatedBlocks = 28;
 /**
  * The target forward cost of a segment of identical blocks, in the units of `nodeCost`. At this size, launches take
  * only about 1 % of a segment's time, and larger segments would only take longer to compile.
  */
 const repeatedSegmentCost = { gpu: 1e11, cpu: 1e7 };
-/** Cuts whose live bytes differ by less than this factor count as equally good, so that small tensors do not matter. */
+/** Two cuts are equally good if their live bytes differ by less than this factor. Small tensors then do not matter. */
 const narrowTolerance = 1.1;
 
 /**
- * Cuts the forward pass into segments of similar cost, at places where few bytes are live, and cuts the backward pass
- * at the same places. Repeated blocks give identical segments, which are compiled once.
+ * Cuts the forward pass into segments of similar cost, at places where few bytes are live. The backward pass is cut at
+ * the same places. Repeated residual blocks give identical segments, which are compiled only once.
  * @param count the approximate number of forward segments. With `graph.repeats`, only the repeated blocks count.
  */
 export function partition(graph: Graph, count = segmentCount(graph)): Partition {
@@ -58,13 +59,13 @@ export function partition(graph: Graph, count = segmentCount(graph)): Partition 
     : chooseCuts(possible, forwardCost(graph) / count).union(isolateLargeLayers(graph, possible, count));
   const middle = cuts.size;
   const segmentOf: number[] = [];
-  /** The first segment in which a backward node may read each value. */
+  /** For each value, the earliest segment whose backward nodes may read the value. */
   const readableFrom = new Map<ValueId, number>();
 
   let segment = 0;
   for (const node of forward) {
     segmentOf[node.id] = segment;
-    // Let a value's last forward use win, so that a tied weight or a skip connection does not delay the backward pass.
+    // A value's last forward use sets its entry, so tied weights and skip connections do not delay the backward pass.
     for (const id of [...inputsOf(node), ...node.outputs]) readableFrom.set(rootOf(graph, id), 2 * middle - segment);
     if (cuts.has(node)) segment += 1;
   }
@@ -77,14 +78,13 @@ export function partition(graph: Graph, count = segmentCount(graph)): Partition 
   return { segmentOf, middle };
 }
 
-/** The number of forward segments that suits the cost of a graph. */
 export function segmentCount(graph: Graph, slowdown = 1): number {
   return Math.max(1, Math.min(maxForwardSegments, Math.floor((slowdown * forwardCost(graph)) / minGpuSegmentCost)));
 }
 
 /**
- * Marks the identical layers of a deep model. Its segment size, compile time and planning time then do not depend on
- * its depth.
+ * Sets `graph.repeats` if the model has many identical layers. The segment size, compile time and planning time then do
+ * not depend on the model's depth.
  * @param signatures see `layerSignatures`
  */
 export function withRepeats(graph: Graph, signatures: readonly string[]): Graph {
@@ -95,14 +95,14 @@ export function withRepeats(graph: Graph, signatures: readonly string[]): Graph 
   return blocks * run.count < minRepeatedBlocks ? graph : { ...graph, repeats: { ...run, blocks } };
 }
 
-/** The number of segments for a graph's repeated blocks. A segment has at least two blocks: a transformer layer. */
+/** The number of segments for the repeated residual blocks. A segment has at least two blocks (attention and MLP). */
 export function repeatedSegmentCount(graph: Graph, repeats: Repeats, device: 'cpu' | 'gpu'): number {
   const blocks = repeats.blocks * repeats.count;
   const needed = repeatedSegmentCost[device] / (forwardCost(graph) / blocks);
   return Math.max(1, Math.round(blocks / 2 ** Math.max(1, Math.ceil(Math.log2(needed)))));
 }
 
-/** The number of blocks per segment that gives about `count` segments. It is a power of two. */
+/** Returns the number of residual blocks per segment, as a power of two, so that there are about `count` segments. */
 export function blocksPerSegment(repeats: Repeats, count: number): number {
   return 2 ** Math.max(0, Math.round(Math.log2((repeats.blocks * repeats.count) / count)));
 }
@@ -117,14 +117,14 @@ interface Cut {
   cost: number;
   /** The size of the activations that later forward nodes read. */
   liveBytes: number;
-  /** The number of contractions up to the cut. */
+  /** The number of matmuls, convolutions and attention ops before the cut. */
   contractions: number;
 }
 
-/** The places where the forward pass may be cut. None follows the output head, so the logits stay in one segment. */
+/** Lists where the forward pass may be cut. No cut follows the output head, so the logits stay in one segment. */
 function possibleCuts(graph: Graph, forward: readonly Node[]): Cut[] {
   const activations = dependentsOf(forward, graph.feeds);
-  // Do not count a value as live if only the loss reads it later, as for a router's output.
+  // A value does not count as live if only the loss reads it later. An example is the output of an MoE router.
   const ofModel = forward.filter(({ isLoss }) => !isLoss);
   const lastReader = new Map(ofModel.flatMap((node) => inputsOf(node).map((id) => [rootOf(graph, id), node] as const)));
   const live = new Set<ValueId>();
@@ -151,19 +151,19 @@ function isInLastPeriod({ after: { layer } }: Cut, { firstLayer, period, count }
   return Math.floor((layer - firstLayer) / period) === count - 1;
 }
 
-/** The cuts between residual blocks, where fewest bytes are live. In a transformer, that is the residual stream. */
+/** Finds the cuts between residual blocks. These have the fewest live bytes: in a transformer, the residual stream. */
 function blockEnds(possible: readonly Cut[], run: Run): Cut[] {
   const inPeriod = possible.filter((cut) => isInLastPeriod(cut, run));
   const narrowestBytes = inPeriod.reduce((least, { liveBytes }) => Math.min(least, liveBytes), Infinity);
   const narrow = possible.filter(({ liveBytes }) => liveBytes <= narrowTolerance * narrowestBytes);
-  // Keep one cut between any two matmuls. Choose it so that the embedding and the final norm stay outside the blocks.
+  // Keep only one cut between two consecutive matmuls. The embedding and the final norm must stay outside the blocks.
   const neighbours = Map.groupBy(narrow, ({ contractions }) => contractions);
-  // Before the first matmul, take the last of the narrowest cuts, so that the first block matches the later ones.
+  // Before the first matmul, take the last cut with the fewest live bytes, so that all blocks start alike.
   const firstOf = (cuts: Cut[]) => cuts.findLast(({ liveBytes }) => liveBytes <= narrowestBytes) ?? cuts.at(-1)!;
   return [...neighbours].map(([contractions, cuts]) => (contractions === 0 ? firstOf(cuts) : cuts[0]!));
 }
 
-/** Cuts after every few blocks, and before and after all blocks. The rest of the model is cut by its cost. */
+/** Cuts before, after and at intervals between the repeated blocks. Layers outside the blocks are cut by their cost. */
 function cutsBetweenBlocks(possible: readonly Cut[], repeats: Repeats, count: number): Set<Node> {
   const ends = blockEnds(possible, repeats);
   const stride = blocksPerSegment(repeats, count);
@@ -176,7 +176,7 @@ function cutsBetweenBlocks(possible: readonly Cut[], repeats: Repeats, count: nu
   return new Set([...chooseCuts(before, segmentCost), ...between, ...chooseCuts(possible, segmentCost, last.cost)]);
 }
 
-/** Chooses cuts greedily. Each has the fewest live bytes within 0.75 to 1.5 × `segmentCost` after the previous cut. */
+/** Chooses cuts greedily. Of the cuts 0.75 to 1.5 × `segmentCost` ahead, takes the cut with the fewest live bytes. */
 function chooseCuts(possible: readonly Cut[], segmentCost: number, startCost = 0): Set<Node> {
   const chosen = new Set<Node>();
   for (let start = startCost; ; ) {
@@ -190,8 +190,8 @@ function chooseCuts(possible: readonly Cut[], segmentCost: number, startCost = 0
 }
 
 /**
- * Gives a layer its own segment if it has more than twice the trained weights of an average segment, like a dense layer
- * of AlexNet. Such a layer computes little, so its large all-reduce can then start early.
+ * If a layer has more than twice the trained weights of an average segment, gives the layer its own segment. A dense
+ * layer of AlexNet is an example. It computes little, so its large all-reduce can then start early.
  */
 function isolateLargeLayers(graph: Graph, possible: readonly Cut[], count: number): Set<Node> {
   const trained = graph.variables.filter(({ kind }) => kind === 'trained');

@@ -2,8 +2,8 @@ import { mapInputs } from '../engine/kernel-call.ts';
 import { type Graph, inputsOf, type Node, type ValueId } from './graph.ts';
 
 /**
- * Dead code elimination: removes nodes and values that the loss, the outputs and the local gradients do not depend on.
- * The rest are renumbered from 0, in order.
+ * Dead code elimination. Removes the nodes and values that are not needed for the loss, the outputs or the gradients.
+ * The remaining nodes and values are renumbered from 0, in order.
  */
 export function prune(graph: Graph): Graph {
   const needed = new Set<ValueId>([

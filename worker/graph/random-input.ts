@@ -3,7 +3,7 @@ import type { RandomInput } from './graph.ts';
 
 type RandomKey = { seed: number; step: number; rank: number };
 
-/** Generator key and range of random input `index`, or undefined if its distribution is not uniform. */
+/** Returns the RNG key and the value range for a uniform random input. Returns undefined for other distributions. */
 export function uniformOf({ distribution }: RandomInput, index: number, at: RandomKey): Uniform | undefined {
   if (distribution.kind !== 'uniform') return undefined;
   const random = generator(at.seed, at.step, at.rank, index);

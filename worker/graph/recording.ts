@@ -10,13 +10,12 @@ import { type Constant, inputsOf, type Node, type Role, rootOf, type Value, type
 
 type Operands = Readonly<Record<string, TensorInfo | readonly TensorInfo[]>>;
 
-/** The name and layer of a weight. */
 export interface WeightOrigin {
   name: string;
-  /** Index of its layer in the model. */
+  /** The index of the model layer that owns the weight. */
   owner: number;
   trainable: boolean;
-  /** The state holds the matrix in NF4, and the graph dequantizes it. */
+  /** True if the weight is stored in NF4. The graph then dequantizes the weight before use. */
   isQuantized?: boolean;
 }
 
@@ -30,17 +29,17 @@ export interface RecordedWeight extends WeightOrigin {
   initial: Float32Array;
 }
 
-/** A random tensor whose distribution is not known yet. */
+/** A random tensor that the program created. Its distribution is inferred later from `sample`. */
 export interface RecordedRandomInput {
   value: ValueId;
   seed: number;
   sample: Float32Array;
 }
 
-/** The number of values that are kept to identify a distribution. A whole dropout mask can have 100 million. */
+/** How many values of a random tensor are kept to infer its distribution. A whole tensor may have 100 million. */
 const maxSampleLength = 2 ** 14;
 
-/** Equal constants of at least this size are stored once, such as the rotary tables that every layer creates. */
+/** Constants of at least this size are deduplicated. For example, every layer creates the same rotary tables. */
 const minSharedElements = 256;
 
 function bytesIn({ buffer, byteOffset, byteLength }: HostData): Buffer {
@@ -54,20 +53,19 @@ const dataDependent = new Set(
   ),
 );
 
-/** Records the kernel calls of a program as nodes of a graph. */
 export class Recording implements Recorder {
   readonly values: Value[] = [];
   readonly nodes: Node[] = [];
   readonly constants: Constant[] = [];
   readonly randomInputs: RecordedRandomInput[] = [];
   readonly weights: RecordedWeight[] = [];
-  /** For each value, the highest layer whose variables it depends on. 0 if there are none. */
+  /** For each value, the index of the last layer whose weights affect the value, or 0 if no weight affects it. */
   private readonly layers: number[] = [];
   private readonly producers: (Node | undefined)[] = [];
   private readonly stacks: (Error | undefined)[] = [];
   private readonly ids = new WeakMap<object, ValueId>();
   private readonly scalars = new Map<string, ValueId>();
-  /** The large constants, by their type and shape. */
+  /** The large constants, grouped by dtype and shape for deduplication. */
   private readonly tables = new Map<string, { value: ValueId; data: HostData }[]>();
   private readonly layerOfOwner = new Map<number, number>();
   private readonly backend: CaptureBackend;
@@ -77,9 +75,8 @@ export class Recording implements Recorder {
   backwardLayer: number | undefined;
   /** Enables {@link stackOf}, which makes tracing about a quarter slower. */
   keepsStacks = false;
-  /** See {@link Node.isLoss}. */
   isLoss = false;
-  /** The latest result of Math.random, which seeds the next random tensor. Cleared once that tensor is created. */
+  /** The latest result of Math.random. It is the seed of the next random tensor, and is cleared once it is used. */
   pendingSeed: number | undefined;
 
   /** `origins` is keyed by the initial `dataId` of each model weight. */
@@ -92,7 +89,6 @@ export class Recording implements Recorder {
     return this.layerOfOwner.size;
   }
 
-  /** The graph value that a tensor represents. */
   valueOf(tensor: Pick<TensorInfo, 'dataId'>): ValueId {
     const known = this.ids.get(tensor.dataId);
     if (known !== undefined) return known;
@@ -102,7 +98,7 @@ export class Recording implements Recorder {
     return fetched;
   }
 
-  /** Whether the program used this tensor data and it is not a model weight. */
+  /** Whether the program used the tensor with this `dataId`. Always false for a model weight. */
   usesNonWeight(dataId: object): boolean {
     return this.ids.has(dataId) && !this.origins.has(dataId);
   }
@@ -120,7 +116,6 @@ export class Recording implements Recorder {
     return this.layers[id] ?? 0;
   }
 
-  /** Wraps a value in a new tensor so that ops can read it. */
   tensorOf(id: ValueId): Tensor {
     const { shape, dtype } = this.values[id] as Value;
     return this.tensor(id, shape, dtype);
@@ -193,7 +188,7 @@ export class Recording implements Recorder {
     return value;
   }
 
-  /** Adds a constant-valued tensor. A Fill node recreates it at every step so that it does not stay resident. */
+  /** Adds a tensor whose elements all equal `value`. A Fill node recreates it in each step, to save memory. */
   private addFill(shape: readonly number[], dtype: DType, value: number): ValueId {
     const id = this.addValue(shape, dtype, 0);
     this.addNode('Fill', {}, { shape: [...shape], value, dtype }, [id]);
@@ -214,7 +209,7 @@ export class Recording implements Recorder {
 
   kernel(name: string, given: KernelInputs, attrs: KernelAttrs): KernelOutputs {
     const inputs = withoutNulls(given) as Operands;
-    // Skip identity transposes, which would copy weights. Dense layers on sequences and embedding gradients emit them.
+    // Skip identity transposes, which would copy weights. Embedding gradients and dense layers produce them.
     if (name === 'Transpose' && (attrs['perm'] as number[]).every((axis, at) => axis === at))
       return this.call('Identity', inputs, {});
     const operands = Object.fromEntries(Object.entries(inputs).filter(([key]) => !indexInputs.has(key)));
@@ -259,9 +254,7 @@ export class Recording implements Recorder {
     return tensor.dtype === dtype ? tensor : (this.kernel('Cast', { x: tensor }, { dtype }) as TensorInfo);
   }
 
-  /**
-   * Records an output that shares its input's buffer: the same value if the shape is unchanged, otherwise a Reshape.
-   */
+  /** Records an output that shares the buffer of its input `id`. Adds a Reshape node only if the shape changes. */
   private alias(id: ValueId, info: TensorInfo): TensorInfo {
     const known = this.values[id] as Value;
     if (known.shape.join() === info.shape.join()) return info;
@@ -299,12 +292,12 @@ function supported(dtype: string, what: string): DType {
   throw new GraphError('unsupported', `${what} has dtype ${dtype}; only float32, int32 and bool are supported`);
 }
 
-/** TensorFlow.js passes optional inputs and attributes as null or undefined. */
+/** Removes optional inputs or attributes that are unset. TensorFlow.js passes them as null or undefined. */
 function withoutNulls(attrs: KernelAttrs): KernelAttrs {
   return Object.fromEntries(Object.entries(attrs).filter(([, value]) => value !== undefined && value !== null));
 }
 
-/** The dtype that a kernel's inputs are cast to and, if needed, the dtype that its result is cast to. */
+/** The dtypes to cast a kernel's inputs and result to. */
 interface Conversion {
   inputs: DType;
   result?: DType;
@@ -316,7 +309,7 @@ const words = (text: string): ReadonlySet<string> => new Set(text.split(' '));
 const floatKernels = words(
   'Acos Acosh Asin Asinh Atan Atan2 Atanh Erf Exp Expm1 IsFinite IsInf IsNan LeakyRelu Log1p Prelu RealDiv Reciprocal Selu Sinh Softplus',
 );
-/** Kernels that also support int32. */
+/** Kernels that support float32 and int32. */
 const numericKernels = words(
   'Abs Add AddN ClipByValue Cumprod Cumsum FloorDiv Greater GreaterEqual Less LessEqual Maximum Minimum Mod Neg Pow Relu Relu6 Sign Square SquaredDifference Step Sub TopK',
 );
@@ -331,9 +324,9 @@ const joining = words('Concat Select');
 const indexInputs = words('condition segmentIds');
 
 /**
- * Returns the type promotion that a kernel needs, if any. TensorFlow.js leaves this to its backends, which may fail or
- * return wrong values for integers and booleans. As in PyTorch, booleans are promoted to 0 and 1, and integers to
- * float32 if the kernel requires it. `dtypes` excludes the {@link indexInputs}.
+ * Returns the casts that a kernel needs, if any. TensorFlow.js leaves type promotion to its backends, which may fail or
+ * return wrong values for integers and booleans. As in PyTorch, booleans become 0 and 1, and integers become float32 if
+ * the kernel requires floats. `dtypes` excludes the {@link indexInputs}.
  */
 function conversionFor(kernel: string, dtypes: readonly DType[]): Conversion | undefined {
   const isReal = dtypes.includes('float32');

@@ -3,16 +3,16 @@ import { type PretrainedInfo, pretrainedLayers, type WeightMapping } from '../pr
 import { type Layer, leafLayers } from './layers.ts';
 import { referenceName } from './weight-names.ts';
 
-/** The Hugging Face models within a model: one that is trained, and perhaps a frozen copy of it, as DPO needs. */
+/** The Hugging Face models inside a model: a trained model and, optionally, a frozen reference model as in DPO. */
 export interface PretrainedParts {
-  /** The trained model's info, with the reference model's own weights added. Undefined without a Hugging Face model. */
+  /** The trained model's info, plus the weights unique to the reference model. Unset without Hugging Face models. */
   info: PretrainedInfo | undefined;
   referenceLayers: ReadonlySet<Layer>;
-  /** The weights that both models freeze, by name. They are stored once, so with LoRA the reference takes no memory. */
+  /** The names of the frozen weights that both models share. With LoRA, the reference model needs no extra memory. */
   shared: ReadonlySet<string>;
 }
 
-/** Finds the trained model and its reference. Throws for any other combination of Hugging Face models. */
+/** Finds the trained model and its frozen reference model. Throws for any other combination of Hugging Face models. */
 export function pretrainedParts(model: LayersModel): PretrainedParts {
   const trainable = new Set(model.trainableWeights);
   const isTrained = (layer: Layer) => layer.weights.some((weight) => trainable.has(weight));

@@ -1,6 +1,6 @@
 import { type Graph, inputsOf, type Node, type Repeats, type ValueId } from './graph.ts';
 
-/** The fewest repetitions for layers to count as repeated. Estimates build two, and extrapolate to the others. */
+/** Layers count as repeated if they occur at least this often. Estimates then extrapolate from fewer layers. */
 const minCount = 3;
 
 /**
@@ -17,8 +17,8 @@ export function layerSignatures({ nodes, values, layerCount }: Graph): string[] 
 }
 
 /**
- * The longest run of layers that repeat with a fixed period, such as the blocks of a transformer. A period may span
- * blocks of different kinds, as in Gemma, where every sixth attention has no sliding window.
+ * Finds the longest run of layers that repeat with a fixed period, such as the blocks of a transformer. One period may
+ * contain different blocks. In Gemma, for example, every sixth block has no sliding window.
  * @param signatures see {@link layerSignatures}
  */
 export function longestRun(signatures: readonly string[]): Omit<Repeats, 'blocks'> | undefined {

@@ -12,16 +12,16 @@ export interface TensorSpec {
   name: string;
   /** The shape of the whole tensor, even if only a shard is held. */
   shape: readonly number[];
-  /** Set if only this part of the tensor is held. See checkpoint/shards.ts. */
+  /** Set if only one shard of the tensor is held. See checkpoint/shards.ts. */
   shard?: Shard | undefined;
 }
 
-/** One named float32 tensor of the training state: a variable, or an optimizer slot `<variable>/<slot>`. */
+/** A float32 tensor of the training state: a variable, or optimizer state with the name `<variable>/<slot>`. */
 export interface StateTensor extends TensorSpec {
   data: Float32Array;
 }
 
-/** A weight on its way to the device. Unlike a {@link StateTensor}, it may be in bfloat16. */
+/** A weight in host memory, to be uploaded to the device. Unlike a {@link StateTensor}, it may be in bfloat16. */
 export interface HostTensor extends TensorSpec {
   data: Floats;
 }
@@ -43,6 +43,6 @@ export interface ModelMetadata {
   classes?: readonly string[];
   /** The `metadata` of the training dataset. */
   dataset?: Readonly<Record<string, unknown>>;
-  /** The preprocessing of each image input, by its key in the batch's `x`. The key of a single array is `x`. */
+  /** The preprocessing of each image input, keyed as in the batch's `x`. If `x` is a single array, the key is `x`. */
   preprocessing?: Readonly<Record<string, Preprocessing>>;
 }

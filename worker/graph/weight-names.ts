@@ -3,13 +3,13 @@ interface NamedLayer {
   className: string;
 }
 
-/** The checkpoint name of a weight that the reference model does not share. */
+/** The checkpoint name of a weight that belongs only to the frozen reference model, as in DPO. */
 export const referenceName = (name: string) => `reference/${name}`;
 
 /**
- * The weight name prefix of each layer, which is its name if the program set one. Generated names such as
- * `dense_Dense7` depend on what else the process has built, so they are renumbered per model: the second dense layer
- * becomes `dense2`.
+ * Returns the prefix of each layer's weight names. If the program named a layer, that name is the prefix. Generated
+ * names such as `dense_Dense7` depend on what else the process has built. They are therefore renumbered per model: the
+ * second dense layer becomes `dense2`.
  */
 export function prefixesOf(layers: readonly NamedLayer[]): string[] {
   const counts = new Map<string, number>();
@@ -37,8 +37,8 @@ export function canonicalWeightNames(topology: unknown, names: readonly string[]
   const taken = new Set<string>();
   for (const name of names) {
     const parts = name.split('/');
-    // Search the whole path: layer names may contain slashes, layers may add scopes, and Keras 3 prepends the model
-    // name.
+    // Look for the layer name in every subpath. A layer name may contain slashes, a layer may add scopes after its
+    // name, and Keras 3 prepends the model name.
     const layer = parts
       .flatMap((_, first) => parts.slice(first).map((_part, left) => parts.slice(first, -1 - left).join('/')))
       .find((part) => prefixOf.has(part));
@@ -81,7 +81,7 @@ function layersIn(topology: unknown): NamedLayer[] {
   return [{ name: config?.name ?? '', className }];
 }
 
-/** A layer name followed by indices that select one of its outputs. */
+/** A reference to a layer's output in a Keras topology: the layer's name, followed by indices. */
 type Reference = unknown[];
 
 interface Config {

@@ -8,7 +8,7 @@ type Variables = Readonly<Record<string, string>>;
 export type BucketCheck =
   | { outcome: 'usable' }
   | { outcome: 'unusable'; reason: string }
-  /** The bucket may still work in the cluster. */
+  /** The bucket could not be checked from this machine, but it may still work in the cluster. */
   | { outcome: 'unchecked'; reason: string };
 
 const timeoutMs = 5000;
@@ -16,12 +16,12 @@ const timeoutMs = 5000;
 const definiteAnswers = /^(NoSuchBucket|InvalidAccessKeyId|SignatureDoesNotMatch)\b/;
 const awsKeyId = /^A[KS]IA/;
 
-/** Lists `directory` if it is in S3. A directory on a volume counts as usable. */
+/** Checks an S3 `directory` by listing it. A directory that is not in S3 always counts as usable. */
 export async function checkBucket(directory: string, variables: Variables): Promise<BucketCheck> {
   if (!isS3(directory)) return { outcome: 'usable' };
   const keyId = variables['AWS_ACCESS_KEY_ID'];
   if (!keyId) return { outcome: 'unchecked', reason: "the manifest does not name the workers' credentials" };
-  // A key that is not from AWS needs an endpoint, which the cluster's job defaults may still add.
+  // A non-AWS access key needs an endpoint. Without one, skip the check: the cluster's job defaults may still add it.
   if (!endpointOf(variables) && !awsKeyId.test(keyId))
     return { outcome: 'unchecked', reason: 'the manifest does not name its endpoint' };
   try {

@@ -15,13 +15,12 @@ import { matchPretrainedWeights, type WeightSourceContext } from '../models/pret
 import type { DataContext, TrainingProgram } from '../program/define.ts';
 import { initialWeightsSource } from '../program/pretrained.ts';
 
-/** Result of checking a program's data and initial weights. */
 export interface InputCheck {
   /** Messages about skipped checks. */
   skipped: readonly string[];
   /** A summary of how the rows of each text dataset became samples. */
   data?: readonly DataSummary[];
-  /** Describes a NaN or infinity in the data. Set only if the job may tolerate it; otherwise the check throws. */
+  /** Describes a NaN or infinity in the data. If the job cannot tolerate such values, the check throws instead. */
   nonFinite?: string;
   /** Messages on how well the initial weights match the model. */
   initialWeights?: readonly string[];
@@ -30,7 +29,6 @@ export interface InputCheck {
 export interface InputCheckRequest {
   program: TrainingProgram;
   context: Omit<DataContext<unknown>, 'tf'>;
-  /** The dataset, if it is already open. */
   data: ProgramData | undefined;
   places: WeightSourceContext;
   /** Whether `training.maxSkippedSteps` is set. */
@@ -39,7 +37,7 @@ export interface InputCheckRequest {
   onRunning: (part: string | undefined) => void;
 }
 
-/** Checks a program's first batches, that its data is finite, and its initial weights. Throws if one is invalid. */
+/** Checks that a program's first batches and initial weights are valid and that its data is finite. Throws if not. */
 export async function checkInputs(
   request: InputCheckRequest,
   training: Pick<CompiledTraining, 'graph' | 'initializers' | 'model' | 'validation'>,
@@ -62,7 +60,7 @@ export async function checkInputs(
     if (done) throw new ProgramError('badBatch', 'validation.data has no samples; return some, or remove validation');
     summaries = opened.summaries;
   });
-  // Non-finite data is an error unless steps may be skipped, or a custom loss may mask it, as for missing labels.
+  // Allow non-finite data if steps may be skipped, or if the loss is custom. A custom loss may mask NaN labels.
   if (nonFinite !== undefined && !request.skipsSteps && !needsExample(program.loss))
     throw new ProgramError('badBatch', `${nonFinite}; replace the value or remove the sample`);
   const skipped = noBatch === undefined ? [] : [`its data was not checked: ${noBatch}`];
@@ -101,7 +99,7 @@ async function checkWeights(
       source,
     );
   };
-  // Absolute paths and URLs may be reachable only from workers. A relative path must exist next to the program.
+  // Only a relative path must be readable here. An absolute path or a URL may be reachable only from the workers.
   const isExternal = isAbsolute(source) || URL.canParse(source);
   if (!isExternal) await check();
   const noWeights = isExternal ? await unavailableReason(check) : undefined;
@@ -110,8 +108,8 @@ async function checkWeights(
 }
 
 /**
- * Runs `check`. If a file or server is unavailable locally, returns the reason instead of throwing, since workers may
- * have access.
+ * Runs `check`. If a file or server is unavailable on this machine, returns the reason instead of throwing. The workers
+ * may still be able to reach the file or server.
  */
 export async function unavailableReason(check: () => Promise<void>): Promise<string | undefined> {
   try {

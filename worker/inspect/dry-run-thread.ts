@@ -16,20 +16,22 @@ import { type Validation, validateJob } from './validate.ts';
 
 export type DryRunTask = { kind: 'validate' } | ({ kind: 'plan' } & PlanOptions);
 
-/** The report of each kind of task. */
 export interface DryRunReports {
   validate: Validation;
   plan: Prediction;
 }
 
 export type DryRunResult<Report> = ({ ok: true; report: Report } | { ok: false; problem: string }) & {
-  /** Why an earlier job's model, or a model in S3, cannot be read here. The workers may still be able to read it. */
+  /**
+   * The error, if a model from S3 or from an earlier job cannot be read on this machine. The workers may still be able
+   * to read the model.
+   */
   absentModel?: string | undefined;
 };
 
 /**
- * A message to the parent: the running program function (undefined if none), the current slow activity, or the result.
- * Unlike console output, messages arrive while this thread is busy.
+ * A message to the parent thread. `running` names the function of the user's program that is running, and `activity`
+ * describes a slow operation. Unlike console output, messages are delivered even while this thread is busy.
  */
 export type DryRunMessage<Report = unknown> =
   | { running: string | undefined }
@@ -41,7 +43,7 @@ const post = (message: DryRunMessage) => parentPort?.postMessage(message);
 let absentModel: string | undefined;
 
 async function finish(result: DryRunResult<unknown>): Promise<void> {
-  // The parent terminates this thread once it receives the result, so flush the program's output first.
+  // Flush the program's output first, because the parent thread terminates this thread when it receives the result.
   for (const stream of [process.stdout, process.stderr]) await new Promise((done) => stream.write('', done));
   post({ result: { ...result, absentModel } });
 }
@@ -54,7 +56,7 @@ const run: DryRun = {
   onActivity: (activity) => post({ activity }),
 };
 if (task.kind === 'plan') allowMissingWeights();
-// Look up model folders on this thread, as rank 0 would. Only this thread's environment has the pod's S3 settings.
+// A dry run has no rank 0 to look up model folders. Do it on this thread, whose environment has the pod's S3 settings.
 answerOwnQuestions({
   async describeFolder(name) {
     const folder = await describeFolder(name, earlierModelRequestOf(request));

@@ -13,8 +13,8 @@ export type { DryRunTask };
 export type DryRunOutcome<Task extends DryRunTask> = DryRunResult<DryRunReports[Task['kind']]>;
 
 /**
- * Validates or plans a job. Runs in a separate thread, because a program may
- * loop forever or call process.exit. Changes the working directory until it returns, so calls must not overlap.
+ * Validates or plans a job. The program runs in a separate thread, because it may loop forever or call process.exit.
+ * This function changes the working directory until it returns, so calls must not overlap.
  * @param env the environment of a worker
  * @throws the reason of `signal` if it aborts
  */
@@ -27,12 +27,12 @@ export async function dryRun<Task extends DryRunTask>(
 ): Promise<DryRunOutcome<Task>> {
   signal.throwIfAborted();
   const cwd = process.cwd();
-  // Like a worker, the program runs in an empty working directory.
+  // Run the program in an empty working directory, as it would run in a worker pod.
   using directory = mkdtempDisposableSync(join(tmpdir(), 'hayate-dry-run-'));
   process.chdir(directory.path);
   const options = { workerData: { request, task }, env, stdout: true, execArgv: ['--no-warnings'] };
   const thread = new Worker(new URL('./dry-run-thread.ts', import.meta.url), options);
-  // Keeps the program's output out of --json output.
+  // Send the program's output to stderr, so that it does not corrupt the output of --json.
   thread.stdout.pipe(process.stderr);
   try {
     return await new Promise<DryRunOutcome<Task>>((resolve, reject) => {

@@ -9,7 +9,7 @@ import type { Planner } from '../compile/planner.ts';
 import { timeOfUpdate } from '../compile/update-operations.ts';
 import { DryRunError, type Forecast, type Scaling, type ScalingOptions, type TradeOff } from './prediction.ts';
 
-/** A job counts as limited by memory if its compute time is at least this multiple of the fastest plan's. */
+/** A job counts as limited by memory if it computes this many times longer than it would with unlimited memory. */
 const minMemorySlowdown = 1.1;
 
 /** Predicts how fast a planned job runs on its machine, and what limits it. */
@@ -27,7 +27,7 @@ export async function forecast(planner: Planner, planned: PlannedTraining): Prom
   if (time.exposedSeconds > maxWaitedShare * seconds) limit = worldSize > ranksPerPod ? 'network' : 'linksWithinNode';
   const constants = assumedConstants(link, ranksPerPod, device);
   const inputs = { ...update, worldSize, ranksPerHost: ranksPerPod, constants, device };
-  // Omit Int4 from this rough advice, because `withInt4` builds a real plan for it.
+  // Leave Int4 quantization out of `networkAdvice`, because `withInt4` below estimates it from a real plan.
   const remedies = { bfloat16: target.compiler !== undefined };
   return {
     ...time,
@@ -75,7 +75,7 @@ export async function predictScaling(planner: Planner, own: Forecast, options: S
   return { isMeasured: stepSeconds !== undefined, ranksPerNode, worlds };
 }
 
-/** Estimates the plans between the fastest and the smallest, and the largest batch within the budget. */
+/** Estimates the plans that trade speed for memory, and the largest batch size that fits the memory budget. */
 export async function predictTradeOff(planner: Planner, strategy: Strategy): Promise<TradeOff> {
   const { deviceBytes: budgetBytes } = planner.machine;
   const front = await planner.search.paretoFront(budgetBytes);

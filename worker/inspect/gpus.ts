@@ -12,12 +12,11 @@ export interface OfferedGpus {
 
 export type VisibleGpus = readonly VisibleDevice[];
 
-/** The GPUs of this machine that CUDA_VISIBLE_DEVICES permits. */
 export async function visibleGpus(env: NodeJS.ProcessEnv): Promise<VisibleGpus> {
   return visibleDevices({ gpus: await findGpus(), visibleDevices: env['CUDA_VISIBLE_DEVICES'] });
 }
 
-/** Lists each GPU once. With HAYATE_SHARE_GPU=1 and fewer GPUs than ranks, lists it once per rank that shares it. */
+/** Lists the GPUs for `ranks` ranks. If HAYATE_SHARE_GPU=1 and there are too few GPUs, each is listed several times. */
 export function allocateGpus(ranks: number, devices: VisibleGpus, env: NodeJS.ProcessEnv): OfferedGpus {
   const gpus = devices.map(({ name }) => name);
   const ranksPerGpu = Math.ceil(ranks / gpus.length);

@@ -1,4 +1,4 @@
-/** What `hayate validate` and `hayate plan` share: a job's program and engine, loaded as a worker would. */
+/** Loads a job's training program and engine as a worker would. Used by `hayate validate` and `hayate plan`. */
 import { deviceOf } from '@hayate/crds/accelerator.ts';
 import { podResourcesOf } from '@hayate/crds/pod-resources.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
@@ -27,20 +27,20 @@ import { DryRunError, type DryRunRequest } from './prediction.ts';
 export type Env = Readonly<Record<string, string | undefined>>;
 
 export interface DryRunListeners {
-  /** Called with the name of a program function when it starts, and with undefined when it returns. */
+  /** Called with a name such as `model` when that program function starts, and with undefined when it returns. */
   onRunning: (part: string | undefined) => void;
   /** Called with the current slow activity, such as `planning the step, 3 plans estimated`. */
   onActivity: (activity: string) => void;
 }
 
 export interface DryRun extends DryRunRequest, DryRunListeners {
-  /** The environment of a worker. */
+  /** The environment variables that a worker would have. */
   env: Env;
 }
 
 export interface LocalJob {
   program: TrainingProgram;
-  /** The data context of rank 0. */
+  /** The argument that rank 0 would pass to the program's `data` function. */
   context: Omit<DataContext<unknown>, 'tf'>;
 }
 
@@ -59,7 +59,7 @@ export async function loadJob({ job: { spec }, env, cwd, onRunning }: DryRun): P
   };
 }
 
-/** Reads the first batch. Undefined if the data is not on this machine. Throws if it is invalid. */
+/** Reads the first batch. Returns undefined if the data is not on this machine. Throws on an invalid batch. */
 export async function openData(run: DryRun, { program, context }: LocalJob): Promise<ProgramData | undefined> {
   run.onRunning('data');
   const progress = (done: DataProgress) =>
@@ -71,13 +71,13 @@ export async function openData(run: DryRun, { program, context }: LocalJob): Pro
   });
   run.onRunning(undefined);
   if (data === undefined) return undefined;
-  // Both calls throw if the job counts epochs, but the data has no size.
+  // Called only as checks: both functions throw if the job counts epochs but the dataset's size is unknown.
   checkEpochs(program.validation ?? {}, data.samples);
   totalSteps(run.job.spec.training, data.samples);
   return data;
 }
 
-/** The request that the planner gets on a worker, except for the memory budget. */
+/** Builds the request that a worker would pass to the step planner, but without the memory budget. */
 export async function planRequestOf(run: DryRun, { program, context }: LocalJob, data: ProgramData | undefined) {
   const { spec } = run.job;
   const targets = data === undefined ? await program.exampleTargets?.(context) : undefined;
@@ -92,7 +92,6 @@ export async function planRequestOf(run: DryRun, { program, context }: LocalJob,
   };
 }
 
-/** Wraps a program's functions to report when they start and return. */
 function instrument(program: TrainingProgram, onRunning: DryRun['onRunning']): TrainingProgram {
   const parts = Object.entries(program).map(([name, part]: [string, unknown]) => {
     if (typeof part !== 'function') return [name, part];
@@ -103,13 +102,13 @@ function instrument(program: TrainingProgram, onRunning: DryRun['onRunning']): T
       onRunning(undefined);
       return returned;
     };
-    // Preserve `length`, which determines whether a loss accepts sample weights.
+    // Preserve the function's `length`. A loss function's parameter count shows whether it accepts sample weights.
     return [name, Object.defineProperties(run, { name: { value: part.name }, length: { value: part.length } })];
   });
   return Object.fromEntries(parts) as TrainingProgram;
 }
 
-/** The path of the program's module, unless it is built in. */
+/** Returns the path of the training program's module, or undefined for a built-in program. */
 export function moduleOf({ job, env, cwd }: DryRun): string | undefined {
   return moduleFile(job.spec.training.program, programDirectory(env, cwd));
 }
@@ -121,7 +120,7 @@ export function dryRunError(run: DryRun, cause: unknown, caveat = ''): DryRunErr
 }
 
 export interface WorkersEngine {
-  /** Undefined if it is not installed on this machine. */
+  /** Undefined if the workers' engine is not installed on this machine. */
   engine: Engine | undefined;
   settings: EngineSettings;
 }

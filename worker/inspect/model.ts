@@ -12,7 +12,7 @@ import { type CheckpointModel, readModel, UnusableCheckpointError } from '../mod
 import { type BaseOptions, baseOpener } from '../models/hugging-face/base-model.ts';
 import { exportsAdapter } from '../program/pretrained.ts';
 
-/** Parses the file name of a checkpoint. Undefined for other files. */
+/** Returns the step in a checkpoint's file name, `best` for the best model's file, or undefined for any other file. */
 export function stepOf(file: string): number | 'best' | undefined {
   const [, name, step] = /(?:^|\/)(best|step-(\d+))\.safetensors$/.exec(file) ?? [];
   if (name === undefined) return undefined;
@@ -36,7 +36,7 @@ export async function isStored(file: string): Promise<boolean> {
   return (await defaultStorage.stat(file)) !== undefined;
 }
 
-/** Files on another machine, for which each call has a high latency. */
+/** Access to files on another machine. Each call has a high latency. */
 interface RemoteFiles {
   /** Undefined if the file is absent. */
   sizeOf: (file: string) => Promise<number | undefined>;
@@ -68,7 +68,7 @@ export async function loadRemoteModel(file: string, remote: RemoteFiles, base?: 
 }
 
 /**
- * Writes a model to `directory`, by default as a finished job does.
+ * Writes a model to `directory`. Without `format`, writes the same formats as a job that finishes training.
  * @throws StorageError
  */
 export async function exportModel(
@@ -100,7 +100,6 @@ export function jobsAt(location: string): Promise<StoredJob[]> {
   return locateJobs(location, defaultStorage);
 }
 
-/** URL of the HTML training report of an exported model. */
 export function reportUrl(directory: string): string {
   return isS3(directory) ? joinLocation(directory, pageName) : pathToFileURL(join(directory, pageName)).href;
 }

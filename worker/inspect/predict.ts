@@ -34,7 +34,6 @@ import {
 import { DryRunError, type PlanOptions, type Prediction } from './prediction.ts';
 import { selectedGpu } from './selected-gpu.ts';
 
-/** The device that a job is planned for. */
 interface Device extends Pick<Prediction, 'settings' | 'engine' | 'gpu'> {
   target: PlanTarget;
 }
@@ -60,7 +59,7 @@ async function predictOn({ target, ...device }: Device, run: DryRun, options: Pl
   const { epochs } = training;
   const job = await loadJob(run);
   const { program, context } = job;
-  // Tokenizing takes long, so the data is read only if the graph or the number of steps depends on it.
+  // Tokenizing is slow, so read the data only if the graph or the number of steps depends on the data.
   const needsData = needsExample(program.loss) || (epochs ?? program.validation?.everyEpochs) !== undefined;
   const data = needsData ? await openData(run, job) : undefined;
   const steps = data === undefined ? training.steps : totalSteps(training, data.samples);
@@ -94,7 +93,7 @@ async function predictOn({ target, ...device }: Device, run: DryRun, options: Pl
   };
 }
 
-/** Compiles into the cache of local runs, so that a later run of the job need not compile. */
+/** Returns options that store executables in the cache that local runs use, so that a later run need not compile. */
 function compileOptions({ job, env, onActivity }: DryRun): CompileOptions {
   return {
     store: openExecutableCache(defaultCacheDirectory(env), (message) => console.error(`${job.name}: ${message}`)),
@@ -116,7 +115,7 @@ function workersDevice({ engine, settings }: WorkersEngine, run: DryRun): Device
   return { settings, engine, target: withMemoryLimit(estimatedTarget(settings, true, gpu), run.env), gpu: described };
 }
 
-/** The device for `--gpu`. The plan is compiled for it if the GPU plugin is installed, and estimated otherwise. */
+/** Returns the device that `--gpu` names. Without XLA's GPU plugin, the plan is estimated instead of compiled. */
 function namedGpu(gpu: GpuModel, { job, env }: DryRun): Device {
   const settings = xlaSettings({ device: 'gpu', ...job.spec.training });
   const device = { settings, gpu: { name: gpu.name, memoryBytes: gpu.memoryBytes, isAssumed: false } };
@@ -129,7 +128,7 @@ function namedGpu(gpu: GpuModel, { job, env }: DryRun): Device {
   }
 }
 
-/** Applies HAYATE_GPU_MEMORY_LIMIT_MIB when planning for a GPU model by name, as the engine does on a real GPU. */
+/** Applies HAYATE_GPU_MEMORY_LIMIT_MIB to a simulated GPU, just as the engine applies it to a real GPU. */
 function withMemoryLimit(target: PlanTarget, env: Env): PlanTarget {
   const { name, memoryBytes } = target.gpu!;
   const limitMib = gpuMemoryLimitMib(env);
@@ -139,7 +138,7 @@ function withMemoryLimit(target: PlanTarget, env: Env): PlanTarget {
 }
 
 /**
- * A target that compiles for a GPU that this machine need not have.
+ * Returns a target that compiles for the given GPU model, even if this machine has no such GPU.
  * @throws EngineError `engineMissing` if the GPU plugin is not installed
  */
 export function devicelessTarget(settings: EngineSettings, gpu: GpuModel, env: Env): PlanTarget {
@@ -162,7 +161,6 @@ function describeBaseModel({ model: { pretrained }, initializers }: PlannedTrain
   };
 }
 
-/** Describes the memory of a planned step. */
 export function predictMemory(planned: PlannedTraining) {
   const { graph, plan, optimizerCosts, machine, counts } = planned;
   const moreBytes = plannedPeakBytes(planned) - plan.peak.bytes;

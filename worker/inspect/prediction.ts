@@ -12,9 +12,8 @@ import { resolveLocation } from '../io/storage/location.ts';
 
 export interface DryRunRequest {
   job: { name: string; namespace: string; spec: TrainingJobSpec };
-  /** Base for a relative program path. */
   cwd: string;
-  /** Absolute path of the checkpoint volume, for the models of earlier jobs. */
+  /** Absolute path of the checkpoint volume. Models that earlier jobs exported are looked up there. */
   volume: string;
 }
 
@@ -24,7 +23,7 @@ export function earlierModelRequestOf({ job: { name, namespace, spec }, volume }
 }
 
 export interface PlanOptions {
-  /** The GPU to plan for. It overrides both the job's GPU and this machine's. */
+  /** The GPU model to plan for. It overrides both the GPU that the job requests and the GPU of this machine. */
   gpu?: GpuModel | undefined;
   /** Overrides the assumed properties of the job's network. */
   link?: LinkOverrides | undefined;
@@ -39,18 +38,17 @@ export interface Prediction {
   name: string;
   namespace: string;
   workers: number;
-  /** World size. */
   ranks: number;
   batchSize: number;
   globalBatchSize: number;
   /** Set if the job has training.epochs and its data is on this machine. */
   duration?: { epochs: number; steps: number };
-  /** The job's steps. Unset if they depend on data that is not on this machine. */
+  /** The number of training steps. Unset if the number depends on data that is not on this machine. */
   steps?: number | undefined;
   settings: EngineSettings;
-  /** The workers' engine. Undefined if it is unavailable locally, in which case memory is estimated from shapes. */
+  /** The engine that workers will use. Undefined if unavailable here; memory is then estimated from shapes. */
   engine: EngineName | undefined;
-  /** Set if the job is planned for a GPU other than this machine's. See `SelectedGpu`. */
+  /** Set if the job is planned for a GPU model that this machine does not have. See `SelectedGpu`. */
   gpu?: { name: string; memoryBytes: number; isAssumed: boolean; assumption?: string | undefined };
   /** The number of trainable parameters. */
   parameters: number;
@@ -67,31 +65,28 @@ export interface Prediction {
   peakAt: string;
   /** Host memory to request for one rank. */
   hostBytes: number;
-  /** Host memory for prefetched batches. */
   readAheadBytes: number;
   /** Total size of the buffers allocated in a step. */
   allocatedBytes: number;
   /** The part of `allocatedBytes` that reuses memory freed in the same step. */
   reusedBytes: number;
   sharding: ShardingKind;
-  /** `memory.sharding`. */
   requestedSharding: ShardingKind | 'Auto';
-  /** Notes from the compiler. */
+  /** Messages that explain the compiler's choices to the user. */
   choices: readonly string[];
-  /** Descriptions of the overhead of optimizer settings. */
+  /** Messages that describe the overhead of the job's optimizer settings. */
   optimizerCosts: readonly string[];
-  /** Peak of a stock TensorFlow.js training step, or 0 if it cannot train the program. Only if verbose. */
+  /** Peak memory of a step in plain TensorFlow.js, or 0 if that step cannot run. Set only with `isVerbose`. */
   stockPeakBytes?: number;
   forecast: Forecast;
-  /** Messages about settings that have no effect, and about why the job cannot run on this machine. */
+  /** Messages that name settings without effect, or that explain why the job cannot run on this machine. */
   warnings: readonly string[];
-  /** Only if verbose. */
+  /** Set only with `isVerbose`. */
   tradeOff?: TradeOff;
-  /** Set if requested in the options. */
   scaling?: Scaling;
 }
 
-/** How fast a job runs, by the planner's cost model. Times are per optimizer update. */
+/** The speed of a job, as the planner's cost model predicts it. Times are per optimizer update. */
 export interface Forecast extends UpdateTime {
   gradientAccumulationSteps: number;
   limit: 'computation' | 'memory' | 'network' | 'linksWithinNode';
@@ -102,20 +97,20 @@ export interface Forecast extends UpdateTime {
   advice: string | undefined;
   /** Set if the job would be faster on fewer pods. */
   fewerPods: FewerPods | undefined;
-  /** The job with `communication.quantization: Int4`, if that fits and is much faster. */
+  /** The estimate with `communication.quantization: Int4`. Set only if that plan fits in memory and is much faster. */
   withInt4?: Candidate | undefined;
-  /** The techniques of the plan, in words. */
+  /** Describes the plan's memory-saving techniques to the user. */
   strategy: string;
   budgetBytes: number | undefined;
-  /** The memory limit or request in the job's spec. */
+  /** A pod's host memory, from the memory limit or request in the job's spec. */
   podMemoryBytes: number | undefined;
 }
 
 /** Estimates of how memory can be traded for time. */
 export interface TradeOff {
-  /** By decreasing peak. Times are relative to the first. */
+  /** Alternative plans, sorted by decreasing peak memory. Times are relative to the first plan. */
   plans: readonly { peakBytes: number; relativeTime: number; description: string; isChosen: boolean }[];
-  /** What fits the budget: the largest batch per rank (no micro-batches), and the fewest ranks at the job's batch. */
+  /** What fits the memory budget. See the functions `largestBatchSize` and `fewestRanks` in alternatives.ts. */
   budget?: { bytes: number; largestBatchSize: number; fewestRanks?: number | undefined };
 }
 
@@ -123,11 +118,11 @@ export interface ScalingOptions {
   worldSizes: readonly number[];
   /** Defaults to `workers.processesPerWorker`. */
   ranksPerNode?: number | undefined;
-  /** The measured compute time of a step of the job. The cost model's compute times are scaled to agree with it. */
+  /** The measured compute time of one step. If set, predicted compute times are scaled to match this measurement. */
   stepSeconds: number | undefined;
 }
 
-/** The job at other world sizes, with the same batch size per rank (weak scaling). */
+/** Predictions for the job at other world sizes, with the same batch size per rank (weak scaling). */
 export interface Scaling {
   isMeasured: boolean;
   ranksPerNode: number;
@@ -140,7 +135,6 @@ export interface Scaling {
   })[];
 }
 
-/** An error in the job or its program, with a message for the user. */
 export class DryRunError extends Error {
   override readonly name = 'DryRunError';
 }

@@ -11,7 +11,6 @@ import { traceOf } from '../communication/timeline/trace.ts';
 export { isSharded } from '../communication/timeline/recorded-step.ts';
 export { bucketBytes } from '../communication/types.ts';
 
-/** One recorded step and the timeline that contains it. */
 export interface Recording {
   timeline: Timeline;
   step: RecordedStep;
@@ -19,7 +18,7 @@ export interface Recording {
 
 export interface StepAnalysis extends Recording {
   gap: DelayBreakdown;
-  /** By bucket id: the names of its layers, and the ids of the buckets that delayed its all-reduce. */
+  /** For each gradient bucket: the names of its layers, and the ids of the buckets that delayed its all-reduce. */
   buckets: { layers: string; queuedBehind: number[] }[];
 }
 
@@ -34,7 +33,7 @@ export function analyzeRecording({ timeline, step }: Recording): StepAnalysis {
   return { timeline, step, gap: delayBreakdown(timeline, step), buckets };
 }
 
-/** Buckets that occupied the link while bucket `id` was ready but not yet started. */
+/** The buckets whose all-reduce was running while bucket `id` was ready and waiting to start. */
 function aheadOf(buckets: readonly ReducedBucket[], id: number): number[] {
   const { readyMs, startMs } = buckets[id]!;
   return buckets.flatMap((other, at) => (at !== id && other.startMs < startMs && other.endMs > readyMs ? [at] : []));

@@ -1,4 +1,4 @@
-/** Reads the GPU of a job from the node labels that its pods require. */
+/** Infers a job's GPU model from the node labels that its pods require. */
 import { acceleratorOf } from '@hayate/crds/accelerator.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { z } from 'zod';
@@ -7,9 +7,9 @@ import { formatBytes } from '../format.ts';
 
 export interface SelectedGpu {
   gpu: GpuModel;
-  /** Whether the job may get a different GPU. */
+  /** True if `gpu` is a guess, so the job may get a different GPU. */
   isAssumed: boolean;
-  /** What is assumed, and why. Unset if the job says nothing about its GPU. */
+  /** Explains the guess to the user. Unset if the job's spec says nothing about its GPU. */
   assumption?: string;
 }
 
@@ -21,14 +21,14 @@ const requiredAffinity = z.object({
   nodeAffinity: z.object({ requiredDuringSchedulingIgnoredDuringExecution: z.object({ nodeSelectorTerms }) }),
 });
 
-/** Labels of Kubernetes and Karpenter whose values are machine types, or their families. */
+/** Matches the node labels that hold a machine type or machine family. Kubernetes and Karpenter set these labels. */
 const machineKey = /\/(instance-type|instance-family|sku-name)$/;
-/** Labels of NVIDIA's GPU feature discovery, GKE, Karpenter and EKS whose values are GPU models. */
+/** Matches the node labels that hold a GPU model. NVIDIA's GPU feature discovery, GKE, Karpenter and EKS set them. */
 const modelKey = /\/(gpu\.product|gke-accelerator|instance-gpu-name|sku-gpu-name)$|^k8s\.amazonaws\.com\/accelerator$/;
-/** Labels from the same sources whose values are MiB per GPU. */
+/** Matches the node labels that hold the memory of one GPU, in MiB. */
 const memoryKey = /\/(gpu\.memory|instance-gpu-memory)$/;
 
-/** From the lists of GPU machine types of Compute Engine, EC2 and Azure, in that order on each line. */
+/** The machine types that have each GPU model. Each pattern lists Compute Engine, EC2 and Azure types, in order. */
 const machineTypes: Readonly<Record<string, RegExp>> = {
   l4: /^g2-standard|^gr?6(\.|$)/,
   l40s: /^g6e(\.|$)/,
@@ -42,9 +42,9 @@ const machineTypes: Readonly<Record<string, RegExp>> = {
   gb200: /^a4x-highgpu|^p6e-gb200|^standard_nd\w+_gb200_v6$/,
 };
 
-/** The gigabytes of a MIG instance such as `1g.10gb`, or of a vGPU profile such as `L40S-12Q`. */
+/** Captures the memory in GB from a MIG profile such as `1g.10gb`, or from a vGPU profile such as `L40S-12Q`. */
 const partPattern = /(?:(?<=\dg\.)|(?<=gpu\.product=.*-))(\d+)(?:gb|[QC]$)/;
-/** Time-slicing, and the fractional GPUs of EC2. */
+/** Matches labels and resource names that indicate a shared GPU: time-slicing, or a fractional GPU on EC2. */
 const sharedPattern =
   /-SHARED$|^nvidia\.com\/.*\.shared$|sharing-strategy=(?!none)|gpu\.replicas=(?![01]$)|=gr?6f(\.|$)/;
 
@@ -52,8 +52,8 @@ const sharedPattern =
 const labelMargin = 0.04;
 
 /**
- * The GPU to plan for, from `nodeSelector`, required node affinity and the name of the GPU resource. Of several
- * possible models, it is the one with the least memory.
+ * Infers the workers' GPU model from their `nodeSelector`, required node affinity and GPU resource name. If several
+ * models are possible, returns the model with the least memory.
  */
 export function selectedGpu(workers: Pick<TrainingJobSpec['workers'], 'resourceName' | 'template'>): SelectedGpu {
   const terms = termsOf(workers.template.spec ?? {});
@@ -91,7 +91,7 @@ export function selectedGpu(workers: Pick<TrainingJobSpec['workers'], 'resourceN
   return { gpu, isAssumed: true, assumption: reasons.join('; ') };
 }
 
-/** The alternative sets of requirements. A node must meet all requirements of at least one term. */
+/** Merges `nodeSelector` into each node affinity term. A node must meet all requirements of at least one term. */
 function termsOf({ nodeSelector = {}, affinity }: Record<string, unknown>): Requirement[][] {
   const labels = Object.entries(nodeSelector as object);
   const selected = labels.map(([key, value]) => ({ key, operator: 'In', values: [String(value)] }));
@@ -100,7 +100,7 @@ function termsOf({ nodeSelector = {}, affinity }: Record<string, unknown>): Requ
   return required?.nodeSelectorTerms.map((term) => [...selected, ...term.matchExpressions]) ?? [selected];
 }
 
-/** The GPU models that an affinity term allows, and its unrecognized values. Both are empty if it names no GPU. */
+/** Returns the GPU models that a node affinity term allows, and the label values that match no known GPU model. */
 function allowedBy(term: readonly Requirement[]): { models: GpuModel[]; unknown: string[] } {
   const named = term.flatMap(({ key, operator, values }) => {
     const models = values.flatMap((value) => modelsOf(key, value));
@@ -113,7 +113,7 @@ function allowedBy(term: readonly Requirement[]): { models: GpuModel[]; unknown:
   const common = mentioned.filter(
     (model) => recognized.every(({ models }) => models.includes(model)) && term.every((each) => hasMemory(model, each)),
   );
-  // All requirements must hold. So if one lists only known GPUs, unknown values in the others cannot match.
+  // A node must meet all requirements. If one requirement allows only known GPUs, no unknown GPU can be selected.
   const isClosed = named.some(({ unknown }) => unknown.length === 0);
   return {
     models: common.length > 0 ? common : mentioned,
@@ -121,7 +121,7 @@ function allowedBy(term: readonly Requirement[]): { models: GpuModel[]; unknown:
   };
 }
 
-/** The GPU models that a node with this label may have. The label may be one that an administrator made up. */
+/** The GPU models that a node with the label `key=value` may have. Custom labels are recognized too. */
 function modelsOf(key: string, value: string): GpuModel[] {
   const withNames = (...names: string[]) => gpuModels.filter(({ name }) => names.includes(name));
   if (machineKey.test(key)) {
@@ -143,7 +143,7 @@ function modelsOf(key: string, value: string): GpuModel[] {
   return isOfAzure && model.name === 'h100' ? withNames('h100', 'h100-nvl') : [model];
 }
 
-/** Whether a model's memory meets a requirement. True if the requirement is not about memory. */
+/** Whether a GPU model has the memory that a node requirement asks for. True for requirements on other labels. */
 function hasMemory({ memoryBytes }: GpuModel, { key, operator, values }: Requirement): boolean {
   if (!memoryKey.test(key)) return true;
   const ratios = values.map((mebibytes) => memoryBytes / (Number(mebibytes) * 2 ** 20));
@@ -151,7 +151,7 @@ function hasMemory({ memoryBytes }: GpuModel, { key, operator, values }: Require
   return operator !== 'In' || ratios.some((ratio) => Math.abs(ratio - 1) <= labelMargin);
 }
 
-/** The least GPU memory that the requirements allow. Undefined if none gives a lower bound. */
+/** The least GPU memory that the requirements allow. Undefined if no requirement sets a lower bound. */
 function leastMemoryBytes(requirements: readonly Requirement[]): number | undefined {
   const bounds = requirements.filter(({ key, operator }) => memoryKey.test(key) && ['In', 'Gt'].includes(operator));
   const mebibytes = bounds.flatMap(({ values }) => values.map(Number)).filter((value) => value > 0);

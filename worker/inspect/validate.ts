@@ -18,7 +18,6 @@ import {
 import { earlierModelRequestOf } from './prediction.ts';
 
 export interface Validation extends InputCheck {
-  /** Warnings about results that depend on how the batch is split, non-finite values, and ignored settings. */
   warnings: readonly string[];
 }
 
@@ -41,7 +40,7 @@ async function validateOn({ engine, settings }: WorkersEngine, run: DryRun): Pro
   const request = await planRequestOf(run, job, data);
 
   run.onActivity('tracing the model');
-  // Skip the budget check on XLA. Exact sizes would take a compilation, and an estimate could reject a valid job.
+  // Skip the memory budget check on XLA. Exact sizes would require compiling, and an estimate could reject a valid job.
   const exact = engine !== undefined && engine.compiler === undefined ? targetOf(engine) : undefined;
   const budget = exact && memoryOptionsOf(memory, exact, request.ranks);
   const planned = await planTraining({ ...request, ...budget }, exact ?? estimatedTarget(settings, true));
@@ -70,8 +69,8 @@ function paddingWarnings({ globalBatchSize, worldSize }: { globalBatchSize: numb
 }
 
 /**
- * Explains why the results of a program depend on how its global batch is split. The graph is searched for known
- * patterns, so an empty list is no proof of independence.
+ * Returns warnings if a program's results depend on how the global batch is split across ranks and steps. Only known
+ * patterns in the graph are detected, so an empty list does not prove that the results are independent of the split.
  */
 export function splitWarnings(
   { captured: graph, optimizer, validation }: Pick<CompiledTraining, 'captured' | 'optimizer' | 'validation'>,

@@ -3,31 +3,29 @@ import { rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-/** A lock that has not been renewed for this long belongs to a process that was killed. */
+/** A lock's owner touches the lock regularly. If the lock is untouched for this long, its owner was killed. */
 const staleLockMs = 30_000;
 
-/** The time since the file was last modified, or 0 if the file does not exist. */
 const ageMs = (path: string, nowMs: number) => nowMs - (statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? nowMs);
 
 export function touch(path: string, nowMs: number): void {
   try {
     utimesSync(path, new Date(nowMs), new Date(nowMs));
   } catch {
-    // Another process has removed the file, or another user owns it.
+    // Ignore the error: another process has removed the file, or another user owns the file.
   }
 }
 
-/** Removes the entries of `folder` that match `pattern` and have not been modified for `maxAgeMs`. */
 export function removeOlder(folder: string, pattern: RegExp, maxAgeMs: number, nowMs: number): void {
   for (const name of readdirSync(folder).filter((each) => pattern.test(each))) {
     if (ageMs(join(folder, name), nowMs) > maxAgeMs) rmSync(join(folder, name), { recursive: true, force: true });
   }
 }
 
-/** A temporary entry that has not been renewed for this long belongs to a process that was killed. */
+/** A writer touches its temporary file regularly. If the file is untouched for this long, its writer was killed. */
 export const staleTemporaryMs = 600_000;
 
-/** Lets `write` create the file or folder `temporary`, and renames it to `entry`. Leaves nothing behind on failure. */
+/** Creates `entry` atomically: calls `write(temporary)`, then renames the result. On failure, removes `temporary`. */
 export async function createByRename(
   entry: string,
   temporary: string,
@@ -45,8 +43,8 @@ export async function createByRename(
 }
 
 /**
- * Creates a missing cache entry. One process calls `create` while the others wait. The lock only avoids duplicate work,
- * and two processes may still write at once, so `create` must use {@link createByRename}.
+ * Creates a cache entry if it is missing. One process takes a lock and calls `create`, while other processes wait. The
+ * lock is best effort, so two processes may still write at once. `create` must therefore use {@link createByRename}.
  * @param clock milliseconds since 1970
  * @param onWait called repeatedly while another process has the lock
  */

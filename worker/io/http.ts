@@ -12,7 +12,7 @@ export interface HttpResponse {
   headers: IncomingHttpHeaders;
   /** The body, already decompressed. Read it to the end, or abort the request. */
   body: AsyncIterable<Uint8Array>;
-  /** Set if the response comes from another origin. */
+  /** Set if the request was redirected to another origin. */
   redirect: Redirect | undefined;
 }
 
@@ -31,10 +31,11 @@ const metadataRanges = ['169.254.0.0/16', 'fe80::/10', 'fd00:ec2::/32', '100.100
 const loopbackRanges = ['127.0.0.0/8', '0.0.0.0', '::1', '::'];
 
 /**
- * Sends a GET request to a server outside the job, through the proxy if there is one, and follows redirects. `headers`
- * and the userinfo of `url` go only to the origin of `url`; `fetch` would send a header such as `x-api-key` anywhere.
- * @param known the `redirect` of an earlier response for `url`, to which the request then goes directly
- * @throws RequestError if a retry cannot help, and otherwise the error of the connection or the reason of `signal`
+ * Sends a GET request to a server outside the job, and follows redirects. Uses the proxy if one is configured.
+ * `headers` and the credentials in `url` are sent only to the origin of `url`. In contrast, `fetch` would forward a
+ * header such as `x-api-key` to any origin.
+ * @param known the `redirect` of an earlier response for `url`. If set, the request goes straight to `known.url`.
+ * @throws RequestError if a retry cannot help. Otherwise, throws the connection's error or `signal.reason`.
  */
 export async function httpGet(
   url: URL,
@@ -67,7 +68,8 @@ export async function httpGet(
     const next = URL.parse(received.location!, nameOf(current));
     if (next === null || !/^https?:$/.test(next.protocol)) throw new RequestError('it redirects to an invalid URL');
     if (next.origin !== url.origin) own = undefined;
-    // Forbid these ranges even for a redirect to the same origin, because DNS may give another address next time.
+    // Forbid redirects to metadata or loopback addresses, unless the first server has such an address itself. This
+    // includes redirects within the same origin, because DNS may return a different address next time.
     if (redirects === 0)
       forbidden = [metadataRanges, loopbackRanges].filter((each) => !isInRanges(address, each)).flat();
     current = next;
@@ -79,13 +81,13 @@ function basicAuthorization({ username, password }: URL): string {
   return `Basic ${Buffer.from(unescape(`${username}:${password}`), 'latin1').toString('base64')}`;
 }
 
-/** Sends one request. `address` is the server's IP address, or behind a proxy the host name of the URL. */
+/** Sends one request. The returned `address` is the server's IP address, or the URL's host name if a proxy is used. */
 async function send(
   url: URL,
   given: Headers,
   signal: AbortSignal,
 ): Promise<{ response: IncomingMessage; address: string }> {
-  // Header values may come from a program, which is not type-checked.
+  // Convert the header values to strings, because they may come from a user's program, which is not type-checked.
   const all: Record<string, unknown> = { 'user-agent': 'hayate', 'accept-encoding': 'identity', ...given };
   const headers = Object.entries(all).map(([name, value]) => [name, String(value).trim()] as const);
   if (headers.some(([name, value]) => !/^[\w!#$%&'*+.^`|~-]+$/.test(name) || /[^\t\x20-\x7e]/.test(value)))
@@ -97,8 +99,8 @@ async function send(
   });
   const { promise, resolve, reject } = Promise.withResolvers<IncomingMessage>();
   let response: IncomingMessage | undefined;
-  // Node's signal option is not used: it misses an abort during the proxy's handshake, and an abort after the response
-  // has ended becomes an uncaught error.
+  // Handle `signal` here instead of passing it to Node. Node misses an abort during the proxy's handshake. Node also
+  // raises an uncaught error for an abort after the response has ended.
   const abort = () => {
     reject(signal.reason);
     (response ?? request).destroy();
@@ -107,13 +109,13 @@ async function send(
   request.on('close', () => signal.removeEventListener('abort', abort));
   request.on('response', resolve).on('error', reject);
   try {
-    // The listener keeps an error from being uncaught if the body fails before it is read.
+    // Add an empty error listener. Otherwise, a failure before the body is read would be an uncaught exception.
     response = (await promise).on('error', () => {});
   } catch (error) {
-    // The server closed an idle connection just as it was reused.
+    // Retry if the server closed an idle keep-alive connection just as this request reused it.
     if (request.reusedSocket && (error as NodeJS.ErrnoException).code === 'ECONNRESET')
       return await send(url, given, signal);
-    // A host with several addresses gives an error without a message.
+    // If all addresses of a host fail, Node throws an AggregateError with no message. Throw its first error instead.
     if (error instanceof AggregateError) throw error.errors[0];
     const advice = settingsAdvice(error);
     throw advice === undefined ? error : new RequestError(`${(error as Error).message}; ${advice}`, { cause: error });
@@ -123,7 +125,7 @@ async function send(
   return { response, address: (isDirect ? response.socket?.remoteAddress : undefined) ?? host };
 }
 
-/** Decompresses the body. An object store ignores Accept-Encoding, and sends a compressed upload as it is. */
+/** Decompresses the body. Object stores ignore Accept-Encoding if a file was uploaded in compressed form. */
 function decoded(response: IncomingMessage): Readable {
   const encoding = response.headers['content-encoding']?.toLowerCase() ?? '';
   if (!/^((x-)?gzip|deflate|br)$/.test(encoding)) return response;

@@ -1,12 +1,12 @@
 /** Enough for a safetensors header with 50,000 tensors. */
 const defaultMaxValues = 500_000;
-/** More deeply nested values would overflow the stack of any recursive code that visits them. */
+/** Deeper nesting is rejected, because it could overflow the stack of code that visits the values recursively. */
 const maxDepth = 256;
 
 /**
- * `JSON.parse` for an untrusted file. A limit on bytes is not enough: the three bytes `{},` become an object of 64
- * bytes, and a schema's error about that object is larger still.
- * @throws RangeError if the text has more than `maxValues` values or is nested too deeply, and else SyntaxError
+ * `JSON.parse` for an untrusted file, with limits on the number of values and on nesting. A size limit would not be
+ * enough: the three bytes `{},` become a 64-byte object, and a validation error for that object is larger still.
+ * @throws RangeError if the text exceeds a limit, or SyntaxError if the text is not JSON
  */
 export function parseBoundedJson(text: string, maxValues = defaultMaxValues): unknown {
   let values = 0;
@@ -23,7 +23,7 @@ export function parseBoundedJson(text: string, maxValues = defaultMaxValues): un
   return JSON.parse(text);
 }
 
-/** The index of the quote that closes the string at `start`. */
+/** Returns the index of the closing quote of the JSON string that opens at `start`. */
 export function endOfString(text: string, start: number): number {
   for (let end = text.indexOf('"', start + 1); end >= 0; end = text.indexOf('"', end + 1)) {
     let backslashes = 0;

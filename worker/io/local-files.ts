@@ -14,9 +14,9 @@ const linkTargetsVariable = 'HAYATE_LINK_TARGETS';
 const isBelow = (folder: string, file: string) => `${file}${path.sep}`.startsWith(path.join(folder, path.sep));
 
 /**
- * Resolves the symbolic links of a file that belongs to a model or a dataset. A link may lead to another file below
- * `folder`, from a snapshot of the Hugging Face cache to its blobs, or into a directory in `HAYATE_LINK_TARGETS`.
- * @param folder what the user named, which may itself be a link; by default the folder of the file
+ * Returns the real path of a model or dataset file, and checks where its symbolic links lead. The target must be below
+ * `folder`, in the Hugging Face cache's `blobs`, or in a directory listed in `HAYATE_LINK_TARGETS`.
+ * @param folder the folder that the user specified, which may itself be a link. Default: the file's folder.
  * @throws OutsideFolderError, or the error of the file system if the file does not exist
  */
 export function confine(file: string, folder = path.dirname(file)): string {
@@ -27,7 +27,7 @@ export function confine(file: string, folder = path.dirname(file)): string {
   throw new OutsideFolderError(`${file} is a link to ${real}, which is outside ${folder}; ${advice}`);
 }
 
-/** The `blobs` folders of a Hugging Face cache. Links are not resolved, so a linked `blobs` grants no access. */
+/** Returns the `blobs` folders of a Hugging Face cache. They are not resolved, so `blobs` cannot link elsewhere. */
 function cacheBlobs(folder: string): string[] {
   const [, repository] = /^(.*\/(?:models|datasets)--[^/]+)\/snapshots(?:\/|$)/.exec(folder) ?? [];
   return repository === undefined ? [] : [path.join(repository, 'blobs'), path.join(repository, '../blobs')];
@@ -38,9 +38,9 @@ function linkTargets(): string[] {
   return folders.filter((each) => path.isAbsolute(each) && existsSync(each)).map((each) => realpathSync.native(each));
 }
 
-/** Throws OutsideFolderError unless a name from a manifest or an index is a relative path below its folder. */
+/** Checks a file name from an index file. Throws OutsideFolderError if the path could leave its folder. */
 export function checkRelative(name: string): void {
-  // A URL parser decodes dots, ignores white space and reads a backslash as a slash.
+  // The name may become part of a URL, so normalize it like a URL parser: decode dots, drop spaces, treat \ as /.
   const parts = name
     .replace(/%2e/gi, '.')
     .replace(/\s/g, '')
@@ -54,7 +54,7 @@ export function readConfined(file: string, maxBytes: number, folder = path.dirna
   return readRegularFile(confine(file, folder), maxBytes);
 }
 
-/** Like {@link readConfined}, but faster, for a file whose directory is known to be confined. */
+/** A faster {@link readConfined} for a file whose directory has already passed {@link confine}. */
 export function readListed(file: string, maxBytes: number, folder: string): Buffer {
   try {
     return readRegularFile(file, maxBytes);

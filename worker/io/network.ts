@@ -6,7 +6,7 @@ import tls from 'node:tls';
 
 type Env = Readonly<Record<string, string | undefined>>;
 
-/** A request that a retry cannot fix. The message quotes neither a credential nor a header. */
+/** A request error that a retry cannot fix. The message never contains credentials or headers. */
 export class RequestError extends Error {
   override readonly name = 'RequestError';
   readonly code = 'badRequest';
@@ -35,7 +35,6 @@ function proxyIn(name: string, env: Env): URL | undefined {
   throw new RequestError(`${name} is invalid; write http://HOST:PORT, and percent-encode a user name and password`);
 }
 
-/** The host of a URL, without a trailing dot or the brackets around an IPv6 address. */
 export const hostOf = ({ hostname }: URL): string => hostname.replace(/^\[|\]$|\.$/g, '');
 
 const familyOf = (address: string) => (isIP(address) === 6 ? 'ipv6' : 'ipv4');
@@ -53,7 +52,7 @@ export function isInRanges(address: string, ranges: readonly string[]): boolean 
   return isIP(address) !== 0 && list.check(address, familyOf(address));
 }
 
-/** Matches one entry of NO_PROXY. Node's own matching lacks CIDR ranges, which clusters use, and subdomains. */
+/** Whether `url` matches one NO_PROXY entry. Unlike Node's own matching, this supports CIDR ranges and subdomains. */
 function matches(entry: string, url: URL): boolean {
   if (entry === '*') return true;
   const [, bracketed, plain, port] = /^(?:\[(.+)\]|([^:]+))(?::(\d+))?$/.exec(entry) ?? [];
@@ -64,7 +63,7 @@ function matches(entry: string, url: URL): boolean {
   return `.${host}`.endsWith(`.${pattern.replace(/^\*?\.|\.$/g, '')}`);
 }
 
-/** The variables for CA bundles of the AWS SDKs, OpenSSL, requests and curl. Node itself reads NODE_EXTRA_CA_CERTS. */
+/** Where the AWS SDKs, OpenSSL, Python's requests and curl look for CA bundles. Node reads NODE_EXTRA_CA_CERTS. */
 const bundleVariables = ['AWS_CA_BUNDLE', 'SSL_CERT_FILE', 'REQUESTS_CA_BUNDLE', 'CURL_CA_BUNDLE'];
 const trusted = new Set<string>();
 
@@ -101,7 +100,7 @@ export function agentFor(url: URL, env: Env = process.env): http.Agent {
   return agent;
 }
 
-/** Explains an error of TLS or of the proxy that only another setting can fix. Undefined for any other error. */
+/** If a TLS or proxy error needs a configuration change, returns advice on what to change. */
 export function settingsAdvice(error: unknown): string | undefined {
   const { code, statusCode } = (error ?? {}) as { code?: unknown; statusCode?: number };
   if (/SELF_SIGNED|UNABLE_TO_(GET_ISSUER|VERIFY)/.test(String(code)))
@@ -111,7 +110,7 @@ export function settingsAdvice(error: unknown): string | undefined {
   return undefined;
 }
 
-/** The cloud metadata services. They bypass the proxy, or the AWS SDK would get the credentials of the proxy's host. */
+/** Cloud metadata services must bypass the proxy. Otherwise the AWS SDK would get the proxy host's credentials. */
 const metadataServices = '169.254.169.254,[fd00:ec2::254]';
 
 /**

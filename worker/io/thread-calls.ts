@@ -1,6 +1,5 @@
 import { parentPort, type Transferable, Worker, type WorkerOptions } from 'node:worker_threads';
 
-/** A request, or the response with the same `id`. */
 export interface Call<Body> {
   id: number;
   body: Body;
@@ -35,7 +34,7 @@ export class Caller<Request, Response> {
     this.#pending.delete(id);
   }
 
-  /** Rejects the pending calls and all later ones. */
+  /** Rejects all pending and future calls with `error`. */
   fail(error: Error): void {
     this.#failure ??= error;
     for (const { reject } of this.#pending.values()) reject(this.#failure);
@@ -43,7 +42,7 @@ export class Caller<Request, Response> {
   }
 }
 
-/** A thread whose module runs {@link serveCalls}. If it throws or exits, its calls are rejected. */
+/** A worker thread that answers calls with {@link serveCalls}. If the thread throws or exits, calls are rejected. */
 export class Thread<Request, Response> extends Caller<Request, Response> {
   readonly worker: Worker;
 
@@ -59,7 +58,7 @@ export class Thread<Request, Response> extends Caller<Request, Response> {
   }
 }
 
-/** Answers the calls of this thread's parent. An error of `respond` ends the thread. */
+/** Answers calls from the parent thread. If `respond` throws, this thread ends. */
 export function serveCalls<Response>(
   respond: (request: never) => Response | Promise<Response>,
   transferablesOf: (response: Response) => Transferable[] = () => [],

@@ -5,8 +5,8 @@ const retryMs = 10;
 
 /**
  * Makes this thread write its stdout and stderr directly to the process's file descriptors. By default, Node passes a
- * thread's output to the parent thread, and buffers further lines until the parent has taken the first. A program that
- * then blocks or fails would lose exactly the lines that were meant to explain why.
+ * thread's output to the parent thread, and buffers later lines until the parent has taken the first line. If the
+ * program then blocked or failed, the buffered lines that explain the problem would be lost.
  */
 export function writeOutputDirectly(env: NodeJS.ProcessEnv): void {
   const redactor = new Redactor(env);
@@ -20,8 +20,8 @@ export function writeOutputDirectly(env: NodeJS.ProcessEnv): void {
 }
 
 /**
- * Waits while a pipe is full, because the main thread makes pipes non-blocking. If the reader is gone, the output is
- * dropped, as `console` does.
+ * Writes all bytes synchronously. The main thread makes pipes non-blocking, so a write to a full pipe is retried. If
+ * the reader is gone, the output is dropped, as `console` does.
  */
 export function writeAll(fd: number, bytes: Buffer): void {
   for (let written = 0; written < bytes.length; ) {

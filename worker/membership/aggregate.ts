@@ -1,9 +1,7 @@
 import { type Formula, metricValue } from '../graph/loss/statistics.ts';
 import type { CoordinatorHeartbeat, MetricSum } from './generated/control.ts';
 
-/**
- * Averages the per-rank losses. Each is scaled so that the result is the loss of the global batch.
- */
+/** Averages the losses of all ranks. Ranks scale their losses so that the mean is the loss of the global batch. */
 export class MeanLoss {
   /** For each rank, its losses by step. Steps that all ranks have reported are removed. */
   readonly #losses: readonly Map<number, number>[];
@@ -12,13 +10,13 @@ export class MeanLoss {
     this.#losses = Array.from({ length: worldSize }, () => new Map<number, number>());
   }
 
-  /** Adds the losses of consecutive steps, the last of which is `step`. A rank reports each step once, in order. */
+  /** Adds one rank's losses for consecutive steps, ending at `step`. A rank reports each step once, in order. */
   add(rank: number, step: number, losses: readonly number[]): void {
     const first = step - losses.length + 1;
     losses.forEach((loss, at) => this.#losses[rank]?.set(first + at, loss));
   }
 
-  /** The means of the steps that all ranks have reported since the last call. */
+  /** Returns the mean loss of each step that all ranks have reported. Each step is returned only once. */
   take(): CoordinatorHeartbeat {
     const taken = { step: 0, losses: [] as number[] };
     for (const step of this.#losses[0]!.keys()) {
@@ -40,7 +38,7 @@ export function aggregateMetrics(ranks: readonly (readonly MetricSum[])[]): Reco
   );
 }
 
-/** The global confusion matrix of the first output that has one. */
+/** Returns the confusion matrix, summed over all ranks. If several model outputs have a matrix, the first is used. */
 export function aggregateConfusionMatrix(ranks: readonly (readonly MetricSum[])[]): number[][] | undefined {
   return sumStatistics(ranks).find(({ formula }) => formula === 'confusionMatrix')?.matrix;
 }

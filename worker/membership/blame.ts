@@ -1,11 +1,11 @@
 /*
- * Finds the rank that is at fault for a failure. A rank whose all-reduce hangs knows only that it waited, and NCCL does
- * not even say for whom. Rank 0 therefore compares what it knows about all ranks. See docs/design/communication.md.
+ * Finds the rank that caused a failure. If an all-reduce hangs, a rank knows only that it waited, and NCCL does not say
+ * for which peer. Rank 0 therefore compares what it knows about all ranks. See docs/design/communication.md.
  */
 import { rankNames } from '../format.ts';
 import type { Abort, LinkReport } from './generated/control.ts';
 
-/** The timeout of one probe, long enough for TCP to resend a SYN, and how long rank 0 waits for all reports. */
+/** `probe` limits one connection test, with time for TCP to resend a SYN. `total` limits the wait for all results. */
 export const linkCheckMs = { probe: 2500, total: 4000 };
 
 /** What rank 0 knows about a rank. */
@@ -16,20 +16,20 @@ export interface Observed {
   step: number;
   /** Whether the rank's heartbeats are well overdue, although they have not timed out yet. */
   isSilent: boolean;
-  /** Undefined if the rank was not asked to check its links, or has not answered. */
+  /** The result of the rank's network check. Undefined if no check was requested, or if the rank has not answered. */
   links?: LinkReport | undefined;
 }
 
 /**
- * Whether a broken link could have caused the failure that `rank` reports. This includes a rank that reports itself as
- * lost. A CPU rank does so when a peer's timeout blames it, and its report may reach rank 0 before the peer's.
+ * Whether a broken network link could have caused the failure that `rank` reports. A rank that reports itself as lost
+ * also counts. A CPU rank sends such a report when a peer times out on it, and that report may reach rank 0 first.
  */
 export function mayBeOfNetwork({ class: cause, blamedRank }: Abort, rank: number): boolean {
   if (cause === 'peerLost') return blamedRank === undefined || blamedRank === rank;
   return cause === 'allReduceTimeout' || cause === 'networkFailed';
 }
 
-/** The root cause of the first failure of an attempt. `members` are in the order of their ranks. */
+/** Finds the root cause of an attempt's first failure. `members` must be sorted by rank. */
 export function blame(failure: Abort, members: readonly Observed[]): Abort {
   const { class: cause, blamedRank, message } = failure;
   const fault = downAdapter(members) ?? cutLink(members);
@@ -43,7 +43,7 @@ export function blame(failure: Abort, members: readonly Observed[]): Abort {
     return { class: 'peerLost', blamedRank: silent, message: text };
   }
   if (cause === 'networkFailed') return failure;
-  // Blame a rank that is behind the others. Either they are waiting for it, or a NaN of its own stopped it first.
+  // Blame a rank that has completed fewer steps. Either the other ranks are waiting for it, or it hit a NaN first.
   const maxStep = Math.max(...members.map(({ step }) => step));
   const behind = members.filter(({ step }) => step < maxStep).map(({ rank }) => rank);
   if (behind.length === 0) return failure;
@@ -55,7 +55,7 @@ type Fault = Omit<Abort, 'class'>;
 
 const advice = 'check the adapters, cables, switch ports and firewalls';
 
-/** Identifies a rank's node. If the node is unknown, each worker counts as a node, named by its first rank. */
+/** Identifies a rank's node. If the node is unknown, the rank counts as a node of its own. */
 const nodeOf = ({ rank, node }: Observed) => node ?? rank;
 
 function downAdapter(members: readonly Observed[]): Fault | undefined {
@@ -73,8 +73,8 @@ function downAdapter(members: readonly Observed[]): Fault | undefined {
 }
 
 /**
- * Finds the node whose network link is cut. A failed probe does not show which of its ends is at fault, so a node is
- * blamed only if it is the only node that all failed probes have in common. That takes at least three nodes.
+ * Finds the node whose network link is cut. A failed connection test (probe) does not show which side is at fault. So a
+ * node is blamed only if it is the only node that all failed probes have in common. That needs at least three nodes.
  */
 function cutLink(members: readonly Observed[]): Fault | undefined {
   // Probes to nodes that sent no link report are ignored, because those nodes are down rather than cut off.

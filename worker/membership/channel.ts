@@ -4,12 +4,12 @@ import type * as proto from './generated/control.ts';
 export type MemberMessage = NonNullable<proto.MemberMessage['body']>;
 export type CoordinatorMessage = NonNullable<proto.CoordinatorMessage['body']>;
 
-/** Fits a peer table of a few thousand ranks. Larger messages are rejected before they are read. */
+/** Enough for the addresses of a few thousand ranks. Larger messages are rejected before they are read. */
 const maxMessageBytes = 1 << 20;
 
 /**
- * Options for both ends of a control connection. gRPC keepalive is off, because it would declare a main thread dead
- * after a busy second. Application-level heartbeats detect unresponsive ranks instead.
+ * gRPC options for the connection between a rank and the coordinator. Keepalive is off, because it would drop a peer
+ * whose main thread is busy for a second. Application-level heartbeats detect unresponsive ranks instead.
  */
 export const channelOptions: ChannelOptions = {
   'grpc.max_receive_message_length': maxMessageBytes,

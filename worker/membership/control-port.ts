@@ -6,7 +6,7 @@ import type { Address } from '../communication/transport/connector.ts';
 import { portInUse } from '../errors/port-in-use.ts';
 import { channelOptions } from './channel.ts';
 
-/** A worker's gRPC server. It outlives attempts, which add and remove their services. */
+/** A worker's gRPC server. The server outlives an attempt, so each attempt adds and removes its own services. */
 export interface ControlPort extends Pick<TlsListener, 'acceptStreams'> {
   server: grpc.Server;
   port: number;
@@ -16,7 +16,7 @@ export interface ControlPort extends Pick<TlsListener, 'acceptStreams'> {
 
 /** @throws PortInUseError */
 export async function openControlPort(address: Address, credentials: Credentials): Promise<ControlPort> {
-  // gRPC would print errors to stderr, but the worker's log reports them already.
+  // Keep gRPC from printing errors to stderr, because the worker's log already reports them.
   grpc.setLogVerbosity(grpc.logVerbosity.NONE);
   const server = new grpc.Server({
     ...channelOptions,

@@ -33,41 +33,39 @@ import { StragglerDetector } from './stragglers.ts';
 export interface CoordinatorOptions {
   group: Group;
   heartbeatMs: number;
-  /** Timeout for the hello on a new connection. */
+  /** How long to wait for the hello message on a new connection. */
   helloMs: number;
   /** Monotonic milliseconds. */
   clock: () => number;
-  /** Returns a step that no rank can pass before a stop message reaches it. */
+  /** Returns the step after which all ranks should stop. It must be far enough ahead for every rank to learn of it. */
   stopStep: () => number;
   /** Makes the early-stopping decision from the global validation metrics after `step`. */
   decide: (step: number, metrics: Readonly<Record<string, number>>) => ValidationDecision;
   /** Called before `decide`, if validation computes a confusion matrix. */
   onConfusionMatrix?: ((matrix: number[][]) => void) | undefined;
-  /** See {@link StragglerDetector}. */
   onStraggler?: ((straggler: Straggler | undefined) => void) | undefined;
-  /** See `Member.pinRevision`. By default, every proposal is accepted. */
+  /** Returns the commit of a model that all ranks must use. By default, each rank keeps the commit it proposes. */
   pinRevision?: ((name: string, commit: string | undefined) => Promise<string | undefined>) | undefined;
   /** See `Member.describeModel`. Must not reject. */
   describeFolder?: ((name: string) => Promise<string>) | undefined;
   /** See `Member.describeModel`. Must not reject. */
   listWeights?: ((request: string) => Promise<string>) | undefined;
-  /** See `Member.fetchTokens`. */
   readTokens?: ((range: TokenRange) => Promise<AsyncIterable<Uint8Array> | undefined>) | undefined;
   onWarning?: ((warning: Warning) => void) | undefined;
 }
 
-/** What a member can ask rank 0 about the files of a model. */
+/** The requests that another rank can send to rank 0 about the files of a model. */
 export type ModelQuestion = 'describeFolder' | 'listWeights';
 
 export type TokenRange = Omit<TokenRequest, 'hello'>;
 
-/** The coordinator's outbound side of a member connection. */
+/** The functions that the coordinator calls to send messages to one rank, or to disconnect that rank. */
 interface Connection {
   send: (message: CoordinatorMessage) => void;
   close: () => void;
 }
 
-/** The coordinator's inbound side of a member connection. */
+/** The callbacks that tell the coordinator when one rank's message arrives, or when its connection is lost. */
 export interface CoordinatorEnd {
   receive: (message: MemberMessage) => void;
   lost: (message: string) => void;
@@ -80,33 +78,32 @@ type OnSent = (bytes: number) => void;
 export const chunkBytes = 512 << 10;
 
 /**
- * Rank 0's side of the control protocol. Feeds messages, disconnects and timer ticks into the quorum state machine, and
- * executes its effects. Remote ranks connect over gRPC, while rank 0's own member calls `accept` directly.
+ * Rank 0's side of the control protocol. Passes messages, disconnects and timer ticks to the state machine in
+ * quorum.ts, and performs the resulting actions. Other ranks connect over gRPC, and rank 0 calls `accept` directly.
  */
 export class Coordinator {
   readonly #options: CoordinatorOptions;
   readonly #server: grpc.Server;
-  /** The connection of each rank that has joined. */
   readonly #connections = new Map<number, Connection>();
   readonly #timer: NodeJS.Timeout;
   readonly #losses: MeanLoss;
   readonly #stragglers: StragglerDetector;
   #validation: { step: number; byRank: Map<number, readonly MetricSum[]> } = { step: -1, byRank: new Map() };
-  /** The values of the incomplete all-gathers, by channel and rank. */
+  /** The values received so far for each unfinished all-gather, by channel name and then by rank. */
   readonly #gathers = new Map<string, Map<number, string>>();
-  /** The calls that wait for rank 0's tokens or executables. */
+  /** The pending requests for rank 0's tokenized data or executables. Each request is identified by its hello. */
   readonly #blockedCalls = new Set<Hello>();
   #advances = 0;
   #quorum: Quorum = emptyQuorum;
   #lastTickMs: number;
   #state: { chunks: readonly Uint8Array[]; pendingRanks: Set<number>; onSent: OnSent } | undefined;
-  /** Resolves on {@link offerState}. After NCCL's broadcast, another rank may ask for the state before that call. */
+  /** Resolves when {@link offerState} is called. Requests for rank 0's state can arrive earlier, and wait for this. */
   readonly #stateOffered = Promise.withResolvers<void>();
   readonly #stateSent = Promise.withResolvers<void>();
   readonly #executables = Promise.withResolvers<ReadonlyMap<string, Uint8Array>>();
   #group: Group;
 
-  /** Serves the Control service on `server` until {@link close}. */
+  /** Registers the gRPC Control service on `server`. {@link close} removes the service. */
   constructor(server: grpc.Server, options: CoordinatorOptions) {
     this.#options = options;
     this.#group = options.group;
@@ -128,14 +125,14 @@ export class Coordinator {
     this.#timer = setInterval(() => this.#tick(), options.heartbeatMs);
   }
 
-  /** Publishes rank 0's state. Resolves when it has been sent to all `ranks`. */
+  /** Lets other ranks fetch rank 0's training state. Resolves when the state has been sent to all `ranks`. */
   offerState(chunks: readonly Uint8Array[], ranks: readonly number[], onSent: OnSent = () => {}): Promise<void> {
     this.#state = { chunks, pendingRanks: new Set(ranks), onSent };
     this.#stateOffered.resolve();
     return this.#stateSent.promise;
   }
 
-  /** Publishes rank 0's executables by key, and answers the ranks that wait for them. */
+  /** Lets other ranks fetch rank 0's compiled executables by key. Also answers the requests that are waiting. */
   offerExecutables(entries: ReadonlyMap<string, Uint8Array>): void {
     this.#executables.resolve(entries);
   }
@@ -145,13 +142,13 @@ export class Coordinator {
     return { advances: this.#advances, ...lateRanks(this.#group, this.#quorum, this.#waitingRanks())?.slowest };
   }
 
-  /** Call for progress that is not in a heartbeat. Progress in a heartbeat restarts the timeout automatically. */
+  /** Restarts the startup timeout. Call it when startup makes progress that no heartbeat reports. */
   restartStartupTimeout(): void {
     this.#advances++;
     this.#group = { ...this.#group, startDeadlineMs: this.#options.clock() + this.#group.startupMs };
   }
 
-  /** Accepts a connection. Its rank is unknown until the hello arrives. */
+  /** Accepts a connection. The peer's rank is unknown until its hello message arrives. */
   accept(connection: Connection): CoordinatorEnd {
     let rank: number | undefined;
     return {
@@ -210,7 +207,7 @@ export class Coordinator {
     return [...gathering, ...this.#blockedCalls.values().map(({ rank }) => rank)];
   }
 
-  /** Counts the sender of `hello` as waiting for rank 0 until `result` settles. */
+  /** Awaits `result`. Meanwhile, the rank that sent `hello` is counted as waiting for rank 0. */
   async #blockOn<T>(hello: Hello, result: T): Promise<Awaited<T>> {
     this.#blockedCalls.add(hello);
     try {
@@ -220,7 +217,7 @@ export class Coordinator {
     }
   }
 
-  /** Returns false if the sender was rejected. */
+  /** Passes `event` to the state machine and performs the resulting actions. Returns false if `sender` is rejected. */
   #apply(event: QuorumEvent, sender?: Connection): boolean {
     const { quorum, effects } = transition(this.#group, this.#quorum, event, this.#options.clock());
     this.#quorum = quorum;
@@ -242,7 +239,10 @@ export class Coordinator {
     }
   }
 
-  /** Sends `message`, or a heartbeat, to all ranks. New losses go first, as `message` may trigger a checkpoint. */
+  /**
+   * Sends `message` to all ranks, or a heartbeat if there is no message. New training losses are sent first, because
+   * `message` may trigger a checkpoint.
+   */
   #broadcast(message?: CoordinatorMessage): void {
     const value = this.#losses.take();
     for (const connection of this.#connections.values()) {
@@ -342,7 +342,7 @@ export class Coordinator {
 
 const encoded = new WeakMap<CoordinatorMessage, Buffer>();
 
-/** Encodes a broadcast only once, which matters for the peer table: it lists every rank and goes to every rank. */
+/** Serializes each message only once, even if it goes to all ranks. This matters for the large table of all peers. */
 function responseSerialize({ body }: { body: CoordinatorMessage }): Buffer {
   const bytes = encoded.get(body) ?? ControlService.join.responseSerialize({ body });
   encoded.set(body, bytes);

@@ -15,12 +15,12 @@ import {
   type TokenRequest,
 } from './generated/control.ts';
 
-/** A member's connection to rank 0. */
+/** A rank's control connection to rank 0. */
 export interface Link {
   send: (message: MemberMessage) => void;
-  /** Fills `targets` in order with rank 0's state. Rejects if it has another size. */
+  /** Copies rank 0's training state into `targets`, in order. Rejects if the total sizes differ. */
   fetchState: (hello: Hello, targets: readonly Uint8Array[]) => Promise<void>;
-  /** Empty if rank 0 does not have the executable. */
+  /** Fetches a compiled executable from rank 0. The result is empty if rank 0 does not have the executable. */
   fetchExecutable: (request: ExecutableRequest) => Promise<Uint8Array>;
   describeModel: (question: ModelQuestion, request: FolderRequest) => Promise<Uint8Array>;
   fetchTokens: (request: TokenRequest) => Promise<Uint8Array>;
@@ -33,7 +33,7 @@ export interface LinkOwner {
   onClosed: (reason: string) => void;
 }
 
-/** In-process connection for rank 0's own member. */
+/** Connects rank 0 to its own coordinator, within the process. */
 export function localLink(coordinator: Coordinator, owner: LinkOwner): Link {
   const end = coordinator.accept({
     send: (message) => queueMicrotask(() => owner.onMessage(message)),
@@ -51,10 +51,10 @@ export function localLink(coordinator: Coordinator, owner: LinkOwner): Link {
 }
 
 const connectMs = 5000;
-/** A serialized executable is a protocol buffer, and so cannot be larger than this. */
+/** The size limit of a protocol buffer, and therefore of a serialized executable. */
 export const maxExecutableBytes = 2 ** 31;
 
-/** Enough for all small files of a model at their size limits, in base64. */
+/** The size limit for rank 0's description of a model folder. It allows for all of the small files, in base64. */
 const maxFolderBytes = 256 << 20;
 
 /** Connects to rank 0 at `address` (ip:port) over mutual TLS. Calls `onClosed` on failure. */
@@ -68,7 +68,7 @@ export function grpcLink(address: string, credentials: Credentials, owner: LinkO
     client.close();
     owner.onClosed(reason);
   };
-  // DNS may still resolve to a deleted pod, and TCP's own connect timeout is two minutes.
+  // Give up early, because DNS may still point to a deleted pod, and TCP's own connect timeout is two minutes.
   client.waitForReady(Date.now() + connectMs, (error) => {
     if (error) close(`no response from ${address}`);
   });
@@ -137,18 +137,17 @@ export async function collect(
   return Buffer.concat(chunks);
 }
 
-/** Opens a connection whose messages go to `owner`. */
 export type OpenLink = (owner: LinkOwner) => Link;
 
 export interface DialOptions {
   hello: Hello;
   /** Resolves rank 0's address. Called on every retry, since the address may appear or change. */
   reach: (signal: AbortSignal) => Promise<OpenLink>;
-  /** How long to keep retrying while another job or an older attempt holds the address. */
+  /** How long to keep retrying if the address of rank 0 still belongs to another job or an older attempt. */
   olderAttemptMs: number;
-  /** Initial retry delay. Backs off to ten times this value, to limit the load on cluster DNS. */
+  /** The first retry delay. The delay grows to ten times this value, to limit the load on cluster DNS. */
   retryMs: number;
-  /** Delay after which `onSlow` is called once with the latest error. */
+  /** If the rank has not joined after this time, `onSlow` is called once with the latest error. */
   warnAfterMs: number;
   onSlow: (lastError: string) => void;
   clock: () => number;
@@ -161,8 +160,8 @@ type JoinResponse =
 export type DialResult = Exclude<JoinResponse, { kind: 'unreachable' }>;
 
 /**
- * Retries until rank 0 accepts or permanently rejects this rank. Messages after the welcome go to `owner`. Throws the
- * latest connection error if `signal` aborts.
+ * Connects to rank 0, and retries until rank 0 accepts or permanently rejects this rank. Once the rank is accepted,
+ * `owner` receives all messages. If `signal` aborts, throws the latest connection error.
  */
 export async function dial(options: DialOptions, owner: LinkOwner, signal: AbortSignal): Promise<DialResult> {
   const startedMs = options.clock();

@@ -16,9 +16,9 @@ export function parseAddress(text: string): Address {
 }
 
 /**
- * Resolves pod names through the JSON `hostsFile` (`name:port` → `ip:port`) if given, or else DNS. New pods appear in
- * both with a delay, and resolve to undefined until then.
- * @param onOutcome called after each DNS query: with a message if no server has answered, and otherwise with undefined
+ * Returns a function that resolves pod names, or gives undefined if a pod is not yet known. It uses DNS, unless
+ * `hostsFile` names a JSON file that maps `name:port` to `ip:port`.
+ * @param onOutcome called after each DNS query. Its argument is an error message if no DNS server answered.
  */
 export function resolver(
   hostsFile: string | undefined,
@@ -30,7 +30,7 @@ export function resolver(
     const answer = await lookup(peer.host, { all: true }).catch((error: NodeJS.ErrnoException) => error);
     const isDown = !Array.isArray(answer) && answer.code === 'EAI_AGAIN';
     onOutcome(isDown ? `DNS does not answer (${answer.message})` : undefined);
-    // A pod on a lost node shares its name with its successor, so the addresses are tried in turn.
+    // Return a different address on each lookup. A pod on a lost node can have the same DNS name as its replacement.
     const hosts = Array.isArray(answer) ? answer.map(({ address }) => address).sort() : [];
     const turn = lookups.get(peer.host) ?? 0;
     lookups.set(peer.host, turn + 1);
@@ -39,7 +39,7 @@ export function resolver(
   };
 }
 
-/** The IP address at which `peer` reaches a server that is bound to `boundHost`. Sends no packets. */
+/** Returns the local IP address that `peer` should use to reach a server bound to `boundHost`. Sends no packets. */
 export async function localAddressFor(peer: Address, boundHost: string): Promise<string> {
   if (boundHost !== '::' && boundHost !== '0.0.0.0') return boundHost;
   const socket = createSocket(peer.host.includes(':') ? 'udp6' : 'udp4');
@@ -52,7 +52,7 @@ export async function localAddressFor(peer: Address, boundHost: string): Promise
   }
 }
 
-/** Returns undefined if the file is missing, incomplete or lacks the name. IP addresses need no entry. */
+/** Looks up `peer` in a hosts file. Returns undefined if the file is missing, incomplete or has no such entry. */
 async function fromFile(file: string, peer: Address): Promise<Address | undefined> {
   if (/^[\d.]+$|:/.test(peer.host)) return peer;
   try {

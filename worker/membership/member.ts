@@ -48,11 +48,11 @@ export interface MemberOptions extends DialOptions {
   onStop: (stop: Stop) => void;
   /** Called once all ranks have reported their validation metrics. */
   onValidationDecision: (decision: ValidationDecision) => void;
-  /** How far this rank's startup has come, for each heartbeat. Undefined once it trains. */
+  /** Returns this rank's startup progress for each heartbeat. Returns undefined once the rank is training. */
   startup?: () => RankStartup | undefined;
-  /** Checks this rank's links after a failed all-reduce. Must not reject. By default, nothing is found. */
+  /** Tests this rank's network links after a failed all-reduce. Must not reject. If omitted, no fault is reported. */
   checkLinks?: () => Promise<LinkReport>;
-  /** Called once if the attempt is aborted. All pending and later calls throw the same error. */
+  /** Called once if the attempt is aborted. Pending and later calls of the Member's methods throw the same error. */
   onEnd: (error: MembershipError) => void;
 }
 
@@ -60,15 +60,15 @@ export interface MemberOptions extends DialOptions {
 const maxCharacters = 2048;
 
 /**
- * How long a rank whose all-reduce failed waits for rank 0 to name the root cause. This is long enough if a peer has
- * failed or exited. It does not cover a silent peer's heartbeat timeout, which would delay the restart.
+ * How long a rank waits for rank 0 to name the root cause of a failed all-reduce. The time is enough to detect a peer
+ * that has failed or exited. It is too short to detect a silent peer, but a longer wait would delay the restart.
  */
 const maxBlameMs = 3000;
 
-/** One rank's side of the control protocol. Call the methods in declaration order. Requests wait for the join. */
+/** A rank's client for rank 0's control protocol. Call the methods in declaration order. Requests wait for `join`. */
 export class Member {
   readonly #options: MemberOptions;
-  /** Never rejects, even if the attempt ends. Otherwise a thread that waits for an executable would compile it. */
+  /** Never rejects. On a rejection, a thread that waits for rank 0's executable would needlessly compile its own. */
   readonly #joined = Promise.withResolvers<Link>();
   readonly #table = Promise.withResolvers<readonly PeerInfo[]>();
   readonly #constants = Promise.withResolvers<LinkConstants>();
@@ -85,7 +85,6 @@ export class Member {
   #left = false;
   #isDiagnosing = false;
   #step = 0;
-  /** Losses not yet sent to rank 0. */
   #losses: number[] = [];
   #totals: StepTotals | undefined;
 
@@ -98,7 +97,7 @@ export class Member {
     return this.#link !== undefined;
   }
 
-  /** Resolves when rank 0 has accepted this rank. Others may still be missing. */
+  /** Resolves when rank 0 has accepted this rank. Other ranks may not have joined yet. */
   async join(): Promise<void> {
     const { startupMs, rank0, clock } = this.#options;
     const owner = {
@@ -130,7 +129,7 @@ export class Member {
     this.#timer = setInterval(() => this.#tick(), this.#options.heartbeatMs);
   }
 
-  /** Proposes a commit for a revision of a Hub model. Resolves to the one that rank 0 has recorded for the job. */
+  /** Proposes a commit for a Hugging Face Hub revision. Resolves to the commit that rank 0 has pinned for the job. */
   async pinRevision(name: string, commit: string | undefined): Promise<string | undefined> {
     const link = await this.#joined.promise;
     return (await this.orEnd(link.pinRevision({ hello: this.#options.hello, name, commit }))).commit;
@@ -145,33 +144,33 @@ export class Member {
     return new TextDecoder().decode(await this.orEnd(reading));
   }
 
-  /** Waits until rank 0 has tokenized a dataset. The result is empty if its program does not open that dataset. */
+  /** Fetches part of a dataset once rank 0 has tokenized it. The result is empty if rank 0 never opens the dataset. */
   async fetchTokens(range: TokenRange): Promise<Uint8Array> {
     const link = await this.#joined.promise;
     return await this.orEnd(link.fetchTokens({ hello: this.#options.hello, ...range }));
   }
 
-  /** Waits until rank 0 has compiled its step. Resolves to undefined if it does not have this executable. */
+  /** Fetches an executable once rank 0 has compiled its step. Resolves to undefined if rank 0 has none for `key`. */
   async fetchExecutable(key: string): Promise<Uint8Array | undefined> {
     const link = await this.#joined.promise;
     const entry = await this.orEnd(link.fetchExecutable({ hello: this.#options.hello, key }));
     return entry.length === 0 ? undefined : entry;
   }
 
-  /** Sends this rank's device and endpoint. Resolves to those of all ranks if they are compatible. */
+  /** Sends this rank's device and endpoint. If all ranks are compatible, resolves to the PeerInfo of every rank. */
   async sharePeerInfo(value: PeerInfo): Promise<readonly PeerInfo[]> {
     this.#link?.send({ $case: 'peerInfo', value });
     return await this.orEnd(this.#table.promise);
   }
 
-  /** Sends this rank's calibration result. Resolves to the merged constants. */
+  /** Sends this rank's measured link latency and bandwidth. Resolves to the values merged over all ranks. */
   async shareConstants({ allReduceTimes, ...value }: LinkConstants): Promise<LinkConstants> {
     this.#link?.send({ $case: 'constants', value });
-    // GPU ranks have already agreed on their table of times, through NCCL.
+    // Rank 0 does not merge `allReduceTimes`, because GPU ranks have already agreed on these times through NCCL.
     return { ...(await this.orEnd(this.#constants.promise)), ...(allReduceTimes && { allReduceTimes }) };
   }
 
-  /** Sends this rank's plan and state digests. Resolves once the plans of all ranks match. */
+  /** Sends the digests of this rank's plan and training state. Resolves once the plans of all ranks match. */
   async ready(value: Ready): Promise<Start> {
     this.#link?.send({ $case: 'ready', value });
     const start = await this.orEnd(this.#start.promise);
@@ -179,7 +178,7 @@ export class Member {
     return start;
   }
 
-  /** Receives rank 0's state into `targets`, and waits until it has been sent to all ranks that need it. */
+  /** Copies rank 0's training state into `targets`. Resolves once all ranks that need the state have been sent it. */
   async fetchState(targets: readonly Uint8Array[]): Promise<void> {
     if (this.#link === undefined) throw new Error('fetchState before join');
     const fetching = this.#link.fetchState(this.#options.hello, targets).catch(({ message }: Error) => {
@@ -188,7 +187,7 @@ export class Member {
     await this.orEnd(fetching);
   }
 
-  /** Resolves to the values of all ranks, once all have sent one. Calls with the same channel must not overlap. */
+  /** Resolves to every rank's `value` once all ranks have called. Calls with the same `channel` must not overlap. */
   async allGather(channel: string, value: string): Promise<readonly string[]> {
     const gathered = new Promise<readonly string[]>((resolve) => this.#gathers.set(channel, resolve));
     if (this.#losses.length > 0) this.#sendHeartbeat();
@@ -209,16 +208,13 @@ export class Member {
     this.#link?.send({ $case: 'validationReport', value });
   }
 
-  /** Once this rank has joined, sends a warning to rank 0, which reports it to the operator. */
+  /** Sends a warning to rank 0, which reports it to the operator. The warning is held until this rank has joined. */
   warn({ reason, message }: Warning): void {
     const value = { reason, message: message.slice(0, maxCharacters) };
     void this.#joined.promise.then((link) => link.send({ $case: 'warning', value }));
   }
 
-  /**
-   * Requests that all ranks stop at a common step, which arrives through `onStop`. Returns false if this rank has not
-   * joined yet.
-   */
+  /** Asks all ranks to stop at the same step. `onStop` receives the step. Returns false if this rank has not joined. */
   requestStop(): boolean {
     this.#link?.send({ $case: 'stopRequest', value: {} });
     return this.#link !== undefined;
@@ -233,9 +229,9 @@ export class Member {
   }
 
   /**
-   * Reports a failure, and waits up to `rootCauseTimeoutMs` for the group's root cause, since another rank may have
-   * failed first. If `cause` blames no rank, the report is delayed, so that a rank that knows more can report first. If
-   * rank 0 has started a check of the network links, this also waits for the result.
+   * Reports a failure to rank 0, and waits up to `rootCauseTimeoutMs` for the root cause. Another rank may have failed
+   * first. If `cause` blames no rank, the report is delayed, so that a rank that knows more can report first. If rank 0
+   * has started a check of the network links, this method also waits for the result.
    */
   async abort(cause: Abort, rootCauseTimeoutMs: number): Promise<MembershipError> {
     const isOwn = cause.blamedRank === this.#options.hello.rank;
@@ -243,7 +239,7 @@ export class Member {
       ? new MembershipError(parseFailureClass(cause.class), cause.message, cause.blamedRank)
       : errorForRank(cause, -1);
     if (this.#link !== undefined) {
-      // Send the current step first. Rank 0 may blame the rank that is behind, and its step counts can be 2 s old.
+      // Send the current step first. Rank 0 may blame a rank that seems behind, and the last heartbeat can be 2 s old.
       if (this.#end === undefined && !this.#left) this.#sendHeartbeat();
       if (mayLearnRootCause(cause) && this.#options.hello.worldSize > 1)
         await this.#endWithin(Math.min(maxBlameMs, 1.5 * this.#options.heartbeatTimeoutMs));
@@ -325,7 +321,6 @@ export class Member {
     this.#losses = [];
   }
 
-  /** Only the first call takes effect. */
   #finish(error: MembershipError): MembershipError {
     if (this.#end !== undefined || this.#left) return this.#end ?? error;
     this.#end = error;
@@ -342,7 +337,7 @@ export class Member {
     this.#link?.close();
   }
 
-  /** Rejects as soon as the attempt is aborted. */
+  /** Settles like `promise`, but rejects as soon as the attempt is aborted. */
   orEnd<T>(promise: Promise<T>): Promise<T> {
     return Promise.race([promise, this.#ended.promise]);
   }
@@ -353,7 +348,7 @@ function mayLearnRootCause({ class: cause, blamedRank }: Abort): boolean {
   return blamedRank === undefined && cause !== 'allReduceTimeout';
 }
 
-/** Converts a group abort into the error for `rank`: either its own failure or a lost peer. */
+/** Converts rank 0's abort message into the error for `rank`. If another rank is blamed, the class is `peerLost`. */
 function errorForRank({ class: word, blamedRank, message }: Abort, rank: number): MembershipError {
   const cause = parseFailureClass(word);
   if (blamedRank === undefined) return new MembershipError(cause, message);

@@ -31,7 +31,6 @@ export function findPeerMismatch(all: readonly PeerInfo[]): Mismatch | undefined
   return difference('have planned different steps', plans, planAdvice);
 }
 
-/** @param values indexed by rank */
 function difference(what: string, values: readonly string[], advice: string): Mismatch | undefined {
   const blamedRank = values.findIndex((one) => one !== values[0]);
   if (blamedRank < 0) return undefined;

@@ -18,7 +18,7 @@ import type {
 import { findPeerMismatch } from './mismatch.ts';
 
 /*
- * The rendezvous and failure detection state machine of an attempt.
+ * The state machine for rendezvous and failure detection in one attempt of a job.
  *
  * Rank 0 holds the state. The function `transition` maps an event to the next state and the messages to send. Each
  * phase is a barrier: once every rank has sent its message, rank 0 broadcasts the response.
@@ -29,22 +29,22 @@ import { findPeerMismatch } from './mismatch.ts';
  *   preparing     ready (plan and state digests)      start: the ranks that must fetch rank 0's state
  *   training      heartbeats, done (weights digest)   completed
  *
- * Synchronous training needs every rank. The first rank that fails, misses heartbeats or differs from rank 0 aborts the
- * attempt and is named in the abort. The operator then starts the next attempt, whose number fences out stale ranks.
+ * Synchronous training needs every rank. If a rank fails, misses heartbeats or differs from rank 0, the attempt aborts
+ * and that rank is blamed. The operator then starts the next attempt, which rejects ranks with an older attempt number.
  *
  * If the network may have caused a failure, the abort waits in the phase `diagnosing` until every rank has checked its
  * links, or for a few seconds at most. See blame.ts.
  *
  * This is not a consensus protocol. As with torch.distributed's TCPStore, rank 0 is the single authority, and the
- * attempt ends if it is lost. Each rank sends four messages at startup, then only heartbeats.
+ * attempt ends if rank 0 is lost. Each rank sends four messages at startup, then only heartbeats.
  */
 
-/** Version of the control messages; both ends must have the same. */
+/** The version of the control messages. Rank 0 rejects a rank that has another version. */
 export const protocolVersion = 16;
 
 /**
- * The interval of heartbeats in both directions. Rank 0 spends CPU time on each, so the interval grows with the group:
- * from 200 ms up to 100 ranks to 2 s from 1,000. It stays well below the timeout.
+ * The time between heartbeats, in both directions. Every heartbeat costs rank 0 CPU time, so larger groups use a longer
+ * interval. It is 200 ms for up to 100 ranks and 2 s for 1,000 or more, but always well below the timeout.
  */
 export function heartbeatIntervalMs(worldSize: number, timeoutMs: number): number {
   return Math.max(200, Math.min(2 * worldSize, 2000, timeoutMs / 5));
@@ -55,7 +55,7 @@ export interface Group {
   jobUid: string;
   attempt: number;
   worldSize: number;
-  /** Deadline for all ranks to start training. The progress of any rank postpones it. */
+  /** The time by which all ranks must start training. Whenever a rank makes progress, this deadline is extended. */
   startDeadlineMs: number;
   startupMs: number;
   /** A rank that sends nothing for this long is considered lost. */
@@ -63,14 +63,13 @@ export interface Group {
   mergeConstants: (all: readonly LinkConstants[]) => LinkConstants;
 }
 
-/** Rank 0's record of a member. Messages update it in place, since copying all records each time would be quadratic. */
+/** Rank 0's record of one rank. It is updated in place, since copying all records per message would be quadratic. */
 interface Joined {
   lastSeenMs: number;
-  /** Number of completed steps. */
   step: number;
   startup?: RankStartup | undefined;
   peerInfo?: PeerInfo;
-  /** Whether the rank has reported a failure, after which it may exit at any time. */
+  /** Whether the rank has reported a failure. A failed rank may exit at any time. */
   hasFailed?: boolean;
   links?: LinkReport;
 }
@@ -87,7 +86,7 @@ export type Quorum = { joined: ByRank<Joined> } & (
   | { phase: 'aborted'; abort: Abort }
 );
 
-/** Messages that change the quorum after the hello. */
+/** The messages that {@link transition} handles as a `message` event, once their sender has joined. */
 type LaterMessage = Exclude<
   MemberMessage,
   { $case: 'hello' | 'stopRequest' | 'validationReport' | 'warning' | 'gather' }
@@ -96,12 +95,12 @@ type LaterMessage = Exclude<
 export type QuorumEvent =
   | { kind: 'hello'; hello: Hello }
   | { kind: 'message'; rank: number; message: LaterMessage }
-  /** A rank requests a stop. No rank can pass `afterStep` before the broadcast reaches it. */
+  /** A rank asks all ranks to stop after step `afterStep`. That step is late enough for every rank to be told first. */
   | { kind: 'stopRequest'; rank: number; afterStep: number }
   | { kind: 'lost'; rank: number; message: string }
-  /** The `waiting` ranks are blocked by others, in an all-gather or on rank 0's tokens or executables. */
+  /** A periodic timeout check. `waiting` lists ranks that are only waiting for another rank, as in an all-gather. */
   | { kind: 'tick'; waiting?: readonly number[] }
-  /** Rank 0 itself was paused, so missed heartbeats say nothing about its peers. */
+  /** Rank 0's own process was paused for `ms`, so missed heartbeats do not mean that other ranks have failed. */
   | { kind: 'paused'; ms: number };
 
 export type Effect =
@@ -116,7 +115,7 @@ export interface Transition {
 
 export const emptyQuorum: Quorum = { phase: 'joining', joined: new Map() };
 
-/** The transition function. It does no IO, and changes nothing in `quorum` except the {@link Joined} records. */
+/** Computes the next state and the messages to send. It does no IO, and mutates only the {@link Joined} records. */
 export function transition(group: Group, quorum: Quorum, event: QuorumEvent, nowMs: number): Transition {
   if (event.kind === 'hello') return hello(group, quorum, event.hello, nowMs);
   if (isTerminal(quorum)) return unchanged(quorum);
@@ -143,7 +142,6 @@ function hello(group: Group, quorum: Quorum, hello: Hello, nowMs: number): Trans
   return { quorum: { ...quorum, joined }, effects: [{ kind: 'welcome', rank: hello.rank }] };
 }
 
-/** Returns the reason to reject a hello, or undefined to accept it. */
 function reject(group: Group, quorum: Quorum, hello: Hello): Rejection | undefined {
   const rejectWith = (reason: string, cause: FailureClass = 'fenced', retry = false) => ({
     class: cause,
@@ -184,7 +182,7 @@ function record({ joined }: Quorum, rank: number, { $case: kind, value }: LaterM
   if (kind === 'linkReport') known.links = value;
 }
 
-/** Messages for another phase are late or duplicated, and are ignored. */
+/** Handles a message from a rank. A message that belongs to another phase is late or duplicated, and is ignored. */
 function message(
   group: Group,
   quorum: Quorum,
@@ -256,7 +254,7 @@ function firstDifference(first: Ready, other: Ready): string | undefined {
   return undefined;
 }
 
-/** Fails the attempt if the final weights differ, since the replicas have then diverged. */
+/** Records a rank's final weights digest. Once all ranks have reported, fails the attempt if the digests differ. */
 function done(group: Group, quorum: Quorum & { phase: 'training' }, rank: number, received: Done): Transition {
   const all = withFirst(quorum.done, rank, received);
   if (all.size < group.worldSize) return unchanged({ ...quorum, done: all });
@@ -269,7 +267,7 @@ function done(group: Group, quorum: Quorum & { phase: 'training' }, rank: number
   return advance({ phase: 'completed', joined: quorum.joined }, { $case: 'completed', value: {} });
 }
 
-/** Aborts immediately before training. During training, stops all ranks at a common step. */
+/** If training has not started, aborts the attempt. During training, tells all ranks to stop after the same step. */
 function stopRequest(quorum: Quorum, rank: number, afterStep: number): Transition {
   if (quorum.phase !== 'training') {
     return abort(quorum, 'terminated', rank, `rank ${rank} received SIGTERM before training started`);
@@ -302,8 +300,8 @@ function tick(group: Group, quorum: Quorum, nowMs: number, waiting: readonly num
 const phaseOrder = Object.keys(startupPhases);
 
 /**
- * The ranks that hold up the startup. `slowest` is the one in the earliest phase, and the lowest rank in a tie.
- * @param waiting see the event `tick`
+ * Lists the ranks that delay the startup. `slowest` is the rank in the earliest phase, or the lowest rank in a tie.
+ * @param waiting ranks that are only waiting for another rank. They are listed only if no other rank is late.
  */
 export function lateRanks(
   group: Group,
@@ -328,7 +326,7 @@ function paused(group: Group, quorum: Quorum, ms: number, nowMs: number): Transi
   return unchanged({ ...quorum, joined });
 }
 
-/** The ranks that block the current phase, and their pending action. */
+/** Lists the ranks that block the current phase. `what` describes the action that they have not completed. */
 function missingRanks(group: Group, quorum: Quorum): { ranks: number[]; what: string } | undefined {
   const without = (known: ByRank<unknown>) => ranks(group).filter((r) => !known.has(r));
   switch (quorum.phase) {
@@ -350,10 +348,10 @@ function missingRanks(group: Group, quorum: Quorum): { ranks: number[]; what: st
   }
 }
 
-/** Aborts the attempt after a member's failure, or first has the links checked. */
+/** Aborts the attempt after a rank's failure. If the network may be the cause, first asks all ranks to check links. */
 function failed(group: Group, quorum: Quorum, rank: number, failure: Abort, nowMs: number): Transition {
   const { joined } = quorum;
-  // Skip the link check if the blamed rank is silent. That explains the failure, and the rank would not answer.
+  // If the blamed rank has stopped sending heartbeats, skip the link check. Its silence already explains the failure.
   const silentMs = nowMs - (joined.get(failure.blamedRank ?? rank)?.lastSeenMs ?? nowMs);
   const isSilent = silentMs > 3 * heartbeatIntervalMs(group.worldSize, group.heartbeatTimeoutMs);
   if (isSilent || !mayBeOfNetwork(failure, rank)) return conclude(group, quorum, failure, nowMs);
@@ -361,7 +359,7 @@ function failed(group: Group, quorum: Quorum, rank: number, failure: Abort, nowM
   return advance({ phase: 'diagnosing', joined, failure, deadlineMs }, { $case: 'checkLinks', value: {} });
 }
 
-/** Collects the link reports. The first failure stays the root cause, unless a rank disappears without a report. */
+/** Collects the ranks' link checks, then aborts. A rank that vanishes without reporting a failure gets the blame. */
 function diagnose(
   group: Group,
   quorum: Quorum & { phase: 'diagnosing' },
@@ -386,7 +384,6 @@ function conclude(group: Group, quorum: Quorum, failure: Abort, nowMs: number): 
   return abort(quorum, parseFailureClass(cause.class), cause.blamedRank, cause.message);
 }
 
-/** Parses a failure class from the wire. Unrecognized values become `unknown`. */
 export function parseFailureClass(className: string): FailureClass {
   return isFailure(className) ? className : 'unknown';
 }
@@ -405,7 +402,7 @@ const advance = (quorum: Quorum, message: CoordinatorMessage): Transition => {
   return { quorum, effects: [{ kind: 'broadcast', message }] };
 };
 
-/** Only the first message of a rank counts. */
+/** Returns `known` with `value` added for `rank`. If `rank` already has a value, the first value is kept. */
 function withFirst<T>(known: ByRank<T>, rank: number, value: T): ByRank<T> {
   return known.has(rank) ? known : new Map(known).set(rank, value);
 }

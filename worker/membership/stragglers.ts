@@ -2,18 +2,18 @@ import type { Straggler } from '@hayate/crds/worker-config.ts';
 import { median } from '../communication/calibrate.ts';
 import type { StepTotals } from './generated/control.ts';
 
-/** Ranks are compared over windows. A window ends once every rank has trained this long and for `windowSteps`. */
+/** Ranks are compared over time windows. A window lasts until every rank has trained for both of these minimums. */
 const windowSeconds = 5;
 const windowSteps = 2;
 
-/** The delay, as a fraction of the step time, at which a rank becomes a straggler, and at which it remains one. */
+/** A rank becomes a straggler if its delay exceeds `become` × the step time, and recovers below `remain`. */
 const shares = { become: 0.3, remain: 0.15 };
 
 const zero: StepTotals = { steps: 0, seconds: 0, dataSeconds: 0, exposedSeconds: 0 };
 
 /**
- * Finds the rank that the others wait for. All ranks have the same step time, so each rank's data time and compute time
- * are compared with the median instead. A rank must be slow in two consecutive windows, so one pause is ignored.
+ * Finds the rank that slows down all other ranks. All ranks have the same step time, so the detector compares each
+ * rank's data time and compute time with the median. A rank must be slow in two consecutive time windows.
  */
 export class StragglerDetector {
   readonly #latest: StepTotals[];
@@ -22,7 +22,7 @@ export class StragglerDetector {
   #suspect: Straggler | undefined;
   #reported: Straggler | undefined;
 
-  /** `onChange` is called if the rank or the cause changes, and with undefined once there is no straggler. */
+  /** @param onChange called when the straggler's rank or cause changes. Receives undefined once no rank is slow. */
   constructor(worldSize: number, onChange: (straggler: Straggler | undefined) => void) {
     this.#latest = Array.from({ length: worldSize }, () => zero);
     this.#windowStart = [...this.#latest];
@@ -33,7 +33,6 @@ export class StragglerDetector {
     this.#latest[rank] = totals;
   }
 
-  /** Call periodically. */
   check(): void {
     const window = this.#latest.map((totals, rank) => difference(totals, this.#windowStart[rank] as StepTotals));
     if (window.some(({ steps, seconds }) => steps < windowSteps || seconds < windowSeconds)) return;
@@ -51,8 +50,8 @@ function slowest(window: readonly StepTotals[], minShare: number): Straggler | u
   const perStep = (part: (totals: StepTotals) => number) => window.map((totals) => part(totals) / totals.steps);
   // `median` takes the lower of two middle values, which lets the slower of two ranks stand out.
   const stepSeconds = median(perStep(({ seconds }) => seconds));
-  // Check data first. With a masked loss, all ranks wait for the counts of a rank with a slow data loader, and that
-  // wait looks like compute time.
+  // Check the data time first. With a masked loss, all ranks wait for the token counts of a rank that loads its data
+  // slowly. That wait would look like compute time.
   const parts = [
     ['data', perStep(({ dataSeconds }) => dataSeconds)],
     ['compute', perStep(({ seconds, dataSeconds, exposedSeconds }) => seconds - dataSeconds - exposedSeconds)],

@@ -11,8 +11,8 @@ interface Chunk {
 }
 
 /**
- * A model of XLA's allocator on a pool of one region: best fit with coalescing, where the lower address breaks a tie
- * (xla/tsl/framework/bfc_allocator.cc).
+ * Simulates XLA's allocator (xla/tsl/framework/bfc_allocator.cc) on one contiguous pool. It picks the smallest free
+ * chunk that fits, prefers the lower address in a tie, and merges adjacent free chunks.
  */
 export class BestFitAllocator {
   readonly #free = new Set<Chunk>();

@@ -4,7 +4,6 @@ import { formatBytes } from '../format.ts';
 import { type Graph, type Node } from '../graph/graph.ts';
 import type { Event, Schedule } from './event.ts';
 
-/** A human-readable description of an event. For a node, it names the kernel and layer. */
 export function describeEvent(graph: Graph, event: Event | undefined): string {
   if (event === undefined) return 'between steps';
   if (event.kind === 'run') {
@@ -28,7 +27,7 @@ const roles: Readonly<Record<Node['role'], string>> = {
   copy: 'copy',
 };
 
-/** Adds the current event to the message of an EngineError. Other errors are returned unchanged. */
+/** If `error` is an EngineError, adds to its message where the step failed. `at` is an index into `events`. */
 export function withEvent(error: unknown, graph: Graph, { events, liveBytes }: Schedule, at: number): unknown {
   if (!(error instanceof EngineError)) return error;
   const { code, message, retryable, cause = error } = error;

@@ -3,7 +3,6 @@ import type { Handle } from '../engine/tensor.ts';
 import type { Node, ValueId } from '../graph/graph.ts';
 import type { Event } from './event.ts';
 
-/** A mismatch between the planned and the measured live bytes. */
 export interface Deviation {
   /** The first event after which the byte counts differed. */
   event: Event;
@@ -11,11 +10,11 @@ export interface Deviation {
   measuredBytes: number;
 }
 
-/** Maps values to engine handles and checks the engine's live bytes against the plan. */
+/** Maps the values of a graph to the engine's tensor handles, and checks the engine's live bytes against the plan. */
 export class Ledger {
   readonly #engine: Engine;
   readonly #handles: (Handle | undefined)[] = [];
-  /** The first deviation, or undefined if all predictions have been exact. */
+  /** The first mismatch between planned and measured live bytes. Undefined if all predictions have been exact. */
   deviation: Deviation | undefined;
 
   constructor(engine: Engine) {

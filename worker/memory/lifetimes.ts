@@ -1,7 +1,7 @@
 import { type Graph, inputsOf, type Node, type ValueId } from '../graph/graph.ts';
 import type { Action, Event } from './event.ts';
 
-/** Indices of the action that defines a value and of its last reader. They are equal if the value is never read. */
+/** `first` is the index of the action that defines `value`. `last` is the index of its last use, or else `first`. */
 export interface Lifetime {
   value: ValueId;
   first: number;
@@ -29,7 +29,6 @@ export function lifetimes(graph: Graph, actions: readonly Action[]): Lifetime[] 
   return all;
 }
 
-/** Values that an event defines. */
 export function definedBy(graph: Graph, event: Event): readonly ValueId[] {
   if (event.kind === 'run') return (graph.nodes[event.node] as Node).outputs;
   const { kind } = event;
@@ -38,7 +37,6 @@ export function definedBy(graph: Graph, event: Event): readonly ValueId[] {
     : [];
 }
 
-/** Values that an event reads. */
 export function readsOf(graph: Graph, event: Event): readonly ValueId[] {
   if (event.kind === 'run') return inputsOf(graph.nodes[event.node] as Node);
   const reads =

@@ -30,15 +30,15 @@ export interface PlanRequest {
   /** Peak bytes that the engine allocates to run a node: outputs and temporaries. */
   nodeBytes: (node: Node) => number;
   buckets: readonly Bucket[];
-  /** Number of variable-sized state tensors that the optimizer keeps per trainable variable. */
+  /** The number of optimizer state tensors per trainable variable, such as 2 for Adam. Each has the variable's size. */
   optimizerSlots: number;
-  /** Defaults to a single update pass. */
+  /** The optimizer's passes over the gradients, such as computing their norm. Default: only the update pass. */
   passes?: Passes;
   /** Temporary bytes of each weight constraint, by variable index. */
   constraintBytes?: ReadonlyMap<number, number>;
   /** The world size is 1: gradients are applied directly and there are no buckets. */
   singleRank?: boolean;
-  /** False keeps every value until the end of the step, for comparison. */
+  /** Whether to free each value after its last use. If false, all values live until the end of the step. */
   recycling: boolean;
   /** If above 1, `graph` accumulates the gradients of one micro-batch, and a step runs it this many times. */
   microBatches?: number | undefined;
@@ -47,40 +47,39 @@ export interface PlanRequest {
 interface Schedules {
   /** A step that starts with the previous step's all-reduces still in flight. */
   steady: Schedule;
-  /** A step with no all-reduce in flight: the first step, or the one after a drain. */
+  /** A step with no all-reduce in flight: the first step, or a step after {@link Plan.drain}. */
   first: Schedule;
 }
 
-/** The serializable schedules of all step variants, with the live bytes after each event. */
+/** The serializable schedules for each kind of step, with the live bytes after each event. */
 export interface Plan extends Schedules {
   /** With gradient accumulation, the schedules of the steps that only accumulate. */
   accumulating?: Schedules;
-  /** Applies all pending reduced gradients, after which the variables can be checkpointed. */
+  /** Applies all pending reduced gradients. The variables can then be checkpointed. */
   drain: Schedule;
   /** Reads whether all reduced gradients are finite. Set if the XLA engine skips non-finite steps. */
   finiteCheck?: Schedule;
-  /** With sharded weights, runs once before the first step and gathers their working copy. */
+  /** If weights are sharded, runs once before the first step to all-gather the copy that the forward pass uses. */
   prologue?: Schedule;
   /** Resident memory: variables, optimizer slots, constants and gradient buffers. */
   baseBytes: number;
-  /** Peak memory over all step variants. `event` indexes `steady.events`. */
+  /** Peak memory over all kinds of step. `peak.event` is an index into `steady.events`. */
   peak: Peak;
 }
 
-/** The actions of a step and, with gradient accumulation, of a step that only accumulates. */
 export interface StepVariants {
   actions: readonly Action[];
   accumulating?: readonly Action[] | undefined;
   /**
-   * Zeroes the summed loss after a step that only accumulates. Needed if a job has both micro-batches and gradient
-   * accumulation, because the loss is summed over one step, but the gradients over a whole update.
+   * Zeroes the summed loss after a step that only accumulates gradients. It is needed if a job uses both micro-batches
+   * and gradient accumulation. Gradients are then summed over several steps, but the loss is summed per step.
    */
   resetLoss?: readonly Action[] | undefined;
   finiteCheck?: readonly Action[] | undefined;
   prologue?: readonly Action[] | undefined;
 }
 
-/** Plans a step. Without buckets or `singleRank` it plans no updates. Deterministic, so all ranks get the same plan. */
+/** Plans a step, identically on all ranks. Weights are updated only if there are buckets or `singleRank` is set. */
 export function planStep(request: PlanRequest & Pick<StepVariants, 'resetLoss'>): Plan {
   const { graph, buckets, passes, resetLoss, singleRank = false } = request;
   const actionsOf = (accumulates: boolean) => stepActions(graph, buckets, { singleRank, passes, accumulates });
@@ -91,7 +90,6 @@ export function planStep(request: PlanRequest & Pick<StepVariants, 'resetLoss'>)
   );
 }
 
-/** Plans the lifetimes and the memory of a step whose order is given. */
 export function planMemory(variants: StepVariants, request: Omit<PlanRequest, 'buckets' | 'passes'>): Plan {
   const { graph, nodeBytes, optimizerSlots, constraintBytes, singleRank = false, recycling } = request;
   const { microBatches = 1 } = request;
@@ -124,7 +122,7 @@ export function planMemory(variants: StepVariants, request: Omit<PlanRequest, 'b
   };
 }
 
-/** Repeats a step per micro-batch. Only the first applies the previous gradients, and only the last reads the loss. */
+/** Repeats a step per micro-batch. The first repeat applies the previous step's gradients; the last reads the loss. */
 function repeatForMicroBatches(
   accumulating: readonly Event[],
   last: readonly Event[],
@@ -176,7 +174,7 @@ function persistentBytes(graph: Graph, optimizerSlots: number): number {
   }, constants);
 }
 
-/** Frees each value right after the last action that reads it or, without `recycling`, at the end of the step. */
+/** Frees each value right after the last action that reads it. If `recycling` is false, frees all values at the end. */
 function withFrees(graph: Graph, actions: readonly Action[], recycling: boolean): Event[] {
   const dying = new Map<number, ValueId[]>();
   for (const { value, last } of lifetimes(graph, actions)) {
@@ -201,7 +199,6 @@ interface ReadyGradient {
 export const onePass: Passes = { all: [], perVariable: ['update'] };
 
 export interface ActionOptions {
-  /** The world size is 1. */
   singleRank: boolean;
   /** This step only accumulates gradients and skips the all-reduce. See accumulate.ts. */
   accumulates?: boolean;
@@ -288,7 +285,7 @@ export function stepActions(
   return actions;
 }
 
-/** Returns an idempotent function that emits the actions required before the first use of a root value. */
+/** Returns a function to call before each use of a value. On the first use, it emits the value's upload or update. */
 function firstUseEmitter(
   graph: Graph,
   buckets: readonly Bucket[],
@@ -319,7 +316,7 @@ function firstUseEmitter(
 
 /**
  * Groups the buckets that must be awaited together. If the optimizer needs the global gradient norm, all buckets form
- * one group. Otherwise a variable's buckets are grouped if it needs a per-variable norm or has a constraint.
+ * one group. Otherwise, if a variable needs its own gradient norm or has a constraint, its buckets form a group.
  */
 function awaitGroups(graph: Graph, buckets: readonly Bucket[], { all, perVariable }: Passes): (readonly Bucket[])[] {
   const groups = Map.groupBy(buckets, ({ id, parts: [part] }) => {
@@ -351,7 +348,7 @@ function constraintActions(graph: Graph, variable: number): Action[] {
   return graph.variables[variable]?.constraint === undefined ? [] : [{ kind: 'constrain', variable }];
 }
 
-/** Returns a function that emits a single rank's updates. With a global norm, they all wait until the step ends. */
+/** Returns a function that emits the updates for world size 1. If a global norm is needed, updates come last. */
 function localUpdateEmitter(
   graph: Graph,
   actions: Action[],
@@ -392,13 +389,13 @@ export function variablesOf(buckets: readonly Bucket[]): number[] {
 }
 
 /**
- * Schedules the nodes. The forward pass and input gradients keep their capture order. Each weight gradient runs as soon
- * as its dependencies have run, which is before its layer's input gradient. Its all-reduce can then start early, and
- * activations that only it reads can be freed.
+ * Orders the nodes. The forward pass and the input gradients keep the order in which they were traced. Each weight
+ * gradient runs as soon as its dependencies have run, before the input gradient of the same layer. This lets the
+ * all-reduce start early, and frees the activations that only the weight gradient needs.
  */
 export function orderNodes(graph: Graph): Node[] {
   const producers = new Map(graph.nodes.flatMap((node) => node.outputs.map((id) => [id, node] as const)));
-  // Do not move the weight gradient of a loss chunk, since a delay would keep the chunk's logits alive.
+  // If the loss is computed in chunks, keep their weight gradients in place. A delay would keep the logits alive.
   const captured = graph.nodes.filter(({ role, chunk }) => role !== 'weightGradient' || chunk !== undefined);
   const position = new Map(captured.map((node, at) => [node.id, at]));
   const available = availableAfter(graph, producers, position);
@@ -419,7 +416,7 @@ export function orderNodes(graph: Graph): Node[] {
   return ordered;
 }
 
-/** Groups weight gradients by the capture-order position of their last dependency. */
+/** Groups the weight gradient nodes by the `position` of their last dependency. */
 function availableAfter(
   graph: Graph,
   producers: ReadonlyMap<ValueId, Node>,
@@ -447,12 +444,11 @@ function dependencies(node: Node, producers: ReadonlyMap<ValueId, Node>): Node[]
   return inputsOf(node).flatMap((id) => producers.get(id) ?? []);
 }
 
-/** The point of highest memory use. */
 export interface Peak {
   bytes: number;
   /** Event index, or -1 if memory never rises above its initial level. */
   event: number;
-  /** Live bytes before that event. */
+  /** Live bytes just before `event`. */
   liveBytes: number;
 }
 
@@ -476,7 +472,6 @@ export function simulate(
 ): Simulation {
   const persistent = new Set([...graph.variables, ...graph.constants].map(({ value }) => value));
   const buffers = new RefCounts(graph);
-  /** Size of a buffer that was just allocated or freed. */
   const bytesOf = (root: ValueId | undefined) =>
     root === undefined || persistent.has(root) ? 0 : (graph.values[root]?.bytes ?? 0);
   let live = baseBytes;

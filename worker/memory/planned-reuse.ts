@@ -4,9 +4,9 @@ import { definedBy } from './lifetimes.ts';
 import { RefCounts } from './ref-counts.ts';
 
 /**
- * The bytes that a step allocates, and how many of them could reuse memory freed earlier in the same step. The
- * difference is the new memory that a perfect allocator would need during the step. Resident tensors and kernel
- * temporaries are not counted.
+ * Returns the bytes that a step allocates (`allocatedBytes`). `plannedBytes` is the part that could reuse memory freed
+ * earlier in the same step. The difference is the new memory that a perfect allocator would need. Tensors that outlive
+ * the step and kernel scratch memory are not counted.
  */
 export function plannedReuse(graph: Graph, events: readonly Event[]): { allocatedBytes: number; plannedBytes: number } {
   const live = new RefCounts(graph);

@@ -2,7 +2,6 @@ import { z } from 'zod';
 import type { Graph, Node } from '../graph/graph.ts';
 import type { Plan } from './plan.ts';
 
-/** A profile has at most this many points, which is enough for a chart. */
 const maxPoints = 240;
 
 const passes: Readonly<Record<Node['role'], string>> = {
@@ -14,13 +13,13 @@ const passes: Readonly<Record<Node['role'], string>> = {
   copy: 'communication',
 };
 
-/** Names such as `conv2d1`, starting at layer 1. */
+/** Returns the name of each layer, such as `conv2d1`. Index 0 holds the name of layer 1. */
 export function layerNames({ variables, layerCount }: Pick<Graph, 'variables' | 'layerCount'>): string[] {
   const byLayer = Map.groupBy(variables, ({ layer }) => layer);
   return Array.from({ length: layerCount }, (_, at) => byLayer.get(at + 1)?.[0]?.name.split('/')[0] ?? '');
 }
 
-/** Planned live bytes over the course of a step, downsampled by maximum so that peaks are preserved. */
+/** Returns the planned memory use during a step. Each point is the maximum of an interval, so no peak is lost. */
 export function memoryProfile({ steady, peak }: Plan, graph: Graph): Omit<StepMemory, 'stockPeakBytes'> {
   const { events, liveBytes } = steady;
   const perPoint = Math.ceil(events.length / maxPoints);
@@ -42,15 +41,14 @@ export function memoryProfile({ steady, peak }: Plan, graph: Graph): Omit<StepMe
   };
 }
 
-/** The planned memory profile of a step. */
 export const stepMemory = z.object({
-  /** Bytes in use from the first kernel of a step to the last. */
+  /** The bytes in use at successive points of a step, from the first kernel to the last kernel. */
   bytes: z.array(z.number()).max(1000),
-  /** Number of points that belong to the forward pass. */
+  /** The number of entries in `bytes` that belong to the forward pass. */
   forward: z.int().min(0),
   /** Location of the peak, such as `input gradient of conv2d2`. Empty if it is not in a layer. */
   peakIn: z.string(),
-  /** Peak memory of stock TensorFlow.js, or 0 if it cannot train the program. */
+  /** The peak memory of plain TensorFlow.js, for comparison. It is 0 if TensorFlow.js cannot train the program. */
   stockPeakBytes: z.number(),
 });
 export type StepMemory = z.output<typeof stepMemory>;

@@ -9,7 +9,7 @@ export class RefCounts {
     this.#graph = graph;
   }
 
-  /** Adds a handle. Returns the buffer's root value if this is its first handle. */
+  /** Adds a handle to the buffer of `value`. If it is the first handle, returns the value that owns the buffer. */
   retain(value: ValueId): ValueId | undefined {
     const root = rootOf(this.#graph, value);
     const before = this.#handles.get(root) ?? 0;
@@ -17,7 +17,7 @@ export class RefCounts {
     return before === 0 ? root : undefined;
   }
 
-  /** Removes a handle. Returns the buffer's root value if this was its last handle. */
+  /** Removes a handle from the buffer of `value`. If it was the last handle, returns the value that owns the buffer. */
   release(value: ValueId): ValueId | undefined {
     const root = rootOf(this.#graph, value);
     const left = (this.#handles.get(root) ?? 0) - 1;

@@ -13,7 +13,7 @@ import { matchInitialWeights } from './hugging-face/load-weights.ts';
 import type { DownloadProgress } from './hugging-face/repository.ts';
 import { isOfExperts, isOfRouter } from './hugging-face/state-dict.ts';
 
-/** Says which weights of a Hugging Face model LoRA trains. Empty without LoRA. */
+/** Returns a message that lists the modules that LoRA trains. Returns an empty array if LoRA is not used. */
 export function describeLora({ pretrained }: Pick<SavedModel, 'pretrained'>): string[] {
   if (pretrained?.adapterConfig === undefined) return [];
   const listed = (setting: string) => (pretrained.adapterConfig![setting] ?? []) as string[];
@@ -34,11 +34,11 @@ export function describeLora({ pretrained }: Pick<SavedModel, 'pretrained'>): st
 export interface WeightSourceContext {
   /** Base directory for relative paths. */
   program: string;
-  /** For `job:NAME`. */
+  /** Used to find the model of an earlier job, if `initialWeights` is `job:NAME`. */
   earlier: EarlierModelRequest;
 }
 
-/** Opens the result of `initialWeightsSource` and matches it to the model. Throws ProgramError if that fails. */
+/** Opens the initial weights at `source`, and matches them to the model's weights. Throws ProgramError on failure. */
 export async function matchPretrainedWeights(
   { source, context }: { source: string; context: WeightSourceContext },
   layout: StateLayout,
@@ -51,7 +51,7 @@ export async function matchPretrainedWeights(
   const job = jobIn(source);
   const location = job === undefined ? source : await exportedWeights(job, context.earlier);
   const file = await readWeights(location, context.program, baseOpener({ onProgress: onDownload }));
-  // A checkpoint stores quantized matrices as vectors. Do not quantize those again.
+  // A checkpoint stores each quantized matrix as a 1-D tensor, so do not quantize 1-D tensors again.
   for (const { name, shape } of file) if (shape.length === 1) quantized.delete(name);
   return matchQuantized(layout, quantized, (each) => matchWeights(each, weights, file));
 }
@@ -61,7 +61,7 @@ function describeOrigin({ adapter, ...base }: PretrainedSource): string {
   return adapter === undefined ? nameOf(base) : `${nameOf(base)} and the adapter of ${nameOf(adapter)}`;
 }
 
-/** The file with the weights of an earlier job's model. Throws ProgramError if there is none. */
+/** Returns the path of the weights that the earlier job `name` exported. Throws ProgramError if there are none. */
 async function exportedWeights(name: string, request: EarlierModelRequest): Promise<string> {
   const refusal = (why: string) => new ProgramError('badWeights', `initialWeights is job:${name}, but ${why}`);
   const found = await finishedModel(name, request, defaultStorage);

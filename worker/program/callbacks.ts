@@ -7,8 +7,8 @@ export interface MetricsReport {
   /** When the step or the validation ended, in milliseconds since 1970. */
   timeMs: number;
   /**
-   * A step has `loss` of the global batch, `learningRate`, `samplesPerSecond` and, if it is computed, `gradientNorm`. A
-   * validation has `loss` and the program's metrics, over all ranks. A value may be NaN.
+   * For a step: `loss` of the global batch, `learningRate`, `samplesPerSecond`, and `gradientNorm` if computed. For a
+   * validation: `loss` and the program's metrics over all ranks. A value may be NaN.
    */
   metrics: Readonly<Record<string, number>>;
 }
@@ -17,19 +17,19 @@ export interface MetricsReport {
 export interface CallbackContext<P> {
   /** `training.parameters`, parsed by the program's schema. */
   parameters: P;
-  /** The TrainingJob. Its `uid` stays the same when it restarts. */
+  /** The TrainingJob. Its `uid` stays the same across restarts. */
   job: { name: string; namespace: string; uid: string };
 }
 
 /**
- * Observes training, like a Keras `Callback` that only logs. Training never waits for it, and an error becomes the
- * job's warning `CallbackFailed`. Calls do not overlap.
+ * Functions that observe training, like a Keras `Callback` that only logs. Training never waits for a callback, and
+ * calls do not overlap. If a callback throws, the job gets the warning `CallbackFailed`.
  * @example
  * const callbacks = (): Callbacks => ({ onMetrics: (reports) => console.log(reports.at(-1)) });
  */
 export interface Callbacks {
-  /** Receives the reports since its previous call, oldest first. Beyond 10,000, the oldest steps are dropped. */
+  /** Receives new reports, oldest first. If more than 10,000 are waiting, the oldest step reports are dropped. */
   onMetrics?: (reports: readonly MetricsReport[]) => unknown;
-  /** Called last: within 30 s after training has finished, or if possible within 1 s after it was interrupted. */
+  /** Called last, within 30 s after training finishes. After an interruption, it is called within 1 s if possible. */
   onEnd?: (outcome: 'finished' | 'interrupted') => unknown;
 }

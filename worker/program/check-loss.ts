@@ -6,8 +6,8 @@ import { builtinLoss, builtinLosses, isCrossEntropy, isLossName, lossNames } fro
 import { always, didYouMean, matching, mustBe, nonNegative, options, select } from './options.ts';
 
 /**
- * Loss names from PyTorch and `tf.losses`, without the "loss" suffix. They are used for hints and not accepted as
- * aliases, since their inputs or defaults may differ.
+ * Maps loss names from PyTorch and `tf.losses`, without the "loss" suffix, to suggestions for error messages. The names
+ * are not accepted as aliases, because those losses may have different inputs or defaults.
  */
 const similar = new Map([
   ['crossentropy', 'sparseSoftmaxCrossEntropy'],

@@ -41,7 +41,7 @@ export function failureOf(error: unknown, step: number | undefined, module?: str
       error.message,
       error.blamedRank,
     );
-  // fromPretrained contacts the Hub while the program is loaded or its model is built.
+  // `fromPretrained` contacts the Hub while the program loads or builds its model. Report the underlying Hub error.
   if ((error instanceof ProgramError || error instanceof GraphError) && error.cause instanceof DataUnavailableError)
     return failureOf(error.cause, step);
   if (error instanceof ConfigurationError) return failure('configuration', error.code, error.message);
@@ -63,8 +63,8 @@ export function failureOf(error: unknown, step: number | undefined, module?: str
 }
 
 /**
- * A kernel that rejects its arguments indicates a program error, which a restart cannot fix. CUDA errors, such as a GPU
- * falling off the bus, are reported by the addon as INTERNAL and count as device failures.
+ * If a kernel rejects its arguments, the program is at fault, and a restart cannot help. CUDA errors, such as a GPU
+ * falling off the bus, count as device failures instead. The native addon reports CUDA errors with the code INTERNAL.
  */
 function engineClass({ code, retryable, cause }: EngineError): Class {
   if (code !== 'kernelFailed') return engineClasses[code];
@@ -73,7 +73,6 @@ function engineClass({ code, retryable, cause }: EngineError): Class {
     : engineClasses[code];
 }
 
-/** Appends a `hayate doctor` hint if the GPU engine failed to open. */
 export function withDoctorHint(error: unknown, device: EngineSettings['device']): unknown {
   if (device !== 'gpu' || !(error instanceof EngineError) || error.code !== 'engineMissing') return error;
   if (error.message.includes('doctor')) return error;

@@ -10,31 +10,31 @@ import type { Pixels, Transform } from './pixels.ts';
 export type { CompletionOptions, OptimizerOptions, Pixels, Transform };
 
 /**
- * A TensorFlow.js tensor. Models, losses and metrics are traced, as by Keras's `tf.function`: their tensors have a
- * shape and a dtype but no values, and reading one with `dataSync` fails the job.
+ * A TensorFlow.js tensor. Models, losses and metrics are traced, as with Keras's `tf.function`, so their tensors have a
+ * shape and a dtype but no values. Reading a traced tensor with `dataSync` fails the job.
  * @example
  * const batchSize = (x: Tensor) => x.shape[0];
  */
 export type Tensor = TfTensor;
 
 /**
- * A built-in loss, averaged over the batch. `y` has the shape of the prediction. For the sparse cross entropies it
- * holds class indices: `[batchSize]` for a prediction of `[batchSize, classes]`.
+ * A built-in loss, averaged over the batch. The target `y` has the shape of the prediction. For the sparse cross
+ * entropies, `y` holds class indices instead: `[batchSize]` for a prediction of `[batchSize, classes]`.
  *
  * - `softmaxCrossEntropy`, `sparseSoftmaxCrossEntropy` and `sigmoidCrossEntropy` take logits, like PyTorch's
- *   `CrossEntropyLoss` and `BCEWithLogitsLoss`. If the model ends with that activation, they use its input.
- * - Keras's names work in camelCase and snake_case. Its cross entropies take probabilities: a model that does not end
- *   with a softmax (binary: sigmoid) is rejected unless {@link LossOptions.fromLogits} is true.
- * - Positions that a Keras mask hides (`maskZero`, `masking`) do not count, nor does {@link LossOptions.ignoreIndex}.
- * - `huber` (delta 1) and `cosineDistance` are those of `tf.losses`.
+ *   `CrossEntropyLoss` and `BCEWithLogitsLoss`. If the model ends with the softmax or sigmoid, the loss skips it.
+ * - Keras's names work in camelCase and snake_case. Keras's cross entropies take probabilities, so the model must end
+ *   with a softmax (binary: sigmoid). Any other model is rejected unless {@link LossOptions.fromLogits} is true.
+ * - The loss ignores positions hidden by a Keras mask (`maskZero`, `masking`) or by {@link LossOptions.ignoreIndex}.
+ * - `huber` (delta 1) and `cosineDistance` are defined as in `tf.losses`.
  * @example
  * const loss: LossName = 'categorical_crossentropy';
  */
 export type LossName = BuiltinLoss | KerasLossName;
 
 /**
- * A mean whose denominator varies with the batch, like the state of Keras's `Mean` metric. Both parts are summed
- * over all ranks, accumulation steps and validation batches before they are divided. A total count of 0 gives 0.
+ * A mean whose denominator varies with the batch, like the state of Keras's `Mean` metric. Hayate adds up `sum` and
+ * `count` over all ranks, accumulation steps and validation batches, and then divides. A total count of 0 gives 0.
  * @example
  * const ofPositives: MetricFunction = (tf, y, p): SumAndCount => ({ sum: tf.sum(tf.mul(y, p)), count: tf.sum(y) });
  */
@@ -42,20 +42,20 @@ export interface SumAndCount {
   /** A scalar: the sum over this batch. */
   sum: Tensor;
   /**
-   * A scalar of at least 0, such as the number of unmasked tokens. In training, a count that depends on weights or
-   * random numbers is not summed, and `hayate validate` warns.
+   * A scalar of at least 0, such as the number of unmasked tokens. If the count depends on weights or random numbers,
+   * training divides by each batch's own count instead of the total, and `hayate validate` warns.
    */
   count: Tensor | number;
 }
 
 /**
  * A custom loss, like Keras's `loss(y_true, y_pred)` but already reduced. It must be synchronous and use only tf ops.
- * @param y has the shape of the prediction if it has as many elements, otherwise `[batchSize]` or `[batchSize, n]`; a
- * record if the batch's `y` is one
+ * @param y the targets. If they have as many elements as the prediction, they get its shape. Otherwise the shape is
+ * `[batchSize]` or `[batchSize, n]`. If the batch's `y` is a record, this is a record of tensors.
  * @param prediction `[batchSize, …]`; an array if the model has several outputs
- * @param sampleWeight `[batchSize]`; if batches have it, a function without this parameter is rejected
- * @returns the scalar mean over the samples, a {@link SumAndCount} for any other mean, or a list of such terms, which
- * are added; a tensor of more than one element is rejected
+ * @param sampleWeight `[batchSize]`. If batches have sample weights, a function without this parameter is rejected.
+ * @returns the scalar mean over the samples, or a {@link SumAndCount} for any other mean. If a list is returned, its
+ * terms are added. A tensor of more than one element is rejected.
  * @example
  * const l1: LossFunction = (tf, y, prediction) => tf.mean(tf.abs(tf.sub(y, prediction)));
  */
@@ -73,27 +73,30 @@ export type LossFunction<Y = Tensor, Prediction = Tensor> = (
  * const loss: LossOptions = { fn: 'categoricalCrossentropy', fromLogits: true, labelSmoothing: 0.1 };
  */
 export interface LossOptions {
-  /** The loss itself. */
+  /** The name of a built-in loss, or a custom loss function. */
   fn: LossName | LossFunction;
   /** Factor of this loss in the total, as in Keras's `loss_weights`. Default: 1. */
   weight?: number;
-  /** Whether the model predicts logits; a mismatch is rejected. Default: false for Keras's names, else inferred. */
+  /**
+   * Whether the model outputs logits. A value that contradicts the model is rejected. Default: false for Keras's loss
+   * names, and inferred for other losses.
+   */
   fromLogits?: boolean;
   /** Fraction of each label that is spread evenly over all classes, from 0 to 1. Default: 0. */
   labelSmoothing?: number;
   /** Factor of a sample's loss by class index, as Keras's `class_weight`. Default: 1 for each class. */
   classWeight?: Readonly<Record<number, number>>;
   /**
-   * A label that a sparse cross entropy and the built-in metrics skip, as PyTorch's `ignore_index`. Default: -100 for
-   * labels per token or pixel, and none for one label per sample.
+   * Sparse cross entropies and built-in metrics skip targets with this label, like PyTorch's `ignore_index`. Default:
+   * -100 if there is a label per token or pixel, and none if there is one label per sample.
    */
   ignoreIndex?: number;
 }
 
 /**
- * What training minimizes, as `loss` of Keras's `compile`: one loss for every output, a list in the order of the
- * outputs, or a record by output layer name, which may omit outputs. The losses are summed. A bare function gets all
- * outputs at once. A list of the wrong length or an unknown layer name is rejected.
+ * What training minimizes, like `loss` in Keras's `compile`. Give one loss for all outputs, a list in output order, or
+ * a record keyed by output layer name. A record may omit outputs. The losses are summed. If the loss is a single
+ * function, it receives all outputs at once. A list of the wrong length or an unknown layer name is rejected.
  * @example
  * const inOrder: Loss = ['binary_crossentropy', 'mse'];
  * const byName: Loss = { label: 'binary_crossentropy', box: { fn: 'huber', weight: 0.1 } };
@@ -122,24 +125,24 @@ export interface Batch {
   /** Inputs, `[batchSize, …inputShape]`. For several inputs, a record by layer name. */
   x: BatchData | Readonly<Record<string, BatchData>>;
   /**
-   * Targets, see {@link LossName}. For several outputs, a record by layer name, or a list if `loss` is one.
-   * Optional with a custom loss.
+   * Targets; see {@link LossName} for their shape. For several outputs, use a record keyed by layer name. If `loss` is
+   * a list, `y` may be a list too. Optional with a custom loss.
    */
   y?: BatchData | Readonly<Record<string, BatchData>> | readonly BatchData[];
-  /** Factor of each sample's loss, `[batchSize]`. Allowed only if the first batch has it. */
+  /** Weight of each sample's loss, `[batchSize]`. Allowed only if the first batch also has `sampleWeight`. */
   sampleWeight?: Float32Array;
 }
 
 /**
- * What prediction needs to know about the training data. It is saved with the model, and `loadModel` returns it. Add it
- * to a generator or a `tf.data` dataset with `Object.assign`.
+ * Facts about the training data that are needed for inference. They are saved with the model, and `loadModel` returns
+ * them. To add these fields to a generator or a `tf.data` dataset, use `Object.assign`.
  * @example
  * const info: DatasetInfo = { classes: ['ham', 'spam'], metadata: { vocabulary: ['free', 'meeting'] } };
  */
 export interface DatasetInfo {
-  /** Class names by label. Validation data with other classes fails the job. */
+  /** Class names, indexed by label. If the validation data has different classes, the job fails. */
   classes?: readonly string[];
-  /** At most 4 MiB of JSON, such as a vocabulary or scaling. Other values, such as a Map or NaN, fail the job. */
+  /** At most 4 MiB of JSON, such as a vocabulary. A value that is not JSON, such as a Map or NaN, fails the job. */
   metadata?: Readonly<Record<string, unknown>>;
 }
 
@@ -156,8 +159,9 @@ export interface ArrayDataset extends Batch, DatasetInfo {
 
 /**
  * A dataset that loads samples on demand, like a map-style `Dataset` in PyTorch. Hayate shuffles the indices every
- * epoch, and each rank loads only its shard. If loading is slow, more threads call the program's `data`, which must
- * return the same dataset each time. An error in `getItem` fails the job, unless it is a skipped `SampleError`.
+ * epoch, and each rank loads only its shard. If loading is slow, Hayate calls the program's `data` on more threads, so
+ * `data` must return the same dataset each time. An error in `getItem` fails the job, except for a `SampleError` within
+ * the `maxSkippedSamples` limit.
  * @example
  * const squares: IndexedDataset = {
  *   numSamples: 100,
@@ -168,38 +172,38 @@ export interface IndexedDataset extends DatasetInfo {
   /** Size of the dataset, as `__len__`. */
   numSamples: number;
   /**
-   * Returns the sample at a zero-based index as a batch of one, as `__getitem__`. The calls of a batch run
-   * concurrently. Use `random` for augmentation: it is like `Math.random`, but reproducible after a restart.
+   * Returns the sample at a zero-based index as a batch of size 1, like `__getitem__`. The samples of a batch are
+   * loaded concurrently. Use `random` for augmentation: it is like `Math.random`, but reproducible after a restart.
    */
   getItem: (index: number, random: () => number) => Batch | Promise<Batch>;
 }
 
 /**
- * A `tf.data` dataset of any copy of TensorFlow.js, as for Keras's `fit(dataset)`. Elements are `{ xs, ys }` or
- * `{ x, y }` of tensors, arrays or numbers: single samples, or batches of any size. Every rank reads the whole dataset
- * and keeps its shard. An empty dataset or a non-numeric element fails the job.
+ * A `tf.data` dataset, as for Keras's `fit(dataset)`. It may come from any installation of TensorFlow.js. Each element
+ * is a sample or a batch of any size, given as `{ xs, ys }` or `{ x, y }` of tensors, arrays or numbers. Every rank
+ * reads the whole dataset and keeps its shard. An empty dataset or a non-numeric element fails the job.
  * @example
  * const data = ({ tf }: DataContext<unknown>): TfDataset => tf.data.array([{ xs: [0, 1], ys: 1 }]);
  */
 export interface TfDataset {
   /** Starts an epoch. */
   iterator(): Promise<{ next(): Promise<IteratorResult<unknown>> }>;
-  /** Identifies a `tf.data` dataset; never called. */
+  /** Never called. Hayate recognizes a `tf.data` dataset by this method. */
   batch(size: number): unknown;
-  /** Samples per epoch. `training.epochs` needs it; add it with `Object.assign`. */
+  /** Samples per epoch. Required if the job sets `training.epochs`. Add this field with `Object.assign`. */
   numSamples?: number;
 }
 
 /**
- * Batches that the program shuffles and shards itself, like PyTorch's `IterableDataset`. For training, each has
- * `batchSize` samples, and the job fails if they end before its last step.
+ * Batches that the program shuffles and shards itself, like PyTorch's `IterableDataset`. Each training batch must have
+ * `batchSize` samples. If the batches run out before the last step, the job fails.
  * @example
  * function* zeros({ batchSize }: DataContext<unknown>): IterableDataset {
  *   for (;;) yield { x: new Float32Array(batchSize * 4), y: new Int32Array(batchSize) };
  * }
  */
 export type IterableDataset = (AsyncIterable<Batch> | Iterable<Batch>) & {
-  /** Samples per epoch, over all ranks. `training.epochs` needs it; add it with `Object.assign`. */
+  /** Samples per epoch, over all ranks. Required if the job sets `training.epochs`. Add it with `Object.assign`. */
   numSamples?: number;
 };
 
@@ -211,16 +215,16 @@ export type IterableDataset = (AsyncIterable<Batch> | Iterable<Batch>) & {
 export type Dataset = IterableDataset | ArrayDataset | IndexedDataset | TfDataset;
 
 /**
- * A built-in metric or any loss, over the whole validation set without masked positions and ignored labels.
+ * A built-in metric or any loss. It is computed over the whole validation set, except masked or ignored positions.
  *
- * - As in Keras, `accuracy` is binary, categorical or sparse to match the loss. `top5Accuracy` (or another k) is
- *   rejected unless there are more than k classes.
- * - `precision`, `recall` and `f1Score` are scikit-learn's with `average='binary'` for two classes, `'macro'` for more,
- *   and `'micro'` for multi-label outputs. The `macro` variants always average over classes.
+ * - As in Keras, `accuracy` is binary, categorical or sparse to match the loss. A top-k accuracy such as
+ *   `top5Accuracy` is rejected unless there are more than k classes.
+ * - `precision`, `recall` and `f1Score` match scikit-learn: `average='binary'` for two classes, `'macro'` for more
+ *   classes, and `'micro'` for multi-label outputs. The `macro` variants always average over classes.
  * - `auc` is the area under the ROC curve, from histograms, macro-averaged one-vs-rest over at most 256 classes.
  * - `perplexity` is exp of the mean cross entropy, without weights or label smoothing.
- * - `confusionMatrix` appears only in the training report. Classes from the 50th on share one row and column.
- * - All of these are rejected for a regression: a loss such as `mse` without a final sigmoid or softmax.
+ * - `confusionMatrix` appears only in the training report. The 50th and all later classes share one row and column.
+ * - The metrics above are rejected for regression, meaning a loss such as `mse` without a final sigmoid or softmax.
  * @example
  * const metric: MetricName = 'top3Accuracy';
  */
@@ -270,15 +274,18 @@ export type Metrics<Y = Tensor, Prediction = Tensor> = readonly (
 export interface ValidationOptions<P = unknown, Y = Tensor, Prediction = Tensor> {
   /** Returns the whole validation set, which Hayate shards. It must be finite; batches may have any size. */
   data: (context: Pick<DataContext<P>, 'tf' | 'parameters' | 'seed'>) => Dataset | Promise<Dataset>;
-  /** Interval in steps. Rejected together with `everyEpochs`. Default: none. */
+  /** The number of steps between validations. Cannot be combined with `everyEpochs`. Default: none. */
   everySteps?: number;
   /** Interval in epochs, as `validation_freq`. Rejected unless the training data has `numSamples`. Default: none. */
   everyEpochs?: number;
-  /** Takes the interval from the parameters instead. False turns validation off. Default: none. */
+  /** Computes `everySteps` or `everyEpochs` from the parameters. Return false to turn validation off. Default: none. */
   schedule?: (parameters: P) => { everySteps: number } | { everyEpochs: number } | false;
-  /** For several outputs, also a list per output layer name. Results are then named like `box_mae`. Default: none. */
+  /**
+   * The metrics to compute. For a model with several outputs, this may be a record of lists, keyed by output layer
+   * name. Each result is then prefixed with its output's name, as in `box_mae`. Default: none.
+   */
   metrics?: Metrics<Y, Prediction> | Readonly<Record<string, Metrics>>;
-  /** The metric that selects the best model, which is saved. Default: `loss`. */
+  /** The metric that decides which model is saved as the best model. Default: `loss`. */
   monitor?: string;
   /** Whether a lower or a higher value of `monitor` is better. Required if `monitor` is a custom metric. */
   mode?: 'min' | 'max';
@@ -288,12 +295,15 @@ export interface ValidationOptions<P = unknown, Y = Tensor, Prediction = Tensor>
   minDelta?: number;
   /** Whether to also validate before the first step, as Hugging Face's `eval_on_start`. Default: false. */
   onStart?: boolean;
-  /** Completes prompts for the report at the last validation and, with `onStart`, before training. Default: none. */
+  /**
+   * Returns prompts that the model completes for the training report. Completions are generated at the last validation,
+   * and also before training if `onStart` is set. Default: none.
+   */
   completions?: (parameters: P) => CompletionOptions | Promise<CompletionOptions>;
 }
 
 /**
- * The argument of a program's `data`: what PyTorch's `DistributedSampler` needs to shard and to resume.
+ * The argument of a program's `data` function. It has the values needed to shard the data and to resume training.
  * @example
  * const firstSample = (c: DataContext<unknown>) => c.startSample + c.rank * c.batchSize;
  */
@@ -309,8 +319,8 @@ export interface DataContext<P> {
   /** Samples per rank and step: `globalBatchSize` / `worldSize`, rounded up. */
   batchSize: number;
   /**
-   * Samples per step over all ranks, and so the distance between a rank's batches. If `worldSize` does not divide it,
-   * the ranks' batches together have extra slots at the end. These are padding: fill them with any valid samples.
+   * Samples per step over all ranks. A rank advances by this many samples per step. If it is not a multiple of
+   * `worldSize`, the combined batch of all ranks ends with padding. Fill the padding with any valid samples.
    */
   globalBatchSize: number;
   /** `training.seed`; the same on all ranks. */
@@ -332,9 +342,9 @@ export interface TrainingProgram<P = unknown, Y = Tensor, Prediction = Tensor> {
   /** Builds or loads the model with this `tf`. Only the batch axis may be unknown. `Math.random` is seeded here. */
   model: (tf: Tf, parameters: P) => LayersModel | Promise<LayersModel>;
   /**
-   * Pretrained weights, matched by name as by `load_state_dict(strict=False)`: the URL or program-relative path of a
-   * `model.json` or safetensors file, or `job:NAME` for a finished job with the same `checkpoint.directory`.
-   * `hayate validate` lists the weights that do not match. Default: the initializers of the layers.
+   * Pretrained weights, matched by name like `load_state_dict(strict=False)`. Give the URL of a `model.json` or
+   * safetensors file, or its path relative to the program. `job:NAME` loads the model of a finished job with the same
+   * `checkpoint.directory`. `hayate validate` lists the weights that do not match. Default: the layers' initializers.
    */
   initialWeights?: string | ((parameters: P) => string | undefined);
   /** What training minimizes. The penalties of the layers' regularizers are added to this loss. */
@@ -344,9 +354,9 @@ export interface TrainingProgram<P = unknown, Y = Tensor, Prediction = Tensor> {
   /** Returns the training data. Runs on its own thread, so it shares no variables with `model`. */
   data: (context: DataContext<P>) => Dataset | Promise<Dataset>;
   /**
-   * Returns the targets of a batch, with any values. A loss function normally gets their types and shapes from the
-   * first batch. On a machine without the data, `hayate validate` and `hayate plan` call this function instead.
-   * Default: `y` has the type and shape of the prediction.
+   * Returns placeholder targets for one batch; only their types and shapes matter. On a machine without the training
+   * data, `hayate validate` and `hayate plan` trace the loss with these targets instead of the first batch. Default:
+   * `y` has the type and shape of the prediction.
    */
   exampleTargets?: (
     context: Pick<DataContext<P>, 'parameters' | 'batchSize'>,

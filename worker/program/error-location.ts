@@ -17,7 +17,7 @@ export function withLocation(message: string, error: unknown, module?: string): 
   return location === undefined ? message : `${message} (at ${location})`;
 }
 
-/** Where the error arose: the innermost cause with a location, or else the program property that the message names. */
+/** Returns the location of the innermost cause that has one. Falls back to the program field named in the message. */
 function locationOf(error: unknown, module: string | undefined): string | undefined {
   const causes: Error[] = [];
   for (let each = error; each instanceof Error; each = each.cause) causes.unshift(each);
@@ -32,7 +32,7 @@ function locationOf(error: unknown, module: string | undefined): string | undefi
 /** The first stack frame that is in the program rather than in Hayate or a package. */
 function stackLocation({ stack = '' }: Error): string | undefined {
   const [head = '', ...calls] = stack.split('\n');
-  // Node prints the location of a syntax error before the error itself.
+  // For a syntax error, the first line of Node's stack trace is the location.
   const header = /^(?:file:\/\/)?\/.*:\d+$/.exec(head)?.[0];
   if (header !== undefined) return pathOf(header);
   for (const line of calls) {
@@ -67,7 +67,7 @@ function syntaxErrorLocation(error: Error, module: string): string | undefined {
   return undefined;
 }
 
-/** Maps keywords in Hayate's messages to program properties. */
+/** If an error message contains one of these words, the error is attributed to the corresponding program field. */
 const parts: Readonly<Record<string, string>> = {
   learningRate: 'optimizer',
   batch: 'data',

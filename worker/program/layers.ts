@@ -36,15 +36,15 @@ export type {
   TiedOutputHeadOptions,
 };
 
-/** A layer of `tf.layers` or of this package, or a model. */
+/** A layer from `tf.layers` or from this package. A whole model also counts as a layer. */
 export type Layer = LayersModel['layers'][number];
 
 /** A value in a functional model: the result of `tf.input` or {@link applyLayers}, like Keras's `KerasTensor`. */
 export type SymbolicTensor = TfSymbolicTensor;
 
 /**
- * Applies layers, or functions that do so, in order, like PyTorch's `nn.Sequential`. Unlike that of `layer.apply`, the
- * result has the type that `tf.model` takes.
+ * Applies layers to `input` in order, like PyTorch's `nn.Sequential`. A function from tensor to tensor can stand in for
+ * a layer. Unlike `layer.apply`, this function returns a `SymbolicTensor`, which `tf.model` accepts without a cast.
  * @param input a list if the first layer has several inputs
  * @throws TypeError if the last layer has several outputs
  * @example
@@ -125,8 +125,8 @@ export function causalAttention(settings: CausalAttentionOptions = {}): Layer {
  *
  * - `kv` is `[batchSize, length, heads, keyDim + valueDim]`, with each head's own key and then its value.
  * - `sharedKey` is `[batchSize, length, ropeDim]`, and is appended to the key of every head.
- * - `q` is `[batchSize, length, heads, keyDim + ropeDim]`. Give `rotary` its `ropeDim / 2` frequencies, so that only
- *   the shared key and the last features of the queries are rotated.
+ * - `q` is `[batchSize, length, heads, keyDim + ropeDim]`. Give `rotary` exactly `ropeDim / 2` frequencies, so that
+ *   only the shared key and the last features of the queries are rotated.
  * @throws TypeError if an option or the shape of an input is invalid
  * @example
  * const attention = latentAttention({ rotary: { frequencies: [1, 0.01], interleaved: true } });
@@ -136,7 +136,7 @@ export function latentAttention(settings: CausalAttentionOptions = {}): Layer {
 }
 
 /**
- * Splits the last axis into several outputs, like `torch.split`. Call its `apply`, which returns them as a list.
+ * Splits the last axis into several outputs, like `torch.split`. The layer's `apply` method returns a list of tensors.
  * @throws TypeError if an option or the shape of the input is invalid
  * @example
  * const halves = split({ sizes: [32, 32] });
@@ -149,13 +149,13 @@ export function split(settings: SplitOptions): Layer {
  * A sparse mixture of experts (Shazeer et al., 2017). A router chooses `topK` MLPs for each token of `x`,
  * `[batchSize, length, features]`, and the output is their weighted sum. Apply it to `x`, or to `[x, routerInput]`.
  *
- * - No token is dropped, so a token's result does not depend on the others. The router computes in float32.
- * - The weights have the order of transformers: `router` is `[numExperts, features]`, `gate_up_kernel` is
- *   `[numExperts, 2 × units, features]`, and `down_kernel` is `[numExperts, features, units]`. Unless the experts
- *   are `gated`, `up_kernel`, `[numExperts, units, features]`, takes the place of `gate_up_kernel`.
- * - `routerInput` may have another number of features, which `router` then has too.
- * - Validation reports `expertImbalance`: the tokens of a layer's busiest expert divided by the mean, averaged over the
- *   layers. It and the load-balancing loss count the tokens of each sample up to its last label.
+ * - No token is dropped, so a token's result does not depend on other tokens. The router computes in float32.
+ * - The weights have the same shapes as in transformers. `router` is `[numExperts, features]`, `gate_up_kernel` is
+ *   `[numExperts, 2 × units, features]`, and `down_kernel` is `[numExperts, features, units]`. If `gated` is false,
+ *   `gate_up_kernel` is replaced by `up_kernel`, which is `[numExperts, units, features]`.
+ * - If `routerInput` is given, the router reads it instead of `x`. It may have a different number of features.
+ * - Validation reports `expertImbalance`: the busiest expert's token count divided by the mean count, averaged over
+ *   layers. This metric and the load-balancing loss ignore the tokens after a sample's last label.
  * @throws TypeError if an option or the shape of an input is invalid
  * @example
  * const experts = routedExperts({ numExperts: 32, topK: 4, units: 512, loadBalancingWeight: 0.001 });
@@ -194,7 +194,7 @@ export function routedExperts(settings: RoutedExpertsOptions): Layer {
 }
 
 /**
- * Multiplies its input by the weight `factor`, `[1]`, which starts at 1.
+ * Multiplies its input by a learned scalar. The weight `factor` has the shape `[1]` and starts at 1.
  * @throws TypeError if an option is invalid
  * @example
  * const gain = scale({ name: 'gain' });
@@ -211,7 +211,7 @@ export function scale(settings: LayerOptions = {}): Layer {
  *   through a causal depthwise convolution with `conv_kernel` and SiLU. Queries and keys are then normalized.
  * - `b` and `a` are `[batchSize, length, valueHeads]`. A token writes to its head's state with the strength sigmoid(b),
  *   after the state has decayed by exp(−exp(`a_log`) · softplus(a + `dt_bias`)).
- * - Where `positions`, int32 `[batchSize, length]`, restarts at 0, so do the state and the convolution.
+ * - `positions` is int32 `[batchSize, length]`. The state and the convolution are reset wherever the position is 0.
  * @throws TypeError if an option or the shape of an input is invalid
  * @example
  * const linearAttention = gatedDeltaRule({ numKeyHeads: 16, keyHeadDim: 128 });
@@ -231,7 +231,7 @@ export function gatedDeltaRule(settings: GatedDeltaRuleOptions): Layer {
  *   convolution with `conv_kernel` and `conv_bias`, and through SiLU.
  * - A head's time step is Δ = softplus(dt + `dt_bias`). Its state becomes S ← exp(−exp(`a_log`) · Δ) · S + Δ · x Bᵀ,
  *   and its output is (S C + `d` · x) · SiLU(z).
- * - Where `positions`, int32 `[batchSize, length]`, restarts at 0, so do the state and the convolution.
+ * - `positions` is int32 `[batchSize, length]`. The state and the convolution are reset wherever the position is 0.
  * @throws TypeError if an option or the shape of an input is invalid
  * @example
  * const stateSpaceModel = mamba2({ numHeads: 64, headDim: 64, stateSize: 128, numGroups: 8 });
@@ -252,7 +252,7 @@ export function mamba2(settings: Mamba2Options): Layer {
 }
 
 /**
- * Computes SiLU(a) · b, where a and b are the halves of the last axis (Shazeer, 2020).
+ * Computes SiLU(a) · b, where a and b are the first and second half of the last axis (Shazeer, 2020).
  * @throws TypeError if an option or the shape of the input is invalid
  * @example
  * const gating = swiGlu();
@@ -309,7 +309,7 @@ export function positionEmbedding(settings: PositionEmbeddingOptions = {}): Laye
 /**
  * Maps `[batchSize, …, features]` to logits `[batchSize, …, inputDim]` with the transposed table of an embedding, like
  * `head.weight = embedding.weight` in PyTorch (Press and Wolf, 2017). The table is saved once and stays tied.
- * @throws TypeError if the input is not computed from the embedding, or has another number of features
+ * @throws TypeError if the input is not computed from the embedding, or if their numbers of features differ
  * @example
  * const model: TrainingProgram['model'] = (tf) => {
  *   const embedding = tf.layers.embedding({ inputDim: 1000, outputDim: 64, inputLength: 32 });
@@ -335,7 +335,7 @@ export function classToken(settings: LayerOptions = {}): Layer {
 }
 
 /**
- * Selects the first position of `[batchSize, length, features]`, like `x[:, 0]` in PyTorch. ViT and BERT classify it.
+ * Selects the first position of `[batchSize, length, features]`, like `x[:, 0]` in PyTorch, as ViT and BERT do.
  * @throws TypeError if an option or the shape of the input is invalid
  * @example
  * const pooling = classTokenPooling();
@@ -344,7 +344,7 @@ export function classTokenPooling(settings: LayerOptions = {}): Layer {
   return create('classTokenPooling', settings, {});
 }
 
-/** @internal A frozen embedding with trained rows, for `addedTokens` with LoRA. */
+/** @internal An embedding that trains only the rows of `tokenIds`. It is used for `addedTokens` with LoRA. */
 export function trainableTokensEmbedding(settings: TrainableTokensEmbeddingOptions): Layer {
   return create('trainableTokensEmbedding', settings, {
     ...trainableTokens,
@@ -353,7 +353,7 @@ export function trainableTokensEmbedding(settings: TrainableTokensEmbeddingOptio
   });
 }
 
-/** @internal A frozen, untied output head with trained rows, for `addedTokens` with LoRA. */
+/** @internal An untied output head that trains only the rows of `tokenIds`. It is used for `addedTokens` with LoRA. */
 export function trainableTokensHead(settings: TrainableTokensHeadOptions): Layer {
   return create('trainableTokensHead', settings, { ...trainableTokens, vocabSize: integer(1) });
 }
@@ -397,7 +397,7 @@ const require = createRequire(import.meta.url);
 function create(kind: keyof typeof registered.layerClasses, settings: LayerOptions, shape: z.ZodRawShape): Layer {
   const problems = optionProblems(options({ ...shape, ...common }), settings, kind);
   if (problems.length > 0) throw new TypeError(problems.join('; '));
-  // Loaded lazily, because every data loader thread imports the program, and few of them need TensorFlow.js.
+  // Load TensorFlow.js lazily, because every data loader thread imports the program, and few threads need it.
   const { layerClasses } = require('../engine/tfjs/layers/register.ts') as typeof registered;
   return new layerClasses[kind]({ ...settings } as never);
 }

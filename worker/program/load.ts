@@ -17,9 +17,9 @@ import { withMathRandom } from './seeded-random.ts';
 /** The worker config schema guarantees that either `builtin` or `module` is set. */
 export interface ProgramSource {
   builtin?: BuiltinName | undefined;
-  /** Absolute, or relative to the worker's working directory; .ts, .js or .mjs. */
+  /** The path of a .ts, .js or .mjs file. A relative path starts at the worker's working directory. */
   module?: string | undefined;
-  /** With `builtin`, a module that calls `defineArchitecture`. */
+  /** The path of a module that calls `defineArchitecture`. Used only with `builtin`. */
   architecture?: string | undefined;
 }
 
@@ -61,7 +61,7 @@ export async function loadProgram(source: ProgramSource, workingDirectory: strin
   return program as TrainingProgram;
 }
 
-/** Built-in programs are loaded by URL, like a user's program, because this layer must not import the public API. */
+/** Built-in programs are loaded by URL. They use Hayate's public API, which this module must not import statically. */
 const builtins = {
   mnist: new URL('../builtin/mnist.ts', import.meta.url),
   alexnet: new URL('../builtin/alexnet.ts', import.meta.url),
@@ -103,7 +103,7 @@ function importFailure(file: string, error: unknown): ProgramError {
   );
 }
 
-/** A hint for imports that Node rejects but that bundlers, CommonJS or existing TensorFlow.js code rely on. */
+/** Suggests a fix for a failed import, such as an import that works with a bundler but not in Node. */
 function adviceOn(message: string): string {
   const tensorFlow = /Cannot find (?:package|module) '(@tensorflow\/[^']+)'/.exec(message)?.[1];
   if (tensorFlow !== undefined) {
@@ -158,7 +158,6 @@ const programSchema = options(
   { subject: 'the program', advice: adviceFor },
 );
 
-/** A hint for options that users often put at the top level by mistake. */
 function adviceFor(name: string): string | undefined {
   if (name === 'classWeights' || name === 'classWeight')
     return "write loss: { fn: 'softmaxCrossEntropy', classWeight: { 0: 1, 1: 5 } }";

@@ -1,46 +1,46 @@
-/** A constant, a function of the zero-based update, or a schedule. A negative or non-finite rate fails the job. */
+/** A constant, a schedule, or a function of the update index (from 0). A negative or non-finite rate fails the job. */
 export type LearningRate = number | ((step: number) => number) | LearningRateSchedule;
 
 /** Linear warmup from 0 followed by decay, like Hugging Face's `get_cosine_schedule_with_warmup`. */
 export interface LearningRateSchedule {
-  /** The rate at the end of the warmup, or at step 0 without one. */
+  /** The learning rate at the end of the warmup. If there is no warmup, this is the initial rate. */
   peak: number;
   /** The length of the warmup in optimizer updates. Default: 0. */
   warmupSteps?: number;
   /** The warmup as a fraction of `totalSteps`, rounded up. An alternative to `warmupSteps`. Default: none. */
   warmupRatio?: number;
-  /** Decays to `end`, or by the factor `gamma` at each update in `milestones` as `MultiStepLR`. Default: constant. */
+  /** `cosine` and `linear` decay to `end`. `milestones` and `gamma` work as in `MultiStepLR`. Default: no decay. */
   decay?: 'cosine' | 'linear' | { milestones: readonly number[]; gamma: number };
-  /** The update at which the rate reaches `end`, warmup included. Default: the job's number of updates. */
+  /** The number of updates until the rate reaches `end`, including the warmup. Default: all updates of the job. */
   totalSteps?: number;
   /** The final rate. Default: 0. */
   end?: number;
 }
 
-/** Keras's `clipvalue` (per element), `clipnorm` (per weight) or `global_clipnorm` (PyTorch's `clip_grad_norm_`). */
+/** Clips gradients by element (`value`), by each weight's norm (`norm`), or like `clip_grad_norm_` (`globalNorm`). */
 export type Clip = { value: number } | { norm: number } | { globalNorm: number };
 
 /**
- * `except` names weights that do not decay, such as `dense1/bias`; `*` is a wildcard. Each must match a weight.
- * `'vectors'` exempts the biases and normalizations, as the Trainer of transformers does: all weights with one axis,
- * and those whose name ends in `_bias`.
+ * `except` lists weights that do not decay, such as `dense1/bias`, where `*` is a wildcard. Each entry must match a
+ * weight. `'vectors'` exempts every weight that has one axis or a name ending in `_bias`. This covers the biases and
+ * normalization weights, which the Trainer of transformers also exempts.
  */
 export type WeightDecay = number | { rate: number; except?: readonly string[] | 'vectors' };
 
 interface SharedOptions {
-  /** Schedules count optimizer updates. With gradient accumulation, an update takes several of the job's steps. */
+  /** The learning rate. A schedule counts optimizer updates, which span several steps with gradient accumulation. */
   learningRate: LearningRate;
   /** Gradient clipping, applied before weight decay. Default: none. */
   clip?: Clip;
-  /** Decoupled for adamw (default: 0.01). Otherwise an L2 term added to the gradient (default: 0). */
+  /** adamw uses decoupled decay (default: 0.01). Other optimizers add an L2 term to the gradient (default: 0). */
   weightDecay?: WeightDecay;
-  /** Steps whose gradients are averaged for one all-reduce and one update. Default: 1. */
+  /** The number of steps per update. Their gradients are averaged and then all-reduced once. Default: 1. */
   gradientAccumulationSteps?: number;
 }
 
 /**
- * An optimizer and its hyperparameters, like a Keras optimizer's config. Formulas and defaults are those of
- * TensorFlow.js's `tf.train`; adamw follows PyTorch. Unknown options and values out of range are rejected.
+ * An optimizer and its hyperparameters, like a Keras optimizer's config. Formulas and defaults follow TensorFlow.js's
+ * `tf.train`, except that adamw follows PyTorch. Unknown options and values out of range are rejected.
  * @example
  * const optimizer: OptimizerOptions = {
  *   kind: 'adamw',

@@ -3,21 +3,18 @@ import { isObject } from '@hayate/crds/object-meta.ts';
 import { z } from 'zod';
 import { textOf } from '../errors/program-error.ts';
 
-/** One message per issue of `value`: the option's path from `root`, followed by the schema's message. */
+/** Validates `value` and returns one message per problem. Each message starts with `root` and the option's path. */
 export function optionProblems(schema: z.ZodType, value: unknown, ...root: string[]): string[] {
   const issues = schema.safeParse(value).error?.issues ?? [];
   return issues.map(({ path, message }) => `${[...root, ...path].join('.')} ${message}`.trim());
 }
 
-/** zod error parameter for "must be `expected`, not …". */
+/** Returns zod parameters that produce the error message "must be <expected>, not <input>". */
 export const mustBe = (expected: string) => ({
   error: ({ input }: { input?: unknown }) => `must be ${expected}, not ${textOf(input)}`,
 });
 
-/**
- * A schema from a predicate. Uses a refinement, because a failed `z.custom` or `z.int` makes zod skip the checks of the
- * enclosing object.
- */
+/** Builds a schema from a predicate. Unlike `z.custom`, it lets the parent object's checks run after a failure. */
 export const matching = (accepts: (value: unknown) => boolean, error: Parameters<z.ZodType['refine']>[1]) =>
   z.unknown().refine(accepts, error);
 export const callable = (message: string) => matching((value) => typeof value === 'function', message);
@@ -25,17 +22,17 @@ export const nonNegative = z.number(mustBe('a number of at least 0')).min(0);
 export const integer = (min: number) =>
   matching((value) => Number.isInteger(value) && Number(value) >= min, mustBe(`an integer of at least ${min}`));
 
-/** Runs an object's refinement even if a field is invalid, so that all problems are reported at once. */
+/** Makes zod run an object's refinement even if a field is invalid, so that all problems are reported at once. */
 export const always = { when: ({ value }: { value: unknown }) => isObject(value) };
 
-/** A union that validates with the schema that `choose` returns. `z.union` would report the issues of all branches. */
+/** Validates a value with the schema that `choose` returns. Unlike `z.union`, it reports only that schema's issues. */
 export const select = (choose: (value: unknown) => z.ZodType) =>
   z.unknown().superRefine((value, context) => {
     for (const { path, message } of choose(value).safeParse(value).error?.issues ?? [])
       context.addIssue({ code: 'custom', path, message });
   });
 
-/** Like `z.strictObject`, with one issue per unknown key and a hint: `advice` for that key, or the nearest key. */
+/** Like `z.strictObject`, but reports each unknown key with a hint: `advice(key)`, or the most similar known key. */
 export function options<Shape extends z.ZodRawShape>(
   shape: Shape,
   { subject = '', advice }: { subject?: string; advice?: (key: string) => string | undefined } = {},

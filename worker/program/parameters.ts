@@ -37,7 +37,7 @@ export function withValidationSchedule(program: TrainingProgram, parameters: unk
   return { ...program, validation: scheduled };
 }
 
-/** Deep copy with null prototypes. Otherwise a schema would mistake `constructor` for a parameter. */
+/** Makes a deep copy with null prototypes. Otherwise zod would mistake the inherited `constructor` for a parameter. */
 function withNullPrototypes(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(withNullPrototypes);
   if (typeof value !== 'object' || value === null) return value;
@@ -52,7 +52,7 @@ interface Schema {
   def?: { catchall?: unknown; innerType?: Schema; element?: Schema; in?: Schema };
 }
 
-/** Maps parameter names of PEFT, TRL and Axolotl, in lower case without `_`, to the built-in programs' names. */
+/** Maps PEFT, TRL and Axolotl parameter names to Hayate's names, for error hints. Keys are lowercase without `_`. */
 const otherNames = new Map([
   ['r', 'rank'],
   ['loraalpha', 'alpha'],
@@ -64,7 +64,7 @@ const otherNames = new Map([
 
 const builtinNameOf = (key: string) => otherNames.get(key.replaceAll('_', '').toLowerCase());
 
-/** One message per unknown key at any depth, since the schema would drop them silently. */
+/** Returns an error message for each key, at any depth, that the schema does not know. zod would drop it silently. */
 function unknownKeys({ shape, def = {} }: Schema, given: unknown, path: string): string[] {
   const { catchall, innerType = def.in, element } = def;
   if (innerType !== undefined) return unknownKeys(innerType, given, path);

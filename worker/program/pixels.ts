@@ -40,7 +40,7 @@ export function isPixels(data: unknown): data is Pixels {
   return data instanceof Uint8Array && 'preprocessing' in data;
 }
 
-/** The normalization as `pixel × scale + offset` per channel. */
+/** Returns the per-channel `scale` and `offset` that express the normalization as `pixel × scale + offset`. */
 export function affineOf({ mean, std }: Preprocessing): { scale: Float32Array; offset: Float32Array } {
   return {
     scale: Float32Array.from(std, (each) => 1 / (255 * each)),
@@ -48,7 +48,7 @@ export function affineOf({ mean, std }: Preprocessing): { scale: Float32Array; o
   };
 }
 
-/** Normalizes on the host, for images that are not a uint8 input of the graph, such as an autoencoder's targets. */
+/** Normalizes an image on the host. Used if the device does not normalize it, as for an autoencoder's targets. */
 export function normalized(pixels: Pixels): Float32Array {
   const { scale, offset } = affineOf(pixels.preprocessing);
   const result = new Float32Array(pixels.length);

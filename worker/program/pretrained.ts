@@ -6,8 +6,8 @@ export const dtypes = ['float32', 'bfloat16', 'float16'] as const;
 export type Dtype = (typeof dtypes)[number];
 
 /**
- * Where the initial values of a weight come from: unchanged from the files of the `base` model, changed or provided by
- * the `adapter` that training starts from, or from neither, as for a `new` head. A resized embedding keeps its origin.
+ * Where a weight's initial values come from. `base`: the base model's files. `adapter`: a pretrained adapter provides
+ * or changes the weight. `new`: neither source, as for a new head. Resizing an embedding does not change its origin.
  */
 export type Origin = 'base' | 'adapter' | 'new';
 
@@ -15,57 +15,56 @@ export type Origin = 'base' | 'adapter' | 'new';
 export interface WeightMapping {
   /** The name in Hayate's checkpoints. */
   name: string;
-  /** Several keys are concatenated along the output axis, as for a fused query, key and value projection. */
+  /** The state dict keys. A fused weight such as QKV has several tensors, concatenated along the output axis. */
   keys: readonly string[];
   /** Alternatives to `keys` that a file may use. A `*` stands for each index of the first axis, such as each expert. */
   otherKeys?: readonly (readonly string[])[];
-  /** The names of the PyTorch parameters, which an adapter's file uses. Default: `keys`. */
+  /** The keys of this weight in an adapter's file, which uses PyTorch's parameter names. Default: `keys`. */
   adapterKeys?: readonly string[];
-  /** The keys of LoRA's matrices A and B in the adapter's file, if they are merged into this stack of experts. */
+  /** Set if a pretrained adapter is merged into these expert weights: the keys of its `lora_A` and `lora_B` tensors. */
   updateKeys?: readonly string[];
-  /** The size of the output axis for each key, if there are several. */
+  /** If there are several `keys`, the output size of each key's tensor. */
   units?: readonly number[];
   /**
-   * PyTorch's shape is `[outputs, inputs, …window]` if `transposed`, and has a leading axis of 1 if `batched`. PEFT
-   * stores the `[experts, rows, columns]` of an adapter as `[experts × rows, columns]` if `stackedRows`, and as
-   * `[rows, columns × experts]` if `interleaved`. The experts of a `transposedStack` are `[experts, inputs, outputs]`.
+   * The shape in the state dict. `transposed`: `[outputs, inputs, …kernelSize]`. `batched`: an extra first axis of 1.
+   * `transposedStack`: `[experts, inputs, outputs]`. A LoRA tensor of `[experts, rows, columns]` is stored by PEFT as
+   * `[experts × rows, columns]` (`stackedRows`) or as `[rows, columns × experts]` (`interleaved`).
    */
   layout: 'same' | 'transposed' | 'batched' | 'stackedRows' | 'interleaved' | 'transposedStack';
   /**
-   * A `head` may be absent from the pretrained weights. A `newHead` predicts other labels than the pretrained head, and
-   * an `adapter` is never among the pretrained weights. LoRA freezes the `backbone`, and fully trains `saved` modules.
+   * `backbone`: frozen under LoRA. `saved`: fully trained under LoRA, as in `modules_to_save`. `head`: may be absent
+   * from the pretrained files. `newHead`: a head for different labels. `adapter`: never in the base model's files.
    */
   role: 'backbone' | 'saved' | 'head' | 'newHead' | 'adapter';
-  /** Read it with {@link originOf}. */
+  /** May be missing, so read this field with {@link originOf}. */
   origin?: Origin;
-  /** For an adapter, the key of the weight that it updates, or the `name` of a stack of experts or a router. */
+  /** For a LoRA weight, the state dict key of the adapted weight. For experts and routers, that weight's `name`. */
   adapts?: string;
-  /** For a low-rank matrix, its alpha / rank if that differs from the adapter's default. */
+  /** The alpha / rank of a LoRA matrix. Set only if it differs from the adapter's default. */
   scale?: number;
-  /** For the adapter of trainable tokens, the rows that it replaces in the adapted weight. */
+  /** If only some tokens are trained, their ids. This weight replaces those rows of the embedding or output head. */
   tokenIds?: readonly number[];
-  /** Set if the initial adapter's update is merged into this weight while it is loaded. */
+  /** Set if a pretrained LoRA adapter is merged into this weight during loading. */
   isMerged?: boolean;
-  /** Set if the initial adapter was trained while this weight was quantized to NF4. */
+  /** Set if this weight was quantized to NF4 when the pretrained adapter was trained. */
   wasQuantized?: boolean;
-  /** For an output head that LoRA has untied: the key of the embedding, from which the head is loaded. */
+  /** Set if LoRA has untied this output head from the embedding. The head is loaded from this key of the embedding. */
   tiedTo?: string;
   /** For a tied weight, its second key. For example, a tied embedding also has the key of the output head. */
   tiedKey?: string;
-  /** Set for the weights of a frozen second copy of the model, which are loaded but not exported. */
+  /** Set for the weights of a frozen reference copy of the model. These weights are loaded but not exported. */
   isReference?: boolean;
-  /** The shape of a frozen weight that is held in NF4: `[inputs, outputs]`, or the shape of a stack of experts. */
+  /** Set if the weight is frozen in NF4: its unquantized shape. That is `[inputs, outputs]`, or 3D for experts. */
   quantized?: readonly number[];
 }
 
-/** Infers a missing `origin` from the role. Hayate 0.5 saved none, and config.json alone gives none. */
+/** Returns `origin`, or infers it. It is missing in checkpoints of Hayate 0.5, and if only config.json was read. */
 export function originOf({ origin, role, isMerged }: WeightMapping): Origin {
   if (origin !== undefined) return origin;
   if (isMerged) return 'adapter';
   return role === 'backbone' || role === 'saved' ? 'base' : 'new';
 }
 
-/** Where the files of a model or an adapter are. */
 export interface ModelLocation {
   /** `owner/name` on the Hub, the absolute path of a folder, or an `s3://` URL. */
   name: string;
@@ -75,14 +74,14 @@ export interface ModelLocation {
   job?: string | undefined;
 }
 
-/** The settings of an adapter that training starts from, with the meaning that they have in PEFT. */
+/** The LoRA settings of a pretrained adapter that training starts from. The fields follow PEFT's `LoraConfig`. */
 export interface InitialAdapter {
   rank: number;
   alpha: number;
   dropout: number;
   /** Rank-stabilized LoRA (Kalajdzievski, 2023) scales by alpha / √rank. */
   isRankStabilized: boolean;
-  /** Overrides of rank and alpha. A key is a regular expression for the end of a name, and the first match applies. */
+  /** Per-module ranks and alphas. Each key is a regex for the end of a module name, and the first match applies. */
   rankPattern: Readonly<Record<string, number>>;
   alphaPattern: Readonly<Record<string, number>>;
   /** A string other than `all-linear` is a regular expression for the whole name of a module. */
@@ -90,14 +89,14 @@ export interface InitialAdapter {
   excludeModules: string | string[];
   /** The indices of the layers to adapt, if `targetModules` is a list. Empty means all layers. */
   layers: number[];
-  /** The stacks of experts and the routers to adapt. Unlike in the `lora` option, `targetModules` selects no stacks. */
+  /** PEFT's `target_parameters`: the expert and router weights to adapt. `targetModules` does not select experts. */
   targetParameters: string[];
   modulesToSave: string[];
-  /** Whether a tied output head shares what the adapter trains of the embedding. */
+  /** PEFT's `ensure_weight_tying`: whether the adapter's changes to the embedding also apply to a tied output head. */
   ensuresWeightTying: boolean;
 }
 
-/** The tokens whose rows are trained in each table. */
+/** The ids of the tokens whose rows are trained, in the embedding and in the output head. */
 export type TrainableTokens = Record<'embedding' | 'head', readonly number[]>;
 
 export interface AdapterSource extends ModelLocation {
@@ -112,16 +111,16 @@ export interface PretrainedSource extends ModelLocation {
   adapter?: AdapterSource | undefined;
 }
 
-/** What an export records for the next stage, under {@link lineageKey} of its config. transformers ignores it. */
+/** Metadata for later jobs that fine-tune an exported model. It is stored in the config under {@link lineageKey}. */
 export interface Lineage {
-  /** The model on the Hub that the first stage started from. */
+  /** The Hub model that the first job in a chain of fine-tuning jobs started from. */
   base?: ModelLocation | undefined;
-  /** The {@link StoredDtypes} of the first stage's model, if the export has another dtype. */
+  /** The main dtype of the original pretrained model. Set only if the export has a different dtype. */
   dtype?: Dtype | undefined;
   otherDtypes?: StoredDtypes['others'] | undefined;
   /** Set in an adapter that was trained with QLoRA. */
   quantization?: 'nf4' | undefined;
-  /** For an adapter whose base model is a folder, the digests of the base weights, because a folder can change. */
+  /** Digests of the base model's weight files. Set if an adapter's base model is a folder, whose files can change. */
   baseFiles?: readonly { name: string; sha256: string }[] | undefined;
 }
 
@@ -141,7 +140,6 @@ const lineageSchema = z.object({
 export const lineageOf = (config: Readonly<Record<string, unknown>>): Lineage =>
   lineageSchema.safeParse(config[lineageKey]).data ?? {};
 
-/** The dtypes of the weights in a model's files. */
 export interface StoredDtypes {
   /** The dtype of most values. */
   usual: Dtype;
@@ -149,17 +147,17 @@ export interface StoredDtypes {
   others: Readonly<Record<string, Dtype>>;
 }
 
-/** Whether the default export is a LoRA adapter. It is merged instead if a frozen weight was initialized randomly. */
+/** Whether the default export is a LoRA adapter. If any frozen weight is random, a merged model is exported instead. */
 export function exportsAdapter({ adapterConfig, weights }: PretrainedInfo): boolean {
   return adapterConfig !== undefined && weights.every((each) => each.role !== 'backbone' || originOf(each) !== 'new');
 }
 
-/** The model on the Hub that this one is derived from, perhaps through earlier jobs. */
+/** The Hub model that this model was fine-tuned from, either directly or through earlier jobs. */
 export function hubBaseOf({ source, config }: PretrainedInfo): ModelLocation | undefined {
   return source?.commit === undefined ? lineageOf(config).base : { name: source.name, commit: source.commit };
 }
 
-/** What is needed to load and export a Hugging Face model. Checkpoints store it, so an export needs no Hub. */
+/** Everything needed to load and export a Hugging Face model. It is stored in checkpoints for use by the export. */
 export interface PretrainedInfo {
   /** Undefined for random weights. */
   source: PretrainedSource | undefined;
@@ -171,24 +169,24 @@ export interface PretrainedInfo {
   /** PEFT's adapter_config.json. */
   adapterConfig: Readonly<Record<string, unknown>> | undefined;
   weights: readonly WeightMapping[];
-  /** The modules that the initial adapter's config selects. The adapter's file must have tensors for each of them. */
+  /** The modules that a pretrained adapter's config targets. The adapter's file must have tensors for each module. */
   adapterModules?: { adapted: readonly string[]; saved: readonly string[] } | undefined;
   /** See `Architecture.unusedModules`. */
   unusedModules?: readonly string[] | undefined;
-  /** Undefined if the files were not listed. */
+  /** The dtypes in the model's files. Undefined if the tensors in the files have not been inspected. */
   dtypes?: StoredDtypes | undefined;
-  /** The files with the tensors that an export copies, such as a vision tower. Undefined if they were not listed. */
+  /** An export copies unused tensors, such as a vision tower, from these files. Undefined if not yet known. */
   copiedFrom?: readonly string[] | undefined;
   /**
-   * The adapter's tensors for modules that are not trained, such as a vision tower, by their keys in the adapter's
-   * file. The training state holds them as extra frozen weights, so that an export does not need that file.
+   * A pretrained adapter's tensors for modules that Hayate does not train, such as a vision tower. `name` is the key in
+   * the adapter's file. The training state holds the tensors as frozen weights, so an export does not need that file.
    */
   carried?: readonly { name: string; shape: readonly number[] }[] | undefined;
   /** Tokenizer and preprocessor files by name, gzipped and in base64. */
   files: Readonly<Record<string, string>>;
 }
 
-/** The program's `initialWeights`, or else the Hugging Face model. Throws ProgramError if `initialWeights` throws. */
+/** Returns the program's `initialWeights`, or else the name of its Hugging Face model. May throw ProgramError. */
 export function initialWeightsSource<P>(
   { initialWeights: source }: TrainingProgram<P>,
   parameters: P,
@@ -198,20 +196,19 @@ export function initialWeightsSource<P>(
   return given ?? pretrained?.source?.name;
 }
 
-/** Describes a model whose weights are random or come from `initialWeights`, and not from its source. */
+/** Marks all weights as `new`. Used if the weights are random, or if `initialWeights` replaces the pretrained files. */
 export function withNewWeights(info: PretrainedInfo): PretrainedInfo {
   return { ...info, carried: undefined, weights: info.weights.map((mapping) => ({ ...mapping, origin: 'new' })) };
 }
 
-/** The pretrained model of each layer. The key is the layer, because a program may reuse layers in its own model. */
+/** The pretrained model that each layer came from. It is tracked per layer, as a program may reuse single layers. */
 export const pretrainedLayers = new WeakMap<object, PretrainedInfo>();
 
-/** The shapes of the quantized matrices, by name. */
 export function quantizedShapes(info: PretrainedInfo | undefined): Map<string, readonly number[]> {
   return new Map(info?.weights.flatMap(({ name, quantized }) => (quantized ? [[name, quantized]] : [])));
 }
 
-/** The files that an export passes on unchanged. */
+/** The files that an export copies unchanged from the pretrained model. */
 export const copiedFiles = [
   'tokenizer.json',
   'tokenizer.model',

@@ -12,7 +12,7 @@ export interface ProgramFile {
   /** The path, with symbolic links resolved. */
   file: string;
   text: Buffer;
-  /** Imports of local files. A `.js` that means a `.ts` file is rewritten. `target` is undefined for a missing file. */
+  /** Local imports. If `./a.js` resolves to `a.ts`, `specifier` is `./a.ts`. A missing file has no `target`. */
   imports: { specifier: string; target: string | undefined }[];
   /** Specifiers of imported npm packages that Hayate does not provide. */
   packages: string[];
@@ -20,13 +20,12 @@ export interface ProgramFile {
   data: string[];
 }
 
-/** Matches local imports, as opposed to packages. */
 const localSpecifier = /^[./#]|^file:/;
 const code = /\.[cm]?[jt]sx?$/;
 
 /**
- * Finds a program's files by static analysis: `entry` first, then the modules, JSON files and worker scripts that it
- * references transitively. Packages and run-time data are excluded. Empty if `entry` does not exist.
+ * Finds a program's files by static analysis. Returns `entry` first, then all modules, JSON files and worker scripts
+ * that it references transitively. Packages and run-time data are excluded. Empty if `entry` does not exist.
  */
 export function programFiles(entry: string): ProgramFile[] {
   const found = new Map<string, ProgramFile>();
@@ -57,7 +56,7 @@ export function programFiles(entry: string): ProgramFile[] {
 
 const fileOf = (target: string | undefined) => (target === undefined ? undefined : realPathOf(target));
 
-/** Resolves links. Undefined for anything but a regular file, because reading a FIFO, for example, would block. */
+/** Resolves symbolic links. Returns undefined unless the target is a regular file, since reading a FIFO would block. */
 function realPathOf(file: string): string | undefined {
   try {
     const real = realpathSync(file);
@@ -67,15 +66,15 @@ function realPathOf(file: string): string | undefined {
   }
 }
 
-/** A source file of a training program, by its path relative to the program's module. */
+/** A source file of a training program. `file` is relative to the directory of the program's entry module. */
 export interface SourceFile {
   file: string;
   sha256: string;
 }
 
 /**
- * Digests of a program's module and the local files that it imports. Missing files are omitted, because loading the
- * program reports them. Empty for a built-in program without an architecture.
+ * Hashes a program's entry module and the local files that it imports. Missing files are omitted, because loading the
+ * program reports them. Returns an empty list for a built-in program, unless the user gave it an `architecture` module.
  */
 export function sourceFiles(source: ProgramSource, workingDirectory: string): SourceFile[] {
   const module = moduleFile(source, workingDirectory);
@@ -90,7 +89,7 @@ export function sourceFiles(source: ProgramSource, workingDirectory: string): So
     .sort((a, b) => (a.file < b.file ? -1 : 1));
 }
 
-/** Returns a message for each TypeScript file that Node cannot run: it strips types, but does not compile enums. */
+/** Returns a message for each TypeScript file that Node cannot run. For example, Node does not compile enums. */
 export function typeProblems(files: readonly string[]): string[] {
   return files.filter((file) => /\.[cm]?tsx?$/.test(file)).flatMap(typeProblem);
 }

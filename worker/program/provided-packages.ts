@@ -6,15 +6,14 @@ import { typeScriptSource } from './resolution.ts';
 
 /** Packages that Hayate provides. A program can import them from any directory. */
 export const provided = /^(hayate|@hayate\/worker|zod)(\/|$)/;
-/** Names under which a program may import the public API. */
 const apiNames: readonly string[] = ['hayate', '@hayate/worker'];
 const programApi = new URL('../api.ts', import.meta.url).href;
 const layersEntry = new URL('../engine/tfjs/layers/register.ts', import.meta.url).href;
 let registered = false;
 
 /**
- * Registers a hook on this thread so that programs can import the provided packages without installing them, can
- * use ES module syntax in any package, and can import a TypeScript file by the name of its compiled form.
+ * Registers a module resolution hook on this thread. The hook lets programs import the `provided` packages without
+ * installing them. Programs can also use ES module syntax in any package, and import `file.ts` as `file.js`.
  */
 export function provideToPrograms(): void {
   if (registered) return;
@@ -22,7 +21,7 @@ export function provideToPrograms(): void {
   registerHooks({
     resolve(specifier, context, next) {
       if (apiNames.includes(specifier)) return { url: programApi, shortCircuit: true };
-      // Programs need the layers in the worker's copy of TensorFlow.js, whichever package they have installed.
+      // Ignore any installed hayate package, because the layers must register with the worker's TensorFlow.js.
       if (specifier === 'hayate/layers') return { url: layersEntry, shortCircuit: true };
       try {
         return asModule(next(specifier, context));
@@ -38,8 +37,8 @@ export function provideToPrograms(): void {
 }
 
 /**
- * `npm init` writes `"type": "commonjs"` to package.json, which makes Node reject `import` and `export`. This overrides
- * the format of files that use them.
+ * Loads a file as an ES module if it uses `import` or `export`. Node would otherwise reject the file if its
+ * package.json says `"type": "commonjs"`, which `npm init` writes by default.
  */
 function asModule(found: ResolveFnOutput): ResolveFnOutput {
   const { format, url } = found;

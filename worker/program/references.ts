@@ -10,7 +10,7 @@ export interface References {
   files: string[];
 }
 
-/** A heuristic for data files: any string that ends with one of these extensions, unless it is on a comment line. */
+/** Finds references to data files heuristically: any string literal with one of these extensions counts. */
 const data = /['"]([\w@.][\w@./-]*\.(?:wasm|proto|py|cc))['"]/g;
 const commentLine = /^\s*(?:\/\/|\/?\*[\s*]).*$/gm;
 
@@ -19,7 +19,7 @@ const trivia = String.raw`(?:\s|//.*[\r\n]|/\*(?:[^*]|\*(?!/))*\*/)*`;
 const moduleUrlArgument = new RegExp(String.raw`^${trivia},${trivia}import\.meta\.url\b`);
 const pathAfterDirname = new RegExp(String.raw`^\.dirname${trivia},${trivia}['"]([^'"\n]+)['"]`);
 
-/** Scans JavaScript or TypeScript source for references. Type-only imports load nothing and are omitted. */
+/** Finds the modules and files that JavaScript or TypeScript source refers to. Type-only imports are omitted. */
 export function referencesIn(file: string, source: string): References {
   if (!/\.[cm]?[jt]s$/.test(file)) return { modules: [], files: [] };
   const code = stripTypes(file, source);
@@ -64,8 +64,9 @@ function constantSpecifier(record: Lexed[0][number]): string[] {
 }
 
 /**
- * Returns the constant first argument of each call to `callee` whose remaining arguments match `rest`. The calls are
- * rewritten to `import(…)` and passed to the import lexer, which skips strings and comments.
+ * Finds the calls to `callee` and returns their first arguments, if constant. The text after the first argument must
+ * match `rest`. The calls are rewritten to `import(…)` so that the import lexer, which skips strings and comments, can
+ * find them.
  */
 function firstArguments(code: string, callee: RegExp, rest = /^/): string[] {
   const offsets = new Set([...code.matchAll(callee)].map(({ index }) => index));
@@ -76,7 +77,6 @@ function firstArguments(code: string, callee: RegExp, rest = /^/): string[] {
     .flatMap(constantSpecifier);
 }
 
-/** Returns the source unchanged if it is JavaScript, or if Node cannot strip its types. */
 function stripTypes(file: string, source: string): string {
   if (!file.endsWith('ts')) return source;
   try {
@@ -86,7 +86,7 @@ function stripTypes(file: string, source: string): string {
   }
 }
 
-/** `stripTypeScriptTypes` without Node's ExperimentalWarning, which would be in the CLI's output and workers' logs. */
+/** Calls `stripTypeScriptTypes`, but suppresses Node's ExperimentalWarning to keep it out of CLI output and logs. */
 export function stripTypesQuietly(file: string, source: string): string {
   using _quiet = override(process, { emitWarning() {} });
   return stripTypeScriptTypes(source, { sourceUrl: file });

@@ -9,7 +9,7 @@ export type Resolve = (reference: Reference, specifier: string, from: string) =>
 const scheme = 'resolved-for:';
 let isRegistered = false;
 
-/** TypeScript lets `./features.js` stand for `./features.ts`, and Node does not. Other specifiers are unchanged. */
+/** Changes a relative specifier such as `./features.js` to `./features.ts`. TypeScript does this, but Node does not. */
 export const typeScriptSource = (specifier: string): string => specifier.replace(/^(\.\.?\/.*\.[cm]?)js$/, '$1ts');
 
 export function resolveAsNode(reference: Reference, specifier: string, from: string): string | undefined {
@@ -24,7 +24,7 @@ export function resolveAsNode(reference: Reference, specifier: string, from: str
   }
 }
 
-/** import.meta.resolve always resolves relative to its caller, so a hook substitutes the parent URL. */
+/** Resolves `specifier` as if `from` imported it. `import.meta.resolve` takes no parent URL, so a hook supplies it. */
 function resolveFrom(request: { specifier: string; from: string }): string {
   if (!isRegistered) {
     isRegistered = true;

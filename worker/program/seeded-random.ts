@@ -2,22 +2,22 @@ import { AsyncLocalStorage } from 'node:async_hooks';
 import { generator } from '../engine/random.ts';
 
 /*
- * Every rank, loader thread and attempt loads a program and opens its data again. A program that shuffles with
- * Math.random before it splits off validation data would get another split each time, and validate on samples that
- * others train on. So Math.random is seeded while that code runs. Concurrent work, such as the augmentation of
- * prefetched batches, keeps the original.
+ * Every rank, loader thread and attempt loads the program and opens its data again. A program may shuffle with
+ * Math.random before it splits off validation data. Each rank would then get a different split, and validate on samples
+ * that other ranks train on. To prevent this, Math.random is seeded while the program loads and opens its data.
+ * Concurrent work, such as the augmentation of prefetched batches, still uses the unseeded Math.random.
  */
 
 const storage = new AsyncLocalStorage<{ random: () => number }>();
 const original = Math.random;
 const dispatch = () => (storage.getStore()?.random ?? original)();
 
-/** `data` and `validation.data` share one random stream, so that the same shuffle in both gives the same order. */
+/** The ids of the random streams. `data` and `validation.data` share a stream, so that both shuffle identically. */
 const streams = { module: -1, data: -2, probe: -3, secondProbe: -4 };
 
 /**
- * Runs `body` with a seeded Math.random, or with the original one if `seed` is undefined.
- * @returns its result, and whether it called Math.random
+ * Runs `body` with a seeded Math.random. If `seed` is undefined, Math.random stays unseeded.
+ * @returns the result of `body`, and whether `body` called Math.random
  */
 export async function withMathRandom<T>(
   seed: number | undefined,
@@ -43,8 +43,8 @@ export async function withMathRandom<T>(
 }
 
 /**
- * Runs `body` with the original Math.random. Work that only some calls of `data` do, such as loading a library, must
- * not consume seeded numbers.
+ * Runs `body` with the unseeded Math.random. Use it for work that happens in only some calls of the program's `data`
+ * function, such as loading a library. That work would otherwise shift the seeded sequence.
  */
 export function withoutSeed<T>(body: () => T): T {
   return storage.exit(body);

@@ -3,15 +3,15 @@ export interface Tokenizer {
   location: string;
   /** The largest token id plus one: the `inputDim` of an embedding. */
   vocabSize: number;
-  /** Set by `fromPretrained`. */
+  /** The id of the end-of-sequence token. Set by `fromPretrained`. */
   eosTokenId?: number;
   /** All tokens that end a completion, as in generation_config.json. Set by `fromPretrained`. */
   stopTokenIds?: readonly number[];
-  /** Jinja source. Set by `fromPretrained` if the model has one. */
+  /** The Jinja source of the chat template. Set by `fromPretrained` if the model has a template. */
   chatTemplate?: string;
   /** Variables of the chat template, such as `bos_token`. Set by `fromPretrained`. */
   specialTokens?: Readonly<Record<string, string>>;
-  /** Adds the special tokens of the post-processor by default. Never truncates or pads. */
+  /** Converts text to token ids. By default, adds special tokens such as BOS. Never truncates or pads. */
   encode(text: string, options?: { addSpecialTokens?: boolean }): number[];
   /** Converts token ids back to text. */
   decode(ids: Iterable<number>): string;

@@ -4,7 +4,7 @@ import { withoutSeed } from './seeded-random.ts';
 
 const require = createRequire(import.meta.url);
 
-/** Adds `tf` to the context of a program's `data`. It is loaded lazily, because most programs do not use it there. */
+/** Adds `tf` to the argument of a program's `data` function. `tf` is loaded lazily, since `data` rarely needs it. */
 export function withTf<C extends object>(context: C): C & { readonly tf: tools.DataTf } {
   return Object.defineProperty({ ...context } as C & { tf: tools.DataTf }, 'tf', {
     enumerable: true,

@@ -11,7 +11,7 @@ import { Telemetry } from './telemetry/telemetry.ts';
 import { afterGroupFailure, terminationOf } from './termination.ts';
 import { work } from './work.ts';
 
-/** Runs a rank's attempts. The first created this pod, and the later ones replace other pods while this one stays. */
+/** Runs a rank through the job's attempts. If another pod fails, this rank can stay alive and join the next attempt. */
 export class AttemptRunner {
   readonly #executables = new Map<string, Uint8Array>();
   #context: Context;
@@ -19,7 +19,7 @@ export class AttemptRunner {
 
   constructor(context: Context) {
     this.#context = context;
-    // The startup of the first attempt is timed from the start of the process.
+    // The start time is 0, because the first attempt's startup is measured from the start of the process.
     this.#telemetry = new Telemetry(context, 0);
   }
 
@@ -45,7 +45,7 @@ export class AttemptRunner {
     open.defer(() => retained.control?.close(times.flushMs));
     open.defer(() => resources.disposeAsync());
 
-    /** `retained.saveSnapshot` as of the last rejoin. The two differ once this rank has trained again. */
+    /** `retained.saveSnapshot` at the last rejoin. If that field has changed since, this rank has trained again. */
     let saveSnapshot: Retained['saveSnapshot'];
     const leave = async (termination: Termination | undefined) => {
       const isLeftWaiting = termination?.class === 'terminated' || termination?.class === 'peerLost';
@@ -83,7 +83,7 @@ export class AttemptRunner {
     }
   }
 
-  /** Sockets close only after the compute thread has ended, since the next attempt reuses their descriptors. */
+  /** Ends the compute thread before closing its sockets, because the next attempt reuses their file descriptors. */
   async #tearDown(
     { compute }: EarlyBuild,
     unwind: AsyncDisposableStack,
@@ -109,7 +109,7 @@ export class AttemptRunner {
   }
 }
 
-/** Frees unused shared memory, such as old all-reduce buffers. V8 does not count it, and could keep it for hours. */
+/** Frees unused shared memory, such as old all-reduce buffers. V8 ignores its size, and may not GC for hours. */
 function collectGarbage(): void {
   setFlagsFromString('--expose-gc');
   runInNewContext('gc()');

@@ -19,7 +19,7 @@ export interface Resources {
   retained: Retained;
   /** Collects resources for the caller to dispose. */
   open: AsyncDisposableStack;
-  /** Collects the cleanup that must run before `open` is disposed, if the process continues with another attempt. */
+  /** Cleanup that runs only if the process continues with another attempt. It runs before `open` is disposed. */
   unwind: AsyncDisposableStack;
 }
 
@@ -29,9 +29,9 @@ export interface Attempt extends Context, Resources {
   failure: FirstFailure;
   validations: ValidationTracker;
   startupPlan: StartupPlanTracker;
-  /** Collects the services through which the ranks exchange shards. */
+  /** Collects the network services that the ranks use to exchange shards of the training state. */
   shardServices: DisposableStack;
-  /** The group's graceful stop, which may arrive during any phase. */
+  /** Set once the ranks have been asked to stop gracefully. The request may arrive during any phase. */
   stop?: Stop;
 }
 
@@ -47,7 +47,7 @@ export function beginAttempt(context: Context, resources: Resources, compute: Co
     startupPlan: new StartupPlanTracker(context.settings.device),
     shardServices: unwind.use(open.use(new DisposableStack())),
   };
-  // Fail as soon as the operator replaces a peer, without waiting for the heartbeat timeout, unless already stopping.
+  // If the operator replaces a peer's pod, fail without waiting for the heartbeat timeout, unless already stopping.
   const failIfReplaced = ({ attempt: announced, rank }: Announcement) => {
     if (announced === context.config.job.attempt || attempt.stop !== undefined) return;
     const message = `rank ${rank} has a new pod in attempt ${announced}`;
@@ -65,7 +65,7 @@ export function reportProgress({ failure, telemetry }: Attempt, group: Group, pr
   telemetry.progressed(progress);
 }
 
-/** Logs a warning and has rank 0 report it, so that it becomes a condition of the job. */
+/** Logs a warning and sends it to rank 0. Rank 0 reports it to the operator, which sets a job condition. */
 export function reportWarning({ log }: Attempt, group: Group, warning: Warning): void {
   log.warn(warning.message);
   group.member.warn(warning);
@@ -89,8 +89,8 @@ export function openSaver(attempt: Attempt, directory = checkpointDirectory(atte
     watch: (step, write) => (config.rank > 0 ? write : telemetry.watchCheckpoint(step, write)),
     onFailure: attempt.failure.fail,
   });
-  // Finish pending writes before the next attempt, which overwrites the state buffer and fences out this attempt. Close
-  // the shard services first, so that no write waits for a lost peer.
+  // Finish pending writes before the next attempt starts, because that attempt overwrites the state buffer and blocks
+  // this attempt's writes. Close the shard services first, so that no write waits for a lost peer.
   attempt.unwind.defer(() => {
     attempt.shardServices.dispose();
     return saver.flush();
@@ -98,7 +98,7 @@ export function openSaver(attempt: Attempt, directory = checkpointDirectory(atte
   return saver;
 }
 
-/** Latches a worker's first failure. Every long wait is raced against it. */
+/** Records the first failure of an attempt. Every long wait goes through `race`, so that a failure ends the wait. */
 export class FirstFailure {
   readonly #failed = Promise.withResolvers<never>();
   hasFailed = false;
@@ -119,7 +119,6 @@ export class FirstFailure {
     return promise;
   }
 
-  /** Races `promise` against the first failure. */
   race<T>(promise: Promise<T>): Promise<T> {
     return Promise.race([this.#failed.promise, this.watch(promise)]);
   }
@@ -150,7 +149,6 @@ class ValidationTracker {
     return { step, metrics, isBest, stopReason };
   }
 
-  /** Attaches the early-stopping state for checkpointing. */
   attachTo<T extends Pick<TrainingState, 'earlyStopping'>>(state: T): T {
     return this.#earlyStopping === undefined ? state : { ...state, earlyStopping: this.#earlyStopping };
   }

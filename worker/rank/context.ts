@@ -14,7 +14,7 @@ export interface Context {
   settings: EngineSettings;
   /** Messages about settings that the engine ignores. They join the warning about settings without effect. */
   engineWarnings: readonly string[];
-  /** Source files of the training program, hashed before it is loaded. */
+  /** The source files of the training program. They are hashed before the program is loaded. */
   program: readonly SourceFile[];
   log: Logger;
   /** Monotonic milliseconds. */
@@ -29,13 +29,11 @@ export interface Context {
   fabric?: Fabric;
 }
 
-/** Membership timeouts and intervals. */
+/** Timeouts and intervals for joining and leaving the process group. */
 export const times = {
   helloMs: 3000,
   retryMs: 100,
-  /**
-   * Timeout for connecting to peers. All ranks have already joined, so this takes seconds unless traffic is blocked.
-   */
+  /** Timeout for connecting to peers. Connecting takes only seconds unless traffic is blocked, as all ranks are up. */
   connectMs: 120_000,
   /** Delay before rank 0 of a new group sends its address to the workers that have not joined yet. */
   announceAfterMs: 1000,
@@ -45,13 +43,13 @@ export const times = {
   warnAfterMs: 30_000,
   /** How long a rank keeps retrying while rank 0's address still leads to a pod of an older attempt. */
   olderAttemptMs: 60_000,
-  /** How long a failing rank waits for the group to determine the root cause. */
+  /** How long a failing rank waits for the process group to determine the root cause of the failure. */
   rootCauseTimeoutMs: 700,
-  /** How long rank 0 waits at the end, so that its last message reaches all members. */
+  /** How long rank 0 waits before it exits, so that its last message reaches all ranks. */
   flushMs: 500,
-  /** How long rank 0 waits for the program's callbacks when training has finished, and when it was interrupted. */
+  /** These two values limit rank 0's wait for the program's callbacks after training finishes or is interrupted. */
   callbacksFinishedMs: 30_000,
   callbacksInterruptedMs: 1000,
-  /** The end of the pod's grace period that is reserved for writing the termination message. */
+  /** The time reserved at the end of the pod's grace period for writing the termination message. */
   exitMs: 2000,
 };

@@ -9,27 +9,26 @@ import { defaultCacheDirectory } from '../compile/executable-cache.ts';
 /** Environment variable with the local rank in a multi-process worker. */
 export const processVariable = 'HAYATE_PROCESS';
 
-/** Everything that a worker reads from its environment. */
 export interface Environment {
-  /** Text of the configuration document. */
+  /** The serialized worker config from HAYATE_CONFIG. */
   config: string | undefined;
-  /** Zero-based local rank in a multi-process worker. Undefined in the launcher and in single-process workers. */
+  /** Zero-based local rank. Undefined in a single-process worker, and in the parent process that launches the ranks. */
   process: number | undefined;
   /** The address that servers bind to. */
   podIp: string;
-  /** The address of NCCL's default interface. On Kubernetes, `podIp` is a wildcard that does not identify one. */
+  /** The IP address of NCCL's default interface. It is separate from `podIp`, which is a wildcard on Kubernetes. */
   ncclIp: string | undefined;
   /** Port mapping of a local cluster, whose pods share one IP address. Undefined on Kubernetes. */
   hostPorts: HostPorts | undefined;
   metricsPort: number;
   /** File that resolves pod names in a local cluster. Undefined if DNS is used. */
   hostsFile: string | undefined;
-  /** Base of a relative checkpoint.directory: the mounted volume on Kubernetes, or a shared directory locally. */
+  /** The directory that a relative checkpoint.directory is resolved against, such as the mounted volume. */
   volume: string | undefined;
   /** The user's compilation cache on a local cluster. Undefined on Kubernetes. */
   localCompilationCache: string | undefined;
   terminationLog: string | undefined;
-  /** Mount path of the job's Secret, and the expected digest of its certificate. */
+  /** The mount path of the job's Secret, and the expected SHA-256 of the certificate in that Secret. */
   credentialsDirectory: string | undefined;
   certificateSha256: string | undefined;
   /** HAYATE_ENGINE. See choose-engine.ts. */
@@ -38,7 +37,7 @@ export interface Environment {
   device: string | undefined;
   /** NCCL variables, e.g. 'NCCL_DEBUG=INFO'. */
   nccl: readonly string[];
-  /** Whether the parent process holds stdin open, so that EOF signals its death. */
+  /** Whether the parent process holds this process's stdin open. If so, EOF on stdin means that the parent has died. */
   parentOnStdin: boolean;
 }
 
@@ -75,8 +74,8 @@ export function listenAddress({ podIp, hostPorts }: Environment, containerPort: 
 }
 
 /**
- * Address for /metrics, /status and the probes. In a multi-process worker, each rank binds a free loopback port and
- * reports it to the launcher, its only client.
+ * The address for serving /metrics, /status and the probes. In a multi-process worker, only the parent process queries
+ * the ranks. Each rank therefore binds a free loopback port, and reports the port to the parent.
  */
 export function telemetryAddress(environment: Environment): Address {
   return environment.process === undefined
@@ -84,7 +83,6 @@ export function telemetryAddress(environment: Environment): Address {
     : { host: loopbackAddress(), port: 0 };
 }
 
-/** True for pipes and sockets. False for files, terminals and /dev/null. */
 function isPipe(descriptor: number): boolean {
   try {
     const stat = fstatSync(descriptor);

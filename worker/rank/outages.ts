@@ -2,14 +2,14 @@ import type { WorkerReport } from '@hayate/crds/worker-config.ts';
 
 type Outage = NonNullable<WorkerReport['outage']>;
 
-/** How long a failed request counts as an outage. It is longer than a request, so retries keep the outage active. */
+/** How long a failed request counts as an outage. It is longer than a retry takes, so an outage has no gaps. */
 const outageValidMs = 60_000;
 /** How long `isPolled` stays true after a poll. The operator polls every 5 to 15 s. */
 const pollValidMs = 60_000;
 const probeIntervalMs = 10_000;
 const probeValidMs = 25_000;
 
-/** Tracks the outages of the shared services that a rank waits for, and reports them to the operator. */
+/** Tracks outages of the shared services that a rank needs, such as storage, and reports them to the operator. */
 export class Outages {
   readonly #clock: () => number;
   readonly #failures = new Map<Outage['service'], { message: string; atMs: number }>();
@@ -28,14 +28,14 @@ export class Outages {
     else this.#failures.set(service, { message: problem.slice(0, 1024), atMs: this.#clock() });
   }
 
-  /** Whether the operator can see what this rank reports. */
+  /** Whether the operator has polled this rank recently, and so can see its reports. */
   get isPolled(): boolean {
     return this.#clock() - this.#polledMs < pollValidMs;
   }
 
   /**
-   * Answers a poll. The operator compares the probes of several nodes, to tell an outage from one broken node.
-   * @param probe resolves to whether the storage answers. It is called only if the polls continue.
+   * Answers the operator's poll. The operator compares `reachesStorage` across nodes to tell an outage from a bad node.
+   * @param probe checks whether the storage answers. It first runs after the operator has been polling for 10 s.
    */
   report(probe: (() => Promise<boolean>) | undefined): Pick<WorkerReport, 'outage' | 'reachesStorage'> {
     const nowMs = this.#clock();

@@ -17,8 +17,9 @@ import { type FrozenWeights, Saver } from './state/saver.ts';
 import { WorkerError } from './termination.ts';
 
 /**
- * On rank 0: overwrites the restored state with the newest in-memory snapshot of any rank, if the snapshot is newer.
- * @throws WorkerError if the rank with the snapshot is lost meanwhile, or the job has changed too much; StorageError
+ * On rank 0, replaces the restored state with a newer in-memory snapshot, if any rank holds one.
+ * @throws WorkerError if the snapshot cannot be fetched, or is incompatible with the job's current settings
+ * @throws StorageError
  */
 export async function withNewestSnapshot(
   context: Context,
@@ -69,9 +70,10 @@ export async function withNewestSnapshot(
 }
 
 /**
- * Before a surviving rank exits, saves its in-memory snapshot as a checkpoint, unless one as recent exists. An elastic
- * job deletes its surviving pods to shrink, and would otherwise lose all steps since the last checkpoint.
- * @throws StorageError, also if a later attempt has fenced this rank
+ * Saves a surviving rank's in-memory snapshot as a checkpoint before the rank exits. Does nothing if an equally recent
+ * checkpoint exists. An elastic job deletes its surviving pods to shrink, and would otherwise lose all steps since the
+ * last checkpoint.
+ * @throws StorageError if the write fails, or a later attempt has already started
  */
 export async function saveSnapshot(
   context: Context,
@@ -107,11 +109,14 @@ export async function saveSnapshot(
   await Promise.race([failed.promise, saver.flush()]);
 }
 
-/** Whether a snapshot's best model was never stored. Unlike a checkpoint, a snapshot does not wait for that write. */
+/**
+ * Whether a snapshot refers to a best model that was never written. This can happen because a snapshot, unlike a
+ * checkpoint, is taken without waiting for the best model to be written.
+ */
 async function isBestModelLost(context: Context, { step, earlyStopping }: StateMetadata): Promise<boolean> {
-  // A best model from the snapshot's own step is not lost, because resuming repeats that validation.
+  // If the best model is from the snapshot's own step, it is not lost: resuming repeats that step's validation.
   if (earlyStopping === undefined || earlyStopping.best.step === step) return false;
-  // A best model from validation.onStart does not count: it is not always stored, and resuming would not write it.
+  // Ignore a best model from step 0 (validation.onStart). It is not always stored, and resuming would not write it.
   if (earlyStopping.best.step === 0) return false;
   const storage = jobStorage(context);
   const best = await inspectBestModel(

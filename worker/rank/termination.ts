@@ -20,15 +20,14 @@ export class WorkerError extends Error {
   }
 }
 
-/** The error for a rank that exits on SIGTERM. */
 export function terminated(rank: number, when: string): WorkerError {
   const message = `rank ${rank} received SIGTERM and stopped ${when}`;
   return new WorkerError({ class: 'terminated', reason: 'Terminated', message, blamedRank: rank });
 }
 
 /**
- * Picks a rank's termination after a group failure. A local SIGTERM takes precedence over a lost peer, so that no rank
- * reports `peerLost` when Kubernetes deletes all pods of a job.
+ * Picks the termination that a rank reports after its group has failed. If this rank received SIGTERM, that takes
+ * precedence over a lost peer. Then no rank reports `peerLost` when Kubernetes deletes all pods of a job.
  * @param rootCause the failure reported by the group
  */
 export function afterGroupFailure(rootCause: Termination, rank: number, receivedSigterm: boolean): Termination {
@@ -45,13 +44,13 @@ const storageTerminations: Readonly<Record<StorageErrorCode, { class: FailureCla
   fenced: { class: 'fenced', code: 'fenced' },
 };
 
-/** Classifies any error. An unexpected one is `unknown`, with its stack. */
+/** Converts any error to a termination. An unexpected error gets the class `unknown`, and its stack as the message. */
 export function terminationOf(error: unknown): Termination {
   if (error instanceof WorkerError) return error.termination;
   if (error instanceof NonFiniteError) return { ...named('nonFinite', error.code, error), step: error.step };
   if (error instanceof MembershipError) {
     const { code, blamedRank, rootClass } = error;
-    // With the reason `linkDown`, the operator avoids the node of the reporting worker.
+    // The reason `linkDown` tells the operator to avoid this worker's node.
     const reason = code === 'networkFailed' && blamedRank !== undefined ? linkDown : code;
     return { ...named(code, reason, error), ...(rootClass && { rootClass }) };
   }
@@ -65,7 +64,6 @@ export function terminationOf(error: unknown): Termination {
   return { class: 'unknown', reason: 'Unexpected', message };
 }
 
-/** Whether this failure class may be caused by another rank. */
 function isPeerFailure({ class: cause }: Termination): boolean {
   return cause === 'peerLost' || cause === 'allReduceTimeout' || cause === 'networkFailed';
 }
@@ -77,7 +75,7 @@ export function mayBeSecondary(termination: Termination, rank: number): boolean 
   return blamedRank === undefined ? cause === 'nonFinite' : blamedRank !== rank;
 }
 
-/** Keeps the size of an attempt's memory plan, so that the operator can retry a smaller plan after an early OOM. */
+/** Tracks the planned peak memory. After an OOM in the first steps, the operator uses it to retry with less memory. */
 export class StartupPlanTracker {
   readonly #device: string;
   #peakBytes: number | undefined;
@@ -103,9 +101,9 @@ export class StartupPlanTracker {
     this.#steps += 1;
   }
 
-  /** Adds the plan's sizes if the engine ran out of memory. A full JavaScript heap is unrelated to the plan. */
+  /** Adds the planned sizes to an early out-of-memory failure of the engine. A full JavaScript heap does not count. */
   attachTo(termination: Termination): Termination {
-    // A plan has proven to fit only one step after the first update, because an update overlaps with the next step.
+    // The first weight update overlaps with the following step, so the plan is known to fit only after that step.
     const hasFitted = this.#steps > this.#stepsPerUpdate;
     if (termination.reason !== 'OutOfMemory' || hasFitted || !this.#peakBytes) return termination;
     const sizes = { peakBytes: Math.ceil(this.#peakBytes), ...(this.#poolBytes && { poolBytes: this.#poolBytes }) };

@@ -29,8 +29,8 @@ import { withFiniteMetrics } from './telemetry/report.ts';
 import { afterGroupFailure, mayBeSecondary, terminated, terminationOf, WorkerError } from './termination.ts';
 
 /**
- * Runs one attempt of a rank. Its compute thread is already building the model.
- * @returns undefined on completion, or the termination after a graceful stop
+ * Runs one attempt of a rank. When this is called, the rank's compute thread is already building the model.
+ * @returns undefined if training completed, or the reason for a graceful stop
  * @throws WorkerError with the root cause of any failure
  */
 export async function work(
@@ -43,7 +43,7 @@ export async function work(
   let group: Group | undefined;
   let backend: Backend | undefined;
   try {
-    // An unwritable volume is reported now, instead of after hours of training.
+    // Write to the checkpoint volume now, so that an unwritable volume is not discovered after hours of training.
     const saver = config.rank === 0 && !onlyEvaluates(config) ? openSaver(attempt) : undefined;
     if (saver !== undefined) await failure.race(saver.begin(jobFileOf(config)));
 
@@ -67,8 +67,8 @@ export async function work(
     await failure.race(group.member.join());
     void failure.watch(downloads.begin(group.member));
 
-    // Compiling takes minutes, so the storage is probed and the weights are loaded meanwhile. With `sharding: Auto`,
-    // the probe waits for the compiled plan.
+    // Compiling takes minutes, so load the weights meanwhile. With `sharding: Full`, also check meanwhile that all
+    // ranks share their storage. With `sharding: Auto`, that check must wait for the compiled plan.
     const isFullySharded = config.memory.sharding === 'Full';
     const probed = isFullySharded ? failure.watch(requireSharedStorage(attempt, group.member)) : undefined;
     const weights = await prepareWeights(attempt, group, downloads, build.building);
@@ -146,7 +146,10 @@ function noticeHandler(attempt: Attempt, group: Group, tokens: JobTokens): (noti
   };
 }
 
-/** On SIGTERM, asks all ranks to stop at one step. Just before the grace period ends, fails the rank and resolves. */
+/**
+ * On SIGTERM, asks all ranks to stop after the same step. If this rank is still running just before the grace period
+ * ends, fails the rank and resolves the returned promise.
+ */
 function stopOnSigterm({ config, stopping, failure, open }: Attempt, { member }: Group): Promise<void> {
   const gracePeriodEnd = Promise.withResolvers<void>();
   const expire = () => {
@@ -168,7 +171,7 @@ interface TrainResult {
   weightsDigest: string;
 }
 
-/** Trains to completion or to the agreed stop step. Does nothing if an earlier attempt has finished. */
+/** Trains until the last step or a requested stop. Does not train if an earlier attempt has already finished. */
 async function train(
   attempt: Attempt,
   group: Group,
@@ -183,7 +186,7 @@ async function train(
   else if (agreed.steps > 0) log.info(`nothing to train: all ${state.step} steps are already complete`);
   attempt.validations.begin(built.monitor, state.earlyStopping);
   telemetry.started(built, { plan, constants }, state.step, agreed, rank0);
-  // Only unsharded jobs take snapshots. A sharded rank can neither finish an update alone nor hold the whole state.
+  // Only unsharded jobs take in-memory snapshots. A sharded rank cannot finish an update or hold the whole state alone.
   if (built.sharding === 'None' && retained.snapshots && !isFinished) {
     compute.keepSnapshots(retained.snapshots.bufferFor(state));
     const { snapshots } = retained;
@@ -209,8 +212,8 @@ function stepEventHandler(
   { saver, shards, identity }: RendezvousResult,
 ): (event: StepEvent) => void {
   return (event) => {
-    // After a rank is lost, other GPUs may briefly continue with partially reduced gradients. Those results must not be
-    // checkpointed.
+    // Ignore events after a failure. Once a rank is lost, other GPUs may briefly continue with partially reduced
+    // gradients, and their results must not be checkpointed.
     if (failure.hasFailed) return;
     switch (event.kind) {
       case 'step':
@@ -260,12 +263,12 @@ async function finish(
     saver?.save(attempt.validations.attachTo(state), telemetry.history);
     await saver?.flush();
   };
-  // After a stop, save at once, since the worker may be killed at any time. A peer's failure does not cancel this
-  // write, because the state stays valid. Only the end of the grace period does. After normal completion, rank 0 saves
-  // only once all ranks have reported identical weights.
+  // After a requested stop, save at once, since the worker may be killed at any time. Only the end of the grace period
+  // cancels this save. A peer's failure does not cancel it, because the state stays valid. After normal completion,
+  // rank 0 saves only once all ranks have reported identical weights.
   if (stopped) await Promise.race([save(), gracePeriodEnd]);
   else if (shards !== undefined && !isFinished) {
-    // All ranks write their shards together, so they must save before the final barrier.
+    // With sharding, all ranks write the checkpoint together, so they must save before the barrier in `member.done`.
     const digests = await failure.race(shards.allGather('digest', weightsDigest));
     if (digests.every((digest) => digest === weightsDigest)) await failure.race(save());
   }
@@ -284,7 +287,7 @@ async function finish(
   return undefined;
 }
 
-/** A failed export does not fail the job, because the last checkpoint also contains the model. */
+/** Exports the trained model. A failure only causes a warning, because the last checkpoint also contains the model. */
 async function exportModel(
   { config, log, telemetry }: Attempt,
   { saver, built }: RendezvousResult,
@@ -305,14 +308,13 @@ async function exportModel(
   }
 }
 
-/** The termination after a graceful stop, depending on whether this rank or a peer received SIGTERM. */
 function stopTermination({ stopping, config }: Context, stop: Stop, step: number): Termination {
   if (stopping.aborted) return terminated(config.rank, `after step ${step}, with all ranks`).termination;
   const message = `rank ${stop.requestedBy} received SIGTERM, so all ranks stopped after step ${step}`;
   return { class: 'peerLost', reason: 'PeerTerminated', message, step, blamedRank: stop.requestedBy };
 }
 
-/** Reports this rank's failure to the group. Returns the group's root cause if the failure originated on a peer. */
+/** Reports this rank's failure to all ranks. If another rank caused the failure, returns that rank's root cause. */
 async function abortGroup(
   { config: { rank }, stopping, fabric, telemetry }: Attempt,
   group: Group | undefined,
@@ -327,7 +329,7 @@ async function abortGroup(
     message: termination.message,
   };
   const rootCause = await group?.member.abort(cause, times.rootCauseTimeoutMs);
-  // A SIGTERM that arrived together with the group's message is handled first.
+  // Yield to the event loop, so that a SIGTERM that has just arrived sets `stopping` before it is read below.
   await setImmediate();
   const reported = isSecondary
     ? afterGroupFailure(terminationOf(rootCause ?? error), rank, stopping.aborted)

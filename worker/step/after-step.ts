@@ -6,16 +6,14 @@ export interface AfterStepInputs {
   accumulates: boolean;
   gradientAccumulationSteps: number;
   checkpointEverySteps: number;
-  /** On rank 0: checkpoint.everySeconds has passed, or a postponed checkpoint can be taken. */
+  /** Whether checkpoint.everySeconds has passed, or a postponed checkpoint can now be taken. */
   isCheckpointTime?: boolean;
-  /** An in-memory snapshot is due on this rank. */
   isSnapshotTime?: boolean;
   isValidationStep: boolean;
-  /** The step after which a stop was requested, if any. */
+  /** If a stop was requested, the last step to run. */
   stopAfter: number | undefined;
 }
 
-/** The work to do between two steps. */
 export interface AfterStep {
   shouldStop: boolean;
   shouldValidate: boolean;
@@ -25,8 +23,9 @@ export interface AfterStep {
 }
 
 /**
- * Decides what to do after a step. All ranks decide alike, except that one rank may apply its pending update early for
- * a timed checkpoint or snapshot, which needs no communication. Sharded ranks vote on timed checkpoints instead.
+ * Decides what to do after a step. All ranks reach the same decision, except for time-based checkpoints and snapshots.
+ * For those, one rank may apply its pending update early, which needs no communication. If the state is sharded, the
+ * ranks agree on time-based checkpoints first.
  */
 export function afterStep(inputs: AfterStepInputs): AfterStep {
   const {
@@ -39,9 +38,9 @@ export function afterStep(inputs: AfterStepInputs): AfterStep {
     stopAfter = Infinity,
   } = inputs;
   const shouldValidate = !accumulates && isValidationStep;
-  // After a stop request, leave a due validation to the resumed run, since other ranks may not take part now.
+  // If a stop is pending and validation is due, stop now, as other ranks may not validate. The resumed run validates.
   const shouldStop = !accumulates && step < steps && (step >= stopAfter || (shouldValidate && stopAfter < Infinity));
-  // Checkpoints do not store accumulated gradients, so they are delayed until the next update.
+  // During gradient accumulation, delay a checkpoint until the next update, because it cannot store partial sums.
   const isDue = step % checkpointEverySteps < gradientAccumulationSteps || inputs.isCheckpointTime === true;
   const shouldCheckpoint = !accumulates && step < steps && isDue;
   return {

@@ -8,22 +8,22 @@ import type { RunRequest } from './messages.ts';
 import type { Trainer } from './trainer.ts';
 
 /**
- * Decides when a timed checkpoint or an in-memory snapshot is due, and copies the trainer's state to the host. The main
- * thread writes a copy to storage while training continues.
+ * Decides when a timed checkpoint or an in-memory snapshot is due, and copies the training state to host memory. The
+ * main thread then writes each checkpoint to storage while training continues.
  */
 export class Checkpointer {
   /** Whether this rank's state is part of a checkpoint. */
   readonly saves: boolean;
   readonly #request: RunRequest;
   readonly #trainer: Trainer;
-  /** Set if the step is sharded: the bucket in which the ranks agree on timed and postponed checkpoints. */
+  /** In sharded training, the index of the all-reduce buffer that the ranks use to agree on when to checkpoint. */
   readonly #voteBucket: number | undefined;
   readonly #memorySnapshots: MemorySnapshots | undefined;
-  /** When the first step after the last checkpoint began. Starting there keeps a slow copy out of the interval. */
+  /** When the first step after the last checkpoint began. The time to copy a checkpoint is thus not counted. */
   #intervalStartMs: number | undefined;
   #hasSkippedCheckpoint = false;
   #isVoting = false;
-  /** The step whose state was last copied to the state buffer. */
+  /** The step whose state was last copied to host memory. */
   #copiedStep: number | undefined;
 
   constructor(request: RunRequest, trainer: Trainer) {
@@ -34,13 +34,15 @@ export class Checkpointer {
     this.#memorySnapshots = request.snapshotBuffer && new MemorySnapshots(request.snapshotBuffer, request.clock);
   }
 
-  /** Starts the interval of `checkpoint.everySeconds`, unless the interval has already started. */
   beforeStep(): void {
     const { rank, clock, checkpointEverySeconds } = this.#request;
     if (rank === 0 && checkpointEverySeconds !== undefined) this.#intervalStartMs ??= clock();
   }
 
-  /** Whether a timed checkpoint or snapshot is due. All ranks call it in each step, because sharded ranks vote. */
+  /**
+   * Whether a timed checkpoint or snapshot is due. All ranks must call this method in every step, because sharded
+   * training decides with an all-reduce.
+   */
   poll(accumulates: boolean): Pick<AfterStepInputs, 'isCheckpointTime' | 'isSnapshotTime'> {
     if (accumulates) return {};
     const { clock, checkpointEverySeconds = Infinity } = this.#request;
@@ -65,8 +67,8 @@ export class Checkpointer {
   }
 
   /**
-   * Copies the weights and the optimizer state to the host. The pipeline must be drained, and the checkpoint writer
-   * must not be reading an earlier step from the state buffer.
+   * Copies the weights and the optimizer state to the host. All pending weight updates must have been applied. The
+   * checkpoint writer must not be reading an earlier step from the host buffer.
    */
   copyState(): TrainingState {
     const trainer = this.#trainer;
@@ -78,7 +80,6 @@ export class Checkpointer {
     return state;
   }
 
-  /** Copies the final state. */
   async finish(): Promise<TrainingState> {
     this.#endVote();
     await this.#request.stateLock?.released();
@@ -87,7 +88,7 @@ export class Checkpointer {
 
   async #checkpoint(): Promise<void> {
     const { post, clock, agreeOnCheckpoint } = this.#request;
-    // Skip the checkpoint if the writer is busy. Waiting for it would stall all ranks until their all-reduce times out.
+    // If the previous checkpoint is still being written, skip this one. Waiting could make all-reduces time out.
     const isReady = this.#canCopy();
     if (!((await agreeOnCheckpoint?.(isReady)) ?? isReady)) {
       this.#hasSkippedCheckpoint = true;
@@ -114,7 +115,7 @@ export class Checkpointer {
     this.#request.post({ kind: 'memorySnapshot', position, pauseSeconds: costMs / 1000 });
   }
 
-  /** False while the checkpoint writer reads an earlier step from the state buffer. */
+  /** False while the host buffer holds an earlier step's state that is still being written to storage. */
   #canCopy(): boolean {
     return this.#request.stateLock?.isHeld !== true || this.#copiedStep === this.#trainer.completedSteps;
   }
@@ -122,14 +123,17 @@ export class Checkpointer {
   #copyToHost(): TrainingState['tensors'] {
     const { weights, held, completedSteps } = this.#trainer;
     if (this.#request.stateLock === undefined) return weights.save(completedSteps).tensors;
-    // A rank that saves no checkpoint copies only its weights, which are compared with the other ranks' at the end.
+    // A rank that saves no checkpoint skips the optimizer state. Its weights are needed to compare ranks at the end.
     const tensors = this.saves ? held.tensors : withoutSlots(held.tensors);
     if (this.#copiedStep !== completedSteps) weights.save(completedSteps, tensors);
     this.#copiedStep = completedSteps;
     return tensors;
   }
 
-  /** Whether a checkpoint is due. Sharded ranks all-reduce `isWanted`, and read the result in the next call. */
+  /**
+   * Whether a checkpoint is due. In sharded training, the ranks must agree, so they all-reduce `isWanted`. The next
+   * call reads the result, and returns true if any rank wanted a checkpoint.
+   */
   #vote(isWanted: boolean): boolean {
     if (this.#voteBucket === undefined) return isWanted;
     if (this.#endVote()) return true;

@@ -16,7 +16,7 @@ const cutWarning =
   `sample completions were cut after ${maxFullyShardedSeconds} s, because with sharding Full, each token gathers all ` +
   'weights while every rank waits; use fewer or shorter prompts, lower maxNewTokens, or generate from the export';
 
-/** Runs the decoder's graph, and returns its outputs. */
+/** Runs one forward pass of the model for text generation, and returns the outputs. */
 type Pass = (feeds: readonly HostData[]) => HostData[];
 
 /**
@@ -29,7 +29,7 @@ interface Planned extends CompletionOptions {
   decoder: CachedDecoder | UncachedDecoder;
 }
 
-/** Greedy decoding with the training weights, on rank 0. */
+/** Generates sample completions on rank 0, by greedy decoding with the current weights. */
 export class Completions {
   readonly #training: CompiledTraining;
   readonly #evaluator: Evaluator;
@@ -44,7 +44,7 @@ export class Completions {
     this.#post = post;
   }
 
-  /** Completes the prompts. No all-reduce may be in flight. Returns undefined without prompts, or after a stop. */
+  /** Completes the prompts, or returns undefined if there are none or the job stops. No all-reduce may be in flight. */
   async generate(isStopped: () => boolean): Promise<Completion[] | undefined> {
     this.#planned ??= await this.#evaluator.whileCompiling(plan(this.#training));
     if (this.#planned === undefined) return void (await this.#evaluator.awaitOthers(isStopped));
@@ -55,7 +55,7 @@ export class Completions {
       const tokens = tokenizer.encode(prompt);
       return { prompt, tokens, context: contextOf(tokens, this.#training), added: [] as number[], hasEnded: false };
     });
-    // Also end at an id beyond the vocabulary, which a padded embedding table can produce.
+    // A token id beyond the vocabulary also ends a sequence. A padded embedding table can produce such ids.
     const isEnd = (token: number) =>
       token === tokenizer.eosTokenId || tokenizer.stopTokenIds?.includes(token) || !(token < tokenizer.vocabSize);
 
@@ -122,7 +122,7 @@ function withoutCache({ maxLength }: UncachedDecoder, pass: Pass): Predict {
   };
 }
 
-/** Predicts with a KV cache. The cache stays on the host, so that this works with every engine and sharding. */
+/** Predicts with a KV cache. The cache is kept in host memory, which works with every engine and sharding mode. */
 function withCache({ batchSize, chunkLength, maxLength, cache }: CachedDecoder, pass: Pass): Predict {
   const values = cache.map(({ shape }) => new Float32Array(elementsOf(shape)));
   const cachedTokens = Array<number>(batchSize).fill(0);
@@ -150,7 +150,7 @@ function withCache({ batchSize, chunkLength, maxLength, cache }: CachedDecoder, 
   };
 }
 
-/** Appends the first `counts[row]` tokens of each row of `chunks` to `past`, and drops as many old tokens. */
+/** Appends `counts[row]` tokens from `chunks` to each row of the KV cache `past`, and drops the oldest tokens. */
 function append(past: Float32Array, chunks: Float32Array, counts: readonly number[], chunkLength: number): void {
   const rowSize = past.length / counts.length;
   const tokenSize = chunks.length / counts.length / chunkLength;

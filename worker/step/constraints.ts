@@ -6,7 +6,7 @@ import type { StepContext } from './step-context.ts';
 import { trainStep } from './train-step.ts';
 import { openLedger, type Weights } from './weights.ts';
 
-/** Applies weight constraints on an eager engine. Each is a small graph with its own plan. */
+/** Applies Keras-style weight constraints on an eager engine. Each constraint is planned and run as a small graph. */
 export class Constraints {
   readonly #steps = new Map<number, { schedule: Schedule; context: StepContext }>();
 
@@ -28,7 +28,7 @@ export class Constraints {
     }
   }
 
-  /** Call after updating the variable. */
+  /** Applies the variable's constraint, if it has one. Call this method after the optimizer updates the variable. */
   apply(variable: number, step: number): void {
     const found = this.#steps.get(variable);
     if (found !== undefined) trainStep(found.schedule, found.context, [], step);

@@ -11,10 +11,7 @@ export class DataStallDetector {
   #sinceMs = 0;
   #waitedMs = 0;
 
-  /**
-   * Records a step that started at `startedMs` and received its batch at `readyMs`.
-   * @returns a user-facing warning, or undefined
-   */
+  /** Records a step that started at `startedMs` and got its batch at `readyMs`. May return a warning for the user. */
   ready(startedMs: number, readyMs: number): string | undefined {
     this.#steps += 1;
     if (this.#steps === warmupSteps) this.#sinceMs = readyMs;

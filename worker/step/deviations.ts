@@ -3,13 +3,12 @@ import type { Graph } from '../graph/graph.ts';
 import { describeEvent } from '../memory/explain.ts';
 import type { Ledger } from '../memory/ledger.ts';
 
-/** Memory measurements at the end of a step. */
 export interface MemoryStats {
   peakBytes: number;
   device: DeviceMemory | undefined;
 }
 
-/** How far the device allocator may exceed the plan without a warning. It rounds sizes up and holds workspaces. */
+/** The allocator rounds sizes up and holds workspaces, so warn only if it exceeds the plan by both of these margins. */
 const slack = { share: 0.1, bytes: 64 * 2 ** 20 };
 
 type Kind = 'ledger' | 'device';
@@ -17,7 +16,6 @@ type Kind = 'ledger' | 'device';
 /** Warns once about each kind of mismatch between planned and measured memory. */
 export class Deviations {
   readonly #graph: Graph;
-  /** The planned peak. */
   readonly #peakBytes: number;
   readonly #ledger: Ledger;
   readonly #reported = new Set<Kind>();
@@ -28,7 +26,7 @@ export class Deviations {
     this.#ledger = ledger;
   }
 
-  /** Returns a warning about deviations not reported yet, or undefined. */
+  /** Returns a warning if measured memory differs from the plan in a way that has not been reported yet. */
   warning({ peakBytes, device }: MemoryStats): string | undefined {
     const found = new Map<Kind, string | undefined>([
       ['ledger', this.#ledgerDeviation(peakBytes)],

@@ -19,19 +19,18 @@ export interface EvaluatorOptions {
   /** The plan for full batches. */
   evaluation: EvaluationPlan;
   weights: Weights;
-  /** The context of the training step. */
   context: StepContext;
   worldSize: number;
   /** Monotonic milliseconds. */
   clock: () => number;
   warn: (message: string) => void;
-  /** Called for a non-finite metric. It may throw a better error than the default, which blames the validation data. */
+  /** Called if a metric is not finite. It may throw a more specific error; the default blames the validation data. */
   onNonFinite: () => void;
 }
 
 /** Warn if a validation pass takes longer than this. */
 const longMs = 60_000;
-/** How often a compiling rank signals the waiting ranks. Must be well below any `communication.timeoutSeconds`. */
+/** How often a compiling rank tells the other ranks to keep waiting. Must be far below the all-reduce timeout. */
 const compilingVoteMs = 250;
 
 /** A pass over this rank's shard of the validation data. */
@@ -40,7 +39,6 @@ interface Pass {
   next: IteratorResult<PreparedBatch, unknown>;
 }
 
-/** Evaluates the model on the validation data. */
 export class Evaluator {
   readonly #options: EvaluatorOptions;
   /** Plans by batch size. */
@@ -61,8 +59,8 @@ export class Evaluator {
   }
 
   /**
-   * Evaluates this rank's shard with the current weights, without changing any training state. No all-reduce may be in
-   * flight. Returns undefined if `isStopped` cancels it.
+   * Evaluates this rank's shard with the current weights, without changing any training state. Call it only when no
+   * all-reduce is in flight. Returns undefined if `isStopped` cancels the evaluation.
    */
   async evaluate(isStopped: () => boolean): Promise<MetricSum[] | undefined> {
     const { clock, warn } = this.#options;
@@ -105,14 +103,14 @@ export class Evaluator {
   }
 
   /**
-   * Call before each forward pass. With sharded weights, every pass needs all ranks, so they vote on whether to stop.
-   * @returns false if the pass must not run. Otherwise, {@link awaitOthers} must follow the last pass.
+   * Call before each forward pass. If weights are sharded, a pass needs all ranks, so the ranks agree whether to stop.
+   * @returns whether to run the pass. If it always returned true, call {@link awaitOthers} after the last pass.
    */
   joinBatch(isStopped: () => boolean): boolean {
     return !this.#vote(true, isStopped()).isStopped;
   }
 
-  /** With sharded weights, joins the other ranks' all-gathers until they finish too. Returns false after a stop. */
+  /** If weights are sharded, keeps joining all-gathers until every rank is out of batches. False if a rank stopped. */
   async awaitOthers(isStopped: () => boolean): Promise<boolean> {
     const { evaluation } = this.#options;
     for (; ; await turn()) {
@@ -125,8 +123,8 @@ export class Evaluator {
   }
 
   /**
-   * Awaits a compilation that only some ranks need. With sharded weights, the other ranks wait in an all-reduce
-   * meanwhile, so this rank keeps joining that all-reduce to prevent a timeout.
+   * Awaits a compilation that only some ranks need. If weights are sharded, the other ranks are blocked in an
+   * all-reduce. This rank keeps joining that all-reduce while it compiles, so that they do not time out.
    */
   async whileCompiling<T>(compiling: Promise<T>): Promise<T> {
     if (this.#options.training.gathers === undefined) return await compiling;
@@ -135,7 +133,7 @@ export class Evaluator {
     return await compiling;
   }
 
-  /** Whether any rank has a batch, and whether any has stopped. Without sharded weights, only this rank counts. */
+  /** Whether any rank has a batch, and whether any rank has stopped. If weights are not sharded, asks no other rank. */
   #vote(hasBatch: boolean, isStopped: boolean): { hasBatch: boolean; isStopped: boolean } {
     if (this.#options.training.gathers === undefined) return { hasBatch, isStopped };
     for (;;) {
@@ -202,7 +200,6 @@ interface Opened {
 
 const advice = 'check validation.data for NaN, and custom metrics for a division by 0';
 
-/** Adds the statistics of a batch. Throws {@link ProgramError} if one is not finite. */
 function addTo(totals: Map<string, MetricSum>, metrics: readonly MetricLayout[], numbers: Float32Array): void {
   for (const metric of splitStatistics(metrics, numbers)) {
     const { name, sums } = metric;

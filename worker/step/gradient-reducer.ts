@@ -9,7 +9,6 @@ import type { DeviceAllReduce, Engine } from '../engine/engine.ts';
 import type { Handle } from '../engine/tensor.ts';
 import type { StepClock } from './recorder.ts';
 
-/** A range of elements within a bucket. */
 export interface BucketRegion {
   bucket: number;
   offset: number;
@@ -17,45 +16,45 @@ export interface BucketRegion {
 }
 
 /**
- * All-reduces gradients, like the `Reducer` of PyTorch DDP: `HostReducer` in host memory, `DeviceReducer`
+ * All-reduces gradients, like the `Reducer` of PyTorch DDP. `HostReducer` works in host memory, and `DeviceReducer`
  * between GPUs. For each bucket, call `markReady` for every part and then `submit`. In the next step, call `await` and
  * then `reducedGradient` or `copyBack`. All ranks must submit buckets in the same order.
  */
 export interface GradientReducer {
-  /** The clock for both compute events and {@link transferOf}. */
+  /** The clock that times both the computation and the all-reduces of {@link transferOf}. */
   readonly clock: StepClock;
   /** Marks a part of a bucket as final. Its data is in `gradient`, starting at element `first`. */
   markReady(part: BucketRegion & { first: number }, gradient: Handle): void;
   /** Starts the asynchronous all-reduce of a complete bucket. */
   submit(bucket: number, isTimed?: boolean): void;
   /**
-   * Makes later kernels see the reduced bucket. Returns the seconds that this thread blocked. Throws AllReduceError.
-   * @param isTimed whether a GPU's wait counts towards {@link waitedSeconds}
+   * Makes later kernels wait for the bucket's all-reduce. Returns the seconds spent blocking. Throws AllReduceError.
+   * @param isTimed whether the time that the GPU waits counts toward {@link waitedSeconds}
    */
   await(bucket: number, isTimed?: boolean): number;
-  /** Timing of an awaited bucket's all-reduce. On a GPU it is available only if submitted with `isTimed`. */
+  /** The timing of a bucket's all-reduce, after `await`. On a GPU, it requires `submit` with `isTimed`. */
   transferOf(bucket: number): Transfer | undefined;
   /** Returns a part of the reduced bucket. Only an eager engine calls it, after `await`. */
   reducedGradient(part: BucketRegion): Float32Array;
-  /** For the XLA engine, after `await`: ensures that the gradient buffer holds these consecutive reduced buckets. */
+  /** Ensures that `buffer` holds these consecutive reduced buckets. Only the XLA engine calls it, after `await`. */
   copyBack(buckets: readonly number[], buffer: Handle): void;
-  /** Starts the all-reduce of a bucket that holds the counts of the loss terms. */
+  /** Starts the all-reduce of the loss terms' denominators, such as the number of unmasked tokens. */
   submitCounts(bucket: number, counts: Float32Array): void;
   /** Blocks until the counts are summed over all ranks. Throws AllReduceError. */
   awaitCounts(bucket: number): Float32Array;
   /**
-   * Throws AllReduceError if an all-reduce has failed. Call it after reading from a GPU, since the data may be invalid.
+   * Throws AllReduceError if an all-reduce has failed. Call it after reading from a GPU, as the data may be invalid.
    */
   check(): void;
-  /** Exposed communication time on the GPU that has been measured since the previous call. */
+  /** How long the GPU has waited for all-reduces, as measured since the previous call. */
   waitedSeconds(): number;
 }
 
-/** Copies gradients into the host all-reduce buffers. An eager engine updates variables directly from them. */
+/** All-reduces gradients in host memory. An eager engine updates its variables directly from the host buffers. */
 export class HostReducer implements GradientReducer {
   readonly clock: StepClock = {
     now: () => {
-      // Wait for XLA's CPU plugin, which `mark` does. Otherwise a segment's time would be charged to the next copy.
+      // `mark` waits for XLA's CPU plugin to finish. Otherwise the compute time would be attributed to the next copy.
       if (this.#engine.compiler !== undefined) this.#engine.mark();
       return monotonicMs();
     },
@@ -120,10 +119,10 @@ export class HostReducer implements GradientReducer {
   }
 }
 
-/** The backward passes that are timed to choose the launch order. The first three are slow, as they load kernels. */
+/** The backward passes that are timed to choose the all-reduce order. The first three load kernels, and are skipped. */
 const timedPasses = { first: 3, count: 3 };
 
-/** The inputs from which the launch order is planned. They are the same on all ranks. */
+/** The inputs for planning the order of the all-reduces. They are the same on all ranks. */
 export interface DeviceSchedule {
   plan: AllReducePlan;
   constants: LinkConstants;
@@ -131,29 +130,28 @@ export interface DeviceSchedule {
 
 /**
  * All-reduces gradient buffers in place, directly between GPUs. At first, it launches buckets as they become ready.
- * After timing a few backward passes, the ranks average their times and follow the order that `planLaunches` derives
- * from them. The host blocks only for those timings and in `awaitCounts`.
+ * After a few backward passes, the ranks average the times at which each bucket became ready. From then on, they use
+ * the order that `planLaunches` derives from these times. The host blocks only for the timing and in `awaitCounts`.
  */
 export class DeviceReducer implements GradientReducer {
   readonly clock: StepClock;
   readonly #allReduce: DeviceAllReduce;
   readonly #buckets: readonly Bucket[];
-  /** Undefined if the order of submission is the launch order. */
+  /** Undefined if buckets are always launched in the order in which they are submitted. */
   readonly #schedule: DeviceSchedule | undefined;
   /** The gradient buffer of each bucket, and the bucket's offset in it. */
   readonly #storage = new Map<number, { buffer: Handle; first: number }>();
-  /** The timed launches of each bucket, as marks of {@link clock}. */
+  /** The start and end of each timed all-reduce launch, by bucket. The timestamps are from {@link clock}. */
   readonly #timed = new Map<number, NonNullable<Transfer['launches']>>();
-  /** The buckets submitted so far in this backward pass. In a timed pass, each has the timestamp of its submission. */
+  /** The buckets submitted so far in this backward pass. If the pass is timed, each maps to its submission time. */
   readonly #submitted = new Map<number, number | undefined>();
-  /** For each timed pass and bucket, the seconds from the pass's first submission to the bucket's submission. */
+  /** For each timed backward pass, when each bucket was submitted, in seconds after the first bucket. */
   readonly #readySeconds: number[][] = [];
   #passes = 0;
   #order: readonly Launch[] | undefined;
   /** The number of entries of {@link #order} that the current pass has launched. */
   #launched = 0;
 
-  /** @param buckets all buckets, by id */
   constructor(
     engine: Pick<Engine, 'mark' | 'between' | 'clearMarks'>,
     allReduce: DeviceAllReduce,
@@ -254,7 +252,7 @@ export class DeviceReducer implements GradientReducer {
     this.#passes += 1;
   }
 
-  /** Plans the launch order from all-reduced times. Every rank gets the same bits, and so the same order. */
+  /** Plans the launch order. The timings are all-reduced first, so that every rank computes the same order. */
   #agreeOnOrder({ plan, constants }: DeviceSchedule): Launch[] {
     const gradients = gradientBuckets(this.#buckets);
     const medians = gradients.map(
@@ -279,7 +277,6 @@ export function loopback(buckets: readonly Bucket[]): AllReduce<Float32Array> {
   };
 }
 
-/** A reducer for world size 1, on the host or the GPU. */
 export function singleRankReducer(
   training: Pick<CompiledTraining, 'buckets' | 'counts' | 'skipVote' | 'request'>,
 ): GradientReducer {

@@ -11,23 +11,23 @@ import { openLedger, type Weights } from './weights.ts';
 type Feeds = readonly HostData[];
 
 export interface ScaledBatch {
-  /** The batch, followed by one scale per term. */
+  /** The batch's tensors, followed by one scale factor per loss term. */
   feeds: Feeds;
-  /** The ratio of the step's scaled loss to the mean loss of its batch. Undefined if the loss has several terms. */
+  /** The step's scaled loss divided by the mean loss of its batch. Undefined if the loss has several terms. */
   lossWeight?: number | undefined;
 }
 
-/** The batches of one optimizer update on this rank, and the total count of each loss term in them. */
+/** An accumulation window: this rank's batches for one optimizer update, and their total count for each loss term. */
 interface Window {
   batches: { feeds: Feeds; firstCount: number }[];
   counts: Float32Array;
 }
 
 /**
- * Adds one scale per loss term to each batch. The scale divides the term by its count, such as its number of tokens,
- * summed over all ranks and the whole accumulation window. Counts are all-reduced one window ahead, so that they never
- * queue behind gradients. From the first step until {@link close}, exactly one all-reduce of counts is in flight. See
- * docs/design/engines-and-memory.md.
+ * Adds one scale factor per loss term to each batch. The factor divides the term by its count, such as its number of
+ * tokens. The count is summed over all ranks and over one window, which is all batches of one optimizer update. Counts
+ * are all-reduced one window ahead, so that they never queue behind gradients. From the first step until {@link close},
+ * exactly one all-reduce of counts is in flight. See docs/design/engines-and-memory.md.
  */
 export class LossScales {
   readonly #plan: CountPlan;
@@ -56,7 +56,7 @@ export class LossScales {
   async next(): Promise<ScaledBatch> {
     if (this.#ready.length === 0) {
       const window = this.#ahead ?? (await this.#submitWindow());
-      // The optimizer averages the gradients over all ranks and steps of the window. Multiply to cancel that division.
+      // The optimizer divides the gradients by the number of micro-batches on all ranks. The scale undoes this.
       const microBatches = this.#request.worldSize * window.batches.length;
       const scales = Array.from(this.#globalCounts(window), (count) =>
         Float32Array.of(count === 0 ? 0 : microBatches / count),
@@ -75,7 +75,7 @@ export class LossScales {
     if (this.#ahead !== undefined) this.#globalCounts(this.#ahead);
   }
 
-  /** Loads the next window's batches, if any remain, and starts the all-reduce of their counts. */
+  /** Loads the batches of the next optimizer update, if any remain, and starts the all-reduce of their counts. */
   async #submitWindow(): Promise<Window> {
     const { reducer } = this.#request;
     const lastStep = this.#trainer.weights.schedule.windowEnd(this.#loadedStep);

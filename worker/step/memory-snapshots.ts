@@ -1,21 +1,21 @@
 import { totalBytes } from '../checkpoint/state-buffer.ts';
 import type { StateTensor } from '../graph/saved-model.ts';
 
-/** Shared memory for the state that a group rolls back to after a failure. It outlives the compute thread. */
+/** Shared memory for a snapshot of the training state, for rollback after a failure. Outlives the compute thread. */
 export interface SnapshotBuffer {
   tensors: readonly StateTensor[];
-  /** One element: the step that `tensors` hold, or 0 while they are incomplete. */
+  /** A single element: the step of the snapshot in `tensors`, or 0 while the snapshot is incomplete. */
   step: Int32Array;
 }
 
-/** The fraction of time that a rank may spend on snapshots. Two ranks take them, so training loses up to 2 %. */
+/** The fraction of time that a rank may spend on snapshots. Two ranks take snapshots, so training loses up to 2 %. */
 const maxTimeShare = 0.01;
-/** The shortest time between snapshots. A recovery takes longer anyway, so a shorter time would gain nothing. */
+/** The minimum time between snapshots. A recovery takes longer anyway, so more frequent snapshots gain nothing. */
 const minIntervalMs = 1000;
-/** The assumed speed of the first copy, which is slow because it causes the buffer's page faults. */
+/** The assumed speed of the first copy into the snapshot buffer. Page faults make that copy slow. */
 const firstCopyBytesPerMs = 1e6;
 
-/** Spaces the in-memory snapshots of one rank by their measured cost. */
+/** Takes the in-memory snapshots of one rank. The longer a snapshot takes, the later the next snapshot is due. */
 export class MemorySnapshots {
   readonly #buffer: SnapshotBuffer;
   readonly #clock: () => number;
@@ -33,9 +33,9 @@ export class MemorySnapshots {
   }
 
   /**
-   * @param drainMs the time that draining the pipeline took, which counts as part of the cost
-   * @param copy must throw if the values may be invalid, which leaves the buffer marked as incomplete
-   * @returns the cost in milliseconds
+   * @param drainMs the time spent waiting for steps in flight to finish, which counts toward the snapshot's cost
+   * @param copy copies the state. If the values may be invalid, it must throw, so that the snapshot stays incomplete.
+   * @returns the snapshot's cost in milliseconds
    */
   take(step: number, drainMs: number, copy: (targets: readonly StateTensor[]) => void): number {
     const startedMs = this.#clock();

@@ -14,23 +14,23 @@ import { type StateLock } from './state-lock.ts';
 
 export interface StepDone {
   kind: 'step';
-  /** Completed steps. */
+  /** The number of completed steps. */
   step: number;
   /**
-   * This rank's loss for the last complete accumulation window, or a running mean during the first one. The mean over
-   * all ranks is the loss of the global batch.
+   * This rank's loss over the last complete window of gradient accumulation. During the first window, it is a running
+   * mean. Averaging this value over all ranks gives the loss of the global batch.
    */
   loss: number | undefined;
   /**
-   * The mean loss of this rank's samples, to show until the mean over all ranks is known. Unlike `loss`, it is not
-   * weighted by the rank's share of the tokens. It equals `loss` if the loss has several terms.
+   * The mean loss of this rank's samples, which is shown until the mean over all ranks is known. Unlike `loss`, it is
+   * not weighted by the rank's share of the tokens. If the loss function has several terms, `ownLoss` equals `loss`.
    */
   ownLoss: number | undefined;
   /** Learning rate of the update that uses the step's gradients. */
   learningRate: number;
   /**
-   * The global norm of the gradients before clipping, in the latest update. With several ranks, that is the update of
-   * the previous step. Set by the XLA engine with `clip.globalNorm`.
+   * The global gradient norm before clipping, from the latest optimizer update. With several ranks, the norm is one
+   * step behind. Set only by the XLA engine, and only if `clip.globalNorm` is configured.
    */
   gradientNorm?: number;
   /** With `communication.quantization`: the relative rounding error of this rank's gradients. */
@@ -40,9 +40,7 @@ export interface StepDone {
   dataSeconds: number;
   exposedSeconds: number;
   measuredPeakBytes: number;
-  /** See {@link TrainingState.skippedSteps}. */
   skippedSteps?: number;
-  /** Statistics of the device allocator at the end of the step. */
   deviceMemory?: DeviceMemory;
   /** A user-facing warning about memory. */
   warning?: string;
@@ -52,35 +50,34 @@ export interface RunRequest {
   training: CompiledTraining;
   reducer: GradientReducer;
   state: TrainingState;
-  /** The frozen weights that are already on the device, by name. They are not in `state`, and the run frees them. */
+  /** Frozen weights that are already on the device, by name. They are not in `state`. The training loop frees them. */
   uploaded?: ReadonlyMap<string, Handle> | undefined;
   /**
-   * If set, each checkpoint reuses the tensors of `state`, once nobody holds this lock. The checkpoint's reader must
-   * then check it for non-finite values. If unset, each checkpoint is a new copy.
+   * If set, each checkpoint overwrites the tensors of `state` once this lock is free. The code that receives the
+   * checkpoint must then check for non-finite values. If unset, each checkpoint is a new copy.
    */
   stateLock?: StateLock | undefined;
   /**
-   * Makes all ranks save a sharded state at the same step. `isReady` says whether this rank's state buffer is free.
-   * Resolves to whether the buffers of all ranks are free.
+   * Makes all ranks save a sharded checkpoint at the same step. `isReady` says whether this rank's checkpoint buffer is
+   * free. Resolves to true if the buffers of all ranks are free.
    */
   agreeOnCheckpoint?: ((isReady: boolean) => Promise<boolean>) | undefined;
   rank: number;
   worldSize: number;
-  /** See `WorkerConfig.maxWorldSize`. */
   maxWorldSize?: number | undefined;
   steps: number;
-  /** Enables in-memory snapshots. */
+  /** If set, the training loop takes in-memory snapshots of the state in this buffer. */
   snapshotBuffer?: SnapshotBuffer | undefined;
   checkpointEverySteps: number;
   checkpointEverySeconds?: number | undefined;
   /** Monotonic milliseconds. */
   clock: () => number;
   post: (message: TrainingEvent) => void;
-  /** The step after which to stop, once a stop has been requested. */
+  /** Returns the last step to run if a stop has been requested, and undefined otherwise. */
   stopAfter: () => number | undefined;
   /**
-   * Sends this rank's validation metrics to the group. Resolves to the group's decision, or to undefined if the group
-   * stops first. If omitted, validation is skipped.
+   * Submits this rank's validation metrics. Resolves to the outcome for all ranks, such as whether to stop early.
+   * Resolves to undefined if the job stops first. If this callback is omitted, validation is skipped.
    */
   reportValidation?: (measured: ValidationReport) => Promise<ValidationOutcome | undefined>;
 }
@@ -95,21 +92,20 @@ export type TrainingEvent =
   /** The rank has entered another phase, such as its first step or a validation. */
   | { kind: 'phase'; phase: StartupPhase }
   | { kind: 'recorded'; recorded: RecordedStep }
-  /** This rank's validation metrics. The loop then waits for the group's decision. */
+  /** This rank's validation metrics. The training loop then waits for the outcome over all ranks. */
   | { kind: 'validationReport'; measured: ValidationReport }
-  /** Rank 0 only: the result of `validation.completions`. */
+  /** The text that was generated for the prompts in `validation.completions`. Only rank 0 sends this event. */
   | { kind: 'completions'; step: number; samples: Completion[] }
-  /** The state that was just validated is the best so far. Only rank 0 sends it, unless the state is sharded. */
+  /** The state with the best validation result so far. Sent only by rank 0, unless the state is sharded. */
   | { kind: 'best'; state: TrainingState }
-  /** The state for a periodic checkpoint. Only rank 0 sends it, unless the state is sharded. */
+  /** The state for a periodic checkpoint. Sent only by rank 0, unless the state is sharded. */
   | { kind: 'checkpoint'; state: TrainingState; pauseSeconds: number };
 
-/** The result of the training loop. */
 export interface Finished {
   kind: 'finished';
   state: TrainingState;
   loss: number | undefined;
-  /** A stop request ended the loop. */
+  /** True if a stop request ended the training loop. */
   stopped: boolean;
   /** The reason for early stopping, as a user-facing message. */
   stoppedEarly?: string | undefined;

@@ -2,12 +2,11 @@ import type { Engine } from '../engine/engine.ts';
 import { elementsOf, type Handle } from '../engine/tensor.ts';
 import type { Reading, StepContext } from './step-context.ts';
 
-/** A blocking reader that synchronizes with the device. */
+/** Returns a function that reads a tensor to the host synchronously. */
 export function readNow(engine: Engine): StepContext['reader'] {
   return (handle): Reading => ({ data: engine.read(handle), transfer: 0 });
 }
 
-/** Number of steps that may have reads in flight. */
 const maxStepsInFlight = 2;
 const maxNumbers = 16;
 
@@ -32,7 +31,7 @@ export class StepReader {
     return { data, transfer: this.#engine.send(handle, data) };
   };
 
-  /** Call after all events of a step have been enqueued. */
+  /** Advances to the next step. Call it after all operations of the current step have been enqueued. */
   next(): void {
     this.#steps += 1;
   }

@@ -6,20 +6,19 @@ import type { Event } from '../memory/event.ts';
 
 export interface RecordedTraining {
   graph: Graph;
-  /** The layer of each bucket. */
   bucketLayers: readonly number[];
   /** The IDs of the buckets that a recorded step must await. */
   recordedIds: readonly number[];
   /** Timing of a bucket's last all-reduce, in `clock` timestamps. */
   transferOf: (bucket: number) => Transfer | undefined;
   clock: StepClock;
-  /** Whether the step is sharded. A sharded step awaits collectives in the same step, even in its forward pass. */
+  /** Whether the step is sharded. If so, it awaits its own collectives instead of leaving them to the next step. */
   isSharded?: boolean;
 }
 
 /**
- * A host clock, or a GPU clock that follows asynchronous execution. `now` returns an opaque timestamp that only
- * `between` can interpret.
+ * The clock that times a step: the host's clock, or GPU events, which follow asynchronous execution. `now` returns an
+ * opaque timestamp that only `between` can interpret.
  */
 export interface StepClock {
   now: () => number;
@@ -29,14 +28,13 @@ export interface StepClock {
   clear: () => void;
 }
 
-/** The start of an activity, which lasts until the next one starts. */
+/** The start of an activity, such as a layer's forward pass. An activity lasts until the next activity starts. */
 interface ActivityStart {
   kind: Activity;
   layer: number;
   at: number;
 }
 
-/** Timestamps of an awaited bucket. */
 interface Awaited {
   bucket: number;
   ready: number;
@@ -49,7 +47,7 @@ interface Awaited {
 /** Profiles the compute thread from the start of a step to the end of the next forward pass. */
 export class StepRecorder {
   readonly #options: RecordedTraining;
-  /** The one-based step that is recorded. The next step is observed too, since it applies this step's gradients. */
+  /** The one-based number of the recorded step. Recording continues into the next step, which applies the gradients. */
   readonly step: number;
   readonly #starts: ActivityStart[] = [];
   #hasBegunBackward = false;
@@ -64,7 +62,7 @@ export class StepRecorder {
     this.step = step;
   }
 
-  /** Whether the collectives that the one-based `step` submits are part of the recording. */
+  /** Whether the recording needs the timings of the collectives that `step` submits. `step` is one-based. */
   needsTimesOf(step: number): boolean {
     return step === this.step || this.#options.isSharded === true;
   }
@@ -85,7 +83,7 @@ export class StepRecorder {
     this.#startActivity({ kind: 'between', layer: 0 });
   }
 
-  /** Call after the next step has ended. Returns undefined if the step's gradients were not all-reduced. */
+  /** Returns the recording. Call it after step `step + 1` has ended. Returns undefined if there was no all-reduce. */
   finish(): RecordedStep | undefined {
     const { recordedIds, clock } = this.#options;
     const first = this.#starts.findIndex(({ kind }) => kind === 'backward');

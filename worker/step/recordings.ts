@@ -8,31 +8,30 @@ export interface RecordingsOptions extends RecordedTraining {
   onRecorded: (step: RecordedStep) => void;
 }
 
-/** Records steps 10, 20, 40, … after the start of the attempt. */
+/** Records a timeline of steps 10, 20, 40 and so on, counted from the start of the attempt. */
 export class Recordings {
   readonly #options: RecordingsOptions;
   readonly #startStep: number;
   #next = firstRecordedStep;
   #current: { step: number; recorder: StepRecorder } | undefined;
 
-  /** @param startStep steps completed before this attempt */
   constructor(options: RecordingsOptions, startStep: number) {
     this.#options = options;
     this.#startStep = startStep;
   }
 
-  /** Returns the active recorder if the one-based `step` or its predecessor is being recorded. */
+  /** Returns the recorder for the one-based `step`, if any. A recording covers one step and continues into the next. */
   recorderOf(step: number): StepRecorder | undefined {
     if (this.#current === undefined && step - this.#startStep >= this.#next) {
-      // Free the timestamps of any recording that `ended` discarded. It could not free them itself, because the step's
-      // all-reduces might still have been writing to them.
+      // Free the timestamps of any recording that `ended` discarded. `ended` cannot free them, because running
+      // all-reduces may still write to them.
       this.#options.clock.clear();
       this.#current = { step, recorder: new StepRecorder(this.#options, step) };
     }
     return this.#current?.recorder;
   }
 
-  /** Call after each step. `isDrained` means that the step applied its own updates, e.g. for a checkpoint. */
+  /** Call after each step. `isDrained` is true if no weight update overlaps the next step, e.g. before a checkpoint. */
   ended(step: number, isDrained: boolean): void {
     if (this.#current === undefined) return;
     const { step: recorded, recorder } = this.#current;

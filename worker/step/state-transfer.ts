@@ -3,7 +3,7 @@ import type { Engine, Transfer } from '../engine/engine.ts';
 import { elementsOf, floatsLike, type Handle } from '../engine/tensor.ts';
 import type { HostTensor, StateTensor } from '../graph/saved-model.ts';
 
-/** Converts a state tensor to its form on the engine. A shard is flat, and zero-padded to the full shard length. */
+/** Lays out a tensor for the engine. A shard is flattened, and zero-padded so that all shards have the same length. */
 export function padded<T extends HostTensor>({ shape, shard, data }: T): { shape: readonly number[]; data: T['data'] } {
   if (shard === undefined) return { shape, data };
   const length = shardElements(elementsOf(shape), shard.count);
@@ -13,7 +13,7 @@ export function padded<T extends HostTensor>({ shape, shard, data }: T): { shape
   return { shape: [length], data: copy };
 }
 
-/** The most bytes in flight. It keeps the copy engine busy, and bounds XLA's staging memory for unpinned targets. */
+/** Limits the bytes in flight. This is enough to keep the GPU's copy engine busy, and bounds XLA's staging memory. */
 const maxInFlightBytes = 256 << 20;
 
 /** Copies tensors to the host with overlapping transfers, and waits for all of them. Drops the padding of shards. */

@@ -5,21 +5,19 @@ import type { Ledger } from '../memory/ledger.ts';
 import type { GradientReducer } from './gradient-reducer.ts';
 import type { Weights } from './weights.ts';
 
-/** The state that a step operates on. */
 export interface StepContext {
   graph: Graph;
   engine: Engine;
   ledger: Ledger;
-  /** Applies reduced or local gradients to the variables. */
   optimizer: Pick<Weights, 'update' | 'average' | 'apply' | 'assign' | 'scalarsOf'>;
   /** Applies a variable's weight constraint after its update. */
   constrain: (variable: number, step: number) => void;
   reducer: GradientReducer;
-  /** Copies a value to the host. `which` is the index of the read within the step. */
+  /** Starts copying a tensor to the host. `which` numbers the copies within a step, starting at 0. */
   reader: (handle: Handle, which: number) => Reading;
-  /** Called after each event, since any event may have blocked the thread for a while. */
+  /** Called after each operation of the step, since any operation may have blocked the thread for a while. */
   afterEvent?: () => void;
-  /** Whether waits count as exposed communication. They do in training steps, but not in validation or the prologue. */
+  /** Whether time spent waiting for collectives is recorded as exposed communication. True only in training steps. */
   timesWaits?: boolean;
   seed: number;
   rank: number;

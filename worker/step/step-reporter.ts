@@ -10,12 +10,12 @@ import type { Weights } from './weights.ts';
 
 /** A step that may still be running on the device. */
 export interface InFlightStep {
-  /** Completed steps, including this one. */
+  /** The number of completed steps, including this step. */
   step: number;
-  /** The step is not the last of its accumulation window. */
+  /** True if the step only accumulates gradients, and a later step runs the optimizer update. */
   accumulates: boolean;
   startedMs: number;
-  /** When the loss was first seen on the host. A step may be reported as late as the end of the next one. */
+  /** When the loss reached the host. This is recorded because the step may not be reported until the next step ends. */
   endedMs?: number;
   dataSeconds: number;
   exposedSeconds: number;
@@ -24,7 +24,7 @@ export interface InFlightStep {
   lossWeight?: number | undefined;
   /** The squared gradient norm, which is read asynchronously after the loss. */
   squaredNorm: Reading | undefined;
-  /** The rounding error of quantized gradients, which is read asynchronously too. */
+  /** The rounding error of quantized gradients. Like `squaredNorm`, it is read asynchronously. */
   roundingError?: Reading | undefined;
 }
 
@@ -43,7 +43,7 @@ export class StepReporter {
   readonly #options: StepReporterOptions;
   #loss: number | undefined;
   #ownLoss: number | undefined;
-  /** Sums over the current accumulation window. */
+  /** Sums over the gradient accumulation steps since the last optimizer update. */
   #window = { loss: 0, weight: 0, steps: 0 };
   #isFirstWindow = true;
   #lastMs = -Infinity;
@@ -118,8 +118,8 @@ export class StepReporter {
   }
 
   /**
-   * Awaits the gradients' all-reduce after a non-finite loss. The gradients are then non-finite too, so the all-reduce
-   * on the host throws an error in which all ranks blame the same rank.
+   * Waits for the gradient all-reduce after a non-finite loss. The gradients are then non-finite too. A CPU all-reduce
+   * detects this and throws an error that names the source rank, so that all ranks report the same cause.
    */
   #awaitAllReduce(): void {
     const { training, reducer } = this.#options;

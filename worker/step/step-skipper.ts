@@ -9,23 +9,23 @@ import { trainStep } from './train-step.ts';
 import type { Weights } from './weights.ts';
 
 /**
- * Skips optimizer steps with non-finite values on all ranks, like `torch.amp.GradScaler.step`. The ranks vote, because
- * each rank sees only its own loss and its own shard of a reduced gradient. With gradient accumulation, the whole
- * window is skipped. As in PyTorch, the data and the learning rate schedule still advance. Unlike in PyTorch, a skipped
- * step also leaves the moving averages unchanged.
+ * Skips an optimizer step if any rank has a non-finite loss or gradient, like `torch.amp.GradScaler.step`. The ranks
+ * all-reduce a flag to agree, because each rank sees only its own loss and gradient shard. With gradient accumulation,
+ * all accumulated gradients are discarded. As in PyTorch, the data and the learning rate schedule still advance. Unlike
+ * in PyTorch, a skipped step leaves moving averages, such as batch norm statistics, unchanged.
  */
 export class StepSkipper {
   readonly #request: RunRequest;
   readonly #weights: Weights;
   readonly #voteBucket: number;
-  /** The schedule that applies pending gradients, in two parts: awaiting the all-reduces, and updating the weights. */
+  /** An optimizer step in two parts: `#waits` awaits the gradient all-reduces, and `#updates` updates the weights. */
   readonly #waits: Schedule;
   readonly #updates: Schedule;
-  /** This rank has seen a non-finite value in the current accumulation window. */
+  /** Whether this rank has seen a non-finite value since the last optimizer step. */
   #foundNonFinite = false;
   #averages: Map<number, Float32Array>;
 
-  /** The optimizer for {@link StepContext}. On an eager engine, it records a non-finite value instead of throwing. */
+  /** The optimizer for {@link StepContext}. If an eager engine throws NonFiniteError, the step is skipped. */
   readonly optimizer: StepContext['optimizer'] = {
     update: (...args) => this.#weights.update(...args),
     average: (...args) => this.#weights.average(...args),
@@ -53,8 +53,8 @@ export class StepSkipper {
   }
 
   /**
-   * Call after the backward pass of each one-based `step`. At the end of an accumulation window, awaits all gradients
-   * and applies or discards them. Synchronizes with the device.
+   * Call after each backward pass, with the one-based `step`. Unless `accumulates` is set, awaits all gradients and
+   * then applies or discards them. Synchronizes with the device.
    * @returns the seconds that this thread blocked on all-reduces
    * @throws NonFiniteError if `maxSkippedSteps` steps have already been skipped
    */
@@ -86,7 +86,7 @@ export class StepSkipper {
       context.reducer.reducedGradient({ bucket: id, offset: 0, length: elements }),
     );
     const nonFinite = sums.filter((sum) => !allFinite(sum));
-    // Zero the buckets. The all-reduce also wrote NaN to the padding between gradients, where it would stay forever.
+    // Zero the non-finite buckets. Otherwise NaN would stay forever in the padding between their gradients.
     for (const sum of nonFinite) sum.fill(0);
     return nonFinite.length === 0;
   }
@@ -111,7 +111,7 @@ export class StepSkipper {
     this.#foundNonFinite = false;
   }
 
-  /** Backs up the moving averages. Every step of a window changes them, and a skipped window must restore them. */
+  /** Backs up the moving averages. Accumulation steps change them, so a skipped update must restore them. */
   #copyAverages(): Map<number, Float32Array> {
     const { graph, plan, request } = this.#request.training;
     const averaged = plan.accumulating ? graph.variables.filter(({ kind }) => kind === 'averaged') : [];

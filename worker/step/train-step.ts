@@ -10,13 +10,13 @@ import type { Reading, StepContext } from './step-context.ts';
 export interface StepResult {
   /** Time that this thread blocked on all-reduces. */
   exposedSeconds: number;
-  /** Values that the plan reads: the loss, or the outputs of a forward pass. */
+  /** The values that the step copies to the host: the loss, or the outputs of a forward pass. */
   read: Reading[];
 }
 
 /**
- * Executes a schedule event by event; all decisions were made by the planner. Weights are updated with the previous
- * step's reduced gradients. `step` is zero-based, `batch` is in feed order, and `recorder` timestamps each event.
+ * Runs one training step by executing the planned events in order. Weights are updated with the previous step's
+ * all-reduced gradients. `step` is zero-based. `batch` has one array per graph input. `recorder` timestamps each event.
  */
 export function trainStep(
   { events, liveBytes }: Schedule,
@@ -72,11 +72,11 @@ const handlers: {
     result.read.push(reader(ledger.handleOf(value), result.read.length));
   },
 
-  // Gradients are collected in buckets, whose all-reduce overlaps with computation.
+  // Gradients are collected in buckets. Each bucket's all-reduce overlaps with computation.
   markReady: (event, { reducer, ledger }) => reducer.markReady(event, ledger.handleOf(event.value)),
   submit: ({ bucket }, { reducer }, { isTimed }) => reducer.submit(bucket, isTimed),
 
-  // The next step applies each reduced bucket just before it uses those weights.
+  // A bucket's all-reduced gradients are applied in the next step, just before that step uses the bucket's weights.
   await: ({ bucket }, { reducer, timesWaits }, { result }) => {
     result.exposedSeconds += reducer.await(bucket, timesWaits);
   },
@@ -87,7 +87,7 @@ const handlers: {
   copyBack: ({ value, buckets }, { reducer, ledger }) => reducer.copyBack(buckets, ledger.handleOf(value)),
   constrain: ({ variable }, context, { step }) => context.constrain(variable, step),
 
-  // These events need no communication: they serve single-rank updates and gradient accumulation.
+  // `apply` updates weights on a single rank, and `accumulate` accumulates gradients. Neither needs communication.
   apply: ({ variable, value, pass }, { optimizer, ledger }, { step }) =>
     optimizer.apply(variable, ledger.handleOf(value), step, pass),
   accumulate: ({ variable, value, isLast }, { optimizer, ledger }, { step }) =>

@@ -22,29 +22,29 @@ import { StepSkipper } from './step-skipper.ts';
 import { trainStep } from './train-step.ts';
 import { openLedger, Weights } from './weights.ts';
 
-/** Tells what is due after a step. It is called once per step, after the backward pass. */
+/** Tells whether validation, a checkpoint or a snapshot is due. It is called once per step, after the backward pass. */
 type DueAfter = (
   step: number,
   accumulates: boolean,
 ) => Pick<AfterStepInputs, 'isValidationStep' | 'isCheckpointTime' | 'isSnapshotTime'>;
 
 /**
- * Owns the weights of one rank and the state that spans steps. Steps overlap in two ways: the optimizer update of step
- * N runs during the forward pass of step N + 1, and a GPU receives step N + 1 before the host reads the loss of step N.
- * The pipeline is drained before validation, before a checkpoint or an in-memory snapshot, and at the end.
+ * Runs the training steps of one rank and owns its weights. Steps are pipelined in two ways. The optimizer update of
+ * step N runs during the forward pass of step N + 1. A GPU also receives step N + 1 before the host reads the loss of
+ * step N. The pipeline is drained before validation, before a checkpoint or an in-memory snapshot, and at the end.
  */
 export class Trainer {
   readonly weights: Weights;
   /** The tensors of the initial state that this rank holds. */
   readonly held: TrainingState;
   readonly context: StepContext;
-  /** How long the last step waited for its all-reduce, if it drained the pipeline. */
+  /** How long the last step waited for its all-reduce. Set only if that step drained the {@link Trainer} pipeline. */
   drainMs: number | undefined;
   readonly #request: RunRequest;
   readonly #stepContext: StepContext;
   readonly #batches: AsyncIterator<PreparedBatch>;
   readonly #shard: DataShard & StepRange & { globalBatchSize: number };
-  /** Marks the real samples if the batch has padding. It is appended to the feeds of each batch. */
+  /** If batches are padded, this mask is 1 for real samples and 0 for padding. It is an extra input of each step. */
   readonly #sampleMask: Float32Array | undefined;
   readonly #lossScales: LossScales | undefined;
   readonly #losses: StepReader;
@@ -54,7 +54,6 @@ export class Trainer {
   readonly #recordings: Recordings | undefined;
   readonly #dataStalls = new DataStallDetector();
   #completedSteps: number;
-  /** Time that the current step has waited for the data loader. */
   #dataMs = 0;
   /** The gradients of the last step have not been applied yet. */
   #hasPendingUpdate = false;
@@ -99,7 +98,6 @@ export class Trainer {
     return this.#completedSteps;
   }
 
-  /** Whether a stop request ended the loop. */
   get wasStopped(): boolean {
     return this.#stop?.stopped === true;
   }
@@ -108,12 +106,12 @@ export class Trainer {
     return this.#completedSteps < this.#request.steps && this.#stop === undefined;
   }
 
-  /** Ends the loop: by early stopping if a reason is given, otherwise because a stop was requested. */
+  /** Ends the training loop. Pass a reason for early stopping. Without a reason, it counts as a stop request. */
   stop(earlyStoppingReason?: string): void {
     this.#stop = { stopped: earlyStoppingReason === undefined, stoppedEarly: earlyStoppingReason };
   }
 
-  /** Trains on the next batch. Drains the pipeline if validation or a checkpoint is due, and returns what is due. */
+  /** Trains on the next batch, and returns the tasks that are due. Applies the update early if a task needs it. */
   async step(dueAfter: DueAfter): Promise<AfterStep> {
     const { training, steps, checkpointEverySteps, stopAfter } = this.#request;
     const { gradientAccumulationSteps = 1 } = training.optimizer;
@@ -162,7 +160,7 @@ export class Trainer {
     };
   }
 
-  /** Frees device memory, after `finalState` has copied the state to the host. */
+  /** Calls `finalState` to copy the state to the host, and then frees the device memory. */
   async finish(finalState: () => Promise<TrainingState>): Promise<Finished> {
     const { graph, engine, ledger } = this.context;
     this.#lossScales?.close();
@@ -240,7 +238,7 @@ function sampleMaskOf({ rank, batchSize, globalBatchSize }: DataShard & { global
   return Float32Array.from({ length: batchSize }, (_, at) => Number(rank * batchSize + at < globalBatchSize));
 }
 
-/** Only rank 0 records timelines, and only if its steps overlap with an all-reduce. */
+/** Sets up step profiling on rank 0 of a multi-rank job. Jobs that skip non-finite steps are not profiled. */
 function openRecordings({ training, reducer, state, rank, worldSize, post }: RunRequest): Recordings | undefined {
   if (rank > 0 || worldSize === 1 || training.skipVote !== undefined) return undefined;
   const options = {

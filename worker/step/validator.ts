@@ -11,17 +11,16 @@ const stopPollMs = 100;
 
 /** Validation, best-model tracking and early stopping for one rank. */
 export interface Validator {
-  /** Checks the validation data before the first step, and repeats a validation that a restart may have interrupted. */
+  /** Call before the first step. Checks the validation data, and reruns any validation due at the resumed step. */
   begin: () => Promise<void>;
   isDue: (step: number) => boolean;
-  /** Evaluates this rank's shard, waits for the group's decision, and stops the trainer if the group stops. */
+  /** Evaluates this rank's share of the validation data. Stops the trainer if the ranks then decide to stop. */
   run: () => Promise<void>;
-  /** Call instead of `run` on a rank that is stopping. With sharded weights, other ranks may be waiting for it. */
+  /** If this rank is stopping, call this instead of `run`. With sharded weights, other ranks may wait for this rank. */
   cancel: () => Promise<unknown>;
   close: () => Promise<void>;
 }
 
-/** Returns undefined if the program has no validation data or the request disables validation. */
 export function openValidator(
   { training, state, rank, worldSize, steps, reportValidation, clock, post, stopAfter, stateLock }: RunRequest,
   trainer: Trainer,
@@ -51,11 +50,12 @@ export function openValidator(
     start: state,
     gradientAccumulationSteps,
   });
-  // Without periodic validation, only the final model is kept.
+  // Save the best model only if validation runs periodically. Otherwise only the final model is kept.
   const savesBest = checkpointer.saves && (options.everySteps !== undefined || options.everyEpochs !== undefined);
   const completions = new Completions({ training, clock, post }, evaluator);
   const generate = async (step: number) => {
-    // Generate only at the first and last step, or at every validation if early stopping could make it the last.
+    // Generate only before training and after the last step. With early stopping, generate at every validation, because
+    // any validation could be the last.
     if (options.completions === undefined || (step > 0 && step < steps && options.patience === undefined)) return;
     const isStopped = () => stopAfter() !== undefined;
     if (rank > 0) return void (await evaluator.awaitOthers(isStopped));
@@ -69,9 +69,10 @@ export function openValidator(
     const isStopping = () => step < steps && stopAfter() !== undefined;
     post({ kind: 'phase', phase: 'validating' });
     const measures = await evaluator.evaluate(isStopping);
-    // Ranks with sharded weights agree on a stop, so either all of them generate completions or none does.
+    // `measures` is undefined after a stop request. With sharded weights, all ranks agree on whether to stop.
     if (measures !== undefined) await generate(step);
-    // Wait until the state buffer is free, so that no best model is lost. No all-reduce is in flight to time out.
+    // A new best model is copied into the buffer that checkpoints use, so wait until that buffer is free. Waiting
+    // cannot cause a timeout, because no all-reduce is in flight.
     const mustWait = () => savesBest && stateLock?.isHeld === true && !isStopping();
     while (mustWait()) await Promise.race([stateLock?.released(), setTimeout(stopPollMs)]);
     const decision = measures && !isStopping() ? await reportValidation({ step, measures }) : undefined;

@@ -14,30 +14,26 @@ import { Ledger } from '../memory/ledger.ts';
 import type { OptimizerOptions } from '../program/define.ts';
 import { download, padded } from './state-transfer.ts';
 
-/** Variables and optimizer slots on an engine. */
+/** Holds a model's variables and their optimizer state (slots, such as Adam's moments) in an engine's memory. */
 export class Weights {
-  /** See {@link TrainingState.skippedSteps}. */
   skippedSteps: number;
   readonly schedule: UpdateSchedule;
   readonly #engine: Engine;
   readonly #variables: readonly Variable[];
   readonly #settings: OptimizerOptions;
   readonly #worldSize: number;
-  /** The step count of the initial state. */
   readonly #start: number;
   /** Cached optimizer operations for step `of`, with and without weight decay. */
   #ops: { of: number; decaying: OptimizerOps; exempt: OptimizerOps } | undefined;
-  /** The last step in which the running sum for a gradient norm was reset. */
+  /** The last step in which the sum of squares for the gradient norm was reset. */
   #normStep = -1;
-  /** Whether weight decay applies, by variable index. */
   readonly #decays: readonly boolean[];
-  /** Per variable: its handle, followed by those of its optimizer slots. */
+  /** The engine's tensor handles, by variable index. Each list has the variable first, and then its optimizer slots. */
   readonly #handles: readonly (readonly Handle[])[];
-  /** The parts of the state that this rank holds, and their handles. */
   readonly #held = new Map<string, { tensor: StateTensor; handle: Handle }>();
   readonly #frozen: ReadonlyMap<string, StateTensor>;
 
-  /** Uploads `state`, whose tensors must be those of `stateLayout`. `steps` is the job's total. */
+  /** Uploads `state`, which must have the tensors that `stateLayout` lists. `steps` is the job's total step count. */
   constructor(
     engine: Engine,
     variables: readonly Variable[],
@@ -69,18 +65,18 @@ export class Weights {
     });
   }
 
-  /** The data of a constant. Frozen weights are taken from the state. */
+  /** Returns the data of a graph constant. If the constant is a frozen weight, the data comes from the state. */
   constantData({ data, weight }: Constant): HostData {
     const frozen = weight === undefined ? undefined : this.#frozen.get(weight);
     return frozen === undefined ? data : padded(frozen).data;
   }
 
-  /** The variable itself, or one of its optimizer slots. */
+  /** Returns the handle of a variable. If `slot` is given, returns the handle of that optimizer slot instead. */
   handleOf(variable: number, slot = -1): Handle {
     return this.#handles[variable]?.[slot + 1] as Handle;
   }
 
-  /** The inputs of compiled updates that vary by step: learning rate, gradient scale and Adam's bias corrections. */
+  /** The per-step inputs of a compiled optimizer update: learning rate, gradient scale and Adam's bias corrections. */
   scalarsOf(step: number): Float32Array {
     const rate = this.schedule.learningRateOf(step);
     const { update } = this.#opsOf(step, rate, false);
@@ -90,8 +86,8 @@ export class Weights {
   }
 
   /**
-   * Runs an optimizer pass with the reduced gradient of the zero-based `step`, or with a slice of it that starts at
-   * element `first` of the variable. Throws {@link NonFiniteError}.
+   * Updates a variable, or adds its gradient to the gradient norm, depending on `pass`. `sum` is the all-reduced
+   * gradient of the zero-based `step`. It may be a slice that starts at element `first`. Throws {@link NonFiniteError}.
    */
   update(variable: number, sum: ReducedGradient, step: number, first = 0, pass: Pass = 'update'): void {
     const [handle, ...slots] = this.#handles[variable] as [Handle, ...Handle[]];
@@ -119,13 +115,13 @@ export class Weights {
   }
 
   /**
-   * Throws {@link NonFiniteError} if a compiled update up to `step` has made a variable non-finite. Reads all variables
-   * from `saved` or else from the device, so call it only for a checkpoint or after a non-finite result.
+   * Throws {@link NonFiniteError} if an XLA update up to `step` has made a variable non-finite. This check is slow: it
+   * reads all variables, from `saved` or the device. Call it only for a checkpoint or after a non-finite result.
    */
   diagnose(step: number, saved?: TrainingState): void {
     if (this.#engine.compiler === undefined || step < this.#start) return;
     const copies = new Map(saved?.tensors.map(({ name, data }) => [name, data]));
-    // Report the last non-finite variable. The backward pass spreads NaN to earlier layers, so it is nearest the cause.
+    // Report the last non-finite variable, which is nearest the cause: the backward pass spreads NaN to earlier layers.
     const found = this.#variables.findLast(
       ({ name, index, kind }) =>
         kind !== 'accumulated' && !allFinite(copies.get(name) ?? this.#engine.read(this.handleOf(index))),
@@ -140,12 +136,12 @@ export class Weights {
     else compiler.overwrite(this.handleOf(variable), data);
   }
 
-  /** The engine as an eager one. The cast is safe because only the plans of eager engines have update events. */
+  /** Casts the engine to an eager engine. The cast is safe, because XLA runs its updates in compiled code instead. */
   get #eager(): EagerEngine {
     return this.#engine as EagerEngine;
   }
 
-  /** Turns the sum of gradients over ranks and accumulated steps into their mean. */
+  /** Returns the factor that turns a gradient sum over ranks and accumulation steps into a mean. */
   #gradientScale(step: number): number {
     return 1 / (this.#worldSize * this.schedule.accumulatedSteps(step));
   }
@@ -198,7 +194,7 @@ export class Weights {
   }
 }
 
-/** Returns a ledger that holds all tensors that outlive a step. Allocates those that `weights` does not have. */
+/** Returns a ledger (a map from graph values to tensors) with all tensors that outlive a step, allocated as needed. */
 export function openLedger(
   engine: Engine,
   graph: Graph,

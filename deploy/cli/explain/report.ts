@@ -5,7 +5,6 @@ import { sentencesOf, table } from '../format.ts';
 
 const ms = (value: number) => formatSeconds(value / 1000);
 
-/** Shorter waits are not reported. */
 const minWaitMs = 0.05;
 
 /** Formats a recorded step: its duration, the causes of delays, and the all-reduce timeline. */

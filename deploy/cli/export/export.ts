@@ -27,7 +27,7 @@ import {
 } from './find.ts';
 import { findOnVolume, openVolume } from './from-cluster.ts';
 
-/** A local run, checkpoint directory or checkpoint file, or a job name. */
+/** What to export from: a local run, a checkpoint directory, a checkpoint file, or the name of a job. */
 type Source = Pick<CommandOf<'export'>, 'source' | 'context' | 'namespace'>;
 
 /** Exports the trained models of a local run or of a job on a cluster. @returns the exit status */
@@ -41,7 +41,7 @@ export async function exportModels(
     const { job } = checkpoints;
     const directory = join(resolve(terminal.cwd, request.output), job);
     const shown = displayPath(directory, terminal.cwd);
-    // Once this export has written a file, allow overwriting: a retry with an earlier checkpoint must replace it.
+    // After the first file is written, allow overwriting, since a retry with an older checkpoint replaces that file.
     let mayReplace = request.overwrite;
     const beforeReplacing = (names: readonly string[]) => {
       if (mayReplace) return;
@@ -70,7 +70,7 @@ export async function exportModels(
 
 const progressEveryMs = 5000;
 
-/** Prints the progress of a transfer that takes long. */
+/** Returns a callback that prints the progress of a transfer, at most every 5 seconds. */
 function progressLines(job: string, terminal: Terminal): (transfer: Transfer) => void {
   const timeLeft = timeLeftEstimator(() => terminal.now());
   let shownMs = terminal.now();
@@ -112,7 +112,7 @@ interface Checkpoints extends FoundCheckpoint {
   isStored: (file: string) => Promise<boolean>;
 }
 
-/** Passes the newest checkpoint to `use`. If it is damaged, warns and tries the previous one. */
+/** Passes the newest checkpoint to `use`. If a checkpoint is damaged, warns and tries the next older checkpoint. */
 async function withNewestIntact(
   checkpoints: Checkpoints,
   selector: CheckpointSelector,
@@ -163,7 +163,7 @@ async function* checkpointsOf(
   for (const { job, files } of found) yield { job, ...(await inStorage(job, files, step)) };
 }
 
-/** The newest local run in which the job saved a checkpoint, or else its newest run. Warns if it skips a newer run. */
+/** Finds the job's newest local run with a checkpoint, and warns if that skips a run. Defaults to the newest run. */
 function latestTrainedRun(job: string, terminal: Terminal): string | undefined {
   const runs = runsOf(job, join(terminal.cwd, defaultDirectory));
   const [latest] = runs;

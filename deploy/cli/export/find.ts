@@ -7,10 +7,9 @@ import { stepOf } from '@hayate/worker/inspect/model.ts';
 
 import { CommandError } from '../command-error.ts';
 
-/** A step number, the checkpoint with the best validation metric, or (if undefined) the latest. */
+/** Selects a checkpoint by step. `best` selects by validation metric, and undefined selects the latest step. */
 export type CheckpointSelector = number | 'best' | undefined;
 
-/** The selected checkpoint files of a job, and its display name. */
 export interface FoundCheckpoint {
   job: string;
   /** Newest first. For a local run that saved to S3, the only entry is the job's directory in S3. */
@@ -33,7 +32,7 @@ export function findCheckpoints(source: string, selector: CheckpointSelector, on
   const found = all.flatMap(({ job, url, checkpoints }) => {
     if (url !== undefined) return [{ job, files: [url] }];
     const files = selectCheckpoints(checkpoints, selector, (file) => statSync(file).mtimeMs);
-    // Keep only the files of the newest checkpoint's job, since a checkpoint directory may hold several jobs.
+    // A checkpoint directory may hold several jobs. Keep only the files of the job that wrote the newest checkpoint.
     const jobPathOf = (file: string) => dirname(file).replace(/\/\d+$/, '');
     return files.length === 0 ? [] : [{ job, files: files.filter((file) => jobPathOf(file) === jobPathOf(files[0]!)) }];
   });
@@ -45,8 +44,8 @@ export function findCheckpoints(source: string, selector: CheckpointSelector, on
 }
 
 /**
- * Returns the checkpoints among `files` that match, from the highest step down.
- * @param recencyOf orders the checkpoints of one step; by default, the number of their attempt
+ * Returns the checkpoints among `files` that match `selector`, highest step first.
+ * @param recencyOf breaks ties between checkpoints of the same step. Default: the attempt number in the path.
  */
 export function selectCheckpoints(
   files: readonly string[],
@@ -59,7 +58,7 @@ export function selectCheckpoints(
 }
 
 /**
- * The error if {@link selectCheckpoints} finds nothing.
+ * Creates the error to throw if {@link selectCheckpoints} finds nothing.
  * @param advice what to do if `source` has no checkpoint at all
  */
 export function noCheckpoint(source: string, files: readonly string[], selector: CheckpointSelector, advice?: string) {
@@ -72,7 +71,7 @@ export function noCheckpoint(source: string, files: readonly string[], selector:
   return new CommandError('BadInput', `${source} has ${problem}`);
 }
 
-/** The runs under `directory` that had a job with this name, the newest first. */
+/** Returns the run directories under `directory` that contain a job named `job`, newest first. */
 export function runsOf(job: string, directory: string): string[] {
   const runs = [directory, ...namesIn(join(directory, 'runs')).map((name) => join(directory, 'runs', name))];
   const found = runs.flatMap((run) => {
@@ -83,7 +82,7 @@ export function runsOf(job: string, directory: string): string[] {
   return found.toSorted((a, b) => b.createdMs - a.createdMs).map(({ run }) => run);
 }
 
-/** Whether the latest job of this name under `directory` has succeeded, which rank 0's final report shows. */
+/** Whether the latest job named `job` under `directory` has succeeded, that is, rank 0 has written a final report. */
 export function hasSucceeded(namespace: string, job: string, directory: string): boolean {
   const workDirectories = runsOf(job, directory).map((run) => join(runDirectory(run).work, namespace, job));
   const latest = workDirectories.find((each) => existsSync(each));
@@ -95,7 +94,6 @@ export function hasCheckpoints(job: string, run: string): boolean {
   return jobsOf(run).some((each) => each.job === job && (each.url !== undefined || each.checkpoints.length > 0));
 }
 
-/** The jobs of a run directory, each with its checkpoint files or its directory in S3. */
 function jobsOf(run: string) {
   const { work, volume } = runDirectory(run);
   return namesIn(work).flatMap((namespace) =>
@@ -108,14 +106,13 @@ function jobsOf(run: string) {
   );
 }
 
-/** Lists checkpoints recursively, optionally only those of the job with `uid`. */
 function checkpointsBelow(directory: string, uid?: string): string[] {
   return readdirSync(directory, { recursive: true, encoding: 'utf8' })
     .filter((name) => stepOf(name) !== undefined && (uid === undefined || name.split('/').includes(uid)))
     .map((name) => join(directory, name));
 }
 
-/** The directory in S3 of a finished local job, according to its final report. */
+/** Returns the S3 directory of a finished local job. The URL is derived from the job's final report. */
 function s3DirectoryOf(workDirectory: string, uid: string): string | undefined {
   const report = finalReport.safeParse(parseOptional(readOptional(join(workDirectory, 'reports/0.json')))).data;
   return /^(s3:\/\/.+\/)models\/[^/]+\/[^/]+$/.exec(report?.model ?? '')?.[1]?.concat(uid);

@@ -20,19 +20,18 @@ import { loadRemoteModel } from '@hayate/worker/inspect/model.ts';
 import { CommandError } from '../command-error.ts';
 import { type CheckpointSelector, noCheckpoint, selectCheckpoints } from './find.ts';
 
-/** Timeouts of a reader pod: for its scheduling, and for its whole startup, including the image pull. */
+/** The time limits for the temporary pod that reads checkpoints. `startSeconds` includes scheduling and image pull. */
 const schedulingSeconds = 120;
 const startSeconds = 600;
-/** The limit on reader pods per export. A lost reader is replaced, since it may have run on a spot node. */
+/** The maximum number of reader pods per export. If a pod is lost, such as on a spot node, another is started. */
 const maxReaders = 3;
 const readerLifetimeSeconds = 24 * 3600;
-/** The reader's command. It exits after 30 idle minutes, so that the volume is released even if the CLI is killed. */
+/** The reader pod's command. It exits after 30 idle minutes, which releases the volume even if the CLI is killed. */
 const untilIdle =
   'idle=0; while [ $idle -lt 1800 ]; do sleep 1; idle=$((idle + 1)); if grep -sqx dd /proc/[0-9]*/comm; then idle=0; fi; done';
-/** A CPU or memory quota rejects pods without requests and limits. */
+/** The reader pod sets requests and limits, because a CPU or memory ResourceQuota would otherwise reject the pod. */
 const readerResources = { requests: { cpu: '100m', memory: '64Mi' }, limits: { cpu: '1', memory: '256Mi' } };
 
-/** Runs a command in the pod that mounts the checkpoint volume, and returns its output. */
 type Run = (command: readonly string[]) => Promise<Buffer>;
 
 /** Runs a command in the first container of a pod, and returns its output. @throws ExecError */
@@ -44,8 +43,9 @@ type Exec = (
 type PodClient = Pick<KubeClient, 'list' | 'get' | 'create' | 'delete'>;
 
 /**
- * Gives access to the checkpoint volume of a job until `close`. Commands run in worker 0 while it is alive, and
- * afterwards in a temporary reader pod, which is replaced if it is lost. A command may run twice, so it must only read.
+ * Gives access to the checkpoint volume of a job until `close` is called. Commands run in worker 0 while that pod is
+ * alive, and afterwards in a temporary reader pod. If a pod is lost, the command runs again in a new reader pod, so
+ * commands must not write.
  * @throws CommandError or ApiError
  */
 export async function openVolume(
@@ -62,7 +62,7 @@ export async function openVolume(
   }
   const runIn = ({ metadata, spec }: Pod, command: readonly string[]) =>
     exec({ namespace, name: metadata.name, container: spec.containers[0]?.name ?? defaultWorkerName }, command);
-  // Test the pod with an exec, because the kubelet reports its exit only seconds later.
+  // Test the pod with an exec, because the kubelet takes seconds to report that a pod has exited.
   const isAlive = (pod: Pod) =>
     runIn(pod, ['true']).then(
       () => true,
@@ -102,8 +102,8 @@ export async function openVolume(
 }
 
 /**
- * Finds the selected checkpoints. Most of a checkpoint is optimizer state, so only the ranges that are used
- * are transferred, and nothing is stored on this machine.
+ * Finds the checkpoints that match `selector` on a job's volume. `load` transfers only the byte ranges that it needs,
+ * because most of a checkpoint is optimizer state. Nothing is stored on this machine.
  * @throws CommandError, ExecError or StorageError
  */
 export async function findOnVolume(run: Run, { metadata, spec }: TrainingJob, selector: CheckpointSelector) {
@@ -144,7 +144,7 @@ async function workerOf(client: PodClient, job: TrainingJob): Promise<Pod> {
   return items.toSorted((a, b) => attemptOf(b) - attemptOf(a))[0] ?? reconstructWorker(job);
 }
 
-/** Reconstructs worker 0 to find its volumes: a finished job's pods are deleted when their node is removed. */
+/** Rebuilds the pod of worker 0 to find its volumes. The real pod may have been deleted together with its node. */
 export function reconstructWorker({ metadata: { name, namespace, uid }, spec, status }: TrainingJob): Pod {
   const pod = desiredPod({ name, namespace, uid, generation: 1, spec }, 0, 1, status?.workerImage ?? '');
   const { securityContext, ...rest } = pod.spec;
@@ -152,12 +152,12 @@ export function reconstructWorker({ metadata: { name, namespace, uid }, spec, st
   return withCheckpointVolume(asWorker, 0, spec.checkpoint);
 }
 
-/** An idle pod with the image and the checkpoint volume of `worker`. It is owned by the job. */
+/** Returns an idle pod that has the image and the checkpoint volume of `worker`. The job owns the new pod. */
 export function readerPod(job: TrainingJob, worker: Pod, suffix: string): Pod {
   const { name, namespace, uid } = job.metadata;
   const { image, volumeMounts, securityContext } = worker.spec.containers[0] as Container;
   const { volumes, imagePullSecrets, securityContext: podSecurity, serviceAccountName, tolerations } = worker.spec;
-  // The reader mounts no other volume, since the job's Secrets, ConfigMaps and claims may have been deleted.
+  // Mount only the checkpoint volume, since the job's other claims, Secrets and ConfigMaps may have been deleted.
   const checkpointVolume = volumeAt(worker, posix.resolve(volumePath, job.spec.checkpoint.directory));
   const isNeeded = (volume: { name: string }) => volume.name === checkpointVolume?.name;
   const owner = { apiVersion: `${resource.group}/${resource.version}`, kind: 'TrainingJob', name, uid };
@@ -188,7 +188,7 @@ export function readerPod(job: TrainingJob, worker: Pod, suffix: string): Pod {
   };
 }
 
-/** @throws CommandError, after deleting the pod, if it does not start */
+/** Starts a reader pod. If the pod does not start, deletes it and throws CommandError. */
 async function startReader(client: PodClient, job: TrainingJob, worker: Pod): Promise<Pod> {
   const { namespace } = job.metadata;
   if (!worker.spec.containers[0]?.image) {
@@ -208,7 +208,6 @@ async function startReader(client: PodClient, job: TrainingJob, worker: Pod): Pr
   throw new CommandError('BadInput', `checkpoint reader pod ${name} did not start: ${startProblemOf(pod)}`);
 }
 
-/** Deletes a reader pod, which may already have disappeared with its node. */
 async function deleteReader(client: PodClient, { metadata: { namespace = '', name, uid = '' } }: Pod): Promise<void> {
   await client.delete(podResource, namespace, name, { uid }).catch((error: unknown) => {
     if (!isNotFound(error) && !isConflict(error)) throw error;

@@ -14,7 +14,7 @@ const volumeAdvice =
   'plan with that folder as the model. If it has not run yet, pass its manifest too.';
 
 /**
- * Prints whether each job fits, how long it takes, and what limits it.
+ * Prints for each job whether it fits in memory, how long it takes, and what limits its speed.
  * @returns the exit status
  * @throws CommandError if a job cannot be planned
  */

@@ -12,7 +12,7 @@ export function predictionLines(prediction: Prediction, keep = 0, minimum?: Mini
   const { forecast, scaling, tradeOff, batchSize, ranks, workers } = prediction;
   const noun = ranks === workers ? 'worker' : 'rank';
   const padding = describePadding(prediction.globalBatchSize, ranks);
-  // Request enough memory for both sizes, because an elastic job keeps its request when it shrinks.
+  // An elastic job keeps its memory request when it shrinks, so the request must also suffice at `minReplicas`.
   const sizes = typeof minimum === 'object' ? [prediction, minimum] : [prediction];
   const requestBytes = Math.max(...sizes.map(podRequestBytes));
   return [
@@ -64,7 +64,7 @@ function scalingLines({ isMeasured, ranksPerNode, worlds }: Scaling, batchSize: 
   ];
 }
 
-/** The model, the device, what the memory is used for, and the other plans. */
+/** Formats the details for --verbose: the model, the device, a breakdown of memory, and alternative plans. */
 export function detailLines(prediction: Prediction): string[] {
   const { workers, ranks, batchSize, globalBatchSize, parameters, layers, duration } = prediction;
   const { peakBytes, baseBytes, peakAt, allocatedBytes, reusedBytes, stockPeakBytes: stock = 0, settings } = prediction;
@@ -139,12 +139,12 @@ export function checkpointsInPod({ volumeClaimName, directory, keep }: TrainingJ
   return volumeClaimName === undefined && !isS3Url(directory) ? keep : 0;
 }
 
-/** Allowance for logs and the compilation cache. */
+/** Disk space for logs and the compilation cache. */
 const scratchBytes = 2 ** 30;
 
 /**
- * An upper estimate of the bytes that rank 0 writes to its node. It always counts the downloaded weights. Without a
- * volume, it adds `keep` + 1 checkpoints with Adam's two moments, and the exports of the last and the best model.
+ * Returns an upper estimate of the bytes that rank 0 writes to its node's disk, including downloaded weights. If
+ * checkpoints stay on that disk, the estimate adds `keep` + 1 checkpoints and two exports (last and best model).
  */
 function diskBytes({ parameters, frozenParameters, baseModel }: Prediction, keep: number): number {
   const modelBytes = 4 * (parameters + frozenParameters);
@@ -167,7 +167,7 @@ function deviceText({ settings, engine, gpu }: Prediction): string {
   return `${where}, matmul precision ${matmuls}, ${by}`;
 }
 
-/** Smaller amounts are negligible next to the overhead of a process. */
+/** Prefetched batches are mentioned only above this size. A smaller size is negligible for a process. */
 const minReportedBytes = 8 << 20;
 
 function excludedMemory({ engine, gpu, readAheadBytes }: Prediction): string[] {

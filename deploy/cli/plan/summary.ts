@@ -2,7 +2,7 @@ import { formatBitRate, formatBytes, formatSeconds } from '@hayate/worker/format
 import type { Forecast, Prediction } from '@hayate/worker/inspect/prediction.ts';
 import { count, formatRoundedSeconds, memoryRequest, sentencesOf } from '../format.ts';
 
-/** Says whether a job fits, how long it takes and what limits it. */
+/** Returns lines that say whether a job fits in memory, how long it takes and what its bottleneck is. */
 export function summaryLines(prediction: Prediction, forecast: Forecast): string[] {
   const { computeSeconds, exposedSeconds, fewerPods, withInt4, advice, podMemoryBytes = Infinity } = forecast;
   const { assumption } = prediction.gpu ?? {};
@@ -18,7 +18,7 @@ export function summaryLines(prediction: Prediction, forecast: Forecast): string
     row('limit', limitText(forecast)),
     ...(fewerPods === undefined ? [] : [alternative(fewerPodsText(prediction, forecast, fewerPods), fewerPods)]),
     ...(withInt4 === undefined ? [] : [alternative(int4Text(forecast, withInt4), withInt4)]),
-    // Skip the first sentence, which repeats the limit.
+    // Skip the first sentence of the advice, because it repeats the `limit` row above.
     ...sentencesOf(advice)
       .slice(1)
       .map((sentence) => row('', sentence)),

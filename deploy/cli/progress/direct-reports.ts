@@ -42,7 +42,7 @@ async function addressOf(
   }
 }
 
-/** Returns undefined if the worker does not respond, as during startup or shutdown. The caller polls again. */
+/** Returns undefined if the worker does not respond, which is normal during startup and shutdown. */
 async function readStatus(address: Address): Promise<WorkerReport | undefined> {
   const response = await requestTelemetry({ ...address, path: '/status', timeoutMs: 2000 });
   return response && workerReport.safeParse(parseOptional(response.body)).data;

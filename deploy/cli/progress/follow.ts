@@ -23,21 +23,18 @@ export interface FollowedJob {
   job: TrainingJob;
   state: JobState;
   gone: boolean;
-  /** Set if the job would wait forever: the name of its dependency that cannot run on this machine. */
+  /** The name of a dependency that cannot run on this machine. If it is set, this job would wait forever. */
   strandedBy?: string;
 }
 
 export interface FollowOptions {
   client: KubeClient;
-  /** The jobs as returned by the API server on creation. */
   jobs: readonly TrainingJob[];
   signal: AbortSignal;
-  /** Reads rank 0's latest report from the given pod, if available. */
   readReport(job: TrainingJob, pod: string): Promise<WorkerReport | undefined>;
   /** Whether to stop waiting for a job although the operator keeps trying. */
   isUnrecoverable(state: JobState): boolean;
   terminal: { random(): number };
-  /** Receives each event, and a tick a few times per second. */
   output: {
     event(event: JobEvent, state: JobState): void;
     tick(states: readonly JobState[]): void;
@@ -74,9 +71,9 @@ export async function followJobs(options: FollowOptions): Promise<FollowedJob[]>
   };
   const pollRankZero = async (entry: FollowedJob) => {
     const report = await options.readReport(entry.job, rankZeroPod(entry.job));
-    // During a restart, ignore a report with steps. It may be from the previous attempt, and hide the repeated steps.
+    // During a restart, ignore a report past step 0. It may be from the previous attempt and would hide repeated steps.
     if (report === undefined || hasEnded(entry) || (entry.state.phase === 'Restarting' && report.step > 0)) return;
-    // While the log streams, take validations from the log. It has all of them, and a report has only the latest.
+    // While the log streams, take validation results from the log, because a report has only the latest result.
     const shown = logs.get(entry)?.isStreaming ? { ...report, validation: undefined } : report;
     take(entry, observeReport(entry.state, entry.job.metadata.uid, shown));
   };
@@ -84,7 +81,7 @@ export async function followJobs(options: FollowOptions): Promise<FollowedJob[]>
     await logs.get(entry)?.close(options.signal);
     options.onEnd(entry);
   };
-  /** Ends the jobs that depend on an abandoned job, once the abandoned job's result has been printed. */
+  /** Stops following the dependents of a job that cannot run. `reported` resolves once that job's result is printed. */
   const strandDependents = ({ state: { name, namespace } }: FollowedJob, reported: Promise<void>) => {
     for (const other of followed) {
       if (hasEnded(other) || other.state.namespace !== namespace) continue;
@@ -106,7 +103,7 @@ export async function followJobs(options: FollowOptions): Promise<FollowedJob[]>
     if (isAbandoned(entry)) strandDependents(entry, draining.at(-1)!);
     if (followed.every(hasEnded)) changed.abort();
   };
-  // One watch for each namespace: the user may not be allowed to list jobs in others.
+  // Watch each namespace separately, because the user may not be allowed to list jobs across the cluster.
   const namespaces = new Set(options.jobs.map(({ metadata }) => metadata.namespace));
   const reflectors = [...namespaces].map((namespace) => watchJobs(options, namespace, onChange));
   try {
@@ -138,7 +135,7 @@ function watchJobs(
     namespace,
     clock: systemClock,
     random: () => terminal.random(),
-    // The reflector retries by itself. A single failure is normal.
+    // The reflector retries by itself, and a single failure is normal. Tell the user only after the second failure.
     onError: (error) => {
       if (++failures === 2)
         output.notice(`lost the connection to the cluster, retrying; jobs are unaffected (${String(error)})`);

@@ -18,7 +18,7 @@ export interface JobState {
   phase: Phase;
   attempt: number;
   ready: number;
-  /** All restarts, including those that do not count toward `maxRestarts`, as after an eviction. */
+  /** Counts all restarts. This includes restarts that `maxRestarts` ignores, such as a restart after an eviction. */
   restarts: number;
   /** Latest report of rank 0 in this attempt. */
   report?: WorkerReport;
@@ -31,15 +31,15 @@ export interface JobState {
   /** Step of the last printed validation. */
   validatedStep?: number;
   failures: Failure[];
-  /** The latest change of the job's size that has been printed. */
+  /** The most recently printed change in the number of workers. */
   lastResize?: Resize;
-  /** The operator's message on why the workers cannot start, if they are blocked. */
+  /** Set while the workers cannot start. It is the operator's message that explains why. */
   blockedBy?: string;
-  /** Whether checkpoints and the model outlive rank 0's pod. Unset on a local cluster, where they always do. */
+  /** Whether checkpoints and the model outlive rank 0's pod. Unset on a local cluster, which always keeps the files. */
   isModelPersistent?: boolean;
 }
 
-/** A change that is reported to the user. `job` is the job's name. */
+/** A change in a job that the CLI prints. `job` is the job's name. */
 export type JobEvent =
   | { event: 'phase'; job: string; phase: Phase; attempt: number; message: string }
   | { event: 'waiting'; job: string; message: string }
@@ -61,7 +61,6 @@ export type JobEvent =
       step: number;
       totalSteps: number;
       loss?: number;
-      /** The step that `loss` belongs to. */
       lossStep?: number;
       samplesPerSecond?: number;
       stepSeconds?: number;
@@ -89,7 +88,6 @@ export function initialState(job: TrainingJob): JobState {
   };
 }
 
-/** Updates the state from a newer version of the job object. */
 export function observeJob(before: JobState, job: TrainingJob): Observation {
   const status = job.status ?? {};
   const attempt = status.attempt ?? before.attempt;
@@ -111,14 +109,14 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
   }
   const resizes = status.elastic?.resizes ?? [];
   const { lastResize } = before;
-  // Find the last printed resize. Also compare times, because the operator rewrites the entry of a failed scale-up.
+  // Find the last printed resize. The operator rewrites the entry of a failed scale-up, so also match any older entry.
   const printed = resizes.findIndex(
     (each) => isDeepStrictEqual(each, lastResize) || each.time < (lastResize?.time ?? ''),
   );
   for (const { from, to, message } of resizes.slice(0, printed < 0 ? undefined : printed).toReversed())
     events.push({ event: 'resize', job: state.name, from, to, message });
   if (resizes[0] !== undefined) state.lastResize = resizes[0];
-  // If the job ended before a poll of rank 0 saw its first step, take the time to that step from the job's status.
+  // A short job can end before the CLI has polled rank 0. In that case, read `timeToFirstStep` from the job's status.
   const { timeToFirstStep } = status.progress ?? {};
   if (state.phase === 'Succeeded' && timeToFirstStep && state.report?.timeToFirstStep === undefined)
     events.push({ event: 'firstStep', job: state.name, secondsByPhase: numbersOf(timeToFirstStep) });
@@ -151,11 +149,9 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
   return { state, events };
 }
 
-/** Converts the decimal strings of a job's status. */
 export const numbersOf = (decimals: Readonly<Record<string, string>>) =>
   Object.fromEntries(Object.entries(decimals).map(([name, text]) => [name, Number(text)]));
 
-/** Updates the state from a line of rank 0's log. */
 export function observeLog(state: JobState, line: LogLine): Observation {
   if (line.kind === 'validation') return observeValidation(state, line.validation);
   if (line.kind === 'denied') {
@@ -212,7 +208,7 @@ export function observeReport(before: JobState, jobUid: string, report: WorkerRe
 
 const warningTypes = new Set<string>([...Object.values(warningConditions), 'CheckpointOverdue', 'MemoryBudgetLowered']);
 
-/** Returns the new warnings and records them in `state`. A warning arrives both in a report and in a condition. */
+/** Records unprinted warnings in `state` and returns them. Rank 0 and the job's status may report the same warning. */
 function newWarnings(state: JobState, warnings: readonly ReportedWarning[] = []): JobEvent[] {
   const { warned = [] } = state;
   const added = warnings.filter(
@@ -226,13 +222,13 @@ export function isFinished(phase: Phase): phase is 'Succeeded' | 'Failed' {
   return phase === 'Succeeded' || phase === 'Failed';
 }
 
-/** What happened to a failed rank. Undefined for the classes that only the operator detects. */
+/** Describes a rank's failure for the user. Returns undefined for failure classes that only the operator detects. */
 export function failureSummary({ class: cause, reason, node }: Omit<Failure, 'time'>): string | undefined {
   if (reason === linkDown && node !== undefined) return `lost the network link of node ${node} (${linkDown})`;
   return failureMessages[cause as FailureClass];
 }
 
-/** Root cause of the latest failed attempt: its first failure that was not caused by a peer. */
+/** Returns the first failure of the latest failed attempt, preferring failures that were not caused by a lost peer. */
 export function lastRootCause(failures: readonly Failure[]): Failure | undefined {
   const attempt = Math.max(...failures.map((failure) => failure.attempt));
   const ofAttempt = failures.filter((failure) => failure.attempt === attempt);
@@ -251,15 +247,15 @@ export function unrecoverableFailure(state: JobState): Failure | undefined {
   return outage ?? state.failures.find((failure) => failure.reason === 'StartError' || failure.class === 'storage');
 }
 
-/** A local job gives up on an outage after this many attempts, the default of `failurePolicy.maxRestarts`. */
+/** A local job stops retrying an unreachable data source after this many attempts. It equals `maxRestarts`' default. */
 const maxLocalAttempts = 10;
 
-/** Why a job does not start: its spec was rejected, or its workers are blocked. Otherwise undefined. */
+/** If the job's spec was rejected or its workers cannot start, returns the operator's explanation. */
 function blockedReason({ status }: TrainingJob): string | undefined {
   const { phase = 'Pending', conditions = [], waiting } = status ?? {};
   if (phase === 'Running' || phase === 'Suspended' || isFinished(phase)) return undefined;
   if (phase === 'Restarting' && (waiting?.for === 'Quota' || waiting?.for === 'Queue')) return waiting.message;
-  // Only these reasons add information. The others repeat the failure, which has already been shown.
+  // Show only these reasons. Any other reason repeats the failure that caused the restart, which was already printed.
   const isBlocking = (reason: string) => ['Rejected', 'Waiting', 'PodTerminating'].includes(reason);
   if (phase === 'Restarting') return conditions.find((c) => c.type === 'Running' && isBlocking(c.reason))?.message;
   const rejected = conditions.find((c) => c.type === 'Accepted' && c.status === 'False');

@@ -10,7 +10,7 @@ import { failureSummary, isFinished, type JobState, lastRootCause, unrecoverable
 import { slowdownOf, slowdownText } from './slowdown.ts';
 import { networkText } from './view.ts';
 
-/** The result of a job. `seconds` is the time since its creation; `ranks` is sorted by rank. */
+/** The result of a job. `seconds` counts from the job's creation. `ranks` holds the final reports in rank order. */
 export interface JobResult {
   state: JobState;
   seconds: number;
@@ -18,7 +18,6 @@ export interface JobResult {
   ranks: FinalReport[];
 }
 
-/** Builds the result of a finished or deleted job. `ranks` are the final reports of its workers. */
 export function resultOf(
   { job, state, gone, strandedBy }: FollowedJob,
   seconds: number,
@@ -36,7 +35,6 @@ export function exitStatus(results: readonly JobResult[]): number {
   return results.every(({ state }) => state.phase === 'Succeeded') ? 0 : 1;
 }
 
-/** Formats the final report of a job. */
 export function reportLines(result: JobResult, shown: (path: string) => string = (path) => path): string[] {
   const { state, seconds, ranks } = result;
   const first = ranks[0];
@@ -54,7 +52,7 @@ export function reportLines(result: JobResult, shown: (path: string) => string =
     headline(result, first),
     '',
     row('training', trainingText(state, first)),
-    // Show the dataset summaries here if the job finished before they could be printed.
+    // If the job finished before its dataset summaries were printed, show the summaries here.
     ...(state.data ? [] : (first.data ?? [])).map((message, at) => row(at === 0 ? 'datasets' : '', message)),
     ...dataRows(ranks),
     ...startRows(state, first),
@@ -93,7 +91,7 @@ function trainingText(state: JobState, first: FinalReport): string {
 /** Data stalls below this fraction of the training time are not reported. */
 const minDataShare = 0.1;
 
-/** Reports the rank with the longest data stall, since all others wait for it in the all-reduce. */
+/** Reports the rank that waited longest for data, because all other ranks wait for that rank in the all-reduce. */
 function dataRows(ranks: readonly FinalReport[]): string[] {
   const waits = ranks.flatMap(({ rank, trained: { steps, seconds, dataSeconds } }) =>
     dataSeconds > minDataShare * seconds ? [{ rank, mean: dataSeconds / steps, share: dataSeconds / seconds }] : [],
@@ -105,7 +103,7 @@ function dataRows(ranks: readonly FinalReport[]): string[] {
   return [row('data', `rank ${rank} waited ${time}`)];
 }
 
-/** The report rows about the initial weights. If the messages were printed during the run, only the first is shown. */
+/** Formats the messages about the initial weights. If the run has already printed them, repeats only the first. */
 function startRows(state: JobState, { initialWeights = [] }: FinalReport): string[] {
   const messages = state.initialWeights === undefined ? initialWeights : initialWeights.slice(0, 1);
   return messages.map((message, at) => row(at === 0 ? 'start' : '', message));
@@ -210,7 +208,7 @@ function memoryRows(first: FinalReport, ranks: readonly FinalReport[]): string[]
   ];
 }
 
-/** Peak host memory per rank, and the memory request for a pod: the larger of the prediction and 110 % of its peak. */
+/** Returns the peak host memory of a rank, and a pod's suggested request: at least 110 % of the pod's peak. */
 function hostMemory(ranks: readonly FinalReport[]): { peakBytes: number; podRequestBytes: number } | undefined {
   const hosts = ranks.flatMap(({ memory }) => memory.host ?? []);
   if (hosts.length === 0) return undefined;
@@ -218,7 +216,7 @@ function hostMemory(ranks: readonly FinalReport[]): { peakBytes: number; podRequ
   return { peakBytes: Math.max(...hosts.map(({ peakBytes }) => peakBytes)), podRequestBytes: Math.max(...requests) };
 }
 
-/** Peak of the GPU allocator. The predicted peak is meant to be an upper bound for it. */
+/** Formats a row that compares the peak of the GPU allocator with `predictedBytes`, which should be an upper bound. */
 function deviceRow(ranks: readonly FinalReport[], predictedBytes: number): string[] {
   const bytes = devicePeakBytes(ranks);
   if (bytes === undefined) return [];
@@ -244,8 +242,8 @@ function row(name: string, text: string): string {
 }
 
 /**
- * The commands that export a job's model and, if it is a language model, serve it.
- * @param source the arguments by which `hayate export` finds the job
+ * Returns the command that exports a job's model. For a causal language model, adds a command that serves it.
+ * @param source the arguments of `hayate export` that identify the job
  */
 export function exportCommands(name: string, source: string, fineTuned: FinalReport['fineTuned']): string[] {
   const { isAdapter = false, isCausal = false } = fineTuned ?? {};
@@ -255,7 +253,7 @@ export function exportCommands(name: string, source: string, fineTuned: FinalRep
   ];
 }
 
-/** Closing hints. The report URLs come last, because terminals make them clickable. */
+/** Formats the hints at the end of a run. The report URLs come last, because terminals make them clickable. */
 export function nextSteps(
   kind: 'start' | 'run',
   directory: string,
@@ -273,7 +271,7 @@ export function nextSteps(
   const logs = isS3Url(first) ? first.replace(/\/models\/[^/]+\/[^/]+$/, '') : join(directory, volume, 'checkpoints');
   const exports = results.flatMap(({ state: { name }, ranks }) => {
     const fineTuned = ranks[0]?.fineTuned;
-    // `hayate export` looks up a job's name only in the default directory. Any other directory must be given.
+    // `hayate export` finds a job by name only in the default directory. Otherwise, pass the directory instead.
     const source = isInDefaultDirectory ? name : shellQuote(directory);
     const heading = `To export ${fineTuned?.isCausal ? 'and serve ' : ''}${name}`;
     return fineTuned ? [heading, ...exportCommands(name, source, fineTuned), ''] : [];
@@ -295,7 +293,7 @@ const reportPrompts = {
   run: 'Open this in a browser to see the training report',
 };
 
-/** The last event of a job in --json. */
+/** Returns the last event that `--json` prints for a job. */
 export function finishedEvent(result: JobResult): object {
   const { state, seconds, ranks } = result;
   const first = ranks[0];

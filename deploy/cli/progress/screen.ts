@@ -3,11 +3,9 @@ export interface Screen {
   print(lines: readonly string[]): void;
   /** Replaces the live lines. If the output is not a TTY, prints `plain` periodically instead. */
   redraw(live: readonly string[], plain: readonly string[]): void;
-  /** Clears the live lines. */
   finish(): void;
 }
 
-/** Screen for a TTY: live lines are redrawn in place. */
 export function terminalScreen(write: (text: string) => void): Screen {
   let drawn = 0;
   let live: readonly string[] = [];
@@ -39,7 +37,7 @@ export function terminalScreen(write: (text: string) => void): Screen {
   };
 }
 
-/** Screen for a pipe or log file: prints live lines when they change, at most every `everyMs`. */
+/** A screen for a pipe or log file. It prints the progress lines when they change, but at most once per `everyMs`. */
 export function plainScreen(write: (text: string) => void, now: () => number, everyMs: number): Screen {
   let lastMs = Number.NEGATIVE_INFINITY;
   let last = '';

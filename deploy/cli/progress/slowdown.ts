@@ -1,16 +1,16 @@
 import type { FinalReport } from '@hayate/crds/worker-config.ts';
 import { delayCauseLabels } from '../delay-causes.ts';
 
-/** Ratio of the mean step time to its lower bound, and the main cause of the gap if steps were recorded. */
+/** `ratio` is the mean step time divided by its lower bound. `cause` is the main delay, if steps were profiled. */
 export interface Slowdown {
   ratio: number;
   cause: string | undefined;
 }
 
-/** With fewer steps, warm-up dominates the mean. */
+/** No slowdown is reported for runs with fewer steps, because warm-up would dominate the mean step time. */
 const minSteps = 20;
 
-/** Slowdown of the rank with the highest lower bound. Undefined if any rank has no bound or too few steps. */
+/** Uses the rank with the highest lower bound on step time. Undefined if any rank has no bound or too few steps. */
 export function slowdownOf(ranks: readonly Pick<FinalReport, 'trained' | 'communication'>[]): Slowdown | undefined {
   const known = ranks.flatMap(({ trained, communication: { limits } }) =>
     trained.steps < minSteps || limits === undefined ? [] : { ...limits, seconds: trained.seconds / trained.steps },

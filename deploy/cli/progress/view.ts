@@ -20,7 +20,7 @@ import { failureSummary, isFinished, type JobEvent, type JobState } from './job-
 
 const barCells = 20;
 
-/** `████████▌       ` in eighths of a cell; `share` is 0 … 1. */
+/** Draws a progress bar such as `████▌░░░`. `share` is the filled fraction, from 0 to 1. */
 export function bar(share: number): string {
   const eighths = Math.round(Math.min(1, Math.max(0, share)) * barCells * 8);
   const partial = ['', '▏', '▎', '▍', '▌', '▋', '▊', '▉'][eighths % 8] ?? '';
@@ -53,8 +53,8 @@ function cut(line: string, columns: number): string {
 }
 
 /**
- * The progress line without a bar, for logs and pipes. Undefined if the job only waits. Steps are shown only in the
- * phase Running, so that an early report of rank 0 does not precede the line that announces this phase.
+ * The progress line without a bar, for logs and pipes. Undefined if the job is only waiting. Steps are shown only in
+ * the phase Running. Otherwise a log could show a step before the line that announces the start of training.
  */
 export function plainProgress(state: JobState): string | undefined {
   const { step = 0, lossStep = step, firstStepSeconds = 0, validationSeconds = 0 } = state.report ?? {};
@@ -63,7 +63,7 @@ export function plainProgress(state: JobState): string | undefined {
   return text && `${state.name}: ${text}`;
 }
 
-/** Progress fields, most important first, because narrow terminals drop the last ones. */
+/** The fields of the progress line. The most important field comes first, because a narrow terminal cuts the end. */
 function fields(state: JobState): string[] {
   const { report } = state;
   if (report === undefined) return [];
@@ -97,9 +97,9 @@ export function transferText(transfer: Transfer): string {
 const timeLeft = (seconds: number | undefined) => (seconds ? `, ${formatRoundedSeconds(seconds)} left` : '');
 
 /**
- * Describes what rank 0 is doing during startup, or which rank it waits for. Activities can overlap, since rank 0
- * downloads while it plans and compiles. `share`, for a progress bar, is set only if there is a single activity.
- * @param showsTime false for a log, which gets a line whenever the text changes
+ * Describes rank 0's activities during startup, such as downloading and compiling, which can run at the same time. The
+ * returned `share` is the fraction for a progress bar. It is set only if there is a single activity.
+ * @param showsTime whether to include the compile time. Pass false for a log, where each new text adds a line.
  */
 function startupOf(
   { phase, report, blockedBy }: JobState,
@@ -121,7 +121,7 @@ function startupOf(
     activities.push([`loading the weights, ${tensors}/${total} tensors${timeLeft(remainingSeconds)}`, tensors / total]);
   }
   const slowest = describeSlowest(startup);
-  // Name the slowest rank only after it has joined. Until then, the state of that rank's pod tells more.
+  // Name the slowest rank only after it has joined the group. Until then, its pod's status is more informative.
   const isOtherAtWork = startup?.slowestRank !== 0 && startup?.phase !== 'starting' && blockedBy === undefined;
   if (slowest !== undefined && isOtherAtWork) activities.push([slowest]);
   if (activities.length === 0) return undefined;
@@ -194,7 +194,6 @@ function isRepeated(failure: Extract<JobEvent, { event: 'failure' }>, { failures
   return failure.message !== '' && first !== undefined && (first.pod !== failure.pod || first.rank !== failure.rank);
 }
 
-/** Describes NCCL's network: `NCCL uses IB between 8 nodes, bus bandwidth 303 GB/s`. */
 export function networkText({ name, nodes = 1, busBytesPerSecond }: Network): string {
   const route = nodes > 1 ? `NCCL uses ${name} between ${nodes} nodes` : 'NCCL runs within one node';
   return busBytesPerSecond === undefined ? route : `${route}, bus bandwidth ${digits(busBytesPerSecond / 1e9)} GB/s`;
@@ -224,7 +223,6 @@ export function failureLines(failure: Extract<JobEvent, { event: 'failure' }>): 
   const who = failure.rank === undefined ? (failure.pod ?? 'a worker') : `rank ${failure.rank}`;
   const code = failure.exitCode === undefined ? '' : `, exit code ${failure.exitCode}`;
   const step = failure.step === undefined ? '' : ` at step ${failure.step}`;
-  // The class `unknown` is uninformative, so fall back to the message.
   const known = failure.class === 'unknown' ? undefined : failureSummary(failure);
   const what = known ?? (failure.message || failure.reason);
   const more = failure.message === '' || failure.message === what ? '' : `\n${failure.message}`;

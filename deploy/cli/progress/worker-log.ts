@@ -10,7 +10,7 @@ import { ApiError } from '@hayate/operator/kube/errors.ts';
 export type LogLine =
   | { kind: 'output'; text: string }
   | { kind: 'validation'; validation: LoggedValidation }
-  /** The user may not read the log. */
+  /** The user lacks permission to read the log. */
   | { kind: 'denied' }
   | { kind: 'other' };
 
@@ -28,16 +28,16 @@ export const workerContainer = ({ spec }: TrainingJob) =>
   spec.workers.template?.spec?.containers?.[0]?.name ?? defaultWorkerName;
 
 const retryMs = 200;
-/** How long `close` waits for the last lines. An exited container's stream ends unless its node is unreachable. */
+/** How long `close` waits for the last lines. The limit is needed because an unreachable node never ends the stream. */
 const drainMs = 3000;
 
 /**
- * Streams the log of one pod, from when its container starts until `close`. Load balancers and restarts of the API
- * server cut such streams, which often looks like the end of the log, so an ended stream is always reopened.
+ * Streams the log of one pod, from the start of its container until `close` is called. A stream that ends is always
+ * reopened, because a stream cut by a load balancer or an API server restart often looks complete.
  */
 export class WorkerLog {
   readonly pod: string;
-  /** Whether lines arrive. Otherwise the container has not started, or its log cannot be read. */
+  /** False until the container has started, and whenever its log cannot be read. */
   isStreaming = false;
   readonly #closing = new AbortController();
   readonly #closed = new AbortController();
@@ -56,7 +56,7 @@ export class WorkerLog {
     this.#ended = this.#follow().finally(() => (this.isStreaming = false));
   }
 
-  /** Waits for the remaining lines of a pod that has exited, unless `signal` has aborted. */
+  /** Stops following the log. First waits briefly for the pod's last lines, unless `signal` has aborted. */
   async close(signal: AbortSignal): Promise<void> {
     this.#closing.abort();
     const either = AbortSignal.any([signal, this.#closed.signal]);
@@ -77,7 +77,7 @@ export class WorkerLog {
     }
   }
 
-  /** Reads the log stream. The API server rounds `sinceTime` down, so lines that were already shown are skipped. */
+  /** Reads the log and skips lines that were already shown. Lines repeat because `sinceTime` is rounded down. */
   async #read(): Promise<void> {
     let shown = this.#last && { ...this.#last };
     for await (const line of this.#open(shown?.time)) {
@@ -87,7 +87,7 @@ export class WorkerLog {
       if (shown && (time < shown.time || (time === shown.time && shown.lines-- > 0))) continue;
       shown = undefined;
       if (time === this.#last?.time) this.#last.lines++;
-      // The kubelet also writes its own errors to the stream, without a timestamp.
+      // Skip lines without a timestamp. They are the kubelet's own errors, and not part of the log.
       else if (!Number.isNaN(Date.parse(time))) this.#last = { time, lines: 1 };
       else continue;
       this.#onLine(parseLogLine(line.slice(time.length + 1)));

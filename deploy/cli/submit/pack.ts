@@ -4,13 +4,10 @@ import type { ProgramSpec } from '@hayate/crds/program.ts';
 import type { ProgramFile } from '@hayate/worker/program/program-files.ts';
 
 export interface Packed {
-  /** Changes whenever a file changes. */
   digest: string;
-  /** File contents by ConfigMap key. */
   data: Record<string, string>;
-  /** Path of the entry module. */
   module: string;
-  /** Mount path of each key. Undefined if every key equals its file name. */
+  /** Maps each ConfigMap key to the path of its file in the volume. Undefined if every key equals its path. */
   items: NonNullable<ProgramSpec['configMap']>['items'];
   /** Files that the program may read but that are not packed. */
   omitted: string[];
@@ -25,7 +22,7 @@ export type Packing =
 /** Size limit of a ConfigMap's values. */
 const maxBytes = 2 ** 20;
 
-/** Packs a program's files (entry module first) into ConfigMap data, or returns all problems that prevent it. */
+/** Packs a program's files into ConfigMap data, or returns why they cannot be packed. The entry module comes first. */
 export function pack([entry, ...others]: readonly [ProgramFile, ...ProgramFile[]]): Packing {
   const files = [entry, ...others];
   const root = commonDirectory(files.map(({ file }) => path.dirname(file)));

@@ -15,7 +15,7 @@ export interface ProgramMap extends KubeObject {
 
 export interface Submission {
   job: TrainingJob;
-  /** Created before the job and deleted with it; undefined if the program is in the workers' image. */
+  /** The ConfigMap with the program's code. Undefined if the program is in the workers' image. */
   program: ProgramMap | undefined;
   notices: string[];
 }
@@ -23,8 +23,8 @@ export interface Submission {
 export type Prepared = { ok: true; submission: Submission } | { ok: false; problems: string[] };
 
 /**
- * Decides how a job's program reaches its pods. A program with a relative path is packed into a ConfigMap. If it
- * imports other npm packages, the manifest must specify an image that contains them.
+ * Decides how a job's program reaches its pods. A program with a relative path is packed into a ConfigMap. If the
+ * program imports other npm packages, the manifest must specify an image that contains those packages.
  * @param files the program's local files, entry module first; empty if the module is missing or not a relative path
  * @param defaults `namespace` is used if the manifest has none; `suffix` is appended to a generateName
  */
@@ -62,9 +62,7 @@ export function prepare(
     : fromImage(`imports ${packages}`);
 }
 
-/**
- * The ConfigMap's name contains the program's digest, so a running job never gets a different program after a restart.
- */
+/** Builds the ConfigMap. Its name contains the program's digest, so a restarted job always gets the same program. */
 function submissionOf(shownName: string, job: TrainingJob, packed: Packed): Submission {
   const { digest, data, module, items, omitted } = packed;
   const { namespace, name: jobName } = job.metadata;
@@ -100,7 +98,7 @@ function withCode(job: TrainingJob, file: string, configMap?: ProgramSpec['confi
   return { ...job, spec: { ...job.spec, training: { ...job.spec.training, program } } };
 }
 
-/** The ConfigMap with the job as its owner, so that the cluster deletes both together. */
+/** Makes the job the owner of the ConfigMap, so that Kubernetes deletes the ConfigMap together with the job. */
 export function ownedBy(program: ProgramMap, { metadata: { name, uid } }: TrainingJob): ProgramMap {
   const ownerReferences = [{ apiVersion, kind: resource.kind, name, uid }];
   return { ...program, metadata: { ...program.metadata, ownerReferences } };

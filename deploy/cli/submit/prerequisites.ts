@@ -1,4 +1,4 @@
-/** Checks a job's Secrets, ConfigMaps and bucket. Its workers would notice a problem only after the job has queued. */
+/** Checks a job's Secrets, ConfigMaps and S3 bucket up front, so that a job does not wait in a queue only to fail. */
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import {
   type ConfigurationSource,
@@ -17,7 +17,6 @@ import type { Configuration } from '../manifest.ts';
 type Reader = Pick<KubeClient, 'get'>;
 
 export interface Findings {
-  /** Reasons why a job cannot start. */
   problems: string[];
   /** What could not be checked from this machine. */
   notices: string[];
@@ -72,7 +71,6 @@ async function checkJob(job: TrainingJob, given: readonly Configuration[], clien
   }
 }
 
-/** Resolves with undefined if the ConfigMap or Secret does not exist. */
 async function readFromCluster(client: Reader, { kind, name }: ConfigurationSource, namespace: string) {
   try {
     type Stored = KubeObject & { data?: Record<string, string> };

@@ -13,7 +13,6 @@ export interface RejectedObject {
   phase?: Phase | undefined;
 }
 
-/** Converts an API error to a user-facing error with advice. */
 export function clusterProblem(error: ApiError, access: ClusterAccess, attempted: RejectedObject): CommandError {
   return new CommandError('Rejected', messageOf(error, access, attempted), error);
 }
@@ -37,7 +36,7 @@ function messageOf(error: ApiError, { context, server }: ClusterAccess, attempte
     case 404:
       if (isNamespaceMissing(detail))
         return `there is no namespace ${namespace}: kubectl --context ${context} create namespace ${namespace}, or choose another one with --namespace`;
-      // The API server names a missing object, but not a missing CRD.
+      // If an object is missing, the API server's message contains its name. If the CRD is missing, it does not.
       if (detail.includes(`"${name}"`)) return `namespace ${namespace} of context ${context} has no ${kind} ${name}`;
       return `the cluster of context ${context} has no TrainingJob CRD, so Hayate is not installed there; docs/guides/install.md says how to install it`;
     case 422:

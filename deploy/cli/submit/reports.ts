@@ -15,7 +15,7 @@ import { ApiError } from '@hayate/operator/kube/errors.ts';
 import { numbersOf } from '../progress/job-state.ts';
 import { workerContainer } from '../progress/worker-log.ts';
 
-/** A worker logs its report last, but its libraries may still log a few lines after it. */
+/** How many log lines to search per rank. The final report comes last, but libraries may log a few lines after it. */
 const linesWithReport = 20;
 const maxConcurrentRequests = 16;
 
@@ -23,8 +23,7 @@ type LogReader = Pick<KubeClient, 'podLog'>;
 
 /**
  * Returns a function that fetches rank 0's latest report through the API server's pod proxy. If the request is denied
- * or times out (a network policy may block it), the function falls back for a minute to the job status, which lags by a
- * few seconds.
+ * or times out, the function uses the job status for the next minute. The status lags by a few seconds.
  */
 export function reportsThroughApi(
   client: Pick<KubeClient, 'proxyGet'>,
@@ -45,7 +44,7 @@ export function reportsThroughApi(
   };
 }
 
-/** Rank 0's report as the operator copied it into the job's status. */
+/** Rebuilds rank 0's report from the job's status, where the operator has copied its values. */
 export function reportInStatus({ metadata, status }: TrainingJob): WorkerReport | undefined {
   const { progress, attempt } = status ?? {};
   if (progress === undefined || attempt === undefined) return undefined;

@@ -24,11 +24,10 @@ import { checkPrerequisites } from './prerequisites.ts';
 import { clusterProblem, isImmutableFieldError } from './problems.ts';
 import { readFinalReports, readPodLogTail, reportsThroughApi } from './reports.ts';
 
-/** `configuration`: ConfigMaps and Secrets from the same files. */
 type SubmitRequest = Omit<CommandOf<'submit'>, 'files'> & Manifests;
 
 const tailLines = 12;
-/** An operator picks up a new job immediately. The user is warned if none has after this time. */
+/** If no operator has picked up a new job after this time, the user is warned. Normally, pickup is immediate. */
 const pickupTimeoutMs = 20_000;
 
 /**
@@ -112,7 +111,7 @@ async function follow(
     jobs,
     signal,
     readReport: reportsThroughApi(client),
-    // Keep waiting: on a cluster, the problem may be fixed while the operator retries.
+    // Never give up on a job: on a real cluster, someone may fix the problem while the operator retries.
     isUnrecoverable: () => false,
     terminal,
     output: { event: (event, state) => output.event(event, state), tick, notice: (line) => output.notice(line) },
@@ -121,7 +120,7 @@ async function follow(
   return Promise.all(results);
 }
 
-/** Job duration according to its status, since the job may have started before this command. */
+/** Reads the job's duration from its status, because the job may have started before `hayate submit` ran. */
 function secondsOf({ status }: TrainingJob): number | undefined {
   const seconds = (Date.parse(status?.completionTime ?? '') - Date.parse(status?.startTime ?? '')) / 1000;
   return Number.isNaN(seconds) ? undefined : seconds;
@@ -148,9 +147,9 @@ const manager = 'hayate';
 const configMaps = configurationResource('ConfigMap');
 
 /**
- * Applies jobs and their dependencies, idempotently. All jobs pass a server-side dry run and the check of their
- * prerequisites before anything is written. A program's ConfigMap is created before its job, since pods need it, and
- * then gets the job as its owner.
+ * Applies the jobs with their ConfigMaps and Secrets, idempotently. Nothing is written until all jobs pass a
+ * server-side dry run and a check of their prerequisites. The ConfigMap with a job's program is created before the job,
+ * because the pods need it. The job then becomes the ConfigMap's owner.
  * @returns the jobs as stored by the server
  * @throws CommandError if the server rejects an object, or a prerequisite is missing
  */
@@ -179,8 +178,8 @@ async function applyAll(
   for (const object of configuration) await apply(configurationResource(object.kind), object);
   const applied: TrainingJob[] = [];
   for (const { job, program } of submissions) {
-    // Apply the ConfigMap without an owner first. If it still belongs to a deleted job, it would otherwise be
-    // garbage-collected.
+    // First apply the ConfigMap without an owner. It may still be owned by a deleted job, and Kubernetes would then
+    // garbage-collect it.
     if (program !== undefined) await apply(configMaps, program);
     const created = await apply(resource, job);
     if (program !== undefined) await apply(configMaps, ownedBy(program, created));

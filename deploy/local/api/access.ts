@@ -3,8 +3,8 @@ import type { IncomingHttpHeaders } from 'node:http';
 import { forbidden, StatusError } from './errors.ts';
 
 /**
- * Authenticates a request and returns its path without the secret prefix. The secret keeps out other local users. The
- * Host and Origin checks keep out web pages, including DNS rebinding attacks. Throws 401 or 403.
+ * Checks that `path` starts with `/<secret>`, and returns the path without that prefix. The secret keeps out other
+ * local users. The Host and Origin checks keep out web pages, even with DNS rebinding. Throws 401 or 403.
  */
 export function admittedPath(path: string, headers: IncomingHttpHeaders, secret: string, port: number): string {
   if (headers.origin !== undefined) throw forbidden('requests of web pages (with an Origin header) are not served');

@@ -9,12 +9,11 @@ import { isObject, type Json, type JsonObject, type KubeObject } from './kinds/o
 import { apiVersionOf, type ResourceType } from './kinds/resources.ts';
 import { applyDefaults, prune, validate } from './schema/validate.ts';
 
-/** Maximum number of unknown fields listed in a response. */
 const maxUnknownNamed = 100;
 
 /**
- * Decodes the body as the request's kind. Unknown fields are pruned from custom resources, and cause an error or a
- * warning depending on `fieldValidation`. Throws 400 if the body has another kind or shape.
+ * Decodes a request body into an object of the requested kind. Unknown fields are pruned from custom resources.
+ * Depending on `fieldValidation`, they also cause an error or a warning. Throws 400 for a wrong kind or shape.
  */
 export function readObject(body: Json, request: WriteRequest): KubeObject {
   const { type } = request;

@@ -12,7 +12,7 @@ export interface Backend {
   warningsOf: (object: KubeObject) => readonly string[];
 }
 
-/** Key of a resource in the store: the same for all versions of a group. */
+/** The key of a resource type in the store. The key does not depend on the API version. */
 export function storeKey(type: Pick<ResourceType, 'group' | 'plural' | 'kind'>): string {
   return qualifiedResource(type);
 }
@@ -24,7 +24,6 @@ export function nameSuffix(randomBytes: (count: number) => Uint8Array): string {
   return [...randomBytes(5)].map((byte) => nameAlphabet[byte % nameAlphabet.length]).join('');
 }
 
-/** A random UUID (version 4). */
 export function newUid(randomBytes: (count: number) => Uint8Array): string {
   const bytes = Uint8Array.from(randomBytes(16));
   bytes[6] = (bytes[6]! & 0x0f) | 0x40;
@@ -33,7 +32,6 @@ export function newUid(randomBytes: (count: number) => Uint8Array): string {
   return [hex.slice(0, 8), hex.slice(8, 12), hex.slice(12, 16), hex.slice(16, 20), hex.slice(20)].join('-');
 }
 
-/** Inverse of {@link storeKey}. */
 export function typeOfKey(backend: Backend, key: string): ResourceType | undefined {
   return backend.types.find((type) => storeKey(type) === key);
 }

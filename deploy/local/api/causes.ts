@@ -1,11 +1,11 @@
 import type { StatusCause as Cause } from './errors.ts';
 
-/** Bounds the causes in one response: an object can have a million errors, each as long as the object. */
+/** Limits on the validation errors in one response. An object can have a million errors, and each can be very long. */
 const maxCauses = 100;
 const maxCharacters = 1_000_000;
 const maxPrinted = 10_000;
 
-/** Takes causes up to the limits, which stops validation early. Appends a marker if the list was truncated. */
+/** Collects causes until a limit is reached, and then stops validating and appends a "more problems" cause. */
 export function firstCauses(causes: Iterable<Cause>): Cause[] {
   const first: Cause[] = [];
   let characters = 0;
@@ -19,10 +19,7 @@ export function firstCauses(causes: Iterable<Cause>): Cause[] {
   return first;
 }
 
-/**
- * Formats a value as kube-apiserver does, truncating very long ones.
- * Source: ErrorBody in apimachinery's util/validation/field.
- */
+/** Formats a value like `ErrorBody` in apimachinery's util/validation/field, but truncates a very long value. */
 function printed(value: unknown): string {
   const text = JSON.stringify(value) ?? 'null';
   return text.length > maxPrinted ? `${text.slice(0, maxPrinted)}…` : text;
@@ -47,7 +44,6 @@ export function requiredValue(field: string): Cause {
   return { reason: 'FieldValueRequired', message: 'Required value', field };
 }
 
-/** A value outside its enum. */
 export function unsupportedValue(field: string, value: unknown, supported: readonly unknown[]): Cause {
   const list = supported.map((s) => JSON.stringify(typeof s === 'string' ? s : JSON.stringify(s))).join(', ');
   return {
@@ -66,7 +62,6 @@ export function tooLong(field: string, max: number): Cause {
   };
 }
 
-/** A list or a map with too many entries. */
 export function tooMany(field: string, actual: number, max: number): Cause {
   const message = `Too many: ${actual}: must have at most ${max} ${max === 1 ? 'item' : 'items'}`;
   return { reason: 'FieldValueTooMany', message, field };
@@ -84,7 +79,7 @@ const blocking = new Set([
   'FieldValueTypeInvalid',
 ]);
 
-/** Returns the "rules were not checked" cause if schema errors block CEL validation, otherwise undefined. */
+/** If a schema error prevents the CEL rules from running, returns the cause that says so. Otherwise undefined. */
 export function rulesNotChecked(causes: readonly Cause[]): Cause | undefined {
   if (!causes.some((cause) => blocking.has(cause.reason))) return undefined;
   const detail =

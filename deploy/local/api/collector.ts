@@ -13,8 +13,8 @@ const background = {
 } as const;
 
 /**
- * Starts the garbage collector, which deletes objects whose owners are gone, completes foreground deletions and empties
- * terminating namespaces. It runs asynchronously after each write. Returns a function that stops it.
+ * Starts the garbage collector and returns a function that stops it. The collector runs asynchronously after writes. It
+ * deletes objects whose owners are gone, completes foreground deletions and empties terminating namespaces.
  */
 export function startCollector(backend: Backend): () => void {
   const events: StoreEvent[] = [];
@@ -44,7 +44,7 @@ function concerns(event: StoreEvent): boolean {
   return event.type === 'DELETED' || metadata.deletionTimestamp !== undefined || metadata.ownerReferences !== undefined;
 }
 
-/** Handles one change. Returns the namespace that may now be empty, or that was marked for deletion. */
+/** Handles one change in the store. Returns a namespace to pass to {@link emptyNamespace}, if there is one. */
 function handle(backend: Backend, event: StoreEvent): string | undefined {
   const { namespace, name, uid, ownerReferences = [] } = event.object.metadata;
   if (event.type === 'DELETED') {
@@ -76,7 +76,7 @@ function collect(backend: Backend, key: string, object: KubeObject): void {
   else backend.store.put(key, withoutOwners(object, gone));
 }
 
-/** Whether an owner exists. An owner of a kind that this server does not serve is assumed to exist. */
+/** Whether the owner in `ref` exists. If this server does not serve the owner's kind, the result is true. */
 function lives(backend: Backend, dependent: KubeObject, ref: OwnerReference): boolean {
   const group = ref.apiVersion.includes('/') ? ref.apiVersion.split('/')[0] : '';
   if (!backend.types.some((type) => type.group === group && type.kind === ref.kind)) return true;
@@ -106,7 +106,7 @@ function endForeground(backend: Backend, key: string, owner: KubeObject): void {
   else backend.store.put(key, next);
 }
 
-/** Deletes the objects in a namespace that is being deleted, and then the namespace. */
+/** If the namespace is terminating, deletes its objects. Once no object is left, also deletes the namespace. */
 function emptyNamespace(backend: Backend, namespace: string): void {
   const found = backend.store.get('namespaces', undefined, namespace);
   if (found?.metadata.deletionTimestamp === undefined) return;

@@ -21,13 +21,11 @@ interface StatusDetails {
   retryAfterSeconds?: number;
 }
 
-/** An error that is sent as a metav1.Status, worded as kube-apiserver words it. */
+/** An error that is sent to the client as a metav1.Status. Its message uses the wording of kube-apiserver. */
 export class StatusError extends Error {
   readonly code: number;
-  /** Machine-readable reason, for example NotFound. */
   readonly reason: string;
   readonly details: StatusDetails | undefined;
-  /** True if the same request may succeed later. */
   readonly retryable: boolean;
 
   constructor(code: number, reason: string, message: string, details?: StatusDetails) {
@@ -53,7 +51,7 @@ export class StatusError extends Error {
   }
 }
 
-/** `trainingjobs.hayate.dev`, or `pods` in the core group. */
+/** Returns the plural name with its API group, such as `trainingjobs.hayate.dev`. Core resources have no suffix. */
 export function qualifiedResource(resource: ResourceName): string {
   return resource.group === '' ? resource.plural : `${resource.plural}.${resource.group}`;
 }
@@ -62,31 +60,26 @@ export function details(resource: ResourceName, name: string): StatusDetails {
   return { name, ...(resource.group === '' ? {} : { group: resource.group }), kind: resource.plural };
 }
 
-/** 404: no such object. */
 export function notFound(resource: ResourceName, name: string): StatusError {
   const message = `${qualifiedResource(resource)} "${name}" not found`;
   return new StatusError(404, 'NotFound', message, details(resource, name));
 }
 
-/** 404: no such path. */
 export function noSuchPath(): StatusError {
   return new StatusError(404, 'NotFound', 'the server could not find the requested resource', {});
 }
 
-/** 409: the name is taken. */
 export function alreadyExists(resource: ResourceName, name: string): StatusError {
   const message = `${qualifiedResource(resource)} "${name}" already exists`;
   return new StatusError(409, 'AlreadyExists', message, details(resource, name));
 }
 
-/** 409: the object has changed since the client read it. */
 export function conflict(resource: ResourceName, name: string, why?: string): StatusError {
   const because = why ?? 'the object has been modified; please apply your changes to the latest version and try again';
   const message = `Operation cannot be fulfilled on ${qualifiedResource(resource)} "${name}": ${because}`;
   return new StatusError(409, 'Conflict', message, details(resource, name));
 }
 
-/** 422: validation failed. */
 export function invalid(resource: ResourceName, name: string, causes: readonly StatusCause[]): StatusError {
   const kind = resource.group === '' ? resource.kind : `${resource.kind}.${resource.group}`;
   const texts = causes.map((cause) => `${cause.field}: ${cause.message}`);
@@ -103,7 +96,6 @@ export const badRequest = (message: string) => new StatusError(400, 'BadRequest'
 
 export const forbidden = (message: string, about?: StatusDetails) => new StatusError(403, 'Forbidden', message, about);
 
-/** 405: the resource does not support the verb. */
 export function methodNotAllowed(): StatusError {
   const message = 'the server does not allow this method on the requested resource';
   return new StatusError(405, 'MethodNotAllowed', message, {});
@@ -114,16 +106,14 @@ export function expired(version: number, oldest: number): StatusError {
   return new StatusError(410, 'Expired', `too old resource version: ${version} (${oldest})`);
 }
 
-/** 413: the body, or the resulting object, is too large. */
 export const tooLarge = (message: string) => new StatusError(413, 'RequestEntityTooLarge', message);
 
-/** 429: the same request may succeed in a moment. */
 export function tooManyRequests(): StatusError {
   const message = 'the server has received too many requests and has asked us to try again later';
   return new StatusError(429, 'TooManyRequests', message, { retryAfterSeconds: 1 });
 }
 
-/** 504: the request exceeded its limit on synchronous work. */
+/** 504: handling the request blocked the server for longer than `limitMs`. */
 export function timedOut(limitMs: number): StatusError {
   const message = `Timeout: the request was given up after ${limitMs} ms of work; ask for less at once`;
   return new StatusError(504, 'Timeout', message);
@@ -134,5 +124,4 @@ export function unsupportedMediaType(accepted: readonly string[]): StatusError {
   return new StatusError(415, 'UnsupportedMediaType', message);
 }
 
-/** 501: a Kubernetes feature that this server does not implement. */
 export const notImplemented = (message: string) => new StatusError(501, 'NotImplemented', message);

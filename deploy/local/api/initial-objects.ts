@@ -8,7 +8,7 @@ import { permanentNamespaces } from './write/delete.ts';
 
 const nodeName = 'local';
 
-/** Creates the default namespaces, the CRDs, and the node. `devices` is the node's capacity by extended resource. */
+/** Creates the default namespaces, the CRDs and one Node. `devices` maps extended resource names to device counts. */
 export function createInitialObjects(
   backend: Backend,
   crds: readonly CustomResourceDefinition[],

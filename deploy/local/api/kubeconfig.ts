@@ -1,7 +1,7 @@
 import { renameSync, rmSync, writeFileSync } from 'node:fs';
 import { stringify } from 'yaml';
 
-/** Returns kubeconfig YAML for the server at `url`. It grants full access, so store it with {@link writeKubeconfig}. */
+/** Returns kubeconfig YAML for the server at `url`. The YAML is a secret, so save it with {@link writeKubeconfig}. */
 export function kubeconfig(url: string): string {
   return stringify({
     apiVersion: 'v1',
@@ -15,8 +15,8 @@ export function kubeconfig(url: string): string {
 }
 
 /**
- * Writes a kubeconfig with mode 0600. It renames a new file to `path`, so that neither the mode of an existing file nor
- * a symlink can expose the secret.
+ * Writes a kubeconfig with mode 0600. The text goes to a new file, which is then renamed to `path`. Writing directly
+ * could expose the credentials if `path` were a symlink or a file with a looser mode.
  */
 export function writeKubeconfig(path: string, text: string): void {
   const fresh = `${path}.${process.pid}.new`;

@@ -5,23 +5,19 @@ import type { KubeObject } from './kinds/object.ts';
 
 /** Mirrors Kubernetes' PodLogOptions. */
 export interface LogOptions {
-  /** Stream until the container exits or the client disconnects. */
   follow: boolean;
-  /** Prefix each line with its timestamp. */
   timestamps: boolean;
-  /** Only this many lines from the end. */
   tailLines?: number;
-  /** Only lines from this Unix time on. */
+  /** Lines before this time are omitted. In milliseconds since 1970. */
   sinceMs?: number;
-  /** At most this many bytes. */
   limitBytes?: number;
   /** Aborts when the client disconnects. */
   signal: AbortSignal;
 }
 
-/** Implemented by the kubelet. */
+/** Provides the logs of pods. The local kubelet implements this interface. */
 export interface LogSource {
-  /** Streams the log. If it throws, the client receives the error message. */
+  /** Streams a pod's log. If this method throws, the client receives the error message. */
   open(pod: { namespace: string; name: string; uid: string }, options: LogOptions): LogChunks | Promise<LogChunks>;
 }
 
@@ -73,7 +69,6 @@ export async function openLog(source: LogSource | undefined, pod: KubeObject, op
   }
 }
 
-/** The log as bytes, at most `limitBytes` of it. */
 export async function* logBytes(log: LogChunks, { limitBytes = Infinity }: LogOptions): AsyncGenerator<Uint8Array> {
   let left = limitBytes;
   for await (const chunk of log) {

@@ -55,7 +55,7 @@ export async function serveResource(call: Call): Promise<void> {
   if (!type.verbs.includes('create')) throw methodNotAllowed();
   const mediaType = contentType(request);
   const body = await call.readBody(request);
-  // Writes are committed only after the work completes, so a timeout may interrupt it safely.
+  // A timeout may safely interrupt `work`, because the store commits the writes only after `work` has returned.
   const work = (): Reply => writeReply(call, method, mediaType, body);
   const reply = withTimeout(call.workMs, work, (run) => {
     call.warnings.length = 0;
@@ -95,7 +95,7 @@ function objectReply(call: Call, code: number, object: KubeObject): Reply {
   return { code, body: objectDocument(viewOf(call), object) };
 }
 
-/** Ignores `limit`, as the API allows, so that a list is always one consistent page. */
+/** Serves a list as one consistent page. The `limit` parameter is ignored, which the Kubernetes API allows. */
 function serveList(call: Call): void {
   const { backend, target, query, response } = call;
   if (query.get('resourceVersionMatch') === 'Exact') throw notImplemented('only the latest version can be listed here');
@@ -184,7 +184,6 @@ function deleteReply(call: Call, body: Json | undefined): Reply {
   return { code: 200, body: { kind: 'Status', apiVersion: 'v1', metadata: {}, status: 'Success', details: about } };
 }
 
-/** Flushes the headers, then streams newline-delimited JSON events until either side closes. */
 function serveWatch(call: Call, view: View): void {
   const { backend, target, query, response } = call;
   const plan = planWatch(target, query);
@@ -217,10 +216,10 @@ interface Call {
   response: ServerResponse;
   readBody: BodyReader;
   bookmarkMs: number;
-  /** Limit on synchronous work per request. */
+  /** Time limit for the synchronous processing of one write request. */
   workMs: number;
   logSource: LogSource | undefined;
-  /** Sent as Warning headers, on errors too. */
+  /** Sent to the client as Warning headers, even if the request fails. */
   warnings: string[];
 }
 

@@ -25,13 +25,11 @@ export interface EmbeddedApi {
   close(): Promise<void>;
 }
 
-/** Limits and intervals; the defaults suit one machine. */
 export interface ApiLimits extends StoreLimits, ConnectionLimits {
-  /** Limit on synchronous work per request, which blocks the in-process operator and kubelet. */
+  /** The time limit for a request's synchronous work. That work blocks the operator and kubelet in the same process. */
   workMs: number;
-  /** Time between the bookmarks of a watch. */
   bookmarkMs: number;
-  /** Events (the Kubernetes kind) are deleted at this age. */
+  /** Kubernetes Event objects are deleted at this age. */
   eventTtlMs: number;
 }
 
@@ -47,7 +45,7 @@ const defaultLimits: ApiLimits = {
   eventTtlMs: 3_600_000,
 };
 
-/** For `kubectl auth can-i` and the operator's preflight check. There is no RBAC: the secret grants full access. */
+/** `kubectl auth can-i` and the operator post access reviews here. There is no RBAC, so every action is allowed. */
 const reviewPath = '/apis/authorization.k8s.io/v1/selfsubjectaccessreviews';
 const allowed = { apiVersion: 'authorization.k8s.io/v1', kind: 'SelfSubjectAccessReview', status: { allowed: true } };
 
@@ -61,7 +59,7 @@ export async function startEmbeddedApi(options: {
   now: () => Date;
   randomBytes: (n: number) => Uint8Array;
   limits?: Partial<ApiLimits>;
-  /** The node's capacity by extended resource. */
+  /** The node's capacity of each extended resource, such as `nvidia.com/gpu`. */
   devices?: Readonly<Record<string, number>>;
   /** Admission warnings for a newly created object. kubectl prints them. */
   warningsOf?: Backend['warningsOf'];
@@ -145,7 +143,6 @@ function split(url: string): [path: string, query: string] {
   return at < 0 ? [url, ''] : [url.slice(0, at), url.slice(at + 1)];
 }
 
-/** Beyond this count, the oldest events are deleted. */
 const maxEvents = 5000;
 const sweepMs = 30_000;
 

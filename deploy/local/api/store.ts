@@ -6,25 +6,22 @@ const maxObjectBytes = 1.5 * 1024 * 1024;
 /** Average heap overhead per JSON value. */
 const valueOverheadBytes = 64;
 
-/**
- * One change. It includes the previous object, so that a watch can tell when an object enters or leaves its selector.
- */
+/** A change to an object. A watch uses `old` to tell whether the object has started or stopped matching a selector. */
 export interface StoreEvent {
   type: 'ADDED' | 'MODIFIED' | 'DELETED';
   /** Key of the resource, for example `pods` or `trainingjobs.hayate.dev`. */
   resource: string;
   version: number;
-  /** The new state. For DELETED, the final state with the deletion's resource version. */
+  /** The object after the change. For DELETED, this is its last state, with the resource version of the deletion. */
   object: KubeObject;
   old?: KubeObject;
 }
 
-/** Byte limits refer to estimated heap usage. */
+/** The size limits of a store. Byte limits apply to the estimated heap usage. */
 export interface StoreLimits {
   /** Length of the watch history. */
   logEvents: number;
   logBytes: number;
-  /** Total for all stored objects. */
   storedBytes: number;
 }
 
@@ -52,8 +49,8 @@ export class Store {
   #pending: StoreEvent[] | undefined;
 
   /**
-   * @param firstVersion should be the current Unix time in ms. A resource version from before a restart then counts as
-   *   expired, and not as a future version.
+   * @param firstVersion the initial resource version. Pass the current Unix time in ms, so that resource versions from
+   *   before a restart count as expired instead of lying in the future.
    */
   constructor(firstVersion: number, limits: StoreLimits) {
     this.#version = firstVersion;
@@ -74,7 +71,6 @@ export class Store {
     return this.#objects.get(resource)?.get(keyOf(namespace, name));
   }
 
-  /** The object with this uid, and the key of its resource. */
   byUid(uid: string): { resource: string; object: KubeObject } | undefined {
     return this.#byUid.get(uid);
   }
@@ -84,7 +80,6 @@ export class Store {
     return sorted(this.#objects.get(resource) ?? [], namespace);
   }
 
-  /** Returns the objects that have an owner reference to `uid`. */
   dependentsOf(uid: string | undefined): { resource: string; object: KubeObject }[] {
     return [...(this.#dependents.get(uid ?? '') ?? [])].flatMap((dependent) => this.#byUid.get(dependent) ?? []);
   }
@@ -93,14 +88,14 @@ export class Store {
     for (const [resource, objects] of this.#objects) for (const object of objects.values()) yield [resource, object];
   }
 
-  /** Returns the changes after `version`, oldest first. Throws 410 if it was compacted or is in the future. */
+  /** Returns the changes after `version`, oldest first. Throws 410 if `version` was compacted or is in the future. */
   since(version: number): StoreEvent[] {
     if (version < this.#floor || version > this.#version) throw expired(version, this.#floor);
     // Versions are consecutive, so a version maps directly to an index in the history.
     return this.#log.slice(version - this.#floor);
   }
 
-  /** Runs `work` as a transaction: its writes are committed only if it returns. It does not read its own writes. */
+  /** Runs `work` as a transaction. Its writes are committed only if it returns, and reads in `work` do not see them. */
   atomically<T>(work: () => T): T {
     const version = this.#version;
     const pending: StoreEvent[] = [];
@@ -119,8 +114,8 @@ export class Store {
   }
 
   /**
-   * Like {@link put}, with limits for client writes. Throws 413 if the object is too large, or 500 if the store is
-   * full, as with a full etcd.
+   * Like {@link put}, but enforces the size limits for client writes. Throws 413 if the object is too large. Throws 500
+   * if the store is full, as Kubernetes does when etcd is full.
    */
   putBounded(resource: string, object: KubeObject): KubeObject {
     const extent = extentOf(object, { bytes: maxObjectBytes, depth: maxDepth });
@@ -150,7 +145,7 @@ export class Store {
     return stored;
   }
 
-  /** Removes an object; the event carries `object` (its last state) under a new version. */
+  /** Removes an object. The DELETED event contains `object` as the last state, with a new resource version. */
   remove(resource: string, object: KubeObject): KubeObject {
     const old = this.get(resource, object.metadata.namespace, object.metadata.name);
     if (old === undefined) return object;
@@ -160,7 +155,6 @@ export class Store {
     return last;
   }
 
-  /** Subscribes to all changes. Returns a function that unsubscribes. */
   listen(listener: StoreListener): () => void {
     this.#listeners.add(listener);
     return () => void this.#listeners.delete(listener);
@@ -236,7 +230,6 @@ export class Store {
   }
 }
 
-/** Estimate of the memory that a value takes, in bytes. */
 function memoryOf({ bytes, values }: Extent): number {
   return bytes + values * valueOverheadBytes;
 }

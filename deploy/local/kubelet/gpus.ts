@@ -8,8 +8,8 @@ export type GpuAllocations = ReadonlyMap<string, readonly string[]>;
 export type Grant = { ok: true; gpus: readonly string[] } | { ok: false; message: string };
 
 /**
- * Allocates GPUs to a pod, in place of the scheduler and the device plugin. Each entry of `gpus` goes to one pod at a
- * time, so a shared GPU is listed several times. No other extended resource is available.
+ * Allocates GPUs to a pod, as the scheduler and the device plugin would. Each entry of `gpus` goes to one pod at a
+ * time, so a shared GPU is listed several times. GPUs are the only extended resource that a pod can get.
  */
 export function grantGpus(pod: Pod, gpus: readonly string[], held: GpuAllocations): Grant {
   const own = held.get(pod.metadata.uid);
@@ -27,7 +27,7 @@ export function grantGpus(pod: Pod, gpus: readonly string[], held: GpuAllocation
   return { ok: false, message: [`0/1 nodes are available: ${insufficient}.`, ...facts].join(' ') };
 }
 
-/** Returns the extended resource limits of the first container, the only one that runs. */
+/** Returns the extended resource limits of the pod's first container. The local kubelet runs no other container. */
 function extendedResources(pod: Pod): Map<string, number> {
   const limits = Object.entries(pod.spec.containers[0]?.resources?.limits ?? {});
   return new Map(

@@ -6,8 +6,8 @@ import { listOptional, readOptional } from '@hayate/crds/optional-input.ts';
 import { signalGroup } from './process.ts';
 
 /**
- * Waits for EOF on stdin, which means that the kubelet has exited, then kills every process group with a file in the
- * directory. A shell script keeps this watchdog's memory small.
+ * A watchdog that waits for EOF on stdin, which means that the kubelet has exited. It then kills every process group
+ * that has a file in the directory `$1`. The watchdog is a shell script, because a shell needs little memory.
  */
 const script = `
 while read -r line; do :; done
@@ -17,9 +17,7 @@ for file in "$1"/*; do
   rm -f "$file"
 done`;
 
-/**
- * Kills all process groups of this kubelet if the kubelet itself is killed. Each group has a file `<directory>/<pid>`.
- */
+/** Kills the pods' process groups if the kubelet itself is killed. Each group has a file `<directory>/<pid>`. */
 export class ProcessGuard {
   readonly #directory: string;
   readonly #shell: ChildProcess;

@@ -3,17 +3,17 @@ import { type HostPorts, localPodIp } from '@hayate/crds/host-ports.ts';
 import { controllerOf } from '@hayate/operator/kube/object.ts';
 import type { Pod } from './pod.ts';
 
-/** Maps each `DNS name:container port` of a pod to its local address. */
+/** Returns one pair per port of a pod: `DNS name:container port`, and the `IP:port` that serves it on this machine. */
 function entriesOf({ metadata, spec: { hostname, subdomain } }: Pod, hostPorts: HostPorts): [string, string][] {
   if (hostname === undefined || subdomain === undefined) return [];
   const name = `${hostname}.${subdomain}.${metadata.namespace}.svc`;
   return Object.entries(hostPorts).map(([from, to]) => [`${name}:${from}`, `${localPodIp}:${to}`]);
 }
 
-/** Stands in for cluster DNS: a JSON file that is replaced on every change and that workers reread. */
+/** Stands in for cluster DNS. Workers look up addresses in a JSON file, and this class rewrites it on every change. */
 export class HostsFile {
   readonly #path: string;
-  /** The addresses of each name. The last one is published. */
+  /** The addresses of all pods that have each DNS name. Only the last address is written to the file. */
   readonly #names = new Map<string, string[]>();
 
   constructor(path: string) {
@@ -34,7 +34,6 @@ export class HostsFile {
     this.#write();
   }
 
-  /** Removes a pod's address from its DNS name. The name then resolves to an older pod with the same name, if any. */
   remove(pod: Pod, hostPorts: HostPorts): void {
     for (const [name, address] of entriesOf(pod, hostPorts)) {
       const left = this.#names.get(name)?.filter((other) => other !== address) ?? [];

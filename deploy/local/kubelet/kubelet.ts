@@ -20,9 +20,9 @@ export interface PodApi {
   bind(pod: Pod, nodeName: string): Promise<void>;
   annotate(pod: Pod, annotations: Record<string, string>): Promise<void>;
   writeStatus(pod: Pod, status: PodStatus): Promise<void>;
-  /** Values of a ConfigMap or Secret of the pod's namespace; undefined if there is none. */
+  /** Reads a ConfigMap or Secret in the pod's namespace. Resolves to undefined if the object does not exist. */
   readValues(pod: Pod, source: ConfigurationSource): Promise<Readonly<Record<string, string>> | undefined>;
-  /** DELETE with grace 0, only if the pod still has this uid. */
+  /** Deletes the pod with a grace period of 0. A newer pod with the same name is not deleted. */
   remove(pod: Pod): Promise<void>;
 }
 
@@ -34,11 +34,10 @@ export interface Kubelet {
 }
 
 interface PodRecord {
-  /** The latest version from the API. */
   pod: Pod;
   gone: boolean;
   process: ProcessState;
-  /** Reserved until the pod is deleted. */
+  /** Maps each container port to its port on this machine. The ports stay reserved until the pod is deleted. */
   hostPorts: Record<number, number>;
   child?: RunningChild;
   status?: PodStatus;
@@ -52,10 +51,9 @@ interface PodRecord {
 }
 
 const maxTimerMs = 2 ** 31 - 1;
-/** Delay before retrying a failed API call. */
 const retryMs = 1000;
 
-/** Runs a cluster's pods as local processes. {@link planSync} makes the decisions. */
+/** Runs a cluster's pods as local processes. {@link planSync} decides what to do for each pod. */
 export async function startKubelet(api: PodApi, ports: PortAllocator, host: PodHost): Promise<Kubelet> {
   killOrphans(host.directory.pids, host.directory.hostsFile);
   mkdirSync(host.directory.logs, { recursive: true });
@@ -138,7 +136,7 @@ class PodRunner {
     this.#ports.close();
   }
 
-  /** Serializes the syncs of one pod. A change during a sync triggers another. */
+  /** Reconciles a pod. If the pod is already being reconciled, one more pass runs afterwards. */
   #poke(record: PodRecord): void {
     record.dirty = true;
     if (record.busy) return;
@@ -156,7 +154,7 @@ class PodRunner {
       const grant = grantGpus(record.pod, this.#host.gpus, this.#gpus);
       const plan = planSync(pod, record.process, this.#host.nodeName, this.#host.steadyMs(), grant);
       try {
-        // `grant` cannot go stale, because #start records the GPU allocation before its first await.
+        // No other pod can take the GPUs in `grant` meanwhile, because #start reserves them before its first await.
         for (const action of plan.actions) await this.#execute(record, action, grant.ok ? grant.gpus : []);
         if (plan.wakeInMs !== undefined) this.#wake(record, plan.wakeInMs);
       } catch (error) {
@@ -216,7 +214,7 @@ class PodRunner {
     }
     record.child = started;
     record.process = { kind: 'running', pid: started.pid, startedMs, ready: false };
-    // If close() ran while this process was starting, it did not signal the process.
+    // If close() ran while the process was starting, close() has missed the process, so kill it here.
     if (this.#closing) started.signal('SIGKILL');
     void started.ended.then((ended) => {
       this.#guard.remove(started.pid);

@@ -8,10 +8,7 @@ import { configurationResource, decodeData } from './inputs/configuration.ts';
 import type { PodApi } from './kubelet.ts';
 import type { Pod } from './pod.ts';
 
-/**
- * The kubelet's requests to a Kubernetes API server. Writes contain the pod's uid, so they never change a newer pod of
- * the same name.
- */
+/** The kubelet's API requests. Each write includes the pod's uid, so it cannot change a newer pod of that name. */
 export function podApi(client: KubeClient, random: () => number, onProblem: (message: string) => void): PodApi {
   return {
     async watch(onPod, onGone) {
@@ -62,7 +59,7 @@ export function podApi(client: KubeClient, random: () => number, onProblem: (mes
   };
 }
 
-/** Ignores errors caused by a deleted or recreated pod. The watch reports those changes. */
+/** Awaits a write to a pod. Ignores the error if the pod was deleted or recreated, which the pod watch will report. */
 async function unlessGone(write: Promise<unknown>): Promise<void> {
   try {
     await write;

@@ -18,9 +18,8 @@ export interface RunDirectory {
   logs: string;
   pods: string;
   pids: string;
-  /** Working directories; see {@link workDirectory}. */
   work: string;
-  /** Directory that all jobs share, like a volume in a cluster. Relative checkpoint directories are in it. */
+  /** Directory that all jobs share, like a volume in a cluster. A relative checkpoint.directory resolves against it. */
   volume: string;
 }
 
@@ -35,7 +34,6 @@ export function runDirectory(root: string): RunDirectory {
   };
 }
 
-/** Node-level configuration, shared by all pods. */
 export interface PodHost {
   directory: RunDirectory;
   nodeName: string;
@@ -64,22 +62,17 @@ export function logPath(directory: RunDirectory, pod: Pod): string {
   return join(directory.logs, `${pod.metadata.namespace}_${pod.metadata.name}_${pod.metadata.uid}.log`);
 }
 
-/**
- * Returns the working directory shared by a job's attempts. It is named by UID, so a recreated job starts with an empty
- * one.
- */
+/** Returns a job's working directory. It is named by UID, so restarts keep their files but a recreated job does not. */
 export function workDirectory(directory: RunDirectory, ownerUid: string): string {
   return join(directory.work, '.uid', ownerUid);
 }
 
-/**
- * Matches names that are safe in a path. The API server validates object names, but not the names in owner references.
- */
+/** Matches strings that are safe in a path. Owner references need this check, as the API server does not check them. */
 const pathSegment = /^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$/i;
 
 /**
- * Creates the working directory of the pod's job, or of the pod itself if it has no controller. For convenience, the
- * symlink `<work>/<namespace>/<job>` points to the newest job of that name.
+ * Creates the working directory of the pod's job. A pod without a controller gets its own directory. For convenience,
+ * the symlink `<work>/<namespace>/<job>` points to the directory of the newest job with that name.
  */
 function makeWorkDirectory(directory: RunDirectory, pod: Pod): string {
   const controller = controllerOf(pod);
@@ -144,7 +137,7 @@ export async function startPod(
   return startProcess({ file, args, cwd, env }, log);
 }
 
-/** Images are ignored: a container without a command runs `defaultCommand` with the container's args. */
+/** Returns the container's command line. The image is ignored, and `defaultCommand` stands in for its entrypoint. */
 function commandOf(
   container: Container,
   env: Record<string, string>,

@@ -3,12 +3,12 @@ import { once } from 'node:events';
 import { createServer } from 'node:net';
 import { localPodIp } from '@hayate/crds/host-ports.ts';
 
-/** These ports are below the ephemeral range of Linux and macOS, so no outgoing connection takes one first. */
+/** This range is below the ephemeral ports of Linux and macOS, so outgoing connections never occupy it. */
 const defaultRange = { first: 11_000, count: 5000 };
 
 /**
- * Allocates TCP ports for pods. A port is reserved by binding the UDP port with the same number. This acts as a lock
- * against other clusters on this machine, leaves the TCP port free for the pod, and is released on exit.
+ * Allocates TCP ports for pods. To reserve a TCP port, it binds the UDP port with the same number. The UDP socket locks
+ * out other local clusters, leaves the TCP port free for the pod, and is released when this process exits.
  */
 export class PortAllocator {
   readonly #range: typeof defaultRange;

@@ -5,7 +5,7 @@ import { requestTelemetry } from '@hayate/crds/telemetry-request.ts';
 import type { Container } from '@hayate/operator/kube/core.ts';
 import type { Probe } from './pod.ts';
 
-/** Caps periodSeconds while a pod is unready, to speed up startup. */
+/** While a pod is not ready, its readiness probe runs at least this often, to speed up startup. */
 const unreadyPeriodMs = 500;
 
 /**
@@ -38,8 +38,8 @@ export async function watchReadiness(
 }
 
 /**
- * Performs a container's startupProbe until it succeeds, then its livenessProbe until `signal` aborts. Calls `onHung`
- * once, with the reason, when either has failed failureThreshold times in a row.
+ * Runs a container's startupProbe until it succeeds, and then runs the livenessProbe until `signal` aborts. If a probe
+ * fails failureThreshold times in a row, calls `onHung` with the reason and returns.
  */
 export async function watchLiveness(
   container: Container,
@@ -67,7 +67,7 @@ export async function watchLiveness(
 }
 
 const stoppedPollMs = 1000;
-/** A process counts as hung after this many consecutive polls find it stopped. */
+/** A process counts as hung if it is in the stopped state (SIGSTOP) in this many consecutive polls. */
 const maxStoppedPolls = 3;
 
 /**

@@ -3,7 +3,6 @@ import { once } from 'node:events';
 import { constants } from 'node:os';
 import type { LogWriter } from './logs/logs.ts';
 
-/** A command that is executed directly, without a shell. */
 export interface Command {
   file: string;
   args: string[];
@@ -27,13 +26,9 @@ export interface RunningChild {
   ended: Promise<ExitStatus>;
 }
 
-/** How long to wait for remaining output after the process exits. */
 const drainMs = 1000;
 
-/**
- * Starts a command in a new process group. Its stdin is a pipe from this process, so the child sees EOF if the kubelet
- * exits.
- */
+/** Starts a command in a new process group. Its stdin is a pipe, so that the child sees EOF if the kubelet exits. */
 export async function startProcess(command: Command, log: LogWriter): Promise<RunningChild | ExitStatus> {
   let child: ChildProcess;
   try {
@@ -63,7 +58,7 @@ export async function startProcess(command: Command, log: LogWriter): Promise<Ru
 async function whenEnded(child: ChildProcess, pid: number, log: LogWriter): Promise<ExitStatus> {
   const closed = once(child, 'close').catch(() => {});
   const [code, signal] = (await once(child, 'exit')) as [number | null, NodeJS.Signals | null];
-  // As in a container, all other processes die with the main one.
+  // As in a container, kill the remaining processes of the group once the main process has exited.
   signalGroup(pid, 'SIGKILL');
   let timer: NodeJS.Timeout | undefined;
   const patience = new Promise<void>((resolve) => {
@@ -78,7 +73,6 @@ async function whenEnded(child: ChildProcess, pid: number, log: LogWriter): Prom
   return { exitCode, reason: exitCode === 0 ? 'Completed' : 'Error', problem: '' };
 }
 
-/** Signals a process group, unless it has already exited. */
 export function signalGroup(pid: number, name: 'SIGTERM' | 'SIGKILL'): void {
   if (pid <= 1) return;
   try {

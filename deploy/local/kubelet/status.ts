@@ -8,10 +8,7 @@ export type PodStatus = Status & Required<Pick<Status, 'conditions' | 'container
 type Status = NonNullable<Pod['status']>;
 type ConditionType = 'PodScheduled' | 'Initialized' | 'ContainersReady' | 'Ready';
 
-/**
- * Derives the pod status from its process, which represents the first container. Unchanged conditions keep their
- * lastTransitionTime.
- */
+/** Derives a pod's status from the process that runs its first container. Unchanged conditions keep their times. */
 export function podStatus(pod: Pod, process: ProcessState, previous: PodStatus | undefined, nowMs: number): PodStatus {
   const now = timestamp(nowMs);
   const container = pod.spec.containers[0];

@@ -2,9 +2,9 @@ import { hasEnded } from '@hayate/operator/kube/core.ts';
 import type { Grant } from './gpus.ts';
 import type { Pod } from './pod.ts';
 
-/** Times are Unix milliseconds, except `killAtMs`. */
+/** The state of a pod's process. Times are Unix milliseconds, except `killAtMs`. */
 export type ProcessState =
-  /** Not started. `missing` names a ConfigMap, Secret or key that its environment needs; the pod waits for it. */
+  /** The process has not started. If the pod waits for a ConfigMap, a Secret or a key, `missing` holds its name. */
   | { kind: 'none'; missing?: string }
   | RunningProcess
   | {
@@ -23,7 +23,7 @@ export interface RunningProcess {
   ready: boolean;
   /** Whether the startup probe has succeeded. */
   hasStarted?: boolean;
-  /** `killAtMs` uses the monotonic clock of {@link planSync}. */
+  /** Set after SIGTERM was sent. `killAtMs` is the time for SIGKILL, on the monotonic clock. */
   stopping?: { graceSeconds: number; killAtMs: number };
   killed?: boolean;
 }
@@ -34,7 +34,6 @@ export type Action =
   | { kind: 'wait'; message: string }
   /** Send SIGTERM to the process group once, and schedule SIGKILL for `killAtMs`. */
   | { kind: 'terminate'; graceSeconds: number; killAtMs: number }
-  /** SIGKILL to the process group. */
   | { kind: 'kill' }
   | { kind: 'report' }
   /** Remove the pod from the API with a grace period of 0. */

@@ -1,6 +1,6 @@
 /**
- * Builds the XLA addon that the npm package and the images ship. Zig's C++ compiler links against a given glibc version
- * from any host, and is a wheel that pip can fetch. See docs/design/engines-and-memory.md.
+ * Builds the XLA addon for the npm package and the container images. It uses Zig's C++ compiler, which can target a
+ * given glibc version from any host and is available as a pip wheel. See docs/design/engines-and-memory.md.
  */
 import { createHash } from 'node:crypto';
 import { existsSync } from 'node:fs';
@@ -58,7 +58,7 @@ const versionScript = path.join(import.meta.dirname, 'exports.map');
 
 const licenseFile = 'jaxlib-0.11.2.dist-info/licenses/LICENSE.txt';
 
-/** The wheels with XLA's headers. jaxlib's license is added, because the wheels of the XLA plugins include none. */
+/** The wheels that contain XLA's headers. jaxlib's license file is unpacked too, as the XLA plugins ship no license. */
 const inputs: WheelSet = {
   name: 'xla-release',
   wheels: headerWheels.wheels.map((wheel) =>
@@ -66,11 +66,11 @@ const inputs: WheelSet = {
   ),
 };
 
-/** Where deploy/images/Dockerfile expects the addon. Git ignores it. */
+/** The directory where deploy/images/Dockerfile expects the addon. Git ignores this directory. */
 export const imageDirectory = path.resolve(import.meta.dirname, '../../images/prebuilt');
 
 /**
- * Replaces `directory` with one that has the addon and XLA-LICENSE.txt. The same sources are compiled only once.
+ * Empties `directory` and puts the addon and XLA-LICENSE.txt into it. The addon is cached until its sources change.
  * @returns the addon's path
  * @throws InstallError if a download or the compiler fails
  */
@@ -83,7 +83,7 @@ export async function prebuildAddon(directory: string, env: NodeJS.ProcessEnv, l
     await installWheels(root, [inputs], log);
     if (!existsSync(cached)) await compile(cached, root, log);
   };
-  // Concurrent builds would delete each other's downloads, and leave an incomplete compiler in the cache.
+  // Without a lock, concurrent builds would delete each other's downloads and leave an incomplete compiler behind.
   await withLock(`${root} addon`.slice(-90), build, () => log('waiting for another process to build the addon'));
   await rm(directory, { recursive: true, force: true });
   await mkdir(directory, { recursive: true });
@@ -97,7 +97,7 @@ async function compile(target: string, root: string, log: Log): Promise<void> {
   if (node === undefined) throw new InstallError(["Node's headers are missing; run npm install in this checkout."]);
   const directory = await installZig(root, log);
   log('compiling the addon');
-  // Zig keeps the C++ runtime that it builds in its cache.
+  // Zig compiles the C++ runtime on first use and stores the result in this cache.
   const cache = path.join(directory, 'cache');
   await compileXlaAddon(
     target,

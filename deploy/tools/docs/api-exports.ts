@@ -9,23 +9,23 @@ export interface Declaration {
   doc: string;
   /** The source, without the bodies of functions. */
   signature: string;
-  /** The names that the signature uses as types. */
+  /** The names of the types that `signature` mentions. */
   references: string[];
 }
 
 interface Module {
   declarations: Declaration[];
-  /** Where a name that is imported from another file of the project comes from. */
+  /** Maps each name that is imported from another file of the project to that file and the exported name. */
   imports: Map<string, { file: string; name: string }>;
   exports: () => Declaration[];
 }
 
 const modules = new Map<string, Module>();
 
-/** The declarations that a module exports, following re-exports. Fails if one cannot be found. */
+/** Returns the declarations that a module exports, including re-exports. Throws if a declaration is not found. */
 export const exportsOf = (file: string): Declaration[] => moduleOf(file).exports();
 
-/** The declarations that a signature uses as types, except those of other packages. */
+/** Returns the declarations of the types that a signature mentions. Types from other npm packages are left out. */
 export const referencesOf = ({ file, references }: Declaration): Declaration[] =>
   references.flatMap((name) => resolve(file, name) ?? []);
 

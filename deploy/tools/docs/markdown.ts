@@ -1,4 +1,4 @@
-/** Escapes what Markdown or Vue would interpret in plain text. Code spans stay as they are. */
+/** Escapes the characters that Markdown or Vue would treat as markup. Code spans are left unchanged. */
 export function prose(text: string): string {
   return text
     .split(/(`[^`]*`)/)

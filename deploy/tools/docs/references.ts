@@ -38,10 +38,10 @@ export function referencePages(helmValues: Schema): Record<string, string> {
   );
 }
 
-/** One section per export of `file`. Each unexported type follows the first section that uses it. */
+/** Returns one Markdown section per export of `file`. An unexported type is described after its first use. */
 function apiSections(file: string): string[] {
   const exported = exportsOf(file).toSorted((a, b) => a.name.localeCompare(b.name, 'en'));
-  // An unexported type's title begins with its keyword, so that `ImageFolder` and `imageFolder` get different anchors.
+  // Start an unexported type's title with its keyword. Otherwise `ImageFolder` and `imageFolder` would share an anchor.
   const titleOf = (each: Declaration) =>
     exported.includes(each) ? each.name : `${each.signature.split(' ')[0]} ${each.name}`;
   const link = (each: Declaration) => `[${code(each.name)}](#${titleOf(each).toLowerCase().replace(' ', '-')})`;
@@ -90,7 +90,7 @@ function metricsSections(): string[] {
   const operator = new OperatorMetrics();
   operator.watchLeadership(() => false);
   operator.watchQueue('', () => 0);
-  // A stub suffices for the metrics source, because only a scrape reads its other fields.
+  // Pass a stub, because only the metric definitions are needed. The omitted fields are read only during a scrape.
   const worker = createMetrics({ config: { job: {} }, engine: {} } as MetricsSource);
   return [
     'See [Monitoring](../guides/monitoring.md) for scraping, dashboards and example queries.',

@@ -17,7 +17,7 @@ export const notation =
   'In a type such as `{ name: string, value?: string, … }`, `?` marks an optional field, and `…` allows the other ' +
   'fields of the Kubernetes type.';
 
-/** Renders one section with a table of fields per object in `schema`. `name` is the path of `schema`. */
+/** Renders a section with a table of fields for each object in `schema`. `name` is the field path of `schema`. */
 export function schemaSections(schema: Schema, name = ''): string[] {
   if (schema.items !== undefined) return schemaSections(schema.items, `${name}[]`);
   const fields = Object.entries(schema.properties ?? {});
@@ -45,7 +45,7 @@ export function schemaSections(schema: Schema, name = ''): string[] {
 
 const hasSection = (schema: Schema): boolean => schemaSections(schema).length > 0;
 
-/** Formats an object as a one-line type if its table would hold only names and simple types. Otherwise undefined. */
+/** Formats an object as a one-line type. Returns undefined if it needs a table, for example to show descriptions. */
 function inlineType(schema: Schema): string | undefined {
   const fields = Object.entries(schema.properties ?? {});
   const isBare = (field: Schema) =>

@@ -18,7 +18,7 @@ const read = (file: string) => readFileSync(path.join(root, file), 'utf8');
 const readPackageJson = (folder: string) => JSON.parse(read(path.join(folder, 'package.json'))) as PackageJson;
 
 const programApi = 'worker/api.ts';
-/** Files that are copied verbatim. They include the addon's sources, because the addon's file name has their hash. */
+/** Files to copy unchanged. The addon's sources are needed, because their hash is part of the addon's file name. */
 const copiedVerbatim = [
   'LICENSE',
   'crds/trainingjob.schema.json',
@@ -56,7 +56,7 @@ async function main(into: string): Promise<void> {
       process.env,
       console.error,
     );
-    // Drop the license of the XLA plugins, which only the images contain.
+    // Remove the license of the XLA plugins. The plugins ship in the container images, but not in the npm package.
     rmSync(path.join(path.dirname(addon), 'XLA-LICENSE.txt'));
     const sources = new Set(loaded);
     for (const file of globSync('**/*.d.ts', { cwd: staged })) {
@@ -83,12 +83,12 @@ async function main(into: string): Promise<void> {
   }
 }
 
-/** Removes relative links, most of whose targets are not in the package. */
+/** Replaces relative Markdown links with their text, because most of the linked files are not in the package. */
 function withoutLinks(text: string): string {
   return text.replace(/\[([^\]]+)\]\((?!https:)[^)]+\)/g, '$1');
 }
 
-/** Emits type declarations for the package's entry points, and those that they import. */
+/** Emits type declarations for the program API and for the modules that it imports. */
 function declareTypes(folder: string): void {
   const options = {
     noEmit: false,
@@ -106,7 +106,7 @@ function declareTypes(folder: string): void {
   );
   execFileSync(path.join(root, 'node_modules/.bin/tsc'), ['-p', project], { stdio: 'inherit' });
   rmSync(project);
-  // Delete the declarations that the entry points do not need. The compiler emits one for every imported module.
+  // tsc emits a declaration file for every imported module. Delete the files that the API's types do not refer to.
   const used = new Set(files.map((file) => path.relative(root, file).replace(/\.ts$/, '.d.ts')));
   used.add('worker/engine/tfjs/layers/register.d.ts');
   for (const file of used) {

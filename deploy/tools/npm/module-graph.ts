@@ -4,7 +4,7 @@ import { referencesIn } from '../../../worker/program/references.ts';
 import type { Resolve } from '../../../worker/program/resolution.ts';
 
 /**
- * Statically finds every file of this project that the entries import or read. Returns sorted paths relative to `root`.
+ * Statically finds every project file that the entry points import or read. Returns sorted paths relative to `root`.
  * @throws if an import cannot be resolved
  */
 export function loadedFiles(root: string, entries: readonly string[], resolve: Resolve): string[] {

@@ -6,7 +6,6 @@ export interface PackageJson {
   engines?: Readonly<Record<string, string>>;
   dependencies?: Readonly<Record<string, string>>;
   optionalDependencies?: Readonly<Record<string, string>>;
-  /** The published package marks all of these as optional. */
   peerDependencies?: Readonly<Record<string, string>>;
 }
 
@@ -15,7 +14,7 @@ const entry = (module: string) => ({ types: `${module}.d.ts`, default: `${module
 /** The package.json of `hayate`: one package with the dependencies of all workspaces. */
 export function describePackage(root: PackageJson, workspaces: readonly PackageJson[]): object {
   const { version, description, license, engines, optionalDependencies } = root;
-  // Include Node's types, because training programs import its built-in modules.
+  // Depend on @types/node, because training programs import Node's built-in modules.
   const types = Object.entries(root.dependencies ?? {}).filter(([name]) => name === '@types/node');
   const needed = [...types, ...workspaces.flatMap(({ dependencies = {} }) => Object.entries(dependencies))]
     .filter(([name]) => !name.startsWith('@hayate/'))

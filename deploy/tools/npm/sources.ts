@@ -37,8 +37,9 @@ export function forPackage(file: string, text: string, sources: ReadonlySet<stri
 }
 
 /**
- * Removes types and comments, to make the package smaller. Editors read both from the type declarations. They are first
- * overwritten with spaces, which are then collapsed. The source's own spaces stay, since they may be in a string.
+ * Removes types and comments to make the package smaller. Editors still find both in the .d.ts files. The removed text
+ * is first overwritten with spaces, and then those spaces are collapsed. Spaces that were already in the source are
+ * kept, since they may be part of a string.
  */
 function toJavaScript(source: string): string {
   const code = stripTypeScriptTypes(source);
@@ -52,7 +53,7 @@ function toJavaScript(source: string): string {
   return blanked.replaceAll(/ {2,}/g, (spaces, at: number) => (source.startsWith(spaces, at) ? spaces : ' '));
 }
 
-/** Removes indentation, which takes 2 % of the package. Template literals keep theirs, as it is part of their value. */
+/** Removes indentation to make the package 2 % smaller. Indentation inside template literals is kept. */
 function withoutIndentation(code: string): string {
   const templates: { start: number; end: number }[] = [];
   new Visitor({ TemplateLiteral: (node) => void templates.push(node) }).visit(parseSync('module.mjs', code).program);

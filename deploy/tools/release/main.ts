@@ -13,9 +13,7 @@ import { findTools, ReleaseError, run, type Tools } from './tools.ts';
 
 const namespace = 'hayate-system';
 
-/**
- * Packages the chart with `registry` as its default, so that installing needs no values. Returns the archive's path.
- */
+/** Packages the chart with `registry` as its default image registry. Returns the path of the archive. */
 async function packageChart({ helm }: Tools, registry: string, directory: string): Promise<string> {
   const staged = path.join(directory, 'chart');
   cpSync(path.join(root, 'charts/hayate'), staged, { recursive: true });
@@ -33,7 +31,7 @@ async function packageChart({ helm }: Tools, registry: string, directory: string
   return archive;
 }
 
-/** The chart with its default values, for `kubectl apply`. */
+/** Renders the chart with its default values, as a manifest for `kubectl apply`. */
 async function installManifest({ helm }: Tools, archive: string): Promise<string> {
   const options = ['--namespace', namespace, '--no-hooks', '--kube-version', '1.33.0'];
   const objects = await run([helm, 'template', 'hayate', archive, ...options], 'the chart could not be rendered', true);
@@ -99,7 +97,7 @@ async function buildImage({ containerTool }: Tools, { prefix }: Registry, target
   return image;
 }
 
-/** SHA256SUMS has the format of `sha256sum --check`. */
+/** Copies the files, and writes their checksums to SHA256SUMS in the format that `sha256sum --check` reads. */
 function copyWithChecksums(from: string, to: string): void {
   const files = readdirSync(from, { withFileTypes: true }).filter((entry) => entry.isFile());
   const lines = files.map(({ name }) => {

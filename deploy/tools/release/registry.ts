@@ -3,14 +3,14 @@ import { ReleaseError, run, type Tools } from './tools.ts';
 
 const registryPattern = /^(localhost(:\d+)?|[a-z0-9-]+((\.[a-z0-9-]+)+(:\d+)?|:\d+))(\/[a-z0-9]+([._-]+[a-z0-9]+)*)*$/;
 
-/** An OCI registry and a repository prefix, such as registry.example.com/ml. Pushing a tag again replaces it. */
+/** An OCI registry and a repository prefix, such as registry.example.com/ml. A push overwrites an existing tag. */
 export class Registry {
   readonly prefix: string;
   readonly host: string;
   /** As in Docker and containerd, a registry on loopback needs no TLS. */
   readonly isLoopback: boolean;
 
-  /** @throws ReleaseError unless `prefix` begins with a host, without which Docker would push to Docker Hub */
+  /** @throws ReleaseError unless `prefix` begins with a host. Without a host, Docker would push to Docker Hub. */
   constructor(prefix: string) {
     if (!registryPattern.test(prefix))
       throw new ReleaseError('--registry must be HOST[:PORT][/PATH] in lowercase, such as registry.example.com/ml');

@@ -12,7 +12,7 @@ export interface Tools {
   helm: string;
 }
 
-/** Honors CONTAINER_TOOL and HELM. @throws ReleaseError that lists all missing tools */
+/** Finds a container tool and Helm, or uses $CONTAINER_TOOL and $HELM. @throws ReleaseError if a tool is missing */
 export function findTools(env: NodeJS.ProcessEnv): Tools {
   const works = (tool: string) => spawnSync(tool, ['version'], { env }).status === 0;
   const candidates = env['CONTAINER_TOOL'] ? [env['CONTAINER_TOOL']] : ['docker', 'podman', 'buildah'];
@@ -29,9 +29,9 @@ export function findTools(env: NodeJS.ProcessEnv): Tools {
 }
 
 /**
- * Runs a command, whose progress and errors go to the terminal.
- * @returns its stdout if `captures`
- * @throws ReleaseError with `failure` as its message
+ * Runs a command, and shows its output in the terminal.
+ * @returns the command's stdout if `captures` is true, and otherwise an empty string
+ * @throws ReleaseError with the message `failure` if the command fails
  */
 export async function run(
   [program = '', ...args]: readonly string[],

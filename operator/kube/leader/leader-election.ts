@@ -5,8 +5,8 @@ import { decide, type Lease, leaseResource, microTime, type ObservedLease } from
 
 export interface LeaderElectionOptions {
   /**
-   * A dedicated client: renewals must not queue behind other requests, and the main client can write only while this
-   * replica is the leader.
+   * A separate client for the election, so that lease renewals do not queue behind other requests. The operator's main
+   * client could not acquire the lease anyway, because it rejects writes until this replica is the leader.
    */
   client: Pick<KubeClient, 'get' | 'create' | 'mergePatch'>;
   clock: Clock;
@@ -14,7 +14,7 @@ export interface LeaderElectionOptions {
   random: () => number;
   namespace: string;
   name: string;
-  /** Unique for each process, even if two have the same pod name. */
+  /** Must be unique to this process, even if another process has the same pod name. */
   identity: string;
   metadata?: Pick<Lease['metadata'], 'labels' | 'annotations'>;
   /** Called after each poll that determined the leader. */
@@ -23,15 +23,12 @@ export interface LeaderElectionOptions {
   onError: (error: unknown) => void;
 }
 
-/**
- * Another replica may acquire a lease that was not renewed for this long. This and the next two values are client-go's
- * defaults.
- */
+/** A lease expires if it is not renewed for this long. The duration and the two renewal times match client-go. */
 const durationSeconds = 15;
 /** A leader that fails to renew for this long steps down, well before the lease expires. */
 const renewDeadlineMs = 10_000;
 const renewIntervalMs = 2000;
-/** Polling interval of standby replicas. It roughly bounds the failover time after a graceful shutdown. */
+/** How often a standby replica reads the lease. After a graceful shutdown, failover takes at most about this long. */
 const pollIntervalMs = 500;
 
 export class LeaderElection {
@@ -58,7 +55,7 @@ export class LeaderElection {
     return this.#seen?.lease.spec?.holderIdentity ?? '';
   }
 
-  /** Resolves when this replica loses the lease, but not after {@link release}. */
+  /** Resolves when this replica loses the lease. Does not resolve if the replica gives it up with {@link release}. */
   get lost(): Promise<void> {
     return this.#lost.promise;
   }
@@ -114,7 +111,6 @@ export class LeaderElection {
     this.#leadsUntilMs = Number.NEGATIVE_INFINITY;
   }
 
-  /** Reads the lease, and acquires or renews it if possible. */
   async #tryAcquireOrRenew(): Promise<'leader' | 'standby' | 'failed'> {
     const { client, clock, namespace, name, identity, metadata, onPoll, onError } = this.#options;
     try {

@@ -2,7 +2,6 @@ import type { KubeObject, Resource } from '../object.ts';
 
 export const leaseResource: Resource = { group: 'coordination.k8s.io', version: 'v1', plural: 'leases' };
 
-/** coordination.k8s.io/v1 Lease. */
 export interface Lease extends KubeObject {
   spec?: {
     /** Empty if the lease was released. */
@@ -14,7 +13,7 @@ export interface Lease extends KubeObject {
   };
 }
 
-/** The latest lease version that a replica has observed, and when it first observed it. */
+/** The latest version of the lease that this operator replica has read, and when it first read that version. */
 export interface ObservedLease {
   lease: Lease;
   /** The time on the replica's own monotonic clock. Clocks of different machines are never compared. */
@@ -30,13 +29,13 @@ export interface Candidate {
 
 export interface Decision {
   seen: ObservedLease | undefined;
-  /** The spec to write to acquire or renew the lease. Undefined if another replica is the leader. */
+  /** The spec that this replica must write to acquire or renew the lease. Undefined if another replica leads. */
   spec: Required<NonNullable<Lease['spec']>> | undefined;
 }
 
 /**
- * Pure function that decides whether to acquire or renew a lease. Another holder's lease is acquired only if it was
- * released or has expired. If the lease is deleted, replicas that have observed it still wait for its expiry.
+ * Decides whether to acquire or renew a lease. Another replica's lease is acquired only if it was released or has
+ * expired. If the Lease object is deleted, a replica that has seen the lease still waits until it would have expired.
  */
 export function decide(lease: Lease | undefined, before: ObservedLease | undefined, candidate: Candidate): Decision {
   const { identity, durationSeconds, nowMs, monotonicMs } = candidate;
@@ -61,7 +60,7 @@ export function decide(lease: Lease | undefined, before: ObservedLease | undefin
   };
 }
 
-/** Kubernetes' MicroTime: six decimals. */
+/** Formats a time as a Kubernetes MicroTime, which has six decimal places. */
 export function microTime(nowMs: number): string {
   return new Date(nowMs).toISOString().replace('Z', '000Z');
 }

@@ -7,8 +7,8 @@ import { BasicConstraintsExtension, SubjectAlternativeNameExtension, X509Certifi
 const algorithm = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' };
 
 /**
- * Generates a key and a self-signed certificate without an expiration date (RFC 5280, section 4.1.2.5), so that neither
- * a long job nor clock skew can invalidate it.
+ * Generates a key and a self-signed certificate. The certificate has no expiration date (RFC 5280, section 4.1.2.5), so
+ * it stays valid in long jobs and despite clock skew.
  */
 export async function generateCredentials(jobUid: string): Promise<Credentials> {
   const keys = await crypto.subtle.generateKey(algorithm, true, ['sign', 'verify']);

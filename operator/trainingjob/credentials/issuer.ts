@@ -10,7 +10,7 @@ import { generateCredentials } from './certificate.ts';
 /** Provides each job with a Secret, using only the `create` verb. See docs/design/operator-and-recovery.md. */
 export class CredentialsIssuer {
   readonly #api: Pick<KubeClient, 'create'>;
-  /** Credentials by job key, kept so that a retry after a lost response or a conflict creates no second Secret. */
+  /** Generated credentials by job key. A retry reuses the credentials, so that it does not create a second Secret. */
   readonly #generated = new Map<string, { uid: string; attempt: number; credentials: Credentials }>();
 
   constructor(api: Pick<KubeClient, 'create'>) {
@@ -25,7 +25,7 @@ export class CredentialsIssuer {
     const credentials = isRetry ? known.credentials : await generateCredentials(job.uid);
     this.#generated.set(key, { uid: job.uid, attempt, credentials });
     const certificateSha256 = certificateDigest(credentials.certificate);
-    // Ignore AlreadyExists: the name is unpredictable, so a Secret of that name comes from an earlier call.
+    // The name is unpredictable, so only an earlier call can have created a Secret with it. Ignore AlreadyExists.
     const secretName = `${job.name}-tls-${certificateSha256.slice(0, 16)}`;
     await this.#api.create(secretResource, desiredSecret(job, secretName, credentials)).catch((error: unknown) => {
       if (!isAlreadyExists(error)) throw error;
@@ -44,8 +44,8 @@ export class CredentialsIssuer {
       await this.#api.create(secretResource, probe, { dryRun: 'All' });
       return true;
     } catch (error) {
-      // Assume that the Secret exists, whatever the error. A full quota hides AlreadyExists, and must not block a
-      // restart.
+      // If the dry run is refused for any reason, assume that the Secret exists. A full quota causes a different error
+      // than AlreadyExists, and must not block a restart.
       if (error instanceof ApiError && !error.retryable) return false;
       throw error;
     }

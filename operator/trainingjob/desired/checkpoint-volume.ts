@@ -10,9 +10,9 @@ import { volumeAccess } from './pod-defaults.ts';
 type Checkpoint = TrainingJobSpec['checkpoint'];
 
 /**
- * Mounts the checkpoint volume. In order of precedence, it is the job's PVC, a template volume that is mounted at the
- * same path or named `worker-volume`, or an emptyDir. Only rank 0 mounts it, since most volumes are ReadWriteOnce.
- * Other ranks receive their state from rank 0.
+ * Mounts the checkpoint volume in the pod of rank 0. Other ranks do not mount it, because most volumes are
+ * ReadWriteOnce. They receive their state from rank 0. The volume is the job's PVC if there is one. Otherwise it is the
+ * pod template's volume at `volumePath` or named `worker-volume`. The last resort is an emptyDir.
  */
 export function withCheckpointVolume(pod: Pod, rank: number, { volumeClaimName: claimName }: Checkpoint): Pod {
   const [worker, ...others] = pod.spec.containers;
@@ -25,7 +25,7 @@ export function withCheckpointVolume(pod: Pod, rank: number, { volumeClaimName: 
   if (rank > 0 || hasOwn) return { ...pod, spec: { ...pod.spec, containers: [{ ...worker, env }, ...others] } };
   const given = claimName === undefined ? volumes.find(({ name }) => name === volumeName) : undefined;
   const source = claimName === undefined ? { emptyDir: {} } : { persistentVolumeClaim: { claimName } };
-  // Drop the template's volume of the same name, because duplicate volume names would make the pod invalid.
+  // If the pod template has a volume named `volumeName`, filter it out, because volume names must be unique.
   const otherVolumes = volumes.filter(({ name }) => name !== volumeName);
   const volumeMounts = [...elsewhere, { name: volumeName, mountPath: volumePath }];
   return {
@@ -40,8 +40,8 @@ export function withCheckpointVolume(pod: Pod, rank: number, { volumeClaimName: 
 }
 
 /**
- * Returns a message if a scheduled pod is blocked because another job uses its PVC on a different node. The kubelet
- * reports this only in events, which the operator has no permission to read.
+ * Returns a message if another job uses this pod's PVC on a different node, which blocks the pod. The kubelet reports
+ * such a conflict only in events, which the operator has no permission to read.
  */
 export function claimProblem(pod: Pod, others: () => readonly Pod[]): string | undefined {
   const { nodeName } = pod.spec;
@@ -90,7 +90,7 @@ function isDeletedWithPod({ emptyDir, ephemeral }: Volume): boolean {
   return emptyDir !== undefined || ephemeral !== undefined;
 }
 
-/** The volume on which the worker container has `checkpointPath`, if any. */
+/** Returns the volume that contains `checkpointPath` in the worker container, if any. */
 export function volumeAt(pod: Pod, checkpointPath: string): Volume | undefined {
   const mounts = pod.spec.containers[0]?.volumeMounts ?? [];
   const [nearest] = mounts

@@ -10,13 +10,12 @@ export interface Job {
   namespace: string;
   uid: string;
   generation: number;
-  /** Labels and annotations of the job itself. */
   labels?: Record<string, string>;
   annotations?: Record<string, string>;
   spec: TrainingJobSpec;
-  /** The full size of an elastic job, whose `spec.workers.replicas` is its current size. See `atCurrentSize`. */
+  /** The maximum size of an elastic job. `spec.workers.replicas` then holds the current size. See `atCurrentSize`. */
   maxReplicas?: number;
-  /** The budget that the operator uses if `spec.memory.budget` is unset. See `withLoweredBudget`. */
+  /** A lowered memory budget, which applies if `spec.memory.budget` is unset. See `withLoweredBudget`. */
   loweredBudget?: string;
   /** See `PlanSettings.hasSharedVolume`. */
   hasSharedVolume?: boolean | undefined;
@@ -53,7 +52,6 @@ export function selectorOf(job: Pick<Job, 'name'>): string {
   return `${labels.job}=${job.name}`;
 }
 
-/** Owner reference that lets the garbage collector delete an object with its job. */
 export function ownerOf(job: Pick<Job, 'name' | 'uid'>): OwnerReference {
   return {
     apiVersion,

@@ -8,8 +8,8 @@ export function networkPolicyName(job: Pick<Job, 'name'>): string {
 }
 
 /**
- * Protects NCCL, which has no authentication. The job's pods may connect to all ports, because NCCL uses ephemeral
- * ones. Anyone may connect to the metrics port.
+ * Returns a NetworkPolicy that keeps other pods away from NCCL, which has no authentication. The job's own pods may
+ * connect to any port, because NCCL uses ephemeral ports. Anyone may connect to the metrics port.
  */
 export function desiredNetworkPolicy(job: Job): NetworkPolicy {
   const podSelector = { matchLabels: { [labels.job]: job.name } };

@@ -1,8 +1,6 @@
 import type { Container, Pod } from '../../kube/core.ts';
 
-/**
- * Makes volumes writable by the worker's user. New volumes are owned by root; the kubelet assigns them to this group.
- */
+/** Lets the worker's user write to volumes. New volumes are owned by root, so the kubelet assigns them to `fsGroup`. */
 export const volumeAccess = {
   fsGroup: 1000,
   // With the default policy, the kubelet would chown every checkpoint on each start.
@@ -12,8 +10,8 @@ export const volumeAccess = {
 /** Writable directories of a worker, whose root file system is read-only. */
 const scratch = [
   { name: 'worker-tmp', mountPath: '/tmp', emptyDir: {} },
-  // NCCL connects the ranks of a pod through /dev/shm and can fail with the default of 64 MiB. Without a
-  // sizeLimit, the kubelet caps the volume at the pod's memory limit or the node's memory. Its contents count toward
+  // NCCL connects the ranks of a pod through /dev/shm and can fail with the default size of 64 MiB. This volume has no
+  // sizeLimit, so the kubelet caps it at the pod's memory limit or the node's memory. Files in the volume count toward
   // the container's memory.
   { name: 'worker-shm', mountPath: '/dev/shm', emptyDir: { medium: 'Memory' } },
 ] as const;
@@ -64,7 +62,7 @@ function podSecurity({ securityContext: given, volumes }: Pod['spec']): NonNulla
   };
 }
 
-/** Adds the restricted security context, omitting defaults that conflict with a root or privileged container. */
+/** Adds the restricted security context to a container. A root or privileged container gets no conflicting defaults. */
 function secured(container: Container, more: Container['securityContext'] = {}): Container {
   const given = container.securityContext;
   const added = given?.capabilities?.add ?? [];

@@ -22,12 +22,12 @@ export function podName(job: Pick<Job, 'name'>, index: number, attempt: number):
   return `${job.name}-w${index}-a${attempt}`;
 }
 
-/** An elastic job's default grace period. The job stops its workers to grow, and a checkpoint can take minutes. */
+/** Default termination grace period of an elastic job. A resize stops the workers, and saving can take minutes. */
 const elasticGraceSeconds = 600;
 
 type ForRank0 = Pick<WorkerConfig, 'reached'>;
 
-/** Builds a worker pod from the template and the operator's overrides. Only rank 0 needs `forRank0`. */
+/** Builds a worker pod from the job's pod template. `forRank0` is extra configuration that only worker 0 receives. */
 export function desiredPod(
   job: Job,
   index: number,
@@ -77,7 +77,7 @@ function workerContainer(job: Job, config: string, workerImage: string, template
   const ports = [
     { name: 'control', containerPort: control, protocol: 'TCP' },
     { name: 'metrics', containerPort: metrics, protocol: 'TCP' },
-    // Declare the all-reduce ports, because the scheduler avoids conflicts only between declared host ports.
+    // On the host network, declare the all-reduce ports too. The scheduler avoids conflicts only for declared ports.
     ...(isOnHost ? allReduce.map((containerPort) => ({ containerPort, protocol: 'TCP' })) : []),
   ];
   const podIp = { fieldRef: { fieldPath: 'status.podIP' } };
@@ -99,18 +99,18 @@ function workerContainer(job: Job, config: string, workerImage: string, template
     env: [...(template.env ?? []), { name: configVariable, value: config }, ...variables],
     ports: [...(template.ports ?? []), ...ports],
     ...(resourceName === '' ? {} : { resources: { ...template.resources, limits } }),
-    // The worker writes its last report here.
+    // When the worker exits, it writes its final status to this file.
     terminationMessagePath: '/dev/termination-log',
     readinessProbe: { ...probe('/readyz'), failureThreshold: 3 },
-    // A worker serves /healthz from its start, whatever its program does, so 30 s without a response means a hang. The
-    // probe waits at least for the heartbeat timeout, so that the kubelet kills no worker that its peers still wait
-    // for.
+    // A worker serves /healthz regardless of what its training program does, so 30 s without a response means a hang.
+    // If the heartbeat timeout is longer, use that timeout. Otherwise the kubelet could kill a worker while its peers
+    // are still waiting for it.
     livenessProbe: template.livenessProbe ?? {
       ...probe('/healthz'),
       failureThreshold: Math.ceil(Math.max(30, job.spec.communication.heartbeatTimeoutSeconds) / probeSeconds),
       terminationGracePeriodSeconds: 1,
     },
-    // The first response may be slow: the container may run other commands first or load files over the network.
+    // Allow a slow start: the container may run other commands before the worker, or load files over the network.
     startupProbe: template.startupProbe ?? {
       ...probe('/healthz'),
       failureThreshold: Math.ceil(job.spec.limits.startupSeconds / probeSeconds),
@@ -146,13 +146,11 @@ function configOf(job: Job, index: number, attempt: number, forRank0: ForRank0, 
   });
 }
 
-/** If the training program is in a ConfigMap, mounts it in the worker's container. */
 function withProgram({ configMap }: ProgramSpec, pod: Pod): Pod {
   const { volume: name, path, variable } = programMount;
   return configMap ? withMount(pod, { name, configMap } as Volume, path, [{ name: variable, value: path }]) : pod;
 }
 
-/** Mounts a volume read-only in the worker's container, and adds variables to that container. */
 export function withMount(pod: Pod, volume: Volume, mountPath: string, variables: NonNullable<Container['env']>): Pod {
   const [worker, ...others] = pod.spec.containers as [Container, ...Container[]];
   const mounted: Container = {

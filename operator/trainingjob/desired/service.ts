@@ -3,10 +3,10 @@ import { portsOf } from '@hayate/crds/worker-ports.ts';
 import type { Service } from '../../kube/core.ts';
 import { type Job, labelsOf, ownerOf } from './labels.ts';
 
-/** The headless Service for worker DNS names. It publishes unready pods, because the rendezvous precedes readiness. */
+/** The headless Service for worker DNS names. It lists unready pods, since workers connect before they are ready. */
 export function desiredService(job: Job): Service {
   const { control, allReduce, metrics } = portsOf(job.spec);
-  // A service mesh reads the protocol from appProtocol or the name. It would parse `grpc` as cleartext HTTP/2.
+  // Service meshes read the protocol from appProtocol or the port name. Avoid `grpc`, which implies cleartext HTTP/2.
   const portOf = (appProtocol: string, name: string, port: number) => {
     return { name: `${appProtocol}-${name}`, appProtocol, port, targetPort: port, protocol: 'TCP' };
   };
@@ -32,7 +32,7 @@ export function desiredService(job: Job): Service {
   };
 }
 
-/** Returns a merge patch that corrects drift in the Service, or undefined. Fields set by others are preserved. */
+/** Returns a merge patch that corrects drift in the Service, or undefined without drift. Unmanaged fields are kept. */
 export function serviceRepair(actual: Service, job: Job): object | undefined {
   const { publishNotReadyAddresses, selector, ports = [] } = desiredService(job).spec;
   const has = actual.spec;

@@ -2,7 +2,7 @@ import type { ExcludedSize } from '@hayate/crds/elastic.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { Job } from './labels.ts';
 
-/** The sizes from `min` to `max` that are not excluded, in ascending order. The full size is never excluded. */
+/** Lists the worker counts from `min` to `max` in ascending order, without `excluded`. `max` is always included. */
 export function usableSizes(min: number, max: number, excluded: readonly ExcludedSize[] = []): number[] {
   const isExcluded = (size: number) =>
     excluded.some(({ replicas, andFewer }) => size === replicas || (andFewer && size < replicas));
@@ -11,14 +11,15 @@ export function usableSizes(min: number, max: number, excluded: readonly Exclude
 }
 
 /**
- * Gives an elastic job its current size as `workers.replicas`, and its smallest usable size as `workers.minReplicas`.
- * The rest of the planner can then treat it like any other job.
+ * Returns an elastic job with `workers.replicas` set to its current size, and `workers.minReplicas` set to its smallest
+ * usable size. Later code can then treat the job like a fixed-size job.
  */
 export function atCurrentSize(job: Job, { elastic }: TrainingJobStatus): Job {
   const { minReplicas: min, replicas: max } = job.spec.workers;
   if (min === undefined) return job;
   const sizes = usableSizes(min, max, elastic?.excluded);
-  // The recorded size may be unusable if the spec changed during a suspension that the operator missed.
+  // If the size in the status is unusable, use `max`. This can happen if the job was suspended, edited and resumed
+  // before the operator noticed.
   const replicas = sizes.find((size) => size === elastic?.replicas) ?? max;
   const workers = { ...job.spec.workers, replicas, minReplicas: sizes[0]! };
   return { ...job, maxReplicas: max, spec: { ...job.spec, workers } };

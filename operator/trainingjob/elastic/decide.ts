@@ -1,24 +1,24 @@
-/** Decides the size of an elastic job. The states are those of the table in docs/design/operator-and-recovery.md. */
+/** Decides how many workers an elastic job runs. docs/design/operator-and-recovery.md has a table of the states. */
 
 export interface SizeFacts {
   replicas: number;
-  /** The usable sizes, in ascending order. The last is the full size. */
+  /** The worker counts that the job can run with, in ascending order. The last entry is the job's maximum. */
   sizes: readonly number[];
-  /** The number of pods that Kueue has admitted, if the job has not started on that admission yet. */
+  /** The number of pods that Kueue has admitted. Set only until the job starts with the admitted pods. */
   admitted?: number | undefined;
-  /** The number of workers that have a node. Set only if the other workers cannot get a node. */
+  /** The number of workers that are scheduled on a node. Set only if some workers are unschedulable. */
   placed?: number | undefined;
-  /** How many more workers would fit. Zero unless the job trains and could save a checkpoint. */
+  /** How many more workers the cluster has room for. Zero unless the job is training and can save a checkpoint. */
   spare?: number | undefined;
-  /** How long a partially scheduled job may keep its nodes, while an autoscaler may be adding the missing ones. */
+  /** How long a partially scheduled job may hold its nodes while it waits for an autoscaler to add more nodes. */
   holdMs: number;
-  /** How long the job took to start and restore its state, which is the price of a resize. Undefined if unknown. */
+  /** How long the job took to start and restore its state, if known. Each resize costs this time again. */
   startupMs: number | undefined;
   /** The time from the job's start to its first failure. Undefined if the job has never failed. */
   abortedStartMs: number | undefined;
   /** How often the job has tried to grow in the last hours, whether or not it got the workers. */
   recentGrowths: number;
-  /** The number of older jobs in Kueue that also wait to grow, and so may want the same nodes. */
+  /** The number of older Kueue jobs that are also waiting to grow. They may compete with this job for nodes. */
   olderCompetitors: number;
   /** The number of recent attempts that ended with an eviction or a lost node. */
   recentDisruptions: number;
@@ -28,7 +28,7 @@ export interface SizeFacts {
 export const minPatienceMs = 5000;
 /** How long pods that are being deleted may take to free their nodes. */
 const shortPatienceMs = 10_000;
-/** How long a new job waits for its nodes, and the shortest wait before a job grows. */
+/** The usual wait before a resize. It applies when a new job is missing nodes, and before a job grows. */
 const usualPatienceMs = 60_000;
 
 /** A pending resize. The job changes to the size `to` once it has been in `state` for `afterMs`. */
@@ -38,7 +38,10 @@ export interface SizeChange {
   afterMs: number;
 }
 
-/** A `Stranded` job has standby pods that are too few for any larger size. It deletes them after `afterMs`. */
+/**
+ * A job is `Stranded` if its standby pods, which reserve nodes for more workers, hold too few nodes for a larger size.
+ * The operator deletes the standby pods after `afterMs`.
+ */
 export type SizeDecision = SizeChange | { state: 'Stranded'; afterMs: number } | { state: 'Steady' };
 
 export function decideSize(facts: SizeFacts): SizeDecision {
@@ -61,12 +64,12 @@ export function sizeInsteadOf(excluded: number, sizes: readonly number[]): numbe
 }
 
 /**
- * How long a job waits for missing workers before it shrinks. Shrinking too early costs an extra startup to grow back,
- * but most shortages last long, so the job waits for only a quarter of its startup time. Each further recent disruption
- * halves the delay, so that the job does not keep waiting for a flapping node.
+ * How long a job waits for missing workers before it shrinks. Shrinking too early costs an extra startup to grow back.
+ * But most node shortages last long, so the job waits for only a quarter of its startup time. Each recent disruption
+ * after the first halves the delay, so that the job does not keep waiting for a flapping node.
  */
 function shrinkDelayMs({ startupMs, abortedStartMs = Infinity, holdMs, recentDisruptions }: SizeFacts): number {
-  // Without a startup time, use the time until the first failure. Cap it, because it includes the wait for nodes.
+  // If `startupMs` is unknown, use the time until the first failure. That time includes waiting for nodes, so cap it.
   const priceMs = startupMs ?? Math.min(abortedStartMs, 4 * usualPatienceMs);
   const wantedMs = Math.max(shortPatienceMs, priceMs / 4);
   const patienceMs = Math.min(wantedMs, holdMs / 2);
@@ -76,7 +79,7 @@ function shrinkDelayMs({ startupMs, abortedStartMs = Infinity, holdMs, recentDis
 
 /** How long a job waits before it grows. Each recent growth doubles the delay, in case a node is flapping. */
 function growthDelayMs({ startupMs = 0, holdMs, recentGrowths, olderCompetitors }: SizeFacts): number {
-  // Jobs see a new node at the same moment. Younger jobs wait longer, so that they see what older jobs have decided.
+  // All jobs notice a new node at the same time. Delay younger jobs, so that older jobs can claim the node first.
   const turnMs = olderCompetitors * minPatienceMs;
   return Math.max(Math.min(usualPatienceMs, holdMs / 2), startupMs) * 2 ** recentGrowths + turnMs;
 }

@@ -17,15 +17,15 @@ import { scheduledMs } from '../startup.ts';
 import { isMember } from '../status/status.ts';
 import type { SizeFacts } from './decide.ts';
 
-/** Each growth within this time prolongs the delay before the next one. */
+/** Each attempt to grow the job within this window doubles the delay before the job may grow again. */
 const growthWindowMs = 3 * 3_600_000;
-/** Each disruption within this time shortens the delay before the job shrinks. */
+/** Repeated evictions or pod deletions within this window shorten the delay before the job shrinks. */
 const disruptionWindowMs = 1_800_000;
 /** A job that is growing keeps other jobs from growing for at most this long. */
 const maxGrowthMs = 900_000;
 
 export interface QueueOffer extends Pick<SizeFacts, 'admitted'> {
-  /** Whether other Workloads wait for the job's quota, and so could take it while the job queues again. */
+  /** Whether other Workloads are waiting for the job's quota. They could take the quota while the job is requeued. */
   isContended: () => boolean;
 }
 
@@ -34,7 +34,7 @@ export function sizeFacts(observed: Observed, job: Job, offer?: QueueOffer): Siz
   const { replicas, minReplicas = replicas } = job.spec.workers;
   const { resizes = [], excluded } = status.elastic ?? {};
   const isWithin = (windowMs: number, time: string) => nowMs - Date.parse(time) < windowMs;
-  // A growth that got none of its workers is recorded with equal sizes, such as 3 → 3.
+  // If a job tried to grow but got no new workers, the resize is recorded with equal sizes, such as 3 → 3.
   const attemptedGrowths = resizes.filter(({ from, to }) => to >= from);
   const disruptions = (status.failures ?? []).filter((failure) => ['evicted', 'podDeleted'].includes(failure.class));
   // A partially scheduled job releases its nodes after this time, so the job has to shrink earlier.
@@ -56,7 +56,7 @@ export function sizeFacts(observed: Observed, job: Job, offer?: QueueOffer): Siz
   };
 }
 
-/** The job's startup time: as rank 0 measured it up to its first step, or else until all workers were ready. */
+/** The job's startup time. Uses rank 0's time to the first step if known, or else the time until `Running`. */
 function startupMsOf(status: TrainingJobStatus): number | undefined {
   const phases = status.progress?.timeToFirstStep;
   if (phases !== undefined) return 1000 * Object.values(phases).reduce((sum, seconds) => sum + Number(seconds), 0);
@@ -77,12 +77,12 @@ export function usesKueue(status: TrainingJobStatus): boolean {
   return conditionOf(status, 'Admitted') !== undefined;
 }
 
-/** Whether the checkpoints are lost with the pod of rank 0, which every resize deletes. */
+/** Whether the checkpoints are lost when rank 0's pod is deleted. Every resize deletes that pod. */
 export function hasEphemeralCheckpoints(status: TrainingJobStatus): boolean {
   return conditionOf(status, 'CheckpointsPersistent')?.status === 'False';
 }
 
-/** How many workers have a node, if all others are unschedulable or refused by a ResourceQuota. Else undefined. */
+/** Counts the workers that have a node. Undefined unless every other worker is unschedulable or over quota. */
 function placedWorkers(observed: Observed, size: number): number | undefined {
   const { status, pods, nodes, nowMs } = observed;
   if (isBetweenAttempts(status) || isTrue(status, 'Running')) return undefined;
@@ -94,7 +94,7 @@ function placedWorkers(observed: Observed, size: number): number | undefined {
   const isCreatingPods = members.length < size && conditionOf(status, 'Running')?.reason !== 'QuotaExceeded';
   if (isCreatingPods) return undefined;
 
-  // Do not shrink while a surviving rank 0 holds the only checkpoints, because a resize would delete its pod.
+  // If rank 0's pod has survived a restart and holds the only checkpoints, do not shrink: a resize deletes that pod.
   const isSurvivingRank0 = (pod: Pod) => indexOf(pod) === 0 && attemptOf(pod) !== status.attempt && !isLost(pod);
   if (hasEphemeralCheckpoints(status) && members.some(isSurvivingRank0)) return undefined;
 
@@ -105,7 +105,7 @@ function placedWorkers(observed: Observed, size: number): number | undefined {
   return isShort ? placed : undefined;
 }
 
-/** Whether the job can shrink to do without its unschedulable pods. It then need not return to an avoided node. */
+/** Whether the job can drop its unschedulable pods by shrinking, instead of reusing a node where it has failed. */
 export function canShrinkInstead(observed: Observed, job: Job, members: readonly Pod[]): boolean {
   const { status } = observed;
   if (job.maxReplicas === undefined || hasEphemeralCheckpoints(status)) return false;
@@ -131,12 +131,12 @@ export function isFinishing({ workers, progress }: TrainingJobStatus): boolean {
   return Boolean(workers?.succeeded) || (progress !== undefined && progress.step >= progress.totalSteps);
 }
 
-/** Whether the job may grow. Growing restarts all workers from a checkpoint, which must outlive their pods. */
+/** Whether the job may grow. Growing restarts all workers, so the checkpoints must be on persistent storage. */
 export function canGrow(status: TrainingJobStatus): boolean {
   return isTrue(status, 'Running') && !isFinishing(status) && !hasEphemeralCheckpoints(status);
 }
 
-/** How many workers the job may try to add. Without Kueue, each running standby pod proves room for one worker. */
+/** How many workers the job may try to add. Without Kueue, this is the number of running standby (placeholder) pods. */
 function roomForMoreWorkers(observed: Observed, job: Job, offer: QueueOffer | undefined): number {
   const { status, pods, standby, nodes, testimonies } = observed;
   // Do not grow while the workers may be unable to save their checkpoint.
@@ -144,7 +144,7 @@ function roomForMoreWorkers(observed: Observed, job: Job, offer: QueueOffer | un
   // Do not grow while a worker is on a cordoned or lost node, since its new pod could not return to that node.
   const isClosed = (pod: Pod) => nodes?.get(`/${pod.spec.nodeName}`)?.spec?.unschedulable || lossOfPodNode(pod, nodes);
   if (pods.filter(isActive).some(isClosed)) return 0;
-  // A job in Kueue has no standby pods. When nodes are added, it asks for its full size, and Kueue admits what fits.
+  // With Kueue there are no standby pods. If nodes were added, request the full size, and let Kueue admit what fits.
   if (isTrue(status, 'Admitted')) {
     const mayAsk = hasNewNodes(observed) && !offer?.isContended() && hasUnclaimedRoom(observed);
     return mayAsk ? job.maxReplicas! : 0;
@@ -158,7 +158,7 @@ export function hasNewNodes(observed: Observed): boolean {
   return (nodeCapacityOf(observed) ?? 0) > (observed.status.elastic?.nodeCapacity ?? Infinity);
 }
 
-/** Whether one more worker fits beside the pods of all jobs, and no other job in Kueue is about to take that room. */
+/** Whether the nodes have room for one more worker. False if another Kueue job is growing and may take that room. */
 function hasUnclaimedRoom(observed: Observed): boolean {
   const { pods, otherPods, jobs, nowMs } = observed;
   const isGrowing = ({ status }: StoredJob) => {
@@ -171,7 +171,7 @@ function hasUnclaimedRoom(observed: Observed): boolean {
   return (nodeCapacityOf(observed, tenants) ?? 0) > 0 && !jobs.list().some(isGrowing);
 }
 
-/** How many of the job's workers would fit on the nodes that are up, if those had no pods but `tenants`. */
+/** How many of the job's workers would fit on the healthy nodes, assuming that `tenants` are the only pods there. */
 export function nodeCapacityOf({ pods, nodes }: Observed, tenants: readonly Pod[] = []): number | undefined {
   const worker = pods.find(isActive);
   if (worker === undefined || nodes === undefined) return undefined;
@@ -182,7 +182,7 @@ export function nodeCapacityOf({ pods, nodes }: Observed, tenants: readonly Pod[
   return up.reduce((sum, node) => sum + capacityFor(spec, node, byNode.get(node.metadata.name)), 0);
 }
 
-/** The sizes to exclude after a failure. A lack of memory also excludes smaller sizes, which need more per worker. */
+/** The job size to avoid after a failure. If memory ran out, also avoids smaller sizes, which need more per worker. */
 export function exclusionAfter({ class: kind, reason, message }: Failure, replicas: number): ExcludedSize | undefined {
   const lacksMemory =
     ['outOfMemory', 'memoryPlanInfeasible'].includes(kind) || ['OOMKilled', 'MemoryBudget'].includes(reason);

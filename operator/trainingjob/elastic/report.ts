@@ -1,4 +1,4 @@
-/** Shows the size of an elastic job in its status, and what it takes for the job to grow. */
+/** Reports in the status of an elastic job how many workers it has, and when it will grow. */
 import type { ExcludedSize } from '@hayate/crds/elastic.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { withConditions } from '../conditions.ts';
@@ -9,7 +9,10 @@ import { hasEphemeralCheckpoints, nodeCapacityOf, usesKueue } from './facts.ts';
 
 const fullSizeOf = (job: Job) => job.maxReplicas ?? job.spec.workers.replicas;
 
-/** Reports the current and full size. Below its full size, a job without standby pods also records `nodeCapacity`. */
+/**
+ * Adds the job's current and full size to its status. A job below its full size may have no standby pods, which are
+ * idle pods that reserve nodes. In that case, `nodeCapacity` is recorded too, so that added nodes can be detected.
+ */
 export function withSizeReported(observed: Observed, job: Job, plan: Plan): Plan {
   const { elastic, workers } = plan.status;
   if (elastic === undefined) return plan;
@@ -30,7 +33,6 @@ export function withSizeReported(observed: Observed, job: Job, plan: Plan): Plan
   return withSizeCondition(observed, job, { ...plan, status }, message);
 }
 
-/** Reports the size with which a finished job ended. */
 export function withFinalSize(observed: Observed, job: Job, plan: Plan): Plan {
   const { elastic } = plan.status;
   if (elastic === undefined) return plan;

@@ -1,7 +1,7 @@
 /**
- * A resize deletes all pods before it creates the new ones, so another job's pending pod could take their nodes in
- * between. A reservation prevents that. It is a pod that requests nothing, is bound directly to the node, and has an
- * anti-affinity to the pods of all other jobs. A taint would do the same, but the operator may not change nodes.
+ * Reservations keep other jobs from taking a job's nodes while a resize replaces its pods. A reservation is a pod that
+ * requests no resources and is bound directly to a node. Its anti-affinity repels the pods of all other jobs. A taint
+ * would also work, but the operator has no permission to change nodes.
  */
 import { standbyVariable } from '@hayate/crds/elastic.ts';
 import { labels } from '@hayate/crds/worker-config.ts';
@@ -18,15 +18,14 @@ import { attemptOf, indexOf, workerContainer } from '../restart.ts';
 import { scheduledMs } from '../startup.ts';
 import { isMember } from '../status/status.ts';
 
-/** The label of a pod with a reserved node. All reservations let it pass, as two jobs may resize on one node. */
+/** Marks a pod that has a reserved node. No reservation repels such a pod, since two jobs may resize on one node. */
 const successorLabel = 'hayate.dev/reserved';
-/** How long the new pods have to get their nodes, once the old ones are gone. */
+/** How long the reservations are kept for the new pods after the old pods are gone. */
 const handoverSeconds = 60;
 
-/** The name of the reservation that `attempt` leaves for worker `index` of the next attempt. */
 const nameOf = (job: string, index: number, attempt: number) => `${job}-r${index}-a${attempt}`;
 
-/** Adds the reservations to a plan that resizes the job, before it deletes any pod. */
+/** If `plan` resizes the job, adds actions that create the reservations before any pod is deleted. */
 export function reserveNodes(observed: Observed, plan: Plan): Plan {
   const { pods, standby, reservations, nodes, status } = observed;
   const isResizing = plan.status.phase === 'Restarting' && conditionOf(plan.status, 'Restarting')?.reason === 'Resized';
@@ -44,7 +43,7 @@ function reservationFor(pod: Pod, job: string, index: number, attempt: number): 
   const { nodeName, tolerations, priorityClassName, serviceAccountName, imagePullSecrets, securityContext } = spec;
   const inherited = { nodeName, tolerations, priorityClassName, serviceAccountName, imagePullSecrets, securityContext };
   const worker = workerContainer(pod);
-  // Request zero explicitly, because a ResourceQuota refuses a pod that omits a resource which the quota limits.
+  // Request zero explicitly. If a ResourceQuota limits a resource, it refuses pods that omit that resource.
   const zeros = (amounts = {}) =>
     Object.fromEntries(['cpu', 'memory'].flatMap((name) => (name in amounts ? [[name, '0']] : [])));
   const container = {
@@ -57,7 +56,7 @@ function reservationFor(pod: Pod, job: string, index: number, attempt: number): 
   const matchExpressions = [
     { key: labels.job, operator: 'NotIn', values: [job] },
     { key: successorLabel, operator: 'DoesNotExist' },
-    // Do not repel DaemonSet pods, which alone have this label. The node may need them, and they cannot go elsewhere.
+    // Only DaemonSet pods have this label. Do not repel them: the node may need them, and they cannot run elsewhere.
     { key: 'pod-template-generation', operator: 'DoesNotExist' },
   ];
   const repulsion = { labelSelector: { matchExpressions }, namespaceSelector: {}, topologyKey: hostnameLabel };
@@ -67,7 +66,7 @@ function reservationFor(pod: Pod, job: string, index: number, attempt: number): 
     metadata: {
       name: nameOf(job, index, attempt),
       namespace: metadata.namespace,
-      // Omit the labels that name the job, because the pod template may have an anti-affinity to them.
+      // Omit the job's name labels, because the workers may have an anti-affinity to pods with those labels.
       labels: { ...reservationLabels, [labels.attempt]: String(attempt) },
       ownerReferences: metadata.ownerReferences,
     },
@@ -83,7 +82,7 @@ function reservationFor(pod: Pod, job: string, index: number, attempt: number): 
   } as Pod;
 }
 
-/** Lets a new worker prefer the node that is reserved for it. */
+/** If a node is reserved for a new worker pod, makes the pod prefer that node. */
 export function onReservedNode(pod: Pod, { identity, reservations }: Observed): Pod {
   const name = nameOf(identity.name, indexOf(pod), attemptOf(pod) - 1);
   const node = reservations.find(({ metadata }) => metadata.name === name)?.spec.nodeName;
@@ -92,7 +91,7 @@ export function onReservedNode(pod: Pod, { identity, reservations }: Observed): 
   return withPreference({ ...pod, metadata }, [{ key: 'metadata.name', operator: 'In', values: [node] }]);
 }
 
-/** Deletes the reservations once all new pods have their nodes, or the job no longer resizes. */
+/** Deletes the reservations once all new pods are scheduled, or once the job is no longer resizing. */
 export function deleteStaleReservations(observed: Observed, plan: Plan): Plan {
   const { job, pods, reservations, status } = observed;
   if (reservations.length === 0) return plan;

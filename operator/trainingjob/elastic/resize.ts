@@ -35,17 +35,16 @@ import {
 import { describeExclusion, withFinalSize, withSizeReported } from './report.ts';
 import { endStandbyPause, releaseStandbyPods } from './standby.ts';
 
-/** The CRD's limit on the length of a resize's message. */
 const maxMessageLength = 1024;
 
-/** Changes the size of an elastic job if that is due. `plan` is what the job would do at its current size. */
+/** Resizes an elastic job if a resize is due. `plan` is what the job would do at its current size. */
 export function resizeIfDue(observed: Observed, job: Job, plan: Plan, offer: QueueOffer | undefined): Plan {
   const isElastic = job.maxReplicas !== undefined && !job.spec.suspend;
   const next = isElastic ? withSizeDecision(observed, job, plan, offer) : withFullSizeRestored(observed, job, plan);
   return isFinished(next.status) ? withFinalSize(observed, job, next) : next;
 }
 
-/** Resizes the job once the delay of {@link decideSize} is over. Until then, `plan` applies. */
+/** Applies the size that {@link decideSize} chooses, after the decision's delay. Until then, `plan` applies. */
 function withSizeDecision(observed: Observed, job: Job, plan: Plan, offer: QueueOffer | undefined): Plan {
   const report = (next: Plan) => withSizeReported(observed, job, next);
   const exclusion = newExclusion(observed, job, plan);
@@ -53,14 +52,14 @@ function withSizeDecision(observed: Observed, job: Job, plan: Plan, offer: Queue
 
   const decision = decideSize(sizeFacts(observed, job, offer));
   const endsAttempt = isBetweenAttempts(plan.status) && !isBetweenAttempts(observed.status);
-  // If the plan gives up because some pods are missing, shrink the job to the pods that it has instead.
+  // If `plan` would end the attempt because some pods are missing, shrink the job to its available pods instead.
   const releasesPods = endsAttempt && hasGivenUp(plan.status);
   if (releasesPods && decision.state === 'Short') return report(resize(observed, job, decision));
-  // Any other end of the attempt or the job takes precedence over a resize.
+  // If the attempt or the job ends for any other reason, do not resize.
   if (endsAttempt || isFinished(plan.status)) return plan;
 
   if (decision.state === 'Steady') return report(endStandbyPause(observed, plan));
-  // The timer's name includes the target size, so a new target restarts the delay, but a new `afterMs` does not.
+  // The timer is named after the target size. A new target thus restarts the delay, but a new `afterMs` does not.
   const timer = decision.state === 'Stranded' ? decision.state : `${decision.state} ${decision.to}`;
   const elapsedMs = -observed.timeLeft(timer, 0);
   const delayLeftMs = decision.afterMs - elapsedMs;
@@ -71,8 +70,8 @@ function withSizeDecision(observed: Observed, job: Job, plan: Plan, offer: Queue
 }
 
 /**
- * How long a job in Kueue must still wait before it shrinks, so that the scheduler can try a newly added node. A job
- * that shrank at once would record the new node in its `nodeCapacity`, and so would never grow onto that node.
+ * Returns how long a job in Kueue must still wait before it shrinks, so that the scheduler can try a newly added node.
+ * Without the wait, the job would record that node as known in `nodeCapacity`, and would never grow onto it.
  */
 function nodesSettleInMs(observed: Observed, { afterMs }: SizeChange): number {
   if (!usesKueue(observed.status)) return 0;
@@ -80,13 +79,13 @@ function nodesSettleInMs(observed: Observed, { afterMs }: SizeChange): number {
   return Math.min(afterMs, minPatienceMs) - sinceCapacityChangedMs;
 }
 
-/** Whether the job is about to shrink to the pods that it has, so that it need not yield them to other jobs. */
+/** Whether the job is about to shrink to its available pods. Such a job need not release its pods for other jobs. */
 export function isShrinking(observed: Observed): boolean {
   const { job } = observed;
   return job?.maxReplicas !== undefined && decideSize(sizeFacts(observed, job)).state === 'Short';
 }
 
-/** Resets a suspended job to its full size and forgets the excluded sizes, since the spec may change meanwhile. */
+/** Resets a suspended job to its full size. Also clears `elastic.excluded`, since the user may change the spec. */
 function withFullSizeRestored(observed: Observed, job: Job, plan: Plan): Plan {
   const { elastic } = plan.status;
   if (elastic === undefined || isFinished(plan.status)) return plan;
@@ -97,7 +96,7 @@ function withFullSizeRestored(observed: Observed, job: Job, plan: Plan): Plan {
   return withSizeReported(observed, job, { ...plan, status: { ...plan.status, elastic: { replicas: to, resizes } } });
 }
 
-/** Excludes the current size if the job has just failed because it runs with fewer workers than its full size. */
+/** If the job has just failed because it has too few workers, returns the size to avoid from now on. */
 function newExclusion({ status }: Observed, job: Job, { status: planned }: Plan): ExcludedSize | undefined {
   const { replicas } = job.spec.workers;
   const latest = planned.failures?.[0];
@@ -107,7 +106,7 @@ function newExclusion({ status }: Observed, job: Job, { status: planned }: Plan)
   return triesSmallerPlan ? undefined : exclusionAfter(latest, replicas);
 }
 
-/** Replaces the restart or failure in `plan` with a resize. The failure is recorded, but not counted. */
+/** Replaces the restart or failure in `plan` with a resize. The failure is recorded, but uses up no restart. */
 function leaveFailedSize(observed: Observed, job: Job, plan: Plan, exclusion: ExcludedSize): Plan {
   const { status } = observed;
   const { replicas, minReplicas = replicas } = job.spec.workers;
@@ -118,7 +117,7 @@ function leaveFailedSize(observed: Observed, job: Job, plan: Plan, exclusion: Ex
   return resize({ ...observed, status: recorded }, job, { state: 'Excluded', to, afterMs: 0 });
 }
 
-/** Ends the attempt, whose workers save a checkpoint when their pods are deleted. This is not a restart. */
+/** Ends the attempt to change the job's size. The workers save a checkpoint as they stop. No restart is counted. */
 function resize(observed: Observed, job: Job, { state, to }: SizeChange): Plan {
   const { status, nowMs } = observed;
   const losesSteps = hasEphemeralCheckpoints(status) && hasTrained(status);
@@ -139,15 +138,15 @@ function resize(observed: Observed, job: Job, { state, to }: SizeChange): Plan {
   if (isBetweenAttempts(status))
     return { actions: [], status: { ...status, elastic }, events, wait: waitForNextAttempt(status, 0) };
   const { status: ended, wait } = restartUncounted(observed, job, 'Resized', message);
-  // The counts of restarts stay as they were. Only the time of the next attempt is new.
+  // Keep the restart counts unchanged, and update only the time of the next attempt.
   const restarts = { counted: 0, ...status.restarts, nextTime: ended.restarts!.nextTime! };
   return { actions: [], status: { ...ended, restarts, elastic }, events, wait };
 }
 
 /**
- * Amends a resize whose reservations the API server has refused. A growth is cancelled and recorded as having got no
- * workers. Any other resize proceeds, since the job cannot train at its current size. So does a resize under Kueue,
- * whose webhook may refuse every reservation.
+ * Amends a resize after the API server has refused the pods that reserve the job's nodes. If the job was about to grow,
+ * the resize is cancelled and recorded with an unchanged size. Any other resize proceeds, since the job cannot train at
+ * its current size. Under Kueue, every resize proceeds, because Kueue's webhook may refuse all reservation pods.
  */
 export function cancelGrowth(observed: Observed, job: Job, planned: Plan, refusal: string): Plan {
   const { status, nowMs } = observed;
@@ -185,8 +184,8 @@ function causeOf(state: SizeChange['state'], status: TrainingJobStatus): string 
 }
 
 /**
- * Adds an entry to the job's resizes. If the job has not trained since its latest growth, that entry is corrected
- * instead, so that the list shows no size that the job never had: 3 → 4 and 4 → 3 become 3 → 3.
+ * Adds an entry to the job's list of resizes. If the job has grown but not trained since, the new entry is merged into
+ * the previous entry. For example, 3 → 4 and 4 → 3 become 3 → 3, because the job never ran with 4 workers.
  */
 function resizesWith(status: TrainingJobStatus, entry: Resize): Resize[] {
   const resizes = status.elastic?.resizes ?? [];

@@ -1,6 +1,6 @@
 /**
- * A job that runs below its full size has a standby pod for each missing worker. The pod asks for the same resources
- * and only idles, so the scheduler says when the job can grow, and an autoscaler adds the node.
+ * An elastic job below its full size has an idle standby pod for each missing worker. A standby pod requests a worker's
+ * resources, so an autoscaler adds a node for it. When the pod is scheduled, the job can grow.
  */
 import { standbyVariable } from '@hayate/crds/elastic.ts';
 import { timestamp } from '@hayate/crds/object-meta.ts';
@@ -18,12 +18,11 @@ import { attemptOf } from '../restart.ts';
 import { canGrow, hasNewNodes, isFinishing, usesKueue } from './facts.ts';
 
 const avoidedAnnotation = 'hayate.dev/avoided-nodes';
-/** A standby pod that has failed is replaced after this time, since its node may reject the next one too. */
+/** How long to wait before replacing a failed standby pod. Without a delay, its node might reject pod after pod. */
 const retryMs = 60_000;
-/** How long a job goes without standby pods after it has released them, unless nodes are added. */
+/** How long a job waits to recreate standby pods after releasing them. The wait ends early if nodes are added. */
 const pauseMs = 3_600_000;
 
-/** Adds the creation of the standby pods to the plan of a running attempt. */
 export function createStandbyPods(observed: Observed, job: Job, plan: Plan, image: string): Plan {
   if (!wantsStandbyPods(observed, job) || !canGrow(observed.status) || !canGrow(plan.status)) return plan;
   const { replicas } = job.spec.workers;
@@ -37,7 +36,7 @@ export function createStandbyPods(observed: Observed, job: Job, plan: Plan, imag
   return { ...plan, actions: [...plan.actions, ...creations] };
 }
 
-/** Deletes stale standby pods. Those of an ended attempt hold their nodes until the next attempt starts. */
+/** Deletes stale standby pods. After an attempt ends, its standby pods keep their nodes until the next attempt. */
 export function deleteStaleStandbyPods(observed: Observed, plan: Plan): Plan {
   const { job, status, standby, nodes, timeLeft } = observed;
   if (job === undefined || standby.length === 0) return plan;
@@ -59,8 +58,8 @@ export function deleteStaleStandbyPods(observed: Observed, plan: Plan): Plan {
 }
 
 /**
- * Begins a pause without standby pods, which frees their GPUs for other workloads. The pending ones are deleted too,
- * since they would take those GPUs at once.
+ * Starts a period without standby pods, which frees their GPUs for other workloads. Pending standby pods are deleted
+ * too, because they would otherwise take the freed GPUs at once.
  */
 export function releaseStandbyPods({ nowMs }: Observed, plan: Plan): Plan {
   const elastic = { ...plan.status.elastic!, standbyReleaseTime: timestamp(nowMs) };
@@ -68,7 +67,7 @@ export function releaseStandbyPods({ nowMs }: Observed, plan: Plan): Plan {
   return { ...plan, status: { ...plan.status, elastic }, events: [...plan.events, normal('StandbyReleased', message)] };
 }
 
-/** Ends the pause of {@link releaseStandbyPods} when it is due. */
+/** Allows standby pods again if `pauseMs` has passed since {@link releaseStandbyPods}, or if nodes were added. */
 export function endStandbyPause(observed: Observed, plan: Plan): Plan {
   if (plan.status.elastic?.standbyReleaseTime === undefined) return plan;
   const { standbyReleaseTime, nodeCapacity: _capacity, ...elastic } = plan.status.elastic;
@@ -77,7 +76,7 @@ export function endStandbyPause(observed: Observed, plan: Plan): Plan {
   return { ...plan, status: { ...plan.status, elastic } };
 }
 
-/** A job in Kueue has no standby pods, because Kueue allows no pod beyond the job's admission. */
+/** Whether the job should have standby pods. False under Kueue, which allows no more pods than it has admitted. */
 function wantsStandbyPods({ status }: Observed, { spec, maxReplicas }: Job): boolean {
   const isPaused = status.elastic?.standbyReleaseTime !== undefined;
   const hasStepsLeft = !isFinished(status) && !isFinishing(status) && !spec.suspend;
@@ -88,7 +87,7 @@ function avoidedBy({ status, nowMs }: Observed, job: Job): string[] {
   return nodesToAvoid(job, status, nowMs)?.names ?? [];
 }
 
-/** Builds a standby pod. It keeps the job's label, on which anti-affinity may rely, but has no index or DNS name. */
+/** Builds a standby pod. It has the job's label, because anti-affinity may need it, but no worker index or DNS name. */
 function standbyPod(observed: Observed, job: Job, index: number, image: string): Pod {
   const attempt = observed.status.attempt ?? 0;
   const names = avoidedBy(observed, job);

@@ -10,12 +10,12 @@ type AvoidedNodes = TrainingJobStatus['avoidedNodes'];
 
 const avoidForMs = 3_600_000;
 
-/** The reason of a restart because the job fits only on avoided nodes. Avoiding them is then just a preference. */
+/** The restart reason if a job fits only on nodes that it avoids. The next attempt may use those nodes. */
 export const avoidedNodesNeeded = 'AvoidedNodesNeeded';
 
 /**
- * Whether a failure counts against its node. A failure counts only if the other workers did the same work without
- * failing. Storage and data failures never count, because ranks use those services differently or at different times.
+ * Whether a failure suggests a faulty node, because other workers did the same work without failing. Storage and data
+ * failures do not qualify, because ranks access storage and data differently or at different times.
  */
 function countsAgainstNode({ class: kind, reason, node }: Failure): boolean {
   // Running out of memory is not the node's fault. The job gets a smaller plan or more workers instead.
@@ -39,9 +39,9 @@ function recentFailures({ failures = [] }: TrainingJobStatus, nowMs: number): Fa
   return failures.filter(({ time }) => nowMs - Date.parse(time) < avoidForMs);
 }
 
-/** Nodes for the next attempt to avoid: those with a device fault or two other failures in the last hour. */
+/** Returns the nodes to avoid. A node is avoided if it had one device fault or two other failures in the last hour. */
 export function nodesToAvoid({ spec }: Job, status: TrainingJobStatus, nowMs: number): AvoidedNodes {
-  // A template with `nodeName` avoids no node: its pods bypass the scheduler, and the kubelet would reject them.
+  // With `nodeName`, pods bypass the scheduler. Avoid no node then, or the kubelet would reject the pods.
   if (spec.workers.template.spec?.['nodeName']) return undefined;
   const recent = recentFailures(status, nowMs);
   const suspects = recent.filter(countsAgainstNode);
@@ -59,8 +59,8 @@ const inconclusiveCauses: ReadonlySet<string> = new Set<CauseClass>([
 ]);
 
 /**
- * Nodes with a recent image, storage or data failure, which may or may not be the node's fault. New pods merely prefer
- * other nodes, so the job neither waits nor shrinks because of these nodes.
+ * Returns the nodes with a recent image, storage or data failure, which may not be the node's fault. New pods prefer
+ * other nodes but may still use these nodes, so the job never waits or shrinks to avoid them.
  */
 export function doubtedNodes(status: TrainingJobStatus, nowMs: number): AvoidedNodes {
   const failures = recentFailures(status, nowMs).filter((each) => inconclusiveCauses.has(each.class));
@@ -69,26 +69,26 @@ export function doubtedNodes(status: TrainingJobStatus, nowMs: number): AvoidedN
 }
 
 /**
- * Whether to retry on another node after `engineMissing`, to find out whether the image or the node is at fault. The
- * job retries once, and only if one of its pods is on another node.
+ * Whether to retry on another node after a worker could not load its engine. The retry shows whether the image or the
+ * node is at fault. The job retries once, and only if it already has a pod on another node.
  */
 export function isNodeSuspect(cause: Termination, status: TrainingJobStatus, pods: readonly Pod[]): boolean {
   if (cause.class !== 'engineMissing' || status.failures?.[0]?.class === 'engineMissing') return false;
   return pods.some(({ spec }) => spec.nodeName !== undefined && spec.nodeName !== cause.node);
 }
 
-/** True if the attempt excludes nodes and a pod fits on none of the others. */
+/** Whether the attempt is barred from the `avoided` nodes, and one of its pods fits on no other node. */
 export function needsAvoidedNodes(avoided: AvoidedNodes, pods: readonly Pod[]): boolean {
   if (avoided?.required !== true) return false;
-  // A nominated pod is unschedulable only until its preemption victims have terminated.
+  // A pod with a nominated node will be scheduled as soon as the pods that it preempts have terminated.
   if (pods.some(({ spec, status }) => spec.nodeName === undefined && status?.nominatedNodeName)) return false;
-  // Ignore pods that only wait for their gang. They may fit, as when Kueue is still ungating the rest of the group.
+  // Ignore pods that only wait for their gang to be complete. They may well fit once Kueue has ungated all pods.
   return pods.some((pod) => schedulingFailureOf(pod)?.blamesGang === false);
 }
 
 /**
- * How long an unschedulable job waits for busy nodes, instead of returning to a node with two recent device faults. On
- * a full cluster, the faulty node is the only free one, and returning to it would use up all restarts.
+ * Returns how long an unschedulable job waits for busy nodes before it reuses a node with two recent device faults. On
+ * a full cluster, the faulty node is the only free node. Without the wait, the job would use up its restarts there.
  */
 export function capacityWaitMs(status: TrainingJobStatus, pods: readonly Pod[], nowMs: number): number {
   const isBusy = pods.some((pod) => schedulingFailureOf(pod)?.isContended);
@@ -96,20 +96,21 @@ export function capacityWaitMs(status: TrainingJobStatus, pods: readonly Pod[], 
   return isBusy && recurred ? Date.parse(recurred.time) + avoidForMs - nowMs : 0;
 }
 
-/** The recent device faults that were followed by another on the same node, newest first. */
+/** Returns each recent device fault whose node had another device fault later, newest first. */
 function recurredFaults(status: TrainingJobStatus, nowMs: number): Failure[] {
   const faults = recentFailures(status, nowMs).filter(isDeviceFault);
   return faults.filter((a) => faults.some((b) => b.attempt > a.attempt && b.node === a.node));
 }
 
-/** The nodes that the job does not use even if it fits nowhere else. */
+/** Returns the nodes with repeated recent device faults. The job avoids them even if it fits nowhere else. */
 export function nodesWithRecurringFaults(status: TrainingJobStatus, nowMs: number): string[] {
   return [...new Set(recurredFaults(status, nowMs).flatMap(({ node }) => node ?? []))].sort();
 }
 
 /**
- * Adds the avoided nodes to the pod's node affinity, as a requirement if `avoided.required`. A mere preference is weak,
- * because a faulty node is usually idle, and the scheduler favors idle nodes.
+ * Adds a node affinity that keeps the pod off the avoided nodes. The affinity is required if `avoided.required` is set,
+ * and preferred otherwise. A preference has little effect, because the scheduler favors idle nodes, and faulty nodes
+ * are idle.
  */
 export function withAvoidedNodes(pod: Pod, avoided: AvoidedNodes): Pod {
   if (avoided === undefined) return pod;
@@ -117,7 +118,7 @@ export function withAvoidedNodes(pod: Pod, avoided: AvoidedNodes): Pod {
   const matchFields = avoided.names.map((name) => ({ key: 'metadata.name', operator: 'NotIn', values: [name] }));
   if (!avoided.required) return withPreference(pod, matchFields);
   const terms = pod.spec.affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution?.nodeSelectorTerms;
-  // Terms are ORed, so each must exclude the nodes.
+  // A node needs to match only one selector term, so every term must exclude the avoided nodes.
   const nodeSelectorTerms = (terms ?? [{}]).map((term) => ({
     ...term,
     matchFields: [...(term.matchFields ?? []), ...matchFields],

@@ -4,19 +4,19 @@ import { isCausedByOutage } from '../restart.ts';
 import { isCausedByLostNode } from './lost-nodes.ts';
 
 const maxJitter = 0.2;
-/** How often a node may be lost without backoff. One loss can end two attempts, if a new pod lands on the node. */
+/** The first two losses of a node cause no backoff. One node failure counts twice if a new pod lands on that node. */
 const maxFreeLosses = 2;
 
-/** {@link delaySeconds} with jitter. It depends only on the job and its status, so it survives operator restarts. */
+/** Returns {@link delaySeconds} in ms, with jitter. The jitter is a hash, so it survives operator restarts. */
 export function backoffMs({ uid, spec }: Pick<Job, 'uid' | 'spec'>, newestFirst: readonly Failure[]): number {
   const jitter = maxJitter * hashToUnit(`${newestFirst[0]?.attempt}/${uid}`);
   return Math.round(delaySeconds(newestFirst, spec.failurePolicy.backoff) * 1000 * (1 - jitter));
 }
 
 /**
- * Backoff after the k-th consecutive failure: none for k = 1, then initialSeconds · factor^(k−2), capped at maxSeconds.
- * k resets after an attempt has run for resetAfterSeconds. A lost node does not increase k, since waiting would not
- * help, unless the job keeps returning to that node, as it does if its template tolerates all taints.
+ * Returns the backoff after the k-th consecutive failure. It is 0 for k = 1, and then initialSeconds · factor^(k−2),
+ * capped at maxSeconds. k resets after an attempt has run for resetAfterSeconds. A lost node does not increase k, since
+ * waiting would not help. Repeated losses of one node do increase k, as when the pods tolerate all taints.
  */
 export function delaySeconds(
   newestFirst: readonly Failure[],
@@ -31,7 +31,7 @@ export function delaySeconds(
       seconds = 0;
       continue;
     }
-    // After an outage, always wait `initialSeconds`. In a longer backoff, other pods could take the job's nodes.
+    // After an outage of a shared service, wait only `initialSeconds`, so that other pods do not take the job's nodes.
     if (isCausedByOutage(failure)) {
       seconds = backoff.initialSeconds;
       continue;
@@ -39,7 +39,7 @@ export function delaySeconds(
     const timeMs = Date.parse(failure.time);
     const ranSeconds = (timeMs - previousMs) / 1000 - seconds;
     streak = ranSeconds >= backoff.resetAfterSeconds ? 1 : streak + 1;
-    // Delay even the first retry of a data error, because there is only one, and the data source needs time to recover.
+    // After a data error, delay even the first retry. It is the only retry, and the data source needs time to recover.
     const isImmediate = streak === 1 && failure.class !== 'dataFailed';
     const exponential = backoff.initialSeconds * backoff.factor ** Math.max(0, streak - 2);
     seconds = isImmediate ? 0 : Math.min(backoff.maxSeconds, exponential);
@@ -49,8 +49,9 @@ export function delaySeconds(
 }
 
 /**
- * Backoff after the k-th consecutive yield: 10 s · 2^(k−1), capped at 2 minutes. Jitter takes off up to half. For
- * quota, the base is 2 s instead of 10 s, because the next job can take quota without waiting for the scheduler.
+ * Returns how long a job waits after releasing its pods for other jobs. The k-th consecutive wait is 10 s · 2^(k−1),
+ * capped at 2 minutes. Jitter subtracts up to half. If the job waits for quota, the base is 2 s, because another job
+ * can take quota without waiting for the scheduler.
  */
 export function yieldBackoffMs({ uid }: Pick<Job, 'uid'>, scheduling: TrainingJobStatus['scheduling']): number {
   const { yields = 1, waitingFor } = scheduling ?? {};

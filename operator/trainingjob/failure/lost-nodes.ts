@@ -19,7 +19,7 @@ export interface NodeLoss {
 /** Kubernetes takes up to this long to notice a dead node: `node-monitor-grace-period`, and a margin. */
 export const nodeLossDetectionMs = 60_000;
 
-/** The taints that the cloud controller and an administrator, respectively, put on a machine that is turned off. */
+/** Taints that mark a node as turned off. The cloud controller sets `shutdown`; an admin sets `out-of-service`. */
 const shutdownTaints = ['node.cloudprovider.kubernetes.io/shutdown', 'node.kubernetes.io/out-of-service'];
 
 /**
@@ -53,23 +53,23 @@ function restartOf(name = 'unknown'): NodeLoss {
   return { reason: 'NodeRestarted', message: `node ${name} was restarted or recreated` };
 }
 
-/** Whether a pod's node is lost, in any phase of the pod. */
+/** Returns why a pod's node is lost, or undefined if the node is up. Works in any phase of the pod. */
 export function lossOfPodNode({ spec, status }: Pod, nodes: Cache<Node> | undefined): NodeLoss | undefined {
   const conditionOfPod = (name: string) => status?.conditions?.find(({ type }) => type === name);
   if (nodes !== undefined) {
-    // Only a pod that has had a node can lose it. A template may name a node that has never existed.
+    // Ignore pods that were never scheduled, because the pod template may name a node that has never existed.
     const hasHadNode = status?.containerStatuses !== undefined || conditionOfPod('PodScheduled')?.status === 'True';
     return hasHadNode ? lossOfNode(nodes, spec.nodeName) : undefined;
   }
-  // Without access to Nodes, a loss shows only on a pod that was ready: the node lifecycle controller clears the pod's
-  // Ready condition, but not the readiness of its containers.
+  // If the operator may not list Nodes, infer the loss from the pod. This works only if the pod was ready. The node
+  // lifecycle controller then sets the pod's Ready condition to False, but leaves its containers marked as ready.
   const ready = conditionOfPod('Ready');
   const wasCleared = ready?.status === 'False' && (ready.reason ?? 'NodeNotReady') === 'NodeNotReady';
   const wasReady = status?.containerStatuses?.every((container) => container.ready) === true;
   return wasCleared && wasReady ? unreachable(spec.nodeName) : undefined;
 }
 
-/** Whether no kubelet will confirm the pod's termination. The kubelet of a node that is shutting down still does. */
+/** Whether the pod's kubelet cannot confirm the pod's termination. False during a graceful node shutdown. */
 export function hasSilentKubelet(pod: Pod, nodes: Cache<Node> | undefined): boolean {
   const node = nodes?.get(`/${pod.spec.nodeName}`);
   return lossOfPodNode(pod, nodes) !== undefined && !(node && isShuttingDown(readinessOf(node)?.message));
@@ -80,11 +80,11 @@ export function isCausedByLostNode({ class: kind, reason }: Failure): boolean {
 }
 
 /**
- * Adds the condition DisruptionTarget to a pod on a lost node, so that the pod counts as evicted at once. Kubernetes
- * adds it only when the pod's toleration expires, and by then the worker would count as failed.
+ * Adds the DisruptionTarget condition to a pod on a lost node, so that the pod counts as evicted at once. Kubernetes
+ * adds the condition only when the pod's toleration expires, and by then the worker would count as failed.
  *
- * A node that is only unreachable or not ready is not treated as lost while its worker answers during startup, or while
- * the group still trains. While the group trains, even an eviction of the pod is ignored.
+ * An unreachable or not-ready node may still be running. During startup, the node is not considered lost if its worker
+ * answers the operator. While training continues, the node is not considered lost, and the pod's eviction is ignored.
  */
 export function withNodeLoss(
   pod: Pod,
@@ -113,8 +113,8 @@ export function withNodeLoss(
 }
 
 /**
- * Whether a restart of its node ended the pod. After a restart, the kubelet either cannot find the pod's containers, or
- * rejects the pod because labels or devices are not back yet. A rejection without a restart does not count.
+ * Whether the pod ended because its node restarted. After a restart, the kubelet either cannot find the pod's
+ * containers, or rejects the pod because node labels or devices are still missing. Other rejections return false.
  */
 function wasLostInRestart(pod: Pod, nodes: Cache<Node> | undefined, job: TrainingJobStatus): boolean {
   const { status, spec, metadata } = pod;

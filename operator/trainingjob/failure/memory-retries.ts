@@ -1,4 +1,4 @@
-/** Lowers the memory budget of a job that has none, after it ran out of device memory at startup. */
+/** If a job without `memory.budget` runs out of device memory at startup, the operator retries with a lower budget. */
 import { createHash } from 'node:crypto';
 import { type MemoryRetry, maxMemoryRetryEntries } from '@hayate/crds/memory.ts';
 import { parseQuantity } from '@hayate/crds/quantity.ts';
@@ -8,21 +8,23 @@ import type { Job } from '../desired/labels.ts';
 import type { Termination } from '../restart.ts';
 
 const maxRetries = 2;
-/** A retry's budget is this fraction of the failed plan's size, and not of the old budget, which may be far more. */
+/** A retry's budget, as a fraction of the failed plan's peak memory. The old budget may be far above that peak. */
 const retryShare = 0.85;
-/** The fraction of the GPU's memory pool that a retry may use. It also replaces `retryShare` if no plan fit that. */
+/**
+ * The fraction of the GPU's memory pool that a retry may use. If no plan fits a budget that was computed with
+ * `retryShare`, the next retry uses this fraction of the failed plan's peak memory.
+ */
 const cautiousShare = 0.95;
 
 export interface MemoryDecision {
-  /** The cause to record. If no plan fits the lowered budget, this is the original out-of-memory failure. */
+  /** The failure to record. If no plan fits the lowered budget, the original out-of-memory failure is recorded. */
   termination: Termination;
-  /** The new `status.memoryRetries`, if that changes. The budget then changes too, so no pod can be kept. */
+  /** The new `status.memoryRetries`, if it changes. A change means a new budget, so all pods must be recreated. */
   retries?: MemoryRetry[];
-  /** Whether the next attempt tries a smaller plan. */
   isRetry: boolean;
 }
 
-/** Decides on the memory budget after a failed attempt. After the last retry, only the failure policy applies. */
+/** Decides whether to lower the budget after a failed attempt. After `maxRetries`, only the failure policy applies. */
 export function decideMemoryRetry(termination: Termination, job: Job, status: TrainingJobStatus): MemoryDecision {
   const unchanged = { termination, isRetry: false };
   if (job.spec.memory.budget !== undefined) return unchanged;
@@ -48,25 +50,24 @@ export function decideMemoryRetry(termination: Termination, job: Job, status: Tr
 
   const { startupPlan, message } = termination;
   if (termination.class !== 'outOfMemory' || startupPlan?.device !== 'gpu') return unchanged;
-  // In a recovery, lower the budget only after a second OOM in a row, because a new budget recreates all pods.
+  // While pods are being replaced, lower the budget only on a second OOM in a row. A new budget recreates all pods.
   if (status.recovery !== undefined && status.failures?.[0]?.class !== 'outOfMemory') return unchanged;
   if (!mayRetry) {
     const outcome = current ? `the budget was already lowered to ${current.budget}` : 'there is no smaller plan';
     return { termination: { ...termination, message: `${message}; ${outcome}` }, isRetry: false };
   }
-  // Cap the plan's size at the current budget. A worker that finds no smaller plan runs one above its budget.
+  // If no plan fits, a worker may run a plan that exceeds its budget. So count at most the current budget as the peak.
   const planBytes = Math.min(startupPlan.peakBytes, Math.ceil(parseQuantity(current?.budget) ?? Infinity));
   const budgetBytes = Math.min(retryShare * planBytes, cautiousShare * (startupPlan.poolBytes ?? Infinity));
   return { termination, retries: retry(planBytes, budgetBytes, message.slice(0, 768), memoryRetries), isRetry: true };
 }
 
-/** Gives a job, at its current size, the budget of its latest retry. */
+/** Applies the budget of the latest feasible retry that was made with the job's current spec and number of workers. */
 export function withLoweredBudget(job: Job, status: TrainingJobStatus): Job {
   const current = retriesOf(job, status).find(isFeasible);
   return current === undefined ? job : { ...job, loweredBudget: current.budget };
 }
 
-/** The MemoryBudgetLowered condition, or none for a job that has never retried. */
 export function loweredBudgetCondition(job: Job | undefined, status: TrainingJobStatus): DesiredCondition[] {
   if (job === undefined || status.memoryRetries === undefined) return [];
   const type = 'MemoryBudgetLowered';
@@ -84,7 +85,6 @@ export function loweredBudgetCondition(job: Job | undefined, status: TrainingJob
   return [{ type, status: true, reason: 'SmallerPlan', message }];
 }
 
-/** The retries that apply to the job as it is now, newest first. */
 function retriesOf(job: Job, { memoryRetries }: TrainingJobStatus): MemoryRetry[] {
   if (memoryRetries === undefined) return [];
   const specHash = specHashOf(job);
@@ -95,7 +95,7 @@ function isFeasible({ isInfeasible }: MemoryRetry): boolean {
   return isInfeasible !== true;
 }
 
-/** Hashes the worker, training and memory settings. A lowered budget applies only while they stay the same. */
+/** Hashes the worker, training and memory settings. A lowered budget applies only while this hash is unchanged. */
 function specHashOf({ spec }: Job): string {
   const { replicas, processesPerWorker, resourceName, template } = spec.workers;
   const { steps: _steps, epochs: _epochs, ...training } = spec.training;

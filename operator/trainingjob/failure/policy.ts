@@ -14,8 +14,8 @@ const permanentCauses: ReadonlySet<CauseClass> = new Set<CauseClass>([
 ]);
 
 /**
- * These causes are external to the job, so their restarts do not count toward `failurePolicy.maxRestarts`. `podDeleted`
- * is among them because an evicted pod that is gone looks like any other deleted pod.
+ * These causes are external to the job, so their restarts do not count toward `failurePolicy.maxRestarts`. The set
+ * includes `podDeleted`, because an evicted pod that no longer exists looks like any other deleted pod.
  */
 const uncountedCauses: ReadonlySet<CauseClass> = new Set<CauseClass>([
   'evicted',
@@ -35,10 +35,10 @@ export type RestartDecision =
 const historyLength = 10;
 
 /**
- * Decides whether a failed attempt restarts or fails the job. `failures` is the updated history, newest first.
- * @param isNodeSuspect true if a non-retryable failure may not recur on another node
+ * Decides whether the job restarts or fails after a failed attempt. Also returns the updated history, newest first.
+ * @param isNodeSuspect true if the node may be at fault, so that even a permanent failure is retried
  * @param savedMs time of the last checkpoint that outlives the pods
- * @param isMemoryRetry true if the next attempt tries a smaller plan. Such retries have their own limit.
+ * @param isMemoryRetry true if the next attempt plans to use less memory. Memory retries have a separate limit.
  */
 export function decideRestart(
   termination: Termination,
@@ -69,7 +69,7 @@ export function decideRestart(
   if (action === undefined && isRecurringDataError(failures)) {
     return { kind: 'fail', failures, reason, message: `${message}; the previous attempt failed in the same step` };
   }
-  // A lack of disk or memory may be another pod's fault, so it counts only if it recurs before the next checkpoint.
+  // Another pod may have used up the disk or memory. Count a shortage only if it recurs before the next checkpoint.
   const isOwnShortage =
     isShortage(termination) && history.some((failure) => isShortage(failure) && Date.parse(failure.time) >= savedMs);
   const isExcused =
@@ -85,7 +85,6 @@ export function decideRestart(
   return { kind: 'restart', counted, failures, reason, message };
 }
 
-/** Whether the failure is a full volume, or an eviction by the kubelet under node pressure. */
 function isShortage({ class: kind, message }: Pick<Failure, 'class' | 'message'>): boolean {
   return kind === 'noSpace' || (kind === 'evicted' && isNodePressure(message));
 }
@@ -101,13 +100,12 @@ export function matches(
   );
 }
 
-/** An error of the program's `data` is taken to be transient until two consecutive attempts fail in the same step. */
+/** Whether the program's `data` failed at the same step in two consecutive attempts. A single failure is retried. */
 function isRecurringDataError([last, previous]: readonly Failure[]): boolean {
   if (last?.class !== 'dataFailed' || previous?.class !== 'dataFailed') return false;
   return previous.attempt === last.attempt - 1 && previous.step === last.step;
 }
 
-/** Formats a termination: pod, exit code and the worker's message. */
 function describe(termination: Termination): string {
   if (termination.class === 'podRejected')
     return `the API server rejected a pod: ${termination.message}`.slice(0, 1024);
@@ -137,8 +135,8 @@ function recordOf(termination: Termination, attempt: number): Failure {
 }
 
 /**
- * Restores the restart budget once the running attempt saves a checkpoint after `afterSeconds` of training. Time alone
- * is not enough: a job that always crashes before its next checkpoint would restart forever.
+ * Resets the count toward `maxRestarts` once the running attempt has trained for `afterSeconds` and then saved a
+ * checkpoint. Without the checkpoint condition, a job that always crashes before saving would restart forever.
  */
 export function withRecoveredBudget(status: TrainingJobStatus, afterSeconds: number, nowMs: number): TrainingJobStatus {
   const { restarts, checkpoint } = status;

@@ -3,7 +3,7 @@ import type { Resource } from '../../kube/object.ts';
 import { type Job, labelsOf, ownerOf } from '../desired/labels.ts';
 import type { GangScheduler } from './scheduler.ts';
 
-/** The gang's minimum size. If at least this many workers fit, the scheduler places as many as fit. */
+/** The gang's minimum size. The scheduler places no worker until at least this many workers fit. */
 const minCountOf = ({ spec: { workers } }: Job) => workers.minReplicas ?? workers.replicas;
 
 const nativeSpec = (job: Job) => ({ schedulingPolicy: { gang: { minCount: minCountOf(job) } } });
@@ -47,13 +47,13 @@ export const volcano: GangScheduler = {
 export const podGroupSchedulers = { auto: [native], volcano: [volcano], none: [] } as const;
 export type GangSchedulerName = keyof typeof podGroupSchedulers;
 
-/** False if the template arranges its own scheduling. */
+/** Whether the job may use the scheduler `name`. False if the pod template sets another scheduler, node or group. */
 function allowsScheduler({ spec }: Job, name: string): boolean {
   const pod = spec.workers.template.spec;
   return (pod?.['schedulerName'] ?? name) === name && !pod?.['nodeName'] && !pod?.['schedulingGroup'];
 }
 
-/** The PodGroup's name. All attempts share a PodGroup, but its spec is immutable, so a rescaled job gets a new name. */
+/** Names the job's PodGroup. A PodGroup's spec is immutable, so the name has a hash that changes with the spec. */
 function nameOf({ name, uid }: Job, spec: object): string {
   return `${name}-${createHash('sha256').update(uid).update(JSON.stringify(spec)).digest('hex').slice(0, 10)}`;
 }

@@ -6,19 +6,19 @@ import type { Cache } from '../../kube/store.ts';
 type JobWithStatus = KubeObject & { spec?: unknown; status?: unknown };
 export type Shortage = NonNullable<NonNullable<TrainingJobStatus['scheduling']>['waitingFor']>;
 
-/** Index function of the job cache, which avoids a scan of all jobs. */
+/** Indexes the job cache by what each job waits for, so that {@link waitingJobs} need not scan all jobs. */
 export function shortageIndex(job: JobWithStatus): string | undefined {
   const shortage = statusOf(job)?.scheduling?.waitingFor;
   if (shortage === undefined || job.metadata.deletionTimestamp || isManagedExternally(job.spec)) return undefined;
   return indexKey(shortage, job.metadata.namespace);
 }
 
-/** Jobs that compete with a job in `namespace`: all that wait for nodes, or those that wait for its quota. */
+/** Returns the jobs that wait for `shortage`. For a quota shortage, returns only the jobs in `namespace`. */
 export function waitingJobs<T extends JobWithStatus>(jobs: Cache<T>, shortage: Shortage, namespace?: string): T[] {
   return jobs.indexed(indexKey(shortage, namespace));
 }
 
-/** Whether `a` is older than `b`. The key breaks ties, since creation timestamps have a resolution of one second. */
+/** Whether `a` is older than `b`. Timestamps have a resolution of one second, so `namespace/name` breaks ties. */
 export function isOlder(a: KubeObject, b: KubeObject): boolean {
   return `${a.metadata.creationTimestamp} ${keyOf(a)}` < `${b.metadata.creationTimestamp} ${keyOf(b)}`;
 }
@@ -27,7 +27,7 @@ export function isBackingOff(job: JobWithStatus): boolean {
   return statusOf(job)?.restarts?.nextTime !== undefined;
 }
 
-/** Whether the job runs below its full size without standby pods, and so waits for nodes to be added. */
+/** Whether the job runs below its full size and waits for new nodes, without placeholder (standby) pods. */
 export function waitsToGrow(job: JobWithStatus): boolean {
   return statusOf(job)?.elastic?.nodeCapacity !== undefined;
 }

@@ -47,24 +47,22 @@ import {
 } from './workload.ts';
 import { cannotStart, evict, finish, podsReady, release } from './workload-status.ts';
 
-/** Kueue assigns jobs without a queue to the LocalQueue of this name, if their namespace has one. */
+/** If a namespace has a LocalQueue of this name, Kueue uses it for jobs that name no queue. */
 const defaultQueue = 'default';
-/** A queued job is reconciled this often while it avoids nodes, because their failures expire without an event. */
+/** The reconcile interval of a queued job that avoids faulty nodes. No event signals that a node's faults expire. */
 const avoidanceRecheckMs = 60_000;
-/** How long the Workload of a job that cannot start stays on hold, unless `limits.startupSeconds` is shorter. */
+/** If a job cannot start, its Workload is kept out of the queue this long, or for `limits.startupSeconds` if less. */
 const backoffMs = 60_000;
-/** A running Kueue evaluates a new Workload within this time. */
+/** If Kueue is running, it evaluates a new Workload within this time. */
 const evaluationMs = 10_000;
 
-/** What the planner knows about a job that Kueue manages. */
 interface Queueing {
   observed: Observed;
   job: Job;
   kueue: KueueCaches;
   image: string;
-  /** The LocalQueue that the job asks for. */
   requested: string;
-  /** The LocalQueue that the Workload must be in. This stays the old queue while the job may not change its queue. */
+  /** The LocalQueue for the Workload. It differs from `requested` while the job is not allowed to change queues. */
   queue: string;
   workload: Workload | undefined;
   policy: Policy | Problem;
@@ -106,8 +104,8 @@ export function obeyKueue(observed: Observed, job: Job, plan: Plan, kueue: Kueue
 }
 
 /**
- * Frees the quota of a finished job once its pods have freed their GPUs. The job's outcome must be stored first.
- * Otherwise an operator crash would leave an unfinished job with a finished Workload.
+ * Releases the quota of a finished job once its pods have freed their GPUs. Does nothing until the job's outcome is
+ * stored in its status. Otherwise an operator crash could leave an unfinished job with a finished Workload.
  */
 function finishWorkload(observed: Observed, job: WithFailurePolicy, workload: Workload | undefined): Action[] {
   const { status, pods, nowMs } = observed;
@@ -117,8 +115,8 @@ function finishWorkload(observed: Observed, job: WithFailurePolicy, workload: Wo
 }
 
 /**
- * Stops the workers when Kueue asks, and frees the quota, for a job that the operator otherwise ignores: one whose spec
- * is invalid, or whose deletion a finalizer delays.
+ * Handles a job that the operator otherwise ignores, because its spec is invalid or a finalizer delays its deletion. If
+ * Kueue evicts the job, this function still stops the workers and releases the quota.
  * @param cause why the job cannot run
  */
 export function obeyKueueWhileIgnored(observed: Observed, plan: Plan, kueue: KueueCaches, cause: string): Plan {
@@ -130,7 +128,7 @@ export function obeyKueueWhileIgnored(observed: Observed, plan: Plan, kueue: Kue
   if (isAdmitted && workload.spec.active !== false && active.length > 0 && !isFinished(status)) return plan;
 
   const job = observed.job ?? { spec: { failurePolicy: failurePolicy.parse(undefined) } };
-  // Keep the pods that have ended by themselves, so that a later reconcile can still read their exit codes.
+  // Do not delete pods that have exited on their own, so that a later reconcile can still read their exit codes.
   const stopping = pods.filter((pod) => isActive(pod) || pod.metadata.deletionTimestamp !== undefined);
   const { overdue: _, ...removal } = removePods(observed, job, stopping);
   if (isFinished(status)) return withActions({ ...plan, ...removal }, finishWorkload(observed, job, workload));
@@ -155,7 +153,7 @@ function requestedQueueOf(
   const named = isFromDefaults ? (label ?? queueName) : (queueName ?? label);
   if (named !== undefined) return named;
 
-  // A job leaves Kueue only through a suspension, not because a label is removed or Kueue cannot be read.
+  // A job leaves Kueue only if it is suspended. Removing its label or losing access to Kueue's API is not enough.
   const admitted = conditionOf(observed.status, 'Admitted');
   const staysInKueue = admitted !== undefined && admitted.reason !== 'Suspended' && !job.spec.suspend;
   const currentQueue = workload?.spec.queueName;
@@ -163,7 +161,7 @@ function requestedQueueOf(
   const isKueueReadable = [kueue.workloads, kueue.localQueues].every(({ availability }) => availability === 'served');
   if (staysInKueue && !isKueueReadable) return defaultQueue;
 
-  // A job that started before the default queue was created keeps its pods.
+  // If the job started before the default queue was created, keep it out of Kueue, so that it keeps its pods.
   if (hasPods && admitted === undefined) return undefined;
   return queueExists(kueue, job, defaultQueue) ? defaultQueue : undefined;
 }
@@ -172,7 +170,7 @@ function queueExists({ localQueues }: KueueCaches, job: Job, name: string): bool
   return localQueues.store.get(`${job.namespace}/${name}`) !== undefined;
 }
 
-/** A started job changes its queue only through a suspension. A waiting job may move to any queue that exists. */
+/** A job that has started must be suspended to change its queue. A waiting job may move to any existing queue. */
 function mayChangeQueue(
   { status }: Observed,
   job: Job,
@@ -189,7 +187,7 @@ function mayChangeQueue(
   return !hasStarted && queueExists(kueue, job, requested);
 }
 
-/** Removes what remains of a job's former queue. */
+/** If the job has left Kueue, deletes its Workload and then removes its Admitted condition. */
 function withoutQueue(observed: Observed, plan: Plan, workload: Workload | undefined): Plan {
   if (conditionOf(plan.status, 'Admitted') === undefined) return plan;
   const leaving = { for: 'Queue', message: 'the job is leaving its queue' } as const;
@@ -215,7 +213,7 @@ function apiProblem({ kueue, queue, workload }: Queueing): Problem | undefined {
   return flavor === undefined ? undefined : { reason, message: `ResourceFlavor ${flavor} does not exist; create it` };
 }
 
-/** Why the job may not have pods. */
+/** Returns why the job is not allowed to run, or undefined if Kueue has admitted it. */
 function admissionProblem(queueing: Queueing): Problem | undefined {
   const { observed, job, workload, outdated, hasPods } = queueing;
   const name = `Workload ${workloadName(job)}`;
@@ -257,7 +255,7 @@ function creationProblem({ job, kueue, queue, policy }: Queueing): Problem | und
   return { reason: 'QueueNotFound', message };
 }
 
-/** The time that Kueue has left to evaluate the Workload before the status warns. Zero once it is evaluated. */
+/** Returns the time until the status warns that Kueue has not evaluated the Workload. Zero after the evaluation. */
 function evaluationLeftMs({ observed, workload }: Queueing): number {
   if (workload === undefined || workloadCondition(workload, 'QuotaReserved') !== undefined) return 0;
   return observed.timeLeft('evaluation', evaluationMs, Date.parse(workload.metadata.creationTimestamp ?? ''));
@@ -274,7 +272,7 @@ function pendingCause(queueing: Queueing, workload: Workload): string {
   return [reservation.message, ...(hasQuota(workload) ? causes : [])].join('; ');
 }
 
-/** A remark on a change to the job's queue or labels that has not reached the Workload, or an empty string. */
+/** If a change to the job's queue or labels has not reached the Workload, returns a note for the status message. */
 function policyNote({ workload, policy, requested, queue }: Queueing): string {
   if (requested !== queue)
     return `; the change to the queue ${requested} has no effect yet: check that it exists, and suspend and resume the job`;
@@ -295,7 +293,7 @@ function run(queueing: Queueing, workload: Workload, planned: Plan): Plan {
       action.kind === 'createPod' ? { ...action, pod: withAdmission(action.pod, workload, kueue) } : action,
   );
   const admitted = withAdmitted(observed, { ...plan, actions }, true, { reason: 'Admitted', message });
-  // The Workload comes last, so that an outage of Kueue's webhook does not hold up the pods.
+  // Write to the Workload last, so that an outage of Kueue's webhook does not delay the pods.
   return withActions(admitted, [
     ...ungate(observed.pods, workload),
     ...nextWrite(queueing, workload, plan, statusPatch),
@@ -305,7 +303,7 @@ function run(queueing: Queueing, workload: Workload, planned: Plan): Plan {
 /**
  * Chooses the single write to an admitted Workload in this reconcile. A second write would conflict with the first.
  * Each write triggers the next reconcile, so the order only decides what Kueue learns first.
- * @param placementPatch asks for other nodes, or gives back the admission
+ * @param placementPatch a status patch that asks Kueue for other nodes, or that releases the job's quota
  */
 function nextWrite(queueing: Queueing, workload: Workload, plan: Plan, placementPatch: object | undefined): Action[] {
   const { observed, job } = queueing;
@@ -316,13 +314,13 @@ function nextWrite(queueing: Queueing, workload: Workload, plan: Plan, placement
   const readinessPatch = podsReady(workload, arePodsRunning(observed, job, plan), observed.nowMs);
   if (readinessPatch !== undefined) return patchStatus(workload, readinessPatch);
   if (placementPatch !== undefined) return patchStatus(workload, placementPatch);
-  // Surplus quota comes last, because only other jobs wait for it.
+  // Releasing unused quota comes last, because a delay affects only other jobs.
   return patchStatus(workload, reclaimSurplus(observed, job, workload));
 }
 
 /**
- * Whether to tell Kueue that the pods are ready: true once each pod runs a container. Waiting until the job trains
- * could exceed Kueue's timeout, which progress does not extend as it extends `limits.startupSeconds`.
+ * Whether to tell Kueue that the pods are ready. True as soon as each pod runs a container, even before the job trains.
+ * Startup could otherwise exceed Kueue's timeout. Unlike `limits.startupSeconds`, that timeout ignores progress.
  */
 function arePodsRunning({ pods }: Observed, job: Job, { status }: Plan): boolean {
   if (isTrue(status, 'Running')) return true;
@@ -333,7 +331,7 @@ function arePodsRunning({ pods }: Observed, job: Job, { status }: Plan): boolean
   return pods.filter((pod) => isMember(pod, status, size) && hasStarted(pod)).length === size;
 }
 
-/** Ends the attempt and then deletes its pods, with their full grace period for a checkpoint. */
+/** Makes the job wait in its queue. Ends the attempt, then deletes the pods gracefully, to allow a checkpoint. */
 function wait(queueing: Queueing, problem: Problem): Plan {
   const { observed, job, avoided } = queueing;
   const { status, pods, nowMs } = observed;
@@ -343,7 +341,7 @@ function wait(queueing: Queueing, problem: Problem): Plan {
     return withAdmitted(observed, { ...ended, ...inQueue }, false, problem);
   }
   const { overdue, ...removal } = removePods(observed, job, pods);
-  // As for a suspended job, the time in the queue does not count toward activeDeadlineSeconds.
+  // Clear `startTime`, so that time in the queue does not count toward activeDeadlineSeconds.
   const { startTime: _, ...kept } = status;
   const returnsAdmission = hasGivenUp(status);
   const waiting = {
@@ -354,7 +352,7 @@ function wait(queueing: Queueing, problem: Problem): Plan {
   };
   const next = completeStatus(observed, waiting, [
     accepted,
-    // Change the reason to Queued. Otherwise `hasGivenUp` would stay true, and the next admission be given back too.
+    // Change the reason to Queued. Otherwise `hasGivenUp` stays true, and the job also gives up its next admission.
     ...(returnsAdmission
       ? [{ type: 'Restarting', status: true, reason: 'Queued', message: problem.message } as const]
       : []),
@@ -367,7 +365,7 @@ function wait(queueing: Queueing, problem: Problem): Plan {
   return delaysMs.reduce(withRequeue, plan);
 }
 
-/** How much longer a Workload that could not start stays on hold, counted from the release of its quota. */
+/** If the job could not start, returns how much longer its Workload is kept out of the queue. */
 function backoffLeftMs({ observed, job, workload }: Queueing): number {
   if (workload === undefined || trueCondition(workload, 'Evicted')?.reason !== cannotStart) return 0;
   const durationMs = Math.min(backoffMs, job.spec.limits.startupSeconds * 1000);
@@ -376,7 +374,10 @@ function backoffLeftMs({ observed, job, workload }: Queueing): number {
   return isOnHold(workload) ? observed.timeLeft('queue backoff', durationMs, releasedMs) : 0;
 }
 
-/** Why the Workload must be on hold, if at all. A worker's failure causes no hold, or other jobs could overtake it. */
+/**
+ * Returns why the Workload must be on hold (out of the queue), if at all. A worker's failure is no reason for a hold,
+ * because other jobs could then overtake this job.
+ */
 function holdReasonOf(queueing: Queueing): string | undefined {
   if (queueing.job.spec.suspend) return 'spec.suspend of the TrainingJob is true';
   const isBackingOff = backoffLeftMs(queueing) > 0;
@@ -384,7 +385,7 @@ function holdReasonOf(queueing: Queueing): string | undefined {
   return isBackingOff ? 'the job could not start, and lets other jobs pass for a while' : undefined;
 }
 
-/** While the operator cannot see the Workload, admitted workers keep running, but no new pod is created. */
+/** Applies while Kueue's API is unavailable: admitted workers keep running, but no new pod is created. */
 function withoutNewPods(observed: Observed, plan: Plan, problem: Problem): Plan {
   const actions = plan.actions.filter(({ kind }) => kind !== 'createPod');
   const blocked = actions.length < plan.actions.length ? [{ type: 'Running', status: false, ...problem } as const] : [];
@@ -393,7 +394,7 @@ function withoutNewPods(observed: Observed, plan: Plan, problem: Problem): Plan 
   return withAdmitted(observed, { ...plan, actions, status, wait }, true, problem);
 }
 
-/** The states of a Workload between losing its admission and queueing. See docs/design/operator-and-recovery.md. */
+/** The states of a Workload that is returning to its queue. See docs/design/operator-and-recovery.md. */
 type WorkloadState = 'Deleting' | 'Stopping' | 'Missing' | 'Finished' | 'Releasing' | 'Waiting';
 
 function workloadStateOf({ observed, workload, hasPods }: Queueing): WorkloadState {
@@ -404,7 +405,7 @@ function workloadStateOf({ observed, workload, hasPods }: Queueing): WorkloadSta
   return hasQuota(workload) ? 'Releasing' : 'Waiting';
 }
 
-/** The next write to the Workload of a job that may not run. Each one triggers another reconcile. */
+/** Returns the next write to the Workload while the job is not allowed to run. Each write triggers a reconcile. */
 function workloadActions(queueing: Queueing): Action[] {
   const { observed, workload } = queueing;
   const hold = holdReasonOf(queueing);
@@ -432,15 +433,15 @@ function creation(queueing: Queueing): Action[] {
 }
 
 /**
- * Gives back the quota, and then at once updates the pod sets, which can change only without quota. If Kueue admits the
- * Workload again in between, that update fails, and the job runs with the old pod sets.
+ * Releases the quota and then immediately updates the pod sets, which are immutable while the Workload has quota. If
+ * Kueue admits the Workload again between the two writes, the update fails, and the job runs with the old pod sets.
  */
 function releaseQuota(queueing: Queueing, workload: Workload, hold: string | undefined): Action[] {
   const followUp = hold === undefined ? specPatch(queueing, workload) : undefined;
   return patchStatus(workload, release(workload, hold, queueing.observed.nowMs), followUp);
 }
 
-/** Sets a hold before the spec changes, and lifts it afterwards, so that Kueue never admits an outdated Workload. */
+/** Keeps the Workload on hold (out of the queue) while its spec changes, so that Kueue never admits the old spec. */
 function updateInQueue(queueing: Queueing, workload: Workload, hold: string | undefined): Action[] {
   const holdChange = patchStatus(workload, release(workload, hold, queueing.observed.nowMs));
   if (hold !== undefined && holdChange.length > 0) return holdChange;
@@ -449,7 +450,7 @@ function updateInQueue(queueing: Queueing, workload: Workload, hold: string | un
   return updatePolicy(queueing) ?? holdChange;
 }
 
-/** The patch that gives the Workload the job's current queue and pod sets. Undefined if it already has them. */
+/** Returns a patch with the job's current queue and pod sets, or undefined if the Workload is up to date. */
 function specPatch({ job, queue, avoided, image, outdated }: Queueing, workload: Workload): Patch | undefined {
   if (outdated === undefined && avoidedNodesOf(workload).join() === avoided.join()) return undefined;
   const { metadata, spec } = desiredWorkload(job, queue, avoided, image);
@@ -461,7 +462,6 @@ function updatePolicy({ workload, policy }: Queueing): Action[] | undefined {
   return spec && [patch(workload!, { spec })];
 }
 
-/** Sets the job's condition Admitted, with an event if its reason has changed. */
 function withAdmitted(observed: Observed, plan: Plan, isAdmitted: boolean, { reason, message }: Problem): Plan {
   const status = withConditions(plan.status, observed.identity.generation, observed.nowMs, [
     { type: 'Admitted', status: isAdmitted, reason, message },
@@ -479,7 +479,6 @@ function patch({ metadata: { name, resourceVersion } }: Workload, body: Patch) {
   return { kind: 'patchWorkload', name, patch: { ...body, metadata: { ...body.metadata, resourceVersion } } } as const;
 }
 
-/** Patches the Workload's status. `next` is another patch, which is sent directly afterwards. */
 function patchStatus(workload: Workload, status: object | undefined, next?: Patch): Action[] {
   return status === undefined ? [] : [{ ...patch(workload, { status }), subresource: 'status', next }];
 }

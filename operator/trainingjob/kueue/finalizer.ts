@@ -14,9 +14,9 @@ function finalizersPatch({ metadata: { resourceVersion, finalizers = [] } }: Pod
 }
 
 /**
- * Keeps rank 0's pod with a finalizer while it stops gracefully, until its exit is stored or no longer awaited. The job
- * may finish within the grace period. If the operator restarted just then and found the pod gone, the job would queue
- * for all its GPUs again, only to report its result.
+ * Puts a finalizer on rank 0's pod during graceful deletion, because training may still finish in the grace period. The
+ * finalizer is removed once the job's result is stored, or the operator stops waiting for the job's pods. Without it, a
+ * restarted operator could miss the result, and the job would queue for all its GPUs again.
  */
 export function keepOutcome(observed: Observed, plan: Plan): Plan {
   const { job, status, pods, deleting } = observed;

@@ -14,13 +14,13 @@ import { hasOutgrown } from './partial-admission.ts';
 import { cannotStart, evict, pendingRequest, replaceNode } from './workload-status.ts';
 
 /*
- * Keeps an admitted job off the nodes that it cannot use. Kueue identifies a node by its hostname label, and the job's
- * status by its name, which may differ. See docs/design/operator-and-recovery.md.
+ * Keeps an admitted job off the nodes that it cannot use. Kueue identifies a node by its hostname label. The job's
+ * status uses the node's name, which may differ from the label. See docs/design/operator-and-recovery.md.
  */
 
-/** How long Kueue may search for a replacement node. It answers in a second, but may choose an avoided node again. */
+/** The time limit to find a replacement node. Kueue answers in a second, but may pick a node that the job avoids. */
 const searchMs = 20_000;
-/** A pinned pod may have to wait for the pods of the node's previous user to terminate. */
+/** How long a pod may be unschedulable on the node that Kueue assigned. Earlier pods may still be terminating there. */
 const pinnedWaitMs = 30_000;
 
 /** The job's adjusted plan, a patch of its Workload's status, and a note for the message of the Admitted condition. */
@@ -37,23 +37,22 @@ type PlacementState =
   | { state: 'Moved'; pods: Pod[]; cleanup: UnhealthyNodes['cleanup'] }
   | { state: 'Pinned'; cleanup: UnhealthyNodes['cleanup'] };
 
-/** The Workload's `status.unhealthyNodes`. */
 interface UnhealthyNodes {
-  /** The listed hostnames that still need a replacement. */
+  /** The hostnames in the Workload's `status.unhealthyNodes` that still need a replacement. */
   unhealthy: string[];
-  /** The patch that removes the stale entries, if there are any. */
+  /** A patch that removes the stale hostnames from `status.unhealthyNodes`, if there are any. */
   cleanup: object | undefined;
 }
 
 interface Replacement {
   node: string;
-  /** The patch that asks Kueue for another node, if one is due. */
+  /** The Workload patch that asks Kueue for another node. Undefined if no request is needed now. */
   request: object | undefined;
-  /** Whether the job has already asked for the replacement itself, and so has to time it out. */
+  /** True if the operator has already requested the replacement for this job. The operator then enforces a timeout. */
   isOwnRequest: boolean;
 }
 
-/** Adjusts `plan`, which assumes that the job can run wherever Kueue has admitted it. */
+/** Adjusts `plan` if the job cannot run on the nodes that Kueue assigned. The given plan assumes that it can. */
 export function onUsableNodes(observed: Observed, job: Job, workload: Workload, plan: Plan): Step {
   const placement = placementStateOf(observed, job, workload);
   const waiting = withoutNextAttempt(observed, plan);
@@ -75,7 +74,6 @@ export function onUsableNodes(observed: Observed, job: Job, workload: Workload, 
   }
 }
 
-/** Returns the first placement state that applies. */
 function placementStateOf(observed: Observed, job: Job, workload: Workload): PlacementState {
   const { status, pods, nowMs } = observed;
   if (hasGivenUp(status)) return { state: 'GivenUp' };
@@ -101,7 +99,7 @@ function placementStateOf(observed: Observed, job: Job, workload: Workload): Pla
   return { state: 'Pinned', cleanup };
 }
 
-/** Drops the entries of `unhealthyNodes` whose node is no longer assigned, or that the job no longer asks to leave. */
+/** Removes a node from `unhealthyNodes` if it is no longer assigned, or if the job no longer asks to leave it. */
 function withoutStaleEntries(
   observed: Observed,
   job: Job,
@@ -109,17 +107,17 @@ function withoutStaleEntries(
   { assigned, toLeave }: Record<'assigned' | 'toLeave', readonly string[]>,
 ): UnhealthyNodes {
   const avoidedNodes = nodesToAvoid(job, observed.status, observed.nowMs)?.names ?? [];
-  // `unhealthyNodes` has two writers: the operator adds the job's avoided nodes, and Kueue adds all other entries.
+  // `unhealthyNodes` has two writers. The operator adds the nodes that the job avoids, and Kueue adds all other nodes.
   const isListedByJob = (hostname: string) => avoidedNodes.includes(nodeNameOf(observed, hostname));
   const isWithdrawn = (hostname: string) => isListedByJob(hostname) && !toLeave.includes(hostname);
   const unhealthy = listed.filter((hostname) => assigned.includes(hostname) && !isWithdrawn(hostname));
-  // The operator removes stale entries itself, because Kueue's server-side apply keeps those of other writers.
+  // The operator removes its stale entries itself, because Kueue's server-side apply keeps other writers' entries.
   const hasStaleEntries = unhealthy.length < listed.length;
   const cleanup = hasStaleEntries ? { unhealthyNodes: unhealthy.map((name) => ({ name })) } : undefined;
   return { unhealthy, cleanup };
 }
 
-/** The assigned nodes that the next attempt must not use. A running attempt stays where it is. */
+/** The assigned nodes that the next attempt must not use. Empty while an attempt runs, since its pods are not moved. */
 function hostnamesToLeave(observed: Observed, job: Job, assigned: readonly string[]): string[] {
   const { status, nowMs } = observed;
   if (!isBetweenAttempts(status)) return [];
@@ -128,15 +126,15 @@ function hostnamesToLeave(observed: Observed, job: Job, assigned: readonly strin
   return assigned.filter((hostname) => forbiddenNodes.includes(nodeNameOf(observed, hostname)));
 }
 
-/** The name of the node with this hostname label, or the label if the node is unknown. */
+/** Returns the name of the node with this hostname label. If no such node is known, returns `hostname`. */
 function nodeNameOf({ nodes }: Observed, hostname: string): string {
   if (nodes?.get(`/${hostname}`)?.metadata.labels?.[hostnameLabel] === hostname) return hostname;
   return nodes?.list().find(({ metadata }) => metadata.labels?.[hostnameLabel] === hostname)?.metadata.name ?? hostname;
 }
 
 /**
- * Delays the next attempt until Kueue has replaced the node. If Kueue finds no replacement, the job uses the node
- * again. If that node has recurring faults, the job gives back its admission instead.
+ * Delays the next attempt until Kueue has replaced a node. If Kueue finds no replacement, the job normally uses the old
+ * node again. But if the old node has recurring faults, the Workload is evicted instead.
  */
 function awaitReplacement(
   observed: Observed,
@@ -156,22 +154,22 @@ function awaitReplacement(
 
 const answerTimeoutMs = (job: Job) => job.spec.limits.startupSeconds * 1000;
 
-/** Time left for the job's request: `limits.startupSeconds` for an answer, and {@link searchMs} for another node. */
+/** The time left to replace a node. Kueue gets `limits.startupSeconds` to answer and {@link searchMs} to search. */
 function ownRequestLeftMs({ timeLeft }: Observed, job: Job, workload: Workload): number {
   const unanswered = pendingRequest(workload);
-  // The search begins with the first answer, so that an outage of Kueue does not use up its time.
+  // Start the search timer only after Kueue's first answer, so that an outage of Kueue does not use up the search time.
   if (unanswered === 'first') return timeLeft('answer', answerTimeoutMs(job));
-  // Read this timer during further requests too, because `timeLeft` forgets a timer that a reconcile does not read.
+  // Always read the search timer from here on, because `timeLeft` forgets any timer that a reconcile does not read.
   const searchLeftMs = timeLeft('replacement', searchMs);
   return unanswered === 'further' ? timeLeft('answer', answerTimeoutMs(job)) : searchLeftMs;
 }
 
-/** When to check again on a node replacement that Kueue started itself, or that the job has only just requested. */
+/** The requeue delay during a node replacement that has no timeout, such as a replacement that Kueue started itself. */
 function recheckAfterMs(job: Job, workload: Workload): number {
   return pendingRequest(workload) === undefined ? searchMs : answerTimeoutMs(job);
 }
 
-/** After Kueue has evicted the job because it found no replacement node, lets the job use its avoided nodes again. */
+/** If Kueue evicted the job for lack of a replacement node, lets the job use the nodes that it was avoiding. */
 export function afterFailedReplacement(observed: Observed, job: Job, workload: Workload): Plan | undefined {
   const { status, nowMs } = observed;
   if (trueCondition(workload, 'Evicted')?.reason !== 'NodeFailures' || !isBetweenAttempts(status)) return undefined;
@@ -182,7 +180,7 @@ export function afterFailedReplacement(observed: Observed, job: Job, workload: W
   return required && usableAgain.length > 0 ? allowAvoidedNodes(observed, job, usableAgain) : undefined;
 }
 
-/** Does not start the next attempt, whose nodes are about to change. */
+/** If `plan` would start the next attempt, returns a plan that waits instead, since the job's nodes will change. */
 function withoutNextAttempt({ status }: Observed, plan: Plan): Plan {
   const startsAttempt = isBetweenAttempts(status) && !isBetweenAttempts(plan.status);
   const wait = { for: 'Queue', message: 'the job has asked Kueue for other nodes' } as const;
@@ -191,16 +189,16 @@ function withoutNextAttempt({ status }: Observed, plan: Plan): Plan {
 
 const pinnedHostname = ({ spec }: Pod) => spec.nodeSelector?.[hostnameLabel] ?? '';
 
-/** Ends the attempt if a node cannot take the pod that Kueue pinned to it. The next attempt avoids that node. */
+/** Ends the attempt if a pod is unschedulable on the node that Kueue assigned. The next attempt avoids that node. */
 function failIfUnschedulable(observed: Observed, job: Job, plan: Plan): Plan {
   if (isBetweenAttempts(observed.status)) return plan;
   const pod = observed.pods.find((each) => isActive(each) && schedulingFailureOf(each)?.blamesNodes);
-  // Try to replace the node even if the plan would give back the whole admission, since a replacement costs less.
+  // If the plan would give up the whole admission, first try to replace only this node, which costs less.
   const isOverdue = hasGivenUp(plan.status);
   if (pod === undefined || (isBetweenAttempts(plan.status) && !isOverdue)) return plan;
   const node = nodeNameOf(observed, pinnedHostname(pod));
   const waitMs = Math.min(pinnedWaitMs, (job.spec.limits.startupSeconds * 1000) / 2);
-  // Wait for other pods on the node to terminate. Kueue reassigns a node at once, while they may still be saving.
+  // Wait while pods on the node are terminating. Kueue reassigns a node while its old pods may still be checkpointing.
   const isVacating = ({ metadata, spec }: Pod) =>
     spec.nodeName === node && Date.parse(metadata.deletionTimestamp ?? '') > observed.nowMs;
   if ([...observed.pods, ...observed.otherPods()].some(isVacating)) return withRequeue(plan, waitMs);
@@ -212,7 +210,7 @@ function failIfUnschedulable(observed: Observed, job: Job, plan: Plan): Plan {
   return endAttempt(observed, job, { ...termination, node });
 }
 
-/** Ends an attempt whose pods were unschedulable for `limits.startupSeconds`, even if it occupies no node. */
+/** Ends the attempt if pods were unschedulable for `limits.startupSeconds`, even if no pod of the job holds a node. */
 function giveUpIfUnschedulable(observed: Observed, job: Job, plan: Plan): Plan {
   const { status, pods } = observed;
   if (isBetweenAttempts(status) || isBetweenAttempts(plan.status)) return plan;
@@ -223,9 +221,9 @@ function giveUpIfUnschedulable(observed: Observed, job: Job, plan: Plan): Plan {
 }
 
 /**
- * Gives back an admission in which the job could not start, so that Kueue chooses the flavor and topology domains anew.
- * The first time, the job keeps its place in the queue, as another choice may help. After that, the Workload goes on
- * hold for a while. Otherwise Kueue would admit it again at once, and the job would block the queue forever.
+ * Evicts the Workload of a job that could not start, so that Kueue chooses its flavor and topology domains again. After
+ * the first eviction, the job keeps its place in the queue, because another choice may help. After later evictions, the
+ * Workload is put on hold for a while. Otherwise Kueue would readmit it at once, and it would block the queue forever.
  */
 function returnAdmission({ status, nowMs }: Observed, workload: Workload): object | undefined {
   const { reason, message } = conditionOf(status, 'Restarting')!;

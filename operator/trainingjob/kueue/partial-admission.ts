@@ -1,6 +1,6 @@
 /**
- * Keeps the quota of an elastic job equal to its size. An admission can shrink, through `reclaimablePods`, but never
- * grow. Source: sigs.k8s.io/kueue v0.19, pkg/workload/workload.go.
+ * Keeps the Kueue quota of an elastic job equal to its number of workers. An admitted Workload can release quota
+ * through `reclaimablePods`, but cannot gain any. Source: sigs.k8s.io/kueue v0.19, pkg/workload/workload.go.
  */
 import { type KueueCaches, type LocalQueue, trueCondition, type Workload } from '../../kube/kueue.ts';
 import { isBetweenAttempts, isTrue } from '../conditions.ts';
@@ -10,7 +10,6 @@ import type { Observed } from '../observe.ts';
 import { isAwaited } from '../removal.ts';
 import { podSetName, workloadName } from './workload.ts';
 
-/** The number of pods for which the Workload holds quota. */
 function admittedPods({ spec, status }: Workload): number {
   const { count } = spec.podSets[0]!;
   const unclaimed = count - (status?.reclaimablePods?.[0]?.count ?? 0);
@@ -28,15 +27,15 @@ export function offerOfQueue({ identity, status }: Observed, { workloads, localQ
   };
 }
 
-/** Whether the job has decided on a larger size than its admission allows, and so has to queue again. */
+/** Whether the job now wants more workers than Kueue has admitted. If so, the job has to queue again. */
 export function hasOutgrown({ status }: Observed, job: Job, workload: Workload): boolean {
   return isTrue(status, 'Admitted') && admittedPods(workload) < job.spec.workers.replicas;
 }
 
-/** A patch of the Workload's status that frees the quota beyond the job's size, once its pods no longer use it. */
+/** Returns a status patch that releases the Workload's surplus quota. Undefined while surplus pods still exist. */
 export function reclaimSurplus(observed: Observed, job: Job, workload: Workload): object | undefined {
   const { replicas } = job.spec.workers;
-  // Keep all quota of a new admission, because the job has not chosen its size yet.
+  // If the Workload has only just been admitted, keep all its quota, because the job has not chosen its size yet.
   if (!isTrue(observed.status, 'Admitted') || admittedPods(workload) <= replicas) return undefined;
   if (observed.pods.filter((pod) => isAwaited(observed, job, pod, false)).length > replicas) return undefined;
   return { reclaimablePods: [{ name: podSetName, count: workload.spec.podSets[0]!.count - replicas }] };

@@ -3,13 +3,13 @@ import { type KueueCaches, kueueGroup, type PodSetUpdate, topologyLevels, type W
 import type { Action } from '../decision.ts';
 import { podSetName } from './workload.ts';
 
-/* Applies an admission to the job's pods. Source: sigs.k8s.io/kueue v0.19, pkg/podset. */
+/* Applies Kueue's admission of a Workload to the job's pods. Source: sigs.k8s.io/kueue v0.19, pkg/podset. */
 
 const admissionGate = `${kueueGroup}/admission`;
 const topologyGate = `${kueueGroup}/topology`;
 /**
- * In a namespace with a default LocalQueue, Kueue's pod integration would queue each pod a second time. With this
- * annotation, it only adds its scheduling gates, and leaves their removal to the pod's controller.
+ * This annotation keeps Kueue from queueing each pod a second time in a namespace with a default LocalQueue. Kueue's
+ * pod integration then only adds scheduling gates to the pod, and the operator must remove those gates.
  */
 const parentAnnotation = `${kueueGroup}/pod-suspending-parent`;
 
@@ -17,7 +17,10 @@ export function flavorsOf({ status }: Workload): string[] {
   return [...new Set(Object.values(status?.admission?.podSetAssignments[0]?.flavors ?? {}))];
 }
 
-/** Confines a pod to the nodes of its flavors. With a topology, Kueue adds the pod's domain and removes the gate. */
+/**
+ * Confines a pod to the nodes of the Workload's ResourceFlavors. With topology-aware scheduling, it also adds a
+ * scheduling gate. Kueue removes the gate once it has assigned the pod to a topology domain.
+ */
 export function withAdmission(pod: Pod, workload: Workload, { flavors }: KueueCaches): Pod {
   const hasTopology = topologyLevels(workload) !== undefined;
   const isImplicit = !Object.keys(pod.metadata.annotations ?? {}).some((key) => /\/podset-.*topology/.test(key));
@@ -51,7 +54,7 @@ export function withAdmission(pod: Pod, workload: Workload, { flavors }: KueueCa
   };
 }
 
-/** Removes the gates that Kueue's pod integration has added. See {@link parentAnnotation}. */
+/** Removes the scheduling gates that Kueue's pod integration has added. See {@link parentAnnotation}. */
 export function ungate(pods: readonly Pod[], workload: Workload): Action[] {
   const ours = topologyLevels(workload) === undefined ? [admissionGate, topologyGate] : [admissionGate];
   return pods.flatMap(({ metadata, spec: { schedulingGates: gates = [] } }): Action[] => {

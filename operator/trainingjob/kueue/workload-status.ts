@@ -4,7 +4,7 @@ import { hasQuota, isOnHold, trueCondition, type Workload, workloadCondition } f
 import { conditionOf, isTrue } from '../conditions.ts';
 
 /*
- * The changes to a Workload's status that Kueue leaves to the controller of the job. Each function returns a merge
+ * Kueue expects a job's controller to make the following changes to a Workload's status. The functions return a merge
  * patch of the status, or undefined. Source: sigs.k8s.io/kueue v0.19, pkg/controller/jobframework/reconciler.go.
  */
 
@@ -35,19 +35,19 @@ function resetChecks({ status }: Workload, nowMs: number) {
 }
 
 /**
- * Evicts the Workload as Kueue does. The Evicted condition tells the controllers of admission checks to discard their
- * objects, such as a ProvisioningRequest for the former size. The quota stays reserved until {@link release}.
+ * Evicts the Workload as Kueue does. The Evicted condition makes admission check controllers delete their objects, such
+ * as a ProvisioningRequest for the job's old size. The quota stays reserved until {@link release} is called.
  */
 export function evict(workload: Workload, reason: string, message: string, nowMs: number): object | undefined {
-  // Kueue itself evicts an inactive Workload.
+  // Skip an inactive Workload, because Kueue evicts it.
   if (!hasQuota(workload) || trueCondition(workload, 'Evicted') || workload.spec.active === false) return undefined;
   const conditions = conditionsWith(workload, nowMs, [['Evicted', true, reason, message]]);
   return { conditions, admissionChecks: resetChecks(workload, nowMs), unhealthyNodes: null };
 }
 
 /**
- * Returns the next patch that gives back the quota of a job without pods, and queues its Workload or puts it on hold.
- * Without a hold, Kueue frees the quota and requeues the Workload at once, so that no younger Workload overtakes it.
+ * Returns the next status patch that releases the quota of a job whose pods are gone. If `hold` is set, the Workload is
+ * put on hold. Otherwise it is requeued as its quota is freed, so that no newer Workload overtakes it.
  * @param hold why Kueue must not admit the Workload yet
  */
 export function release(workload: Workload, hold: string | undefined, nowMs: number): object | undefined {
@@ -75,11 +75,11 @@ export function release(workload: Workload, hold: string | undefined, nowMs: num
     reclaimablePods: null,
     admissionChecks,
     unhealthyNodes: null,
-    // Drop DeactivationTarget, which Kueue sets again while the pods terminate. It would undo a reactivation.
+    // Drop the DeactivationTarget condition, which would undo a reactivation. Kueue sets it again while pods terminate.
     conditions: conditionsWith(workload, nowMs, updates).filter(
       ({ type }) => isActive || type !== 'DeactivationTarget',
     ),
-    // A Workload that has used up its time gets the full time again if an administrator reactivates it.
+    // If the Workload has exceeded its maximum execution time, reset the count, so that a reactivation starts from 0.
     accumulatedPastExecutionTimeSeconds: eviction.reason.endsWith('MaximumExecutionTimeExceeded') ? null : seconds,
   };
 }
@@ -87,8 +87,8 @@ export function release(workload: Workload, hold: string | undefined, nowMs: num
 const requests = { first: 'Waiting for a replacement of a node', further: 'Waiting for another replacement of a node' };
 
 /**
- * Asks Kueue to replace a node. The request also sets the message of QuotaReserved, which Kueue rewrites when it
- * answers. If Kueue chooses the same node again, the rewritten message is the only sign of its answer.
+ * Asks Kueue to replace a node. Also sets a marker message on the QuotaReserved condition, which Kueue overwrites when
+ * it answers. If Kueue chooses the same node again, the changed message is the only sign that Kueue has answered.
  */
 export function replaceNode(workload: Workload, name: string, nowMs: number): object {
   const message = workload.status?.unhealthyNodes?.length ? requests.further : requests.first;
@@ -102,7 +102,7 @@ export function pendingRequest(workload: Workload): 'first' | 'further' | undefi
   return (['first', 'further'] as const).find((request) => requests[request] === message);
 }
 
-/** Updates the PodsReady condition, without which Kueue's `waitForPodsReady` evicts the Workload after its timeout. */
+/** Updates the PodsReady condition. With `waitForPodsReady`, Kueue evicts a Workload that is not ready in time. */
 export function podsReady(workload: Workload, isReady: boolean, nowMs: number): object | undefined {
   if (isReady === (trueCondition(workload, 'PodsReady') !== undefined)) return undefined;
   const hasRecovered = workloadCondition(workload, 'PodsReady')?.reason === 'WaitForRecovery';
@@ -120,5 +120,5 @@ export function finish(workload: Workload, status: TrainingJobStatus, nowMs: num
   return { conditions: conditionsWith(workload, nowMs, [['Finished', true, outcome, message]]) };
 }
 
-/** The reason of an eviction after which the Workload stays on hold for a while, so that other jobs can pass. */
+/** If a Workload is evicted with this reason, it stays on hold for a while, so that other jobs can go first. */
 export const cannotStart = 'CannotStart';

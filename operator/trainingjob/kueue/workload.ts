@@ -8,10 +8,8 @@ import { desiredPod } from '../desired/pod.ts';
 import { withAvoidedNodes } from '../failure/avoided-nodes.ts';
 import type { ConditionReason } from '../reasons.ts';
 
-/* The spec of a job's Workload. */
-
 export const podSetName = 'workers';
-/** These annotations show whether a Workload is current. Comparing pod sets would fail, as Kueue adds defaults. */
+/** These annotations detect an outdated Workload. Pod sets cannot be compared directly, since Kueue adds defaults. */
 const hashAnnotation = 'hayate.dev/workers-hash';
 const avoidedAnnotation = 'hayate.dev/avoided-nodes';
 
@@ -25,7 +23,6 @@ export function workloadName({ name, uid }: Pick<Job, 'name' | 'uid'>): string {
   return `trainingjob-${name}-${uid.slice(0, 5)}`;
 }
 
-/** One of Kueue's labels, from the job or else from its pod template. */
 export function kueueLabel(job: Job, name: string): string | undefined {
   const label = `${kueueGroup}/${name}`;
   return job.labels?.[label] ?? job.spec.workers.template.metadata?.labels?.[label];
@@ -35,7 +32,7 @@ export function avoidedNodesOf({ metadata }: Workload): string[] {
   return metadata.annotations?.[avoidedAnnotation]?.match(/[^,]+/g) ?? [];
 }
 
-/** The pod counts of a Workload, which always asks for the full size. With `minCount`, Kueue may admit fewer pods. */
+/** The pod counts of a Workload. `count` is always the job's full size. With `minCount`, Kueue may admit fewer pods. */
 function countsOf({ spec: { workers }, maxReplicas: count = workers.replicas }: Job): {
   count: number;
   minCount?: number;
@@ -51,15 +48,15 @@ function hashOf(job: Job): string {
   return createHash('sha256').update(text).digest('hex').slice(0, 16);
 }
 
-/** Why the Workload must not be admitted as it is. Its queue and pod sets cannot change while it has quota. */
+/** Why the Workload no longer matches the job. Kueue forbids changing the queue or pod sets while quota is reserved. */
 export function outdatedBecause(workload: Workload, job: Job, queue: string): string | undefined {
   if (workload.spec.queueName !== queue) return `the queue is now ${queue}`;
   return workload.metadata.annotations?.[hashAnnotation] === hashOf(job) ? undefined : 'spec.workers has changed';
 }
 
 /**
- * A container as Kueue should count it. Requests default to limits here, because Kueue, unlike the API server, would
- * apply a LimitRange first. Variables are dropped: they do not affect scheduling, and may hold secrets.
+ * Prepares a container for the Workload's pod set. Missing requests are copied from the limits, because Kueue would
+ * otherwise take them from a LimitRange. Environment variables are dropped, because they may hold secrets.
  */
 function forWorkload({ resources: { limits, requests, ...others } = {}, ...container }: Container): Container {
   return {
@@ -69,7 +66,7 @@ function forWorkload({ resources: { limits, requests, ...others } = {}, ...conta
   };
 }
 
-/** The Workload without its {@link Policy}. Source of the topology annotations: Kueue's topology_types.go. */
+/** The job's Workload, without the {@link Policy} fields. Topology annotations follow Kueue's topology_types.go. */
 export function desiredWorkload(job: Job, queueName: string, avoided: string[], image: string): Workload {
   const avoidance = avoided.length === 0 ? undefined : { names: avoided, required: true };
   const { metadata, spec } = withAvoidedNodes(desiredPod(job, 0, 0, image), avoidance);
@@ -109,7 +106,7 @@ export function desiredWorkload(job: Job, queueName: string, avoided: string[], 
   };
 }
 
-/** Text that is not JSON is passed on, so that the API server rejects it and names the field. */
+/** Parses JSON. Invalid JSON is returned as text, so that the API server rejects the value and names the field. */
 function parsed(text: string | undefined): unknown {
   try {
     return text && JSON.parse(text);
@@ -118,7 +115,7 @@ function parsed(text: string | undefined): unknown {
   }
 }
 
-/** The fields of a Workload that derive from the job's labels, which can change at any time. */
+/** The Workload fields that are derived from the job's labels. A user can change the labels at any time. */
 export type Policy = Pick<Workload['spec'], 'priorityClassRef' | 'maximumExecutionTimeSeconds'> & { priority: number };
 
 /** Reads the job's policy. The priority comes from a WorkloadPriorityClass, a PriorityClass, or the default class. */
@@ -143,13 +140,13 @@ export function policyOf(job: Job, kueue: KueueCaches): Policy | Problem {
   return { reason: 'PriorityClassNotFound', message: `${kind} ${name} does not exist; create it, or correct its name` };
 }
 
-/** The merge patch that applies `policy`. An administrator's edit of `priority` is kept until the class changes. */
+/** The merge patch that applies `policy`. A manual edit of `priority` is kept until the priority class changes. */
 export function policyPatch(workload: Workload, policy: Policy): object | undefined {
   const { priority, priorityClassRef: desired, maximumExecutionTimeSeconds: seconds } = policy;
   const { priorityClassRef: actual } = workload.spec;
   const patch: Record<string, unknown> = {};
   if (!isDeepStrictEqual(actual, desired)) {
-    // While a Workload has quota, its priority may change, but its class only between two WorkloadPriorityClasses.
+    // While a Workload has quota, Kueue allows a new class only if the old and new class are WorkloadPriorityClasses.
     const isMutable = !hasQuota(workload) || (actual?.group === kueueGroup && desired?.group === kueueGroup);
     if (isMutable) patch['priorityClassRef'] = desired ?? null;
     if (priority !== workload.spec.priority) patch['priority'] = priority;

@@ -29,7 +29,7 @@ import { rescheduleDelayMs, waitForScheduler } from '../startup.ts';
 import { fail, waitForNextAttempt } from '../status/end-attempt.ts';
 import { completeStatus, countWorkers, isMember, noWorkers, withProgress, withReady } from '../status/status.ts';
 
-/** Starts the next attempt once the pods that it replaces are deleted and the backoff has elapsed. */
+/** Starts the next attempt after the backoff has elapsed and the pods to be replaced have been deleted. */
 export function prepareAttempt(observed: Observed, job: Job): Plan {
   const failed = failByRule(observed, job);
   if (failed !== undefined) return failed;
@@ -41,7 +41,7 @@ export function prepareAttempt(observed: Observed, job: Job): Plan {
   const { nextTime } = status.restarts ?? {};
   const nextMs = nextTime === undefined ? nowMs : Date.parse(nextTime);
   const waitMs = observed.timeLeft('next attempt', delayMs, nextMs - delayMs);
-  // A job that resumes from its predecessor needs the checkpoint that the predecessor's rank 0 is saving.
+  // If the job resumes from a deleted job of the same name, wait for that job's rank 0 to save its final checkpoint.
   const savers =
     job.spec.checkpoint.resumeFrom === job.name ? observed.orphans.filter((pod) => indexOf(pod) === 0) : [];
   const blocker = [...pods, ...savers.filter(isTerminating)].find((pod) =>
@@ -49,14 +49,14 @@ export function prepareAttempt(observed: Observed, job: Job): Plan {
   );
   if (blocker !== undefined || waitMs > 0) {
     const { overdue, ...removal } = removePods(observed, job, pods);
-    // Freeze the worker counts during a recovery. Otherwise each survivor that becomes unready would cost a write.
+    // Do not update the worker counts while pods are replaced. Each pod that turns unready would cause a status write.
     const waiting = recovery ? status : { ...status, workers: countWorkers(observed, job) };
     const wait = blocker === undefined ? waitForNextAttempt(status, waitMs) : waitForEnd(observed, job, blocker);
     const next = completeStatus(observed, waiting, [accepted, overdue ?? waitingCondition(status, wait)]);
     const requeueAfterMs = Math.min(waitMs, removal.requeueAfterMs ?? waitMs);
     return { ...removal, ...(blocker === undefined && { requeueAfterMs }), status: next, events: [], wait };
   }
-  // A new job skips the attempt numbers of a deleted job whose pods remain, since the pod names would collide.
+  // If pods of a deleted job of the same name remain, start above their attempt numbers to keep pod names unique.
   const attempt = (status.attempt || Math.max(0, ...observed.orphans.map(attemptOf))) + 1;
   const message = startMessage(attempt, job.spec.workers.replicas);
   const { nextTime: _over, ...restarts } = { counted: 0, ...status.restarts };
@@ -90,8 +90,8 @@ export function prepareAttempt(observed: Observed, job: Job): Plan {
 }
 
 /**
- * True if the workers finished within their grace period, after their attempt was ended from outside. Rank 0 exits
- * last, after writing the result, so its success also covers the pods that are gone or on a lost node.
+ * Whether the workers were told to stop, for example by an eviction, but finished training within their grace period.
+ * Rank 0 writes the result and exits last. So if rank 0 has succeeded, missing or unreachable pods count as succeeded.
  */
 export function hasSucceededWhileStopping({ status, pods, succeededAttempt = -1, nodes, nowMs }: Observed): boolean {
   const first = groupAttemptOf(status);
@@ -103,7 +103,7 @@ export function hasSucceededWhileStopping({ status, pods, succeededAttempt = -1,
   return group.every((pod) => hasSucceeded(pod) || hasSilentKubelet(pod, nodes));
 }
 
-/** Applies FailJob rules to survivors. Any other failed survivor is replaced as part of the pending restart. */
+/** Checks the pods that the next attempt would keep. If one has failed and matches a FailJob rule, fails the job. */
 function failByRule(observed: Observed, { spec }: Job): Plan | undefined {
   const { attempt = 0, failures = [] } = observed.status;
   const decision = survivorFailures(observed)
@@ -121,7 +121,7 @@ function delayMsOf(job: Job, status: TrainingJobStatus): number {
   return backoffMs(job, status.failures ?? []);
 }
 
-/** The Running condition between attempts. It shows the restart's cause, replacing any message about an old pod. */
+/** Returns the Running condition between attempts. If the job is restarting, the condition shows the cause. */
 function waitingCondition(status: TrainingJobStatus, wait: Wait): DesiredCondition {
   const notRunning = { type: 'Running', status: false } as const;
   const restarting = conditionOf(status, 'Restarting');
@@ -129,10 +129,10 @@ function waitingCondition(status: TrainingJobStatus, wait: Wait): DesiredConditi
   return { ...notRunning, reason: restarting.reason as ConditionReason, message: restarting.message };
 }
 
-/** Timers overflow after 24.8 days, and a deadline may be longer. */
+/** Caps the requeue delay at one day, because a far deadline would overflow a timer, whose limit is 24.8 days. */
 const maxRequeueMs = 86_400_000;
 
-/** Enforces `spec.activeDeadlineSeconds`. A plan that finishes the job takes precedence, so that no result is lost. */
+/** Fails a job that exceeds `spec.activeDeadlineSeconds`. If `plan` already finishes the job, `plan` is kept. */
 export function enforceDeadline(observed: Observed, job: Job, plan: Plan): Plan {
   const seconds = job.spec.activeDeadlineSeconds;
   const { startTime } = observed.status;
@@ -142,13 +142,11 @@ export function enforceDeadline(observed: Observed, job: Job, plan: Plan): Plan 
   return fail(observed, 'DeadlineExceeded', `the job was active longer than spec.activeDeadlineSeconds (${seconds} s)`);
 }
 
-/**
- * Cleans up a finished job: its pods per `cleanup.pods`, and the job itself after `cleanup.ttlSecondsAfterFinished`.
- */
+/** Deletes a finished job's pods according to `cleanup.pods`, and deletes the job after its TTL. */
 export function cleanUp(observed: Observed, job: Job): Plan {
   const { pods, cleanup, status, nowMs } = { ...observed, cleanup: job.spec.cleanup };
-  // Ignore `cleanup.pods: None` after a deadline, since the workers would keep training. Ignore it in Kueue too, since
-  // other jobs wait for the GPUs.
+  // Stop running pods despite `cleanup.pods: None` in two cases. If the job exceeded its deadline, the workers would
+  // keep training. If Kueue manages the job, other jobs are waiting for the GPUs.
   const mustStop =
     conditionOf(status, 'Failed')?.reason === 'DeadlineExceeded' || conditionOf(status, 'Admitted') !== undefined;
   const toDelete = pods.filter((pod) => {

@@ -42,14 +42,14 @@ export function groupOf(observed: Observed, job: Job): Group {
   return { members, missing, wasComplete, terminations: [...failed, ...lost] };
 }
 
-/** Adds to a waiting worker's state the causes that its pod does not report, such as a lost node or a busy volume. */
+/** Adds the reason why a worker is waiting, such as a lost node or a busy volume, if its pod does not report it. */
 function explained(state: WorkerState, pod: Pod, observed: Observed): WorkerState {
   if (state.kind !== 'waiting') return state;
   const problem = schedulingProblem(pod, observed) ?? state.problem ?? claimProblem(pod, observed.otherPods);
   return { kind: 'waiting', problem };
 }
 
-/** Explains an unschedulable pod by a lost node or an unreachable volume, which the scheduler's message omits. */
+/** If a lost node or an unreachable volume makes the pod unschedulable, adds that cause to the scheduler's message. */
 function schedulingProblem(pod: Pod, observed: Observed): string | undefined {
   const failure = schedulingFailureOf(pod);
   if (failure === undefined) return undefined;
@@ -62,8 +62,8 @@ function schedulingProblem(pod: Pod, observed: Observed): string | undefined {
 }
 
 /**
- * Termination of a worker whose pod was deleted before its exit code was observed. `mayHaveFinished` is true if all
- * other workers succeeded; workers finish together, so this one probably did too.
+ * Describes a worker whose pod was deleted before its exit code was observed. `mayHaveFinished` is true if all other
+ * workers succeeded. Workers finish together, so the deleted worker then probably succeeded too.
  */
 function terminationOfLost(pod: string, rank: number, mayHaveFinished: boolean, timeMs: number): Termination {
   if (!mayHaveFinished) {

@@ -49,8 +49,8 @@ import { controlAddressOf, kubeletDelayMs, unresponsiveWorker } from './suspect.
 import { unfitNode } from './unfit-node.ts';
 
 /**
- * Plans the current attempt. Missing pods are created until all have existed at the same time. After that, any lost
- * worker ends the attempt.
+ * Decides the next actions for a job whose attempt is under way. Missing pods are created until all pods have existed
+ * at the same time. From then on, any lost worker ends the attempt.
  */
 export function planAttempt(observed: Observed, job: Job, settings: PlanSettings): Plan {
   const { status, pods } = observed;
@@ -117,7 +117,7 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   const compilation = compilationOf(observed);
   const preparation = preparationOf(observed, !isSharedService(startup?.wait.for));
   const isRejoining = status.recovery !== undefined && !isRunning;
-  // Freeze the counts while a worker is unresponsive. Each survivor that turns unready would otherwise cost a write.
+  // While a worker is unresponsive, keep the old counts. Otherwise each peer that turns unready causes a status write.
   const counted = unresponsive && status.workers ? status.workers : countWorkers(observed, job);
   const workers = isRejoining ? { ...counted, ready: 0, summary: `0/${size}` } : counted;
   const next = completeStatus(
@@ -146,8 +146,8 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
 }
 
 /**
- * Ends the attempt after a worker's failure. A worker that falls silent or receives SIGTERM may be losing its node,
- * which does not count as a failure. The job therefore fails only after Kubernetes has had time to notice a lost node.
+ * Ends the attempt after a worker's failure. A silent or terminated worker may be losing its node, and a lost node does
+ * not count as a failure. So before it fails the job, this function gives Kubernetes time to report a lost node.
  */
 function endAfterFailure(observed: Observed, job: Job, { members }: Group, cause: Termination): Plan {
   const { status, nodes, nowMs } = observed;
@@ -170,17 +170,16 @@ function endAfterFailure(observed: Observed, job: Job, { members }: Group, cause
   return { actions: [], status: completeStatus(observed, status, [waiting]), events: [], wait };
 }
 
-/** How long a spot machine runs after its notice: 2 minutes on AWS, and 30 s on Azure and Google Cloud. */
+/** How long a spot VM keeps running after its termination notice: 2 minutes on AWS, 30 s on Azure and Google Cloud. */
 const shutdownNoticeMs = 120_000;
 
-/** How long workers get to exit after rank 0 has succeeded. A worker that missed the last message would never exit. */
+/** How long workers get to exit after rank 0 has succeeded. A worker that missed rank 0's last message never exits. */
 const exitMs = 60_000;
 
 /**
- * The time until the job succeeds, or undefined if it has not finished. Rank 0 exits with 0 only after all ranks have
- * finished and the result is stored. The job then waits only for the workers that can still report an exit code. If a
- * worker has failed by itself meanwhile, the attempt still fails.
- * @returns the time until the job succeeds, or undefined if it has not finished
+ * Returns how long to wait before marking the job as succeeded. Rank 0 exits with 0 only after all ranks have finished
+ * and the result is stored. The job then waits only for the workers that can still report an exit code.
+ * @returns undefined if rank 0 has not succeeded, or if a worker has failed with an error of its own
  */
 function untilSuccessMs(observed: Observed, { members, terminations }: Group): number | undefined {
   const { succeededAttempt, status, nodes } = observed;
@@ -188,7 +187,7 @@ function untilSuccessMs(observed: Observed, { members, terminations }: Group): n
     succeededAttempt === podAttemptOf(status, 0) ||
     members.some(({ pod, state }) => indexOf(pod) === 0 && state.kind === 'succeeded');
   if (!hasRank0Succeeded || terminations.some(isOwnFailure)) return undefined;
-  // Do not wait for a replacement pod, which has no group left to join.
+  // If pods are being replaced, succeed at once. A replacement pod would find no running workers to join.
   if (isRecovering(status)) return 0;
   const mayExit = ({ pod, state }: Member) =>
     (state.kind === 'running' || state.kind === 'waiting') && lossOfPodNode(pod, nodes) === undefined;
@@ -202,7 +201,7 @@ function readinessAmong(members: readonly Member[], { nodes }: Observed): (membe
   return (member) => isUp(member.state) || (isAnyUp && member.state.kind === 'running' && isUnreported(member));
 }
 
-/** A pod that is stuck terminating may hold the volume or the quota that a new pod waits for. */
+/** Reports pods that are stuck terminating, because they may hold the volume or the quota that a new pod needs. */
 function withOverdue(starting: DesiredCondition, overdue: DesiredCondition | undefined): DesiredCondition {
   return overdue === undefined ? starting : { ...overdue, message: `${starting.message}; ${overdue.message}` };
 }
@@ -225,7 +224,7 @@ export function imageOf(job: Job, { workerImage, gpuWorkerImage }: PlanSettings)
   return (deviceOf(job.spec.workers) === 'cpu' ? undefined : gpuWorkerImage) ?? workerImage;
 }
 
-/** The conditions of a running job. It keeps running on an unreachable node, since only the kubelet may be cut off. */
+/** The conditions of a running job. The job stays Running if a node is unreachable, as its workers may still run. */
 function runningConditions({ status, nodes }: Observed, members: readonly Member[]): DesiredCondition[] {
   const message = `attempt ${status.attempt}: all workers are ready`;
   const running = members.filter(({ state }) => state.kind === 'running');
@@ -254,7 +253,7 @@ function volumeCondition(
   return hasSharedVolume === true || zero === undefined ? [] : [checkpointsPersistent(zero.pod, spec.checkpoint)];
 }
 
-/** The most workers to poll. It suffices to identify one faulty node, even if a second node does not answer. */
+/** The most workers to poll. Five are enough to identify one faulty node, even if a second node does not answer. */
 const maxPolledWorkers = 5;
 
 function reportSource(
@@ -269,7 +268,7 @@ function reportSource(
   const others = running
     .flatMap(({ pod }) => (pod === zero.pod ? [] : pod))
     .sort((a, b) => attemptOf(b) - attemptOf(a) || indexOf(a) - indexOf(b));
-  // Poll rank 0, the newest replacement, and then one worker of each node before a second worker of any node.
+  // Prefer rank 0, then the newest replacement pod, then one worker of each node, and then all remaining workers.
   const byNode = Map.groupBy([zero.pod, ...others], ({ spec }) => spec.nodeName);
   const ofEachNode = [...byNode.values()].map(([pod]) => pod!);
   const witnesses = [...new Set([zero.pod, ...others.slice(0, 1), ...ofEachNode, ...others])].slice(
@@ -302,7 +301,7 @@ function survivorsOf({ status }: Observed, { members }: Group) {
   return members.filter(({ pod }) => attemptOf(pod) !== status.attempt);
 }
 
-/** Tells the new pod of worker `index` where its group is. Undefined if the attempt creates all pods. */
+/** Tells the replacement pod of worker `index` how to reach the surviving workers. Undefined outside a recovery. */
 function replacementOf(observed: Observed, job: Job, group: Group, index: number): Replacement | undefined {
   const { recovery, attempt = 0 } = observed.status;
   if (recovery === undefined) return undefined;
@@ -317,7 +316,7 @@ function replacementOf(observed: Observed, job: Job, group: Group, index: number
   };
 }
 
-/** Why the survivors cannot rejoin. The recovery is abandoned if the problem still exists after `leftMs`. */
+/** Why the surviving workers cannot join new pods. If the problem lasts for `leftMs`, the recovery is abandoned. */
 function rejoinProblem(observed: Observed, job: Job, group: Group): { message: string; leftMs: number } | undefined {
   const { status, timeLeft } = observed;
   const survivors = isRecovering(status) ? survivorsOf(observed, group) : [];

@@ -1,6 +1,7 @@
 /**
- * Finds the worker that has lost contact with its group, although its pod has not failed. Both ends of a broken
- * connection report each other, so one worker's report is never enough. See docs/design/operator-and-recovery.md.
+ * Finds a worker that has lost contact with its peers, although its pod has not failed. Both ends of a broken
+ * connection blame each other, so the reports of several workers are compared. See
+ * docs/design/operator-and-recovery.md.
  */
 import { publishedPort } from '@hayate/crds/host-ports.ts';
 import type { Pod } from '../../kube/core.ts';
@@ -9,7 +10,7 @@ import type { Testimony } from '../failure/testimony.ts';
 import type { Observed } from '../observe.ts';
 import { attemptOf, hasStarted, indexOf, podTermination, type Termination } from '../restart.ts';
 
-/** Time for a worker to exit or become ready, and for its kubelet to report that. */
+/** The time allowed for a worker to exit or become ready, and for the kubelet to update the pod's status. */
 export const kubeletDelayMs = 10_000;
 const dnsCacheMs = 30_000;
 
@@ -22,13 +23,13 @@ interface Accusation {
   lostRank?: number;
 }
 
-/** The `ip:port` at which its peers call a worker. */
+/** The `ip:port` that other workers use to connect to the worker in `pod`. */
 export function controlAddressOf(pod: Pod, job: Job): string {
   const ip = pod.status?.podIP ?? '';
   return `${ip.includes(':') ? `[${ip}]` : ip}:${publishedPort(pod, job.spec.communication.port)}`;
 }
 
-/** Finds a worker that its peers cannot reach. Its failure ends the attempt if nothing changes within `leftMs`. */
+/** Finds an unreachable worker. If nothing changes within `leftMs`, the attempt ends with `termination`. */
 export function unresponsiveWorker(
   observed: Observed,
   job: Job,
@@ -68,7 +69,7 @@ function lossesOfPeers({ status }: Observed, job: Job, members: readonly Pod[], 
   });
 }
 
-/** The reports of workers that have never connected to a peer. Calls to a peer that has not started do not count. */
+/** Collects the failures of workers to make a first connection to a peer. Peers that have not started are ignored. */
 function failedCalls({ status }: Observed, job: Job, members: readonly Pod[], testimonyOf: TestimonyOf): Accusation[] {
   const started = members.filter(hasStarted);
   const podsAt = (addresses: readonly string[]) =>
@@ -79,8 +80,8 @@ function failedCalls({ status }: Observed, job: Job, members: readonly Pod[], te
     const unreached = podsAt(reachability.unreached);
     return unreached.map((to) => ({ from, to, message: describeCalls(from, unreached, podsAt(reachability.reached)) }));
   });
-  // A survivor calls nobody, and may be slow to leave the old attempt. It therefore accuses a replacement only if the
-  // replacement is silent, or itself reports that it cannot reach the survivor.
+  // A worker left over from the previous attempt only waits for connections, and may be slow to accept them. So it
+  // accuses a new worker only if the new worker does not answer polls, or reports that it cannot connect.
   const waiting = started.filter((pod) => (testimonyOf(pod)?.attempt ?? Infinity) < (status.attempt ?? 0));
   const replacements = started.filter((pod) => attemptOf(pod) === status.attempt);
   const missedCalls = waiting.flatMap((from) =>
@@ -99,13 +100,13 @@ function describeCalls(from: Pod, unreached: readonly Pod[], reached: readonly P
   return `${from.metadata.name} cannot reach ${names(unreached)}${contrast}; ${advice}`;
 }
 
-/** Picks the worker to blame by the criteria in `evidenceAgainst`, in order. A tie spares rank 0 and its volume. */
+/** Picks the worker with the most evidence against it. A tie blames the higher rank, to keep rank 0 and its volume. */
 function suspectOf(accusations: readonly Accusation[], testimonyOf: TestimonyOf): { pod: Pod; isCertain: boolean } {
   const evidenceAgainst = (pod: Pod) => {
     const { isSilent = false, reachability } = testimonyOf(pod) ?? {};
     const disputes = accusations.filter(({ from, to }) => from === pod || to === pod);
     const opponents = disputes.map(({ from, to }) => (from === pod ? to : from));
-    // All workers on one other node count as a single vote, because they share that node's network.
+    // Opponents that share another node count only once, because one network fault on that node affects them all.
     const votes = opponents.map(({ spec, metadata }) =>
       spec.nodeName === pod.spec.nodeName ? metadata.name : spec.nodeName,
     );

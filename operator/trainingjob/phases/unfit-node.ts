@@ -1,6 +1,7 @@
 /*
- * Finds a node that is Ready, but cannot run its worker. An outage of the registry or the storage looks the same from
- * that node, so the node is blamed only if a worker on another one succeeds at the same thing.
+ * Finds a node that is Ready but cannot run its worker, for example because it cannot pull the image or reach storage.
+ * A cluster-wide outage has the same symptoms. So a node is blamed only if a worker on another node has no such
+ * problem.
  */
 import { serviceUnavailable } from '@hayate/crds/waiting.ts';
 import type { Pod } from '../../kube/core.ts';
@@ -12,16 +13,19 @@ import { attemptOf, hasRun, podTermination, stuckContainer, type Termination } f
 
 /** The kubelet tries three times to start a container within this time. */
 const containerRetriesMs = 35_000;
-/** How long storage must fail before a node is blamed. By then, probes from before an outage have expired. */
+/**
+ * How long a worker must fail to reach storage before its node is blamed. If storage is down for all nodes, the other
+ * workers' last successful storage checks expire within this time.
+ */
 const storageRetriesMs = 45_000;
 
-/** Finds a node that cannot run its worker. Its failure ends the attempt if nothing changes within `leftMs`. */
+/** Finds a node that cannot run its worker. If the problem lasts another `leftMs`, `termination` ends the attempt. */
 export function unfitNode(
   observed: Observed,
   members: readonly Pod[],
 ): { termination: Termination; leftMs: number } | undefined {
   const { status, nowMs, timeLeft } = observed;
-  // Skip pods on avoided nodes: they are there only because the job fits nowhere else.
+  // Skip pods on nodes that the job already tries to avoid. Such a pod is there only because no other node had room.
   const movable = members.filter(({ spec }) => spec.nodeName && !status.avoidedNodes?.names.includes(spec.nodeName));
   for (const pod of movable) {
     const fault =
@@ -46,7 +50,8 @@ function containerFault({ status, nowMs }: Observed, pod: Pod, members: readonly
   const { reason, message } = stuck;
   const others = members.filter((other) => areApart(pod, other) && hasRun(other));
   const fault = { reason, message, afterMs: containerRetriesMs };
-  // For a pull error, compare only with a pod of the same attempt. A survivor pulled its image earlier.
+  // Look for a pod that runs on another node. For a pull error, that pod must be from the same attempt, because an
+  // older pod may have pulled its image before a registry outage.
   const witness = others.find((other) => !isPullError(reason) || attemptOf(other) === attemptOf(pod));
   if (witness) return { ...fault, class: 'nodeUnfit', message: `${message}; it runs on node ${witness.spec.nodeName}` };
   const hasTriedElsewhere = doubtedNodes(status, nowMs)?.names.includes(pod.spec.nodeName!);
@@ -62,7 +67,10 @@ function storageFault({ testimonies }: Observed, pod: Pod, members: readonly Pod
   return witness && { class: 'nodeUnfit', reason: 'StorageUnreachable', message, afterMs: storageRetriesMs };
 }
 
-/** Blames a job's only node after a long wait for the registry or storage, as there is no node to compare with. */
+/**
+ * If a single-node job waits too long for the image registry or for storage, blames the job's node. There is no second
+ * node that could show whether the service itself is down.
+ */
 function faultOfOnlyNode({ job, status, nowMs }: Observed, pod: Pod, members: readonly Pod[]): Fault | undefined {
   const { waiting } = status;
   if (waiting?.for !== 'Registry' && waiting?.for !== 'Storage') return undefined;

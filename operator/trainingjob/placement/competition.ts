@@ -14,15 +14,14 @@ import { isActive } from './membership.ts';
 type PodSpec = Pod['spec'];
 type Requirement = { key: string; operator: string; values?: string[] };
 
-/** What a waiting job asks for. */
 interface Demand {
   replicas: number;
   pod: PodSpec;
-  /** The job's Running message, which quotes the scheduler or the API server. */
+  /** The message of the job's Running condition. It quotes the scheduler or the API server. */
   message: string;
 }
 
-/** Memoizes `demandOf`, since each job is compared with all its competitors. Cached jobs are immutable. */
+/** Caches `demandOf`, which is called for every pair of competing jobs. A StoredJob never changes. */
 const demands = new WeakMap<StoredJob, Demand | undefined>();
 
 function demandOf(stored: StoredJob): Demand | undefined {
@@ -40,7 +39,7 @@ function demandOf(stored: StoredJob): Demand | undefined {
   return demand;
 }
 
-/** True if the `held` pods use a quota that `other` exceeds, and `other` would fit in that quota if it were free. */
+/** Whether the `held` pods use a quota that blocks the job `other`. False if `other` exceeds even the whole quota. */
 export function holdsQuotaOf(other: StoredJob, held: readonly Pod[]): boolean {
   const demand = demandOf(other);
   if (demand === undefined) return false;
@@ -54,18 +53,18 @@ export function holdsQuotaOf(other: StoredJob, held: readonly Pod[]): boolean {
 }
 
 /**
- * Whether deleting the `held` pods could help `other`. They must use a resource that `other` lacks, on a node that
- * suits `other`, and the suitable nodes must be large enough for all workers of `other`.
+ * Whether deleting the `held` pods could help the job `other` get scheduled. A held pod must use a resource that
+ * `other` lacks, on a node where `other` can run. The cluster must also be large enough for all workers of `other`.
  */
 export function holdsNodesOf(other: StoredJob, held: readonly Pod[], { podsOf, nodes }: Observed): boolean {
   const demand = demandOf(other);
   if (demand === undefined) return false;
-  // Prefer pending pods to the template, since admission adds constraints such as a ResourceFlavor's node selector.
+  // Use the job's pending pods if it has any. Unlike the template, they include node selectors added at admission.
   const pending = podsOf(other).filter((pod) => isActive(pod) && scheduledMs(pod) === undefined);
   const { insufficient: lacking, hasOtherConflict } = parseSchedulingFailure(demand.message);
   const lacksOnlyThese = lacking.length > 0 && !hasOtherConflict;
   const holders = held.filter(({ spec }) => !lacksOnlyThese || lacking.some((name) => requestsOf(spec).has(name)));
-  // Kueue's topology-aware scheduling gives each pod a selector of its own.
+  // Keep one pod per distinct node selector. With Kueue's topology-aware scheduling, the selectors differ between pods.
   const wanted = [...new Map(pending.map(({ spec }) => [JSON.stringify(spec.nodeSelector), spec])).values()];
   if (wanted.length === 0) wanted.push(demand.pod);
   if (nodes === undefined) return holders.some(({ spec }) => wanted.some((pod) => mayShareNodes(pod, spec)));
@@ -76,12 +75,12 @@ export function holdsNodesOf(other: StoredJob, held: readonly Pod[], { podsOf, n
   return nodes.list().some((node) => (missing -= capacityFor(unpinned, node)) <= 0);
 }
 
-/** Whether two pods could run on the same node. The second pod's nodeSelector stands in for that node's labels. */
+/** Whether two pods could run on the same node. The second pod's nodeSelector is used as the node's labels. */
 function mayShareNodes(pod: PodSpec, { nodeSelector: labels = {} }: PodSpec): boolean {
   return selects(pod, (requirement) => !(requirement.key in labels) || holds(requirement, labels[requirement.key]));
 }
 
-/** How many such pods fit on the node if it has no pods but `tenants`. */
+/** Returns how many copies of `pod` fit on `node`, assuming that only the `tenants` pods already run there. */
 export function capacityFor(pod: PodSpec, node: Node, tenants: readonly Pod[] = []): number {
   const { spec, status } = node;
   if (spec?.unschedulable || !selectsNode(pod, node)) return 0;
@@ -100,7 +99,7 @@ export function capacityFor(pod: PodSpec, node: Node, tenants: readonly Pod[] = 
   const usedOf = (name: string) => tenants.reduce((sum, tenant) => sum + (requestsOf(tenant.spec).get(name) ?? 0), 0);
   const freeOf = (name: string) => Math.max(0, (parseQuantity(allocatable[name]) ?? 0) - usedOf(name));
   const counts = [...requestsOf(pod)].map(([name, amount]) => freeOf(name) / amount);
-  // The margin absorbs rounding, as in 0.3 / 0.1.
+  // Add 1e-9 to correct floating-point error. For example, 0.3 / 0.1 is slightly less than 3.
   return Math.floor(Math.min(...counts) + 1e-9);
 }
 
@@ -126,7 +125,7 @@ function holds({ operator, values = [] }: Requirement, value: string | undefined
   return operator === 'Lt' ? Number(value) < Number(values[0]) : operator === 'Exists';
 }
 
-/** Sums the positive requests of a pod's containers, and counts 1 for `pods`. A request defaults to its limit. */
+/** Sums the resource requests of a pod's containers, plus 1 for `pods`. A missing request defaults to the limit. */
 function requestsOf({ containers }: PodSpec): Map<string, number> {
   const sums = new Map([['pods', 1]]);
   for (const { resources } of containers) {

@@ -8,7 +8,7 @@ import { scheduledMs } from '../startup.ts';
 import { restartWithoutPodGroup } from '../status/end-attempt.ts';
 import { completeStatus } from '../status/status.ts';
 
-/** Puts the pods that `plan` creates into the job's group, or withholds them while the job cannot be submitted. */
+/** Adds the new pods in `plan` to the job's PodGroup. If the gang scheduler cannot take the job, creates no pods. */
 export function joinGang(observed: Observed, job: Job, plan: Plan, { scheduler, api }: GangIntegration): Plan {
   if (isFinished(plan.status) || plan.status.restarts?.nextTime !== undefined) return plan;
   const members = observed.pods.filter(isActive);
@@ -19,7 +19,7 @@ export function joinGang(observed: Observed, job: Job, plan: Plan, { scheduler, 
   const newGroup = scheduler.groupName(job);
   if (newGroup === undefined) return plan;
 
-  // A job with scheduled pods has been admitted already.
+  // If any pod is scheduled, the gang scheduler has already admitted the job, so skip the check.
   const problem = pending.length === members.length ? scheduler.problem?.(api) : undefined;
   if (problem !== undefined) {
     const isNew = conditionOf(observed.status, 'Running')?.reason !== problem.reason;
@@ -28,7 +28,7 @@ export function joinGang(observed: Observed, job: Job, plan: Plan, { scheduler, 
     return { ...plan, actions: otherActions, status, events, wait: { for: 'Queue', message: problem.message } };
   }
 
-  // A replacement joins the surviving pods' group. Alone in a new group, it would never reach the minimum size.
+  // A replacement pod joins the group of the surviving pods. A new group would never reach its minimum size.
   const group = members[0] === undefined ? newGroup : scheduler.groupOf(members[0]);
   if (group === undefined) return plan;
   if (api.availability !== 'served') {
@@ -42,7 +42,6 @@ export function joinGang(observed: Observed, job: Job, plan: Plan, { scheduler, 
   return { ...plan, actions: [{ kind: 'createPodGroup', resource: scheduler.resource, podGroup }, ...actions] };
 }
 
-/** True if the pod has neither terminated nor been deleted. */
 export function isActive(pod: Pod): boolean {
   return pod.metadata.deletionTimestamp === undefined && !hasEnded(pod);
 }

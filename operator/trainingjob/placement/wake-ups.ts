@@ -7,16 +7,16 @@ import type { StoredJob } from '../observe.ts';
 import { isActive } from './membership.ts';
 
 /**
- * The interval at which jobs that wait for ResourceQuota retry, one after another, when a pod ends. It gives the quota
- * controller time to recount before the first job, and gives each job time to create its pods before the next one.
+ * When a pod ends, the jobs that wait for ResourceQuota retry one after another, at this interval. The first delay lets
+ * the quota controller recount. Each later delay lets one job create its pods before the next job retries.
  */
 const quotaStaggerMs = 500;
-/** When a pod ends, only this many of the oldest waiting jobs are requeued. The others keep their periodic retry. */
+/** When a pod ends, only this many waiting jobs are requeued, oldest first. Younger jobs still retry periodically. */
 const maxQuotaWakeUps = 8;
 
 /**
- * Requeues the jobs that wait for resources when another job starts or stops waiting, or a pod in their namespace ends.
- * These changes are in other objects, so they would not trigger a waiting job's reconcile otherwise.
+ * Requeues the jobs that wait for quota or nodes when another job starts or stops waiting, or when a pod ends. Without
+ * this, a waiting job would not be reconciled, because its own objects have not changed.
  */
 export function wakeWaitingJobs(jobs: Reflector<StoredJob>, pods: Reflector<Pod>, queue: KeyedQueue): void {
   const retryQuota = (namespace: string | undefined) => {
@@ -40,7 +40,7 @@ export function wakeWaitingJobs(jobs: Reflector<StoredJob>, pods: Reflector<Pod>
   });
 }
 
-/** Requeues the waiting jobs that have pods, since they may have to yield now. */
+/** Requeues the waiting jobs that have pods, since they may now have to release their pods for another job. */
 export function requeueJobsThatMayYield(jobs: Reflector<StoredJob>, queue: Pick<KeyedQueue, 'add'>): void {
   for (const job of jobs.store.list()) if (shortageIndex(job) !== undefined && hasPods(job)) queue.add(keyOf(job));
 }

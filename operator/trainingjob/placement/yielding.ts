@@ -10,13 +10,13 @@ import { yieldToOthers } from '../status/end-attempt.ts';
 import { holdsNodesOf, holdsQuotaOf } from './competition.ts';
 import { isActive } from './membership.ts';
 
-/** How long a partially scheduled job may be stuck before it frees its nodes. Older jobs may wait longer. */
+/** How long a partially scheduled job may be stuck before it frees its nodes, by its age among the competing jobs. */
 const holdMs = { youngest: 2000, perYoungerJob: 2000, middle: 6000, oldest: 10_000 };
 
 /**
- * Breaks deadlocks between partially scheduled jobs. Records what this job waits for, and ends its attempt ("yields")
- * if its pods hold what another job waits for. The oldest job yields last, but it does yield, since it may never fit.
- * See docs/design/operator-and-recovery.md.
+ * Breaks deadlocks between partially scheduled jobs. Records whether this job waits for nodes or for quota. If its pods
+ * hold nodes or quota that another job waits for, the job "yields", which means that it ends its attempt. The oldest
+ * job yields last. It is not exempt, because it may never fit. See docs/design/operator-and-recovery.md.
  * @param needsItsPods true if the job is about to shrink to the pods that it has, and so must keep them
  */
 export function yieldIfBlocking(observed: Observed, planned: Plan, needsItsPods = false): Plan {
@@ -27,12 +27,12 @@ export function yieldIfBlocking(observed: Observed, planned: Plan, needsItsPods 
   const { scheduling, restarts } = plan.status;
   if (job === undefined || scheduling?.waitingFor === undefined || restarts?.nextTime !== undefined) return plan;
   if (needsItsPods) return plan;
-  // Do not yield during a recovery in which a replacement may only be waiting for its predecessor to terminate.
+  // Do not yield while a recovering job has a terminating pod. The replacement pod may only be waiting for it to end.
   const isInGracePeriod = ({ metadata }: Pod) => Date.parse(metadata.deletionTimestamp ?? '') > observed.nowMs;
   if (plan.status.recovery !== undefined && pods.some(isInGracePeriod)) return plan;
 
   const scheduled = active.filter((pod) => scheduledMs(pod) !== undefined);
-  // Do not yield to an older job that is in backoff: that job has had its turn.
+  // Do not yield to an older job that is in backoff, because that job has just had its chance to be scheduled.
   const waitingFor = (shortage: Shortage, held: readonly Pod[]) =>
     (held.length === 0 ? [] : observed.waitingJobs(shortage)).filter(
       (other) => isOlder(stored, other) || (isOlder(other, stored) && !isBackingOff(other)),
@@ -45,7 +45,7 @@ export function yieldIfBlocking(observed: Observed, planned: Plan, needsItsPods 
   // Yield quota to an older job at once: no autoscaler adds quota, and pods that never trained are cheap to recreate.
   const isBehind =
     scheduling.waitingFor === 'Quota' && !plan.status.recovery && forQuota.some((other) => isOlder(other, stored));
-  // The counts are part of the timer's name, so that each newly placed pod restarts the delay.
+  // The pod counts are part of the timer's name, so that the delay restarts whenever a pod is created or scheduled.
   const stalledMs = -observed.timeLeft(`yield ${active.length} ${scheduled.length}`, 0);
   const leftMs = (isBehind ? 0 : holdMsOf(stored, competitors)) - stalledMs;
   if (leftMs > 0) return withRequeue(plan, leftMs);

@@ -16,13 +16,13 @@ import { attemptOf, capitalised, type Termination } from '../restart.ts';
 import { rescheduleDelayMs } from '../startup.ts';
 import { completeStatus, countWorkers } from './status.ts';
 
-/** Ends an attempt in which a worker failed: the job fails, or restarts after a backoff. */
+/** Ends an attempt in which a worker failed. The job then either fails or restarts after a backoff. */
 export function endAttempt(observed: Observed, job: Job, cause: Termination): Plan {
   const { status, nowMs } = observed;
   const termination = hasTrained(status) ? cause : asCountedFailure(cause, status);
   const attempt = status.attempt ?? 0;
-  // These exits do not count as new failures: a survivor that gave up waiting, a replacement with another program or
-  // image, and a worker that gave up on its peers during an outage.
+  // Some exits do not count as new failures. While failed workers are being replaced, a surviving worker may time out,
+  // or a new worker may have a different program or image. During a service outage, a worker may lose its peers.
   const isPeerLost = termination.class === 'peerLost';
   const hasGivenUp = isRecovering(status)
     ? isPeerLost || termination.class === 'configuration'
@@ -65,14 +65,17 @@ export function endAttempt(observed: Observed, job: Job, cause: Termination): Pl
   return { actions: [], status: next, events, wait: waitForNextAttempt(next, delayMs) };
 }
 
-/** Makes an apparent outage count as a failure of a job that has never trained, and adds the service's error. */
+/**
+ * Used only if the job has never trained. Reclassifies the outage of a data source as an ordinary, counted failure. If
+ * a worker lost its peers while the job waited for a service such as DNS, that service's error is added to the message.
+ */
 function asCountedFailure(cause: Termination, { waiting }: TrainingJobStatus): Termination {
   if (cause.reason === serviceUnavailable) return { ...cause, reason: cause.class };
   const hasWaitedInVain = cause.class === 'peerLost' && isSharedService(waiting?.for);
   return hasWaitedInVain ? { ...cause, message: `${cause.message}; ${waiting?.message}` } : cause;
 }
 
-/** The wait during a backoff of `leftMs`. If the job restarts because of an outage, it waits for that service. */
+/** Describes what the job waits for between attempts: the end of the backoff, or a data source that is down. */
 export function waitForNextAttempt(status: TrainingJobStatus, leftMs: number): Wait {
   const message = conditionOf(status, 'Restarting')?.message ?? 'the job is about to start';
   const failure = status.failures?.find(({ attempt }) => attempt === status.attempt);
@@ -82,16 +85,16 @@ export function waitForNextAttempt(status: TrainingJobStatus, leftMs: number): W
 }
 
 /**
- * Stops counting a restart whose cause turns out to be a lost node, and records the loss as the cause. Workers notice a
- * dead node long before Kubernetes does, so the failure is first recorded as a silent or terminated worker.
+ * If a lost node turns out to have caused a failure, records that cause and no longer counts the restart. Workers
+ * notice a dead node long before Kubernetes does, so the failure is first recorded as a silent or terminated worker.
  */
 export function withLostNodesExcused({ status, pods, nodes, nowMs }: Observed, job: Job): TrainingJobStatus {
   const { failures = [], restarts, conditions = [] } = status;
   const lossBehind = ({ class: kind, node, attempt, time }: Failure) => {
-    // Look back a little, because the silence began shortly before the failure, and the node may be back by now.
+    // Also accept a node loss from shortly before the failure was recorded, even if the node is back by now.
     const sinceMs = Date.parse(time) - nodeLossDetectionMs / 2;
     if (kind === 'unresponsive' || kind === 'terminated') return lossOfNode(nodes, node, sinceMs);
-    // A `peerLost` failure records the node of the survivor that reported it, so check the nodes of all pods instead.
+    // A `peerLost` failure names the node of the reporting worker, not the lost node. So check the nodes of all pods.
     const peers = kind === 'peerLost' ? pods.filter((pod) => attemptOf(pod) === attempt) : [];
     return peers.map(({ spec }) => lossOfNode(nodes, spec.nodeName, sinceMs)).find(Boolean);
   };
@@ -108,7 +111,6 @@ export function withLostNodesExcused({ status, pods, nodes, nowMs }: Observed, j
   };
 }
 
-/** Marks the job as failed, and cancels a pending restart. */
 export function fail(observed: Observed, reason: ConditionReason, message: string): Plan {
   const { status, nowMs } = observed;
   const { nextTime: _, ...restarts } = { counted: 0, ...status.restarts };
@@ -121,7 +123,7 @@ export function fail(observed: Observed, reason: ConditionReason, message: strin
   return { actions: [], status: next, events: [warning('Failed', message)], wait: 'Nothing' };
 }
 
-/** Ends an attempt that could not get all its pods, to be retried later. Not counted as a failure. */
+/** Ends an attempt that could not get all its pods, and schedules a retry. Not counted as a failure. */
 export function releaseNodes(
   observed: Observed,
   job: Job,
@@ -134,7 +136,7 @@ export function releaseNodes(
   return restartUncounted(observed, job, reason, message, nextTime);
 }
 
-/** Ends an attempt that blocks other jobs. A yield is part of queueing, so `status.restarts` does not count it. */
+/** Ends an attempt to free its nodes for waiting jobs. This is part of queueing, so `status.restarts` ignores it. */
 export function yieldToOthers(observed: Observed, job: Job, cause: string): Plan {
   const { status, nowMs } = observed;
   const scheduling = { ...status.scheduling, yields: (status.scheduling?.yields ?? 0) + 1 };
@@ -151,7 +153,7 @@ export function restartWithoutPodGroup(observed: Observed, job: Job): Plan {
   return restartUncounted(observed, job, 'GangSchedulerUnavailable', message);
 }
 
-/** Ends an attempt that does not fit without its avoided nodes, since pod affinity is immutable. Not counted. */
+/** Lets the job use nodes that it was avoiding. Pod affinity is immutable, so this needs an uncounted restart. */
 export function allowAvoidedNodes(observed: Observed, job: Job, names: readonly string[]): Plan {
   const message = `the workers are unschedulable without ${names.join(', ')}; the next attempt may use these nodes despite recent failures`;
   const plan = restartUncounted(observed, job, avoidedNodesNeeded, message);
@@ -159,19 +161,18 @@ export function allowAvoidedNodes(observed: Observed, job: Job, names: readonly 
   return recovery ? { ...plan, status: { ...plan.status, recovery } } : plan;
 }
 
-/** Falls back to recreating the group. Not counted as another failure. */
+/** Gives up replacing individual workers, and restarts all workers instead. Not counted as another failure. */
 export function abandonRecovery(observed: Observed, job: Job, why: string): Plan {
   const message = `attempt ${observed.status.attempt}: the workers cannot rejoin: ${why}; restarting all workers`;
   return restartUncounted(observed, job, 'RecoveryFailed', message);
 }
 
-/** Ends the attempt because `workers.replicas` changed. Not counted as a failure. */
 export function rescale(observed: Observed, job: Job): Plan {
   const message = `workers.replicas is now ${job.spec.workers.replicas}; restarting all workers`;
   return restartUncounted(observed, job, 'Scaled', message);
 }
 
-/** Ends an attempt whose pods cannot be created, because the status was overwritten. Not counted as a failure. */
+/** Ends the attempt if `status.credentials` was erased, since no pod can be created then. Not counted as a failure. */
 export function restartForCredentials(observed: Observed, job: Job): Plan {
   const message = 'status.credentials is missing; restarting all workers with a new Secret';
   return restartUncounted(observed, job, 'CredentialsMissing', message);
@@ -196,7 +197,6 @@ export function restartUncounted(
   return { actions: [], status: next, events: [normal('Restarting', message)], wait };
 }
 
-/** Marks the job as succeeded, once every worker has finished. */
 export function succeed(observed: Observed, job: Job): Plan {
   const { status, nowMs } = observed;
   const size = job.spec.workers.replicas;

@@ -1,18 +1,17 @@
-/** Tells the user which nodes the job has lost. */
 import type { Failure } from '@hayate/crds/trainingjob.ts';
 import { conditionOf, isFinished, isTrue, warning, withConditions } from '../conditions.ts';
 import type { Plan } from '../decision.ts';
 import { isCausedByLostNode, lossOfNode, lossOfPodNode, nodeLossDetectionMs } from '../failure/lost-nodes.ts';
 import type { Observed } from '../observe.ts';
 
-/** The failures since the job last trained. It looks back a little further, as a kubelet may date a failure early. */
+/** The failures since the job last trained, plus slightly older failures, since a kubelet may date a failure early. */
 function failuresSinceTraining({ status }: Observed): Failure[] {
   if (isTrue(status, 'Running')) return [];
   const stoppedMs = Date.parse(conditionOf(status, 'Running')?.lastTransitionTime ?? '');
   return (status.failures ?? []).filter(({ time }) => Date.parse(time) > stoppedMs - nodeLossDetectionMs);
 }
 
-/** A sentence for each lost node on which the job has a pod, or from whose loss the job has not recovered yet. */
+/** Describes each lost node that still has a pod of the job, or that caused a failure since the job last trained. */
 function describeLostNodes(observed: Observed): string[] {
   const { pods, nodes } = observed;
   const failures = failuresSinceTraining(observed).filter(isCausedByLostNode);
@@ -23,7 +22,7 @@ function describeLostNodes(observed: Observed): string[] {
   return [...new Set(losses.flatMap((loss) => loss?.message ?? []))].sort();
 }
 
-/** Describes the nodes that the job has lost, or else a silent worker's node, which Kubernetes notices only later. */
+/** Describes the job's lost nodes. Until Kubernetes reports a loss, names an unresponsive worker's node instead. */
 export function describeMissingNodes(observed: Observed): string[] {
   const lost = describeLostNodes(observed);
   const [latest] = failuresSinceTraining(observed);
@@ -31,7 +30,7 @@ export function describeMissingNodes(observed: Observed): string[] {
   return lost.length === 0 && isSilent ? [`the worker on node ${latest.node} has stopped responding`] : lost;
 }
 
-/** Sets the condition NodeLost, with an event for each node that it did not name before. */
+/** Sets the NodeLost condition, and emits an event for each newly lost node. */
 export function reportLostNodes(observed: Observed, plan: Plan): Plan {
   const before = conditionOf(observed.status, 'NodeLost');
   const lost = isFinished(plan.status) ? [] : describeLostNodes({ ...observed, status: plan.status });

@@ -11,7 +11,7 @@ import { attemptOf, indexOf, terminationMessageOf, workerState } from '../restar
 
 export interface ReportReaderOptions {
   clock: Clock;
-  /** Called after every new report or testimony of a job. */
+  /** Called when a poll brings a new report from rank 0, or when any worker's answer has changed. */
   onReport: (key: string) => void;
 }
 
@@ -25,16 +25,16 @@ interface Followed {
 }
 
 const minPollMs = 5000;
-/** With many jobs, the polling interval grows to stay within 200 requests per second, up to 15 s. */
+/** Each job adds this much to the polling interval, to stay within 200 requests per second until `maxPollMs`. */
 const pollMsPerJob = 5;
 const maxPollMs = 15_000;
 const timeoutMs = 2000;
 const maxBytes = 64 * 1024;
 
 /**
- * Tracks the latest report of each job's rank 0: from `GET /status` while it runs, and then from its termination
- * message. Reports of another job or attempt are ignored. The latest report is kept until `forget`, since a finished
- * worker no longer responds. While rank 0 does not train, or reports an outage, other workers are asked too.
+ * Tracks the latest report of each job's rank 0. Reports come from `GET /status`, and finally from the pod's
+ * termination message. The latest report is kept until `forget`, because a finished worker no longer responds. If rank
+ * 0 is not training or reports an outage, other workers are polled too.
  */
 export class ReportReader {
   readonly #options: ReportReaderOptions;
@@ -53,12 +53,12 @@ export class ReportReader {
     return this.#followed.get(key)?.poll;
   }
 
-  /** The job and attempt of the last pod of rank 0 that exited with code 0. */
+  /** The job uid and the attempt in which rank 0 last exited with code 0. */
   success(key: string): { uid: string; attempt: number } | undefined {
     return this.#successes.get(key);
   }
 
-  /** Starts polling `source`. If it is undefined, stops polling but keeps the latest report. */
+  /** Starts polling the workers in `source`. If `source` is undefined, stops polling but keeps the latest report. */
   follow(key: string, source: ReportSource | undefined): void {
     const known = this.#followed.get(key);
     if (isDeepStrictEqual(known?.source, source)) return;
@@ -78,7 +78,7 @@ export class ReportReader {
     const uid = controllerOf(pod)?.uid ?? '';
     if (workerState(pod, 0).kind === 'succeeded') this.#successes.set(key, { uid, attempt: attemptOf(pod) });
     const last = terminationMessageOf(pod)?.report;
-    // A survivor reports a later attempt than the one that created it.
+    // A pod can survive a restart of the job. Its report then has a later attempt than the pod's metadata.
     const source = { uid, attempt: Math.max(attemptOf(pod), last?.job.attempt ?? 0) };
     const report = last && parseReport(last, source);
     const known = this.#followed.get(key);
@@ -140,7 +140,10 @@ async function askWorker({ pod, address, port }: Worker, uid: string): Promise<A
   return { pod, hasAnswered: response !== undefined, report: report?.job.uid === uid ? report : undefined };
 }
 
-/** Converts a poll's answer to a testimony. A busy worker may miss one poll, and then keeps its previous testimony. */
+/**
+ * Extracts a worker's testimony from its answer: what the worker says about its peers and its storage. A busy worker
+ * may miss one poll, so its previous testimony is kept until it misses a second poll.
+ */
 function testimonyOf({ pod, hasAnswered, report }: Answer, { poll, missed }: Followed): Testimony {
   const { lostPeer, reachability, outage, reachesStorage } = report ?? {};
   if (hasAnswered) return { pod, attempt: report?.job.attempt, lostPeer, reachability, outage, reachesStorage };
@@ -148,7 +151,7 @@ function testimonyOf({ pod, hasAnswered, report }: Answer, { poll, missed }: Fol
   return poll?.testimonies.find((previous) => previous.pod === pod) ?? { pod };
 }
 
-/** Parses a report. Returns undefined if it belongs to another job or attempt, or its step is out of range. */
+/** Parses a report. Returns undefined if the report is for another job or attempt, or if its step is out of range. */
 export function parseReport(raw: unknown, source: Pick<ReportSource, 'uid' | 'attempt'>): WorkerReport | undefined {
   const { data } = workerReport.safeParse(raw);
   if (data === undefined || data.job.uid !== source.uid || data.job.attempt !== source.attempt) return undefined;

@@ -26,7 +26,6 @@ import { scheduledMs } from '../startup.ts';
 /** Minimum interval between progress-only status updates. */
 const progressEveryMs = 15_000;
 
-/** Completes a status before it is written: conditions, progress, and the fields that every status carries. */
 export function completeStatus(
   observed: Observed,
   status: TrainingJobStatus,
@@ -53,7 +52,7 @@ export function completeStatus(
   return withProgress(next, observed);
 }
 
-/** Condition on whether `initialWeights` match the model. Resuming from a checkpoint leaves it unchanged. */
+/** The InitialWeightsMatched condition. Resuming from a checkpoint leaves the condition unchanged. */
 function weightsCondition({ report }: Observed): DesiredCondition[] {
   const [first, ...more] = report?.initialWeights ?? [];
   if (first === undefined) return [];
@@ -66,7 +65,7 @@ function weightsCondition({ report }: Observed): DesiredCondition[] {
 
 function dataCondition({ report }: Observed): DesiredCondition[] {
   if (report?.data === undefined) return [];
-  // Many sources with many unused columns could exceed the limit of a condition.
+  // Truncate to the maximum length of a condition's message. A list of many unused dataset columns can exceed it.
   const message = report.data.join('. ').slice(0, 32_768);
   return [{ type: 'DataPrepared', status: true, reason: 'Tokenized', message }];
 }
@@ -85,8 +84,8 @@ function overdueCondition({ report }: Observed): DesiredCondition[] {
 export const noWorkers = { desired: 0, created: 0, ready: 0, succeeded: 0, failed: 0 };
 
 /**
- * The workers whose pods were removed after training ended, that is, after any worker succeeded. This happens while
- * worker 0 exports the model, which takes long enough for an autoscaler to remove the other workers' idle nodes.
+ * The indices of workers whose pods were removed after training ended. Training has ended once any worker succeeds.
+ * While worker 0 exports the model, an autoscaler may remove the idle nodes of the finished workers.
  */
 export function removedAfterTraining({ status, pods, nowMs }: Observed, job: Job): number[] {
   const size = job.spec.workers.replicas;
@@ -98,14 +97,14 @@ export function removedAfterTraining({ status, pods, nowMs }: Observed, job: Job
   return Array.from({ length: size - 1 }, (_, at) => at + 1).filter((index) => !present.has(index));
 }
 
-/** Counts the current pods, including survivors, by their state. */
+/** Counts the job's current pods by state. Pods that were kept from an earlier attempt are included. */
 export function countWorkers(observed: Observed, job: Job): NonNullable<TrainingJobStatus['workers']> {
   const desired = job.spec.workers.replicas;
   const states = observed.pods
     .filter((pod) => isMember(pod, observed.status, Number.MAX_SAFE_INTEGER))
     .map((pod): WorkerState => {
       const state = workerState(pod, observed.nowMs);
-      // The pod of an unreachable node keeps the last status that its kubelet wrote.
+      // Count a pod on a lost node as not ready, because the kubelet no longer updates the pod's status.
       const isStale = state.kind === 'running' && lossOfPodNode(pod, observed.nodes) !== undefined;
       return isStale ? { kind: 'running', ready: false } : state;
     });
@@ -138,7 +137,7 @@ export function withProgress(status: TrainingJobStatus, observed: Observed): Tra
   // A negative age means that the clock was set back.
   if (isTrue(status, 'Running') && ageMs >= 0 && ageMs < progressEveryMs) return status;
   const { step: reportedStep, totalSteps, stoppedEarly } = report.progress;
-  // The latest report may be stale, but exit code 0 proves that all steps completed.
+  // If the job succeeded without early stopping, all steps are complete, even if the latest report shows fewer.
   const step = isTrue(status, 'Succeeded') && stoppedEarly === undefined ? totalSteps : reportedStep;
   const progress = { ...report.progress, step };
   const checkpoint = report.checkpoint ?? status.checkpoint;
@@ -147,7 +146,7 @@ export function withProgress(status: TrainingJobStatus, observed: Observed): Tra
   return checkpoint === undefined ? next : { ...next, checkpoint };
 }
 
-/** True if the pod is the current pod of its worker, and its index is in range. */
+/** Whether the pod is the current pod of its worker, and the worker's index is less than `size`. */
 export function isMember(pod: Pod, status: TrainingJobStatus, size: number): boolean {
   const index = indexOf(pod);
   return attemptOf(pod) === podAttemptOf(status, index) && index >= 0 && index < size;
@@ -155,7 +154,7 @@ export function isMember(pod: Pod, status: TrainingJobStatus, size: number): boo
 
 const reasons = { data: 'SlowData', compute: 'SlowCompute' } as const;
 
-/** The Straggler condition. It stays unchanged while there is no report, as just after an operator restart. */
+/** The Straggler condition. Left unchanged until rank 0's report is available, such as after an operator restart. */
 export function stragglerCondition(
   { report, status }: Observed,
   desired: readonly DesiredCondition[],
@@ -207,7 +206,7 @@ export const goodputFields = {
   Suspended: 'suspendedSeconds',
 } as const satisfies Record<GoodputState, keyof Goodput>;
 
-/** Updates `status.goodput` only along with a new state or new progress, so that an idle job causes no writes. */
+/** Updates `status.goodput` only if the job's state or progress has changed, so that an idle job causes no writes. */
 export function withGoodput(observed: Observed, status: TrainingJobStatus): TrainingJobStatus {
   if (observed.deleting || isFinished(observed.status)) return status;
   const { goodput, progress } = observed.status;
@@ -219,7 +218,7 @@ export function withGoodput(observed: Observed, status: TrainingJobStatus): Trai
   return { ...status, goodput: { ...totals, ...(state && { state }) } };
 }
 
-/** Adds the whole seconds since `goodput.time` to the current state. Totals never decrease if the clock is set back. */
+/** Adds the whole seconds since `goodput.time` to the total of the current state. A negative duration is ignored. */
 export function goodputAt(goodput: Goodput, nowMs: number): Goodput {
   const sinceMs = Date.parse(goodput.time);
   const seconds = Math.floor((nowMs - sinceMs) / 1000);
@@ -239,7 +238,7 @@ function initialGoodput(time: string): Goodput {
   return { ...totals, time, state: 'Queued' };
 }
 
-/** The reasons of restarts that count as queueing, and not as recovery from a failure. */
+/** If a job restarts for one of these reasons, goodput counts the time as queueing instead of failure recovery. */
 const queueingReasons = /^(Yielded|PartiallyScheduled|PodsRefused|Queued|Preempted|Deactivated|WorkloadDeleted)$/;
 
 function stateOf(status: TrainingJobStatus, pods: readonly Pod[]): GoodputState | undefined {

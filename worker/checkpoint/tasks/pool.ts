@@ -7,7 +7,7 @@ import type { ReadableFile } from '../file.ts';
 import { chunkBytes, type PackedTensor, packTensor, smallStateBytes, totalBytes } from '../state-buffer.ts';
 import { runTask, type Task, type TaskResults } from './task.ts';
 
-/** Enough threads to hash faster than most storage writes. */
+/** With this many threads, hashing is faster than most storage can write. */
 const maxThreads = 8;
 const minBytesPerThread = 256 << 20;
 const idleTimeoutMs = 5000;
@@ -21,8 +21,8 @@ const idleThreads = new Map<TaskThread, NodeJS.Timeout>();
 export type RunTask = <T extends Task>(task: T, tensor: HostTensor) => Promise<TaskResults[T['kind']]>;
 
 /**
- * Runs one task per tensor on a thread pool, and returns the results in order. Uses the calling thread if the tensors
- * are small in total, and for those that are not in shared memory.
+ * Runs one task per tensor on a thread pool, and returns the results in order. If the tensors are small in total, all
+ * tasks run on the calling thread. A tensor outside shared memory is also processed on the calling thread.
  */
 export async function runTasks<S extends HostTensor, T extends Task>(
   tensors: readonly S[],
@@ -30,7 +30,7 @@ export async function runTasks<S extends HostTensor, T extends Task>(
 ): Promise<TaskResults[T['kind']][]> {
   const { threads, run } = poolFor(totalBytes(tensors));
   const results: TaskResults[T['kind']][] = [];
-  // Largest first, so that the threads finish together.
+  // Start with the largest tensors, so that the threads finish at about the same time.
   const entries = [...tensors.entries()].sort(([, a], [, b]) => b.data.length - a.data.length);
   await drainConcurrently(entries, threads, async (queue) => {
     for (const [index, tensor] of queue) results[index] = await run(taskOf(tensor), tensor);
@@ -38,7 +38,7 @@ export async function runTasks<S extends HostTensor, T extends Task>(
   return results;
 }
 
-/** How to run tasks on this many bytes in total, and how many at a time. */
+/** Returns a function that runs tasks, and the number of threads to use, for tensors of `bytes` in total. */
 export function poolFor(bytes: number): { run: RunTask; threads: number } {
   const run = async (task: Task, tensor: HostTensor): Promise<unknown> => {
     if (bytes <= smallStateBytes || !(tensor.data.buffer instanceof SharedArrayBuffer)) return runTask(task, tensor);
@@ -51,10 +51,10 @@ export function poolFor(bytes: number): { run: RunTask; threads: number } {
   return { run: run as RunTask, threads };
 }
 
-/** A smaller task runs on the calling thread, since messaging the pool would take longer. */
+/** Tasks below this size run on the calling thread, because sending them to the pool would take longer. */
 const minTaskBytes = 1 << 20;
 
-/** Runs a task on a part of a tensor, on the pool if the part is large and in shared memory. */
+/** Runs a task on `data`. Uses the thread pool only if `data` is large and in shared memory. */
 export function runOnValues<T extends Task>(task: T, data: Floats): Promise<TaskResults[T['kind']]> {
   const { run } = poolFor(data.byteLength < minTaskBytes ? 0 : Infinity);
   return run(task, { name: '', shape: [data.length], data });
@@ -62,7 +62,7 @@ export function runOnValues<T extends Task>(task: T, data: Floats): Promise<Task
 
 const spareBuffers: WeakRef<SharedArrayBuffer>[] = [];
 
-/** Lends a reused shared buffer of at least `bytes`. New ones would pile up, as V8 does not count shared memory. */
+/** Lends a shared buffer of at least `bytes`. Buffers are reused, because V8 is slow to collect shared memory. */
 export function borrowShared(bytes: number): { buffer: SharedArrayBuffer } & Disposable {
   const spare = spareBuffers.pop()?.deref();
   const buffer = spare && spare.byteLength >= bytes ? spare : new SharedArrayBuffer(Math.max(chunkBytes, bytes));
@@ -87,8 +87,9 @@ export async function hashFile(file: ReadableFile, onRead: (bytes: number) => vo
 }
 
 /**
- * Yields the results of `work` in order, with up to `count` calls in progress. Each call owns a `slot`, from 0 to
- * `count - 1`, until the result after its own is requested. No call outlives the generator.
+ * Calls `work` for each item, with up to `count` concurrent calls, and yields the results in order. Each call gets a
+ * `slot` from 0 to `count - 1`. A slot is reused only after the consumer has taken that call's result and asked for the
+ * next result. The generator waits for all calls before it ends.
  */
 export async function* mapInOrder<T, R>(
   items: Iterable<T>,
@@ -100,7 +101,7 @@ export async function* mapInOrder<T, R>(
   try {
     for (const item of items) {
       const result = work(item, started++ % count);
-      // A rejection is thrown later, when this result is yielded.
+      // Prevent an unhandled rejection. The error is thrown later, when this result is awaited.
       result.catch(() => {});
       pending.push(result);
       if (pending.length === count) yield await pending.shift()!;
@@ -112,15 +113,15 @@ export async function* mapInOrder<T, R>(
 }
 
 /**
- * Runs `count` concurrent calls of `drain` on one queue, which ends early if a call throws. Waits for all calls even
- * then, because the caller may go on to load something else into the same tensors.
+ * Runs `count` concurrent calls of `drain`, which share one queue of `items`. If a call throws, the queue ends early.
+ * The error is rethrown only after all calls have ended, because the caller may then reuse the tensors that they write.
  */
 export async function drainConcurrently<T>(
   items: readonly T[],
   count: number,
   drain: (queue: Iterable<T>) => Promise<void>,
 ): Promise<void> {
-  // Unlike an array's iterator, an iterator helper is closed by a loop that throws.
+  // `drop(0)` makes the iterator closable. If one loop over the queue throws, the other loops then end too.
   const queue = items.values().drop(0);
   for (const result of await Promise.allSettled(Array.from({ length: count }, () => drain(queue))))
     if (result.status === 'rejected') throw result.reason;

@@ -18,10 +18,10 @@ import { type Piece, placePiece } from '../pieces.ts';
 import { rangeOf } from '../shards.ts';
 import { blockBytes, byteChunks, floatsIn } from '../state-buffer.ts';
 
-/** An operation whose time grows with a tensor's size. Its arrays are copied unless they are in shared memory. */
+/** A slow operation on a tensor. If it runs on another thread, its arrays are copied unless they are shared memory. */
 export type Task =
   | { kind: 'sha256' }
-  /** Adds the first `bytes` to the hash `id`, which this thread keeps until `isLast`. */
+  /** Feeds the first `bytes` bytes of the tensor to the running hash `id`. `isLast` finishes the hash. */
   | { kind: 'hashFile'; id: string; bytes: number; isLast: boolean }
   | { kind: 'crc32' }
   | { kind: 'addLowRank'; update: LowRankUpdate }
@@ -33,16 +33,16 @@ export type Task =
   | ({ kind: 'convert' } & Conversion)
   | { kind: 'place'; piece: Piece };
 
-/** Writes `values` to a tensor, in its type. */
+/** A task that writes `values` to a tensor, converted to the tensor's dtype. */
 export interface Conversion {
   values: Floats;
-  /** See {@link transposeMatrix}. */
+  /** If set, the values are transposed first. See {@link transposeMatrix}. */
   transposes?: { rows: number; window?: number } | undefined;
-  /** If set, the values are quantized, and their NF4 words are written to the start of the tensor. */
+  /** If true, the values are quantized to NF4, and the packed result is written to the start of the tensor. */
   quantizes?: boolean;
 }
 
-/** Adds `update` to a tensor, and packs the results as 16-bit values at its start. See {@link roundToHalves}. */
+/** A task that adds `update` to a tensor and rounds to 16 bits. The results overwrite the start of the tensor. */
 interface Rounding {
   update: LowRankUpdate | undefined;
   dtype: HalfType;
@@ -50,9 +50,9 @@ interface Rounding {
 }
 
 export interface TaskResults {
-  /** The SHA-256 of each block, in hexadecimal and concatenated. */
+  /** The SHA-256 of each `blockBytes` block of the tensor, in hexadecimal and concatenated. */
   sha256: string;
-  /** The CRC-32 of each block, separated by commas. */
+  /** The CRC-32 of each `blockBytes` block of the tensor, separated by commas. */
   crc32: string;
   /** The file's digest in hexadecimal, if `isLast`. */
   hashFile: string | undefined;
@@ -71,7 +71,7 @@ export interface TaskResults {
 const fileHashes = new Map<string, Hash>();
 const float16Infinities = [0x7c00, 0xfc00];
 
-/** Only `convert`, `roundToHalves`, `place` and the digests take a tensor in bfloat16. */
+/** Runs a task. `tensor` must be float32, but `convert`, `roundToHalves`, `place` and checksums also take bfloat16. */
 export function runTask(task: Task, tensor: HostTensor): TaskResults[Task['kind']] {
   const data = tensor.data as Float32Array;
   switch (task.kind) {
@@ -112,7 +112,7 @@ export function runTask(task: Task, tensor: HostTensor): TaskResults[Task['kind'
   }
 }
 
-/** 512 KiB of float32, which stay in the cache from one kernel to the next. */
+/** Tensors are rounded in pieces of this size (512 KiB of float32), so that each piece stays in the CPU cache. */
 const bandElements = 2 ** 17;
 
 function roundInPlace(values: Floats, { update, dtype, seed }: Rounding): boolean {
@@ -143,7 +143,7 @@ function cast(values: Floats, target: Floats): void {
   else target.set(values);
 }
 
-/** Reused, because new memory for each call would cost more in page faults than the conversion does. */
+/** A buffer that `inTypeOf` reuses. The page faults of a new buffer would take longer than the conversion itself. */
 let scratch = new WeakRef(new ArrayBuffer());
 
 /** Converts `values` to the type of `target`. The result is valid until the next call. */

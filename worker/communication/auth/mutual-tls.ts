@@ -9,14 +9,14 @@ import { UnauthenticatedSockets } from './unauthenticated.ts';
 export interface TlsListener {
   port: number;
   /**
-   * Stops listening, and resolves once all authenticated connections have closed. The gRPC server's `tryShutdown` does
-   * not wait for injected connections.
+   * Stops listening, and resolves once all authenticated connections have closed. The gRPC server's `tryShutdown` is
+   * not enough, because it does not wait for the connections that this listener injects into the server.
    */
   close: () => Promise<void>;
   /**
    * Passes each connection from {@link connectWithTls} to `serve`, and closes the connection when `serve` settles.
-   * Until `acceptStreams` is called, such connections are closed at once.
-   * @returns a function that closes these connections, and accepts no more
+   * Connections that arrive before `acceptStreams` is called are closed at once.
+   * @returns a function that closes all stream connections and stops accepting new connections
    */
   acceptStreams: (serve: (socket: Socket) => Promise<void>) => () => void;
 }
@@ -24,14 +24,14 @@ export interface TlsListener {
 /** The ALPN name of a connection that carries a plain byte stream instead of gRPC. */
 const streamProtocol = 'hayate-stream';
 
-/** The job's certificate is both the identity of each end and its only trust anchor. */
+/** Both ends of a connection present the job's certificate, and trust no other certificate. */
 function contextOptions({ certificate, privateKey }: Credentials): SecureContextOptions {
   return { ca: certificate, cert: certificate, key: privateKey, minVersion: 'TLSv1.3' };
 }
 
 /**
- * Serves gRPC over mutual TLS. TLS is terminated here, because grpc-js does not limit connections that are still in
- * the handshake. Rejects if the port cannot be used.
+ * Serves gRPC over mutual TLS. This function terminates TLS itself, because grpc-js does not limit the number of
+ * connections that are still in the handshake. Rejects if the port cannot be used.
  */
 export async function listenWithTls(
   server: grpc.Server,
@@ -78,7 +78,7 @@ export async function listenWithTls(
   };
 }
 
-/** Opens a byte stream to `acceptStreams` of {@link listenWithTls}. `signal` ends the attempt to connect. */
+/** Opens a byte stream to a {@link listenWithTls} server; see `acceptStreams`. `signal` cancels connecting. */
 export async function connectWithTls(
   address: { host: string; port: number },
   credentials: Credentials,
@@ -100,13 +100,13 @@ export async function connectWithTls(
   }
 }
 
-/** The credentials and options arguments of a gRPC client that connects to {@link listenWithTls}. */
+/** Returns the channel credentials and options for a gRPC client of a {@link listenWithTls} server. */
 export function tlsChannel(
   credentials: Credentials,
   options: grpc.ChannelOptions,
 ): [grpc.ChannelCredentials, grpc.ChannelOptions] {
   return [
-    // Explicit, so that NODE_TLS_REJECT_UNAUTHORIZED=0 in a pod template does not disable verification.
+    // Set rejectUnauthorized, so that NODE_TLS_REJECT_UNAUTHORIZED=0 in a pod template cannot disable verification.
     grpc.credentials.createFromSecureContext(createSecureContext(contextOptions(credentials)), {
       rejectUnauthorized: true,
     }),
@@ -114,12 +114,12 @@ export function tlsChannel(
   ];
 }
 
-/** Explains a failed call. It reads the text, since gRPC reports both TLS and network failures as UNAVAILABLE. */
+/** Explains a failed gRPC call from its error text. The status is UNAVAILABLE for both TLS and network failures. */
 export function describeCallError({ details, message }: grpc.ServiceError): string {
   return describeTlsError(details || message);
 }
 
-/** Explains the message of an error if TLS authentication has caused it, and otherwise returns the message. */
+/** If `text` describes a TLS authentication failure, returns an explanation. Otherwise returns `text` unchanged. */
 export function describeTlsError(text: string): string {
   const reason = /(?<=SSL routines:[^:]*:)[^:]+|[\w -]*certificate[\w -]*/.exec(text)?.[0].trim();
   if (reason === undefined) return text;

@@ -2,12 +2,13 @@ import { BlockList } from 'node:net';
 
 const maxConnectionsPerSecond = 128;
 
-/** The accept queue's length. A full queue drops SYN packets, which delays a kubelet's probe by a second or more. */
+/** The length of the TCP accept queue. A full queue drops SYN packets, which delays a probe by a second or more. */
 export const listenBacklog = 4096;
 
 /**
- * Limits new connections per remote address. As a server's `blockList`, it runs before Node creates a socket, so the
- * accept queue drains quickly. Loopback is exempt, because local workers and sidecar proxies share it with probes.
+ * Limits new connections per remote address. Pass it as a server's `blockList`: Node checks that list before it creates
+ * a socket, so the accept queue drains quickly. Loopback addresses are exempt, because local workers, sidecar proxies
+ * and probes may all connect from them.
  */
 export class ConnectionRateLimit extends BlockList {
   readonly #counts = new Map<unknown, number>();

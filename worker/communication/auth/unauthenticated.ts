@@ -1,14 +1,15 @@
 import type { Socket } from 'node:net';
 
-/** Time that a connection has to authenticate. */
+/** A connection is closed if it has not authenticated within this time. */
 export const handshakeTimeoutMs = 10_000;
 
 /**
- * Bounds the number and lifetime of a server's unauthenticated connections. Refusing new connections at the limit would
- * let idle ones lock out peers and probes. Instead, the address with the most connections loses its oldest.
+ * Limits the number and lifetime of a server's unauthenticated connections. At the limit, it closes the oldest
+ * connection of the address with the most connections. Refusing new connections instead would let idle clients lock out
+ * peers and probes.
  */
 export class UnauthenticatedSockets {
-  /** By remote address and port, which also identify a TLS socket that wraps an accepted one. */
+  /** Keyed by remote address and port, because TLS wraps the accepted socket in a different `Socket` object. */
   readonly #sockets = new Map<string, Map<number, { socket: Socket; untrack: () => void }>>();
   readonly #maxSockets: number;
   readonly #timeoutMs: number;

@@ -11,7 +11,7 @@ export function chunks(start: number, end: number, size: number): Chunk[] {
   });
 }
 
-/** Divides a chunk evenly into `count` parts; the last ones may be empty. */
+/** Divides a chunk evenly into `count` aligned parts. If the chunk is small, the last parts are empty. */
 export function partsOf({ offset, length }: Chunk, count: number): Chunk[] {
   const each = Math.ceil(length / count / alignment) * alignment;
   return Array.from({ length: count }, (_, part) => {
@@ -32,8 +32,8 @@ export function senders(rank: number, group: Group): number[] {
 }
 
 /**
- * Pipelines independent rounds. Each round is split into phases at its blocking receives, so the next round's messages
- * are in flight while this rank waits:
+ * Interleaves the steps of independent rounds of communication. Each round is split into phases at its blocking receive
+ * steps. While this rank waits in one round, the messages of the next round are already in flight. The order is:
  *
  * (round, phase) = (0, 0), (1, 0), (0, 1), (2, 0), (1, 1), …
  */
@@ -45,7 +45,6 @@ export function pipelineRounds(rounds: readonly (readonly Step[])[]): Step[] {
   ).flat();
 }
 
-/** Splits a round into phases. Every phase except the first starts with a receive. */
 function phasesOf(round: readonly Step[]): Step[][] {
   const phases: Step[][] = [[]];
   for (const [at, step] of round.entries()) {

@@ -11,11 +11,11 @@ export function allRanks(worldSize: number): Group {
 }
 
 /**
- * The groups of a hierarchical two-shot: first the ranks on this host, then the ranks with the same local rank on every
- * host.
+ * Returns this rank's groups for a hierarchical two-shot all-reduce. The first group has the ranks on this host. The
+ * second group has the ranks with the same local rank on every host.
  *
- * This preserves the order of testing/tree.ts only if `ranksPerHost` is a power of two. Otherwise, and for a single
- * host or one rank per host, all ranks form one group.
+ * With a single host or one rank per host, all ranks form one group. They also form one group if `ranksPerHost` is not
+ * a power of two, because two groups would then change the summation order (see testing/tree.ts).
  */
 export function hostGroups(rank: number, ranks: Ranks): Group[] {
   const { worldSize, ranksPerHost } = ranks;
@@ -32,8 +32,8 @@ export function hasHostGroups({ worldSize, ranksPerHost }: Ranks): boolean {
 }
 
 /**
- * The partners of a rank in recursive doubling, a pair for each round: 1, 2, 4 … ranks apart. Throws a RangeError
- * unless `worldSize` is a power of two.
+ * Returns the pair that `rank` belongs to in each round of recursive doubling. The partner is 1, 2, 4 … ranks away.
+ * Throws a RangeError unless `worldSize` is a power of two.
  */
 export function pairs(rank: number, worldSize: number): Group[] {
   if (!isPowerOfTwo(worldSize)) throw new RangeError(`world size ${worldSize} is not a power of two`);

@@ -1,10 +1,10 @@
 /**
  * One-shot all-reduce, for small buckets: an all-gather followed by a local reduction on every rank.
  *
- * With P ranks and n bytes, each rank sends, receives and reduces (P−1)n bytes in one round. This has the lowest
- * latency, but for P ≥ 3 two-shot sends fewer bytes.
+ * With P ranks and n bytes, each rank sends, receives and reduces (P−1)n bytes in one round. One round gives the lowest
+ * latency, but for P ≥ 3 the two-shot all-reduce sends fewer bytes.
  *
- * Chunks are pipelined: the next chunk is in flight while a rank waits for the current one.
+ * Chunks are pipelined: the next chunk is in flight while a rank waits for the current chunk.
  */
 
 import { chunks, pipelineRounds, receivers, senders } from './chunks.ts';
@@ -19,8 +19,8 @@ export function program({ elements, chunkElements, worldSize, rank }: Collective
 }
 
 /**
- * Reduces one chunk over a group. The reduction is in place, so it first flushes all sends except the last
- * `maxPending`, which belong to the next chunk.
+ * Returns the steps that all-reduce one chunk among `ranks`. The reduction overwrites the chunk, so it first waits for
+ * the chunk to be sent. The last `maxPending` sends belong to the next chunk and may still be in flight.
  */
 export function gatherAndReduce(chunk: Chunk, ranks: Group, rank: number, maxPending = 0): Step[] {
   const content = 'localGradient';

@@ -6,8 +6,8 @@ import type { CollectiveShape, Step } from './step.ts';
 import * as twoShot from './two-shot.ts';
 
 /**
- * One rank's steps in a collective. Requires only in-order delivery between each pair of ranks. Recursive doubling
- * throws RangeError unless `worldSize` is a power of two.
+ * Returns the steps that one rank runs in a collective. The steps assume only that messages between two ranks arrive in
+ * order. For recursive doubling, throws RangeError unless `worldSize` is a power of two.
  */
 export function programOf(collective: Collective, shape: CollectiveShape): readonly Step[] {
   if (collective === 'nccl') throw new RangeError('NCCL runs its own algorithms');

@@ -3,7 +3,7 @@ import { programOf } from './program.ts';
 
 export type SentBytes = Readonly<Partial<Record<Collective, number>>>;
 
-/** Bytes that one rank sends in `steps` steps, by collective. Empty before there is a plan. */
+/** The bytes that one rank sends in `steps` steps, for each collective algorithm. Empty if `plan` is undefined. */
 export function sentBytes(plan: AllReducePlan | undefined, rank: number, steps: number): SentBytes {
   const bytes: Partial<Record<Collective, number>> = {};
   if (plan === undefined) return bytes;
@@ -17,7 +17,7 @@ function bytesPerStep(bucket: ScheduledBucket, { worldSize, ranksPerHost }: AllR
   const { collective, shards, elements, elementBytes = 4 } = bucket;
   if (worldSize === 1 || elements === 0) return 0;
   if (shards !== undefined) return shardedSentBytes(bucket);
-  // NCCL does not report its algorithm, so count the bytes of a ring, as its definition of bus bandwidth does.
+  // NCCL does not report its algorithm, so assume a ring. NCCL's definition of bus bandwidth assumes a ring too.
   if (collective === 'nccl') return (2 * (worldSize - 1) * bucketBytes(bucket)) / worldSize;
   const shape = { elements, chunkElements: elements, rank, worldSize, ranksPerHost };
   const program = programOf(collective, shape);

@@ -1,6 +1,6 @@
 /**
- * The collectives of a sharded step. A bucket has one row for each rank of the group. A reduce-scatter leaves each rank
- * with the sum of its row. An all-gather copies each rank's row to the others. An all-to-all exchanges rows.
+ * The collectives for sharded training. Their buffer has one row for each rank of the group. A reduce-scatter sums row
+ * r on rank r. An all-gather copies row r from rank r to all ranks. An all-to-all sends every row r to rank r.
  */
 
 import { chunks, pipelineRounds, receivers, senders } from './chunks.ts';

@@ -1,13 +1,12 @@
 import type { Phase, Ranks } from '../types.ts';
 import type { Group } from './groups.ts';
 
-/** Parameters of a collective on one rank. */
 export interface CollectiveShape extends Ranks {
   elements: number;
   /** Maximum elements per message. A multiple of 16, so that chunks are 64-byte aligned. */
   chunkElements: number;
   rank: number;
-  /** Runs this collective of a sharded step, on the first `elements` of each row. Each rank of `group` owns one row. */
+  /** Set for sharded training. The buffer has one row per rank of `group`, and `elements` then counts per row. */
   sharded?: { phase: Phase; group: Group; rowElements: number } | undefined;
 }
 
@@ -16,7 +15,7 @@ export interface Chunk {
   length: number;
 }
 
-/** Payload type: an input to the reduction, or a final value that is received in place, usually the sum. */
+/** A `localGradient` is an input to the reduction. A `sum` is a final value, which the receiver stores in place. */
 export type Content = 'localGradient' | 'sum';
 
 interface Message extends Chunk {
@@ -25,11 +24,11 @@ interface Message extends Chunk {
   label?: number;
 }
 
-/** One operation of a rank's program. Steps run sequentially. */
+/** One operation that a rank performs during a collective. Steps run sequentially. */
 export type Step =
   | ({ kind: 'send'; to: readonly number[] } & Message)
   | ({ kind: 'receive'; from: number } & Message)
-  /** Reduces the local gradient in place with the chunks last received from the other `ranks`. */
+  /** Adds to the local gradient, in place, the last chunk received from each other member of `ranks`. */
   | ({ kind: 'add'; ranks: Group } & Chunk)
-  /** Waits until the buffers of all but the last `maxPending` sent messages can be reused. */
+  /** Waits until at most `maxPending` of the latest sends are unfinished. Earlier send buffers can then be reused. */
   | { kind: 'flush'; maxPending: number };

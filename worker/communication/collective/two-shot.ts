@@ -2,13 +2,13 @@
  * Two-shot all-reduce, for large buckets: a reduce-scatter followed by an all-gather. Each rank reduces one shard of
  * the bucket and broadcasts the result.
  *
- * With P ranks and n bytes, each rank sends and receives 2(P−1)/P·n bytes, which is optimal, and reduces (P−1)/P·n, in
- * two rounds (Thakur, Rabenseifner, Gropp, "Optimization of Collective Communication Operations in MPICH", IJHPCA
- * 19(1), 2005).
+ * With P ranks and n bytes, each rank sends and receives 2(P−1)/P·n bytes in two rounds, which is optimal. Each rank
+ * reduces (P−1)/P·n bytes (Thakur, Rabenseifner, Gropp, "Optimization of Collective Communication Operations in MPICH",
+ * IJHPCA 19(1), 2005).
  *
- * With several hosts and a power-of-two `ranksPerHost`, the algorithm is hierarchical: an intra-host reduce-scatter, an
- * inter-host two-shot among equal local ranks, then an intra-host all-gather. Only 1/ranksPerHost of each rank's data
- * leaves the host.
+ * With several hosts and a power-of-two `ranksPerHost`, the algorithm is hierarchical. It runs a reduce-scatter within
+ * each host, a two-shot all-reduce between hosts, and an all-gather within each host. Only 1/ranksPerHost of each
+ * rank's data leaves the host.
  *
  * Shards are split into pipelined chunks. At most three unread chunks are in flight to any rank.
  */
@@ -29,7 +29,7 @@ export function program(shape: CollectiveShape): Step[] {
   return pipelineRounds(rounds.map((parts) => sum(parts, groups, rank))).filter(isNonEmpty);
 }
 
-/** All-reduces `parts`. Each rank of the first group owns one part. */
+/** Returns the steps that all-reduce `parts` over nested groups of ranks. The i-th rank of `group` reduces part i. */
 function sum(parts: readonly Chunk[], [group, ...further]: readonly Group[], rank: number): Step[] {
   const ranks = group!;
   const content = 'localGradient';

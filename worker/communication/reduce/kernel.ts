@@ -1,9 +1,10 @@
 import { treeSumWasm } from './generated/tree-sum.ts';
 
 /**
- * Sums the sources in the order of testing/tree.ts. Addresses are in bytes, and `bytes` is a multiple of 4. The
- * destination may alias a source. Returns false if a sum is NaN or infinite, leaving that 8 KiB block and all later
- * ones unchanged. With `isBfloat16`, each partial sum is rounded, so the result does not depend on which rank adds it.
+ * Adds the `sources` arrays elementwise, in the binary tree order that testing/tree.ts defines. Addresses are in bytes,
+ * and `bytes` is a multiple of 4. The destination may alias a source. If a sum is NaN or infinite, returns false and
+ * leaves the destination unchanged from that sum's 8 KiB block on. With `isBfloat16`, each partial sum is rounded to
+ * bfloat16, so the result is the same whichever rank computes a partial sum.
  */
 export type TreeSum = (destination: number, sources: readonly number[], bytes: number, isBfloat16?: boolean) => boolean;
 
@@ -12,7 +13,7 @@ export interface KernelMemory {
   readonly buffer: SharedArrayBuffer;
 }
 
-/** The kernels of one thread, on a shared memory. */
+/** The WebAssembly functions of one thread. All addresses are byte offsets into a {@link KernelMemory}. */
 export interface Kernel {
   sum: TreeSum;
   /** Writes a checksum of `bytes` (a multiple of 4) at `from` to the 8 bytes at `into`. */
@@ -30,7 +31,7 @@ interface Exports extends Pick<Kernel, 'checksum'> {
   ): number;
 }
 
-/** The part of the global WebAssembly that is used here. Node's type declarations lack it. */
+/** Types for the parts of the `WebAssembly` global that this file uses. Node's type declarations do not have them. */
 interface WebAssemblyGlobal {
   Memory: new (limits: { initial: number; maximum: number; shared: true }) => KernelMemory;
   Module: new (bytes: Uint8Array) => object;
@@ -39,7 +40,7 @@ interface WebAssemblyGlobal {
 const { WebAssembly: wasm } = globalThis as unknown as { WebAssembly: WebAssemblyGlobal };
 
 const pageBytes = 65_536;
-/** A block of 8 KiB for each level of the tree. */
+/** Scratch memory for partial sums: one 8 KiB block for each level of the summation tree. */
 const blocksBytes = 16 * 8192;
 
 /** Scratch memory required per thread. */
@@ -47,15 +48,12 @@ export function scratchBytes(worldSize: number): number {
   return blocksBytes + 4 * worldSize;
 }
 
-/** A new shared memory of at least `bytes`, filled with zeros. */
 export function sharedMemory(bytes: number): KernelMemory {
   const pages = Math.max(1, Math.ceil(bytes / pageBytes));
   return new wasm.Memory({ initial: pages, maximum: pages, shared: true });
 }
 
-/**
- * Instantiates the SIMD kernels for one thread. `scratch` is the address of its {@link scratchBytes} of scratch memory.
- */
+/** Instantiates the SIMD kernels for one thread. `scratch` is the address of the thread's own scratch memory. */
 export function createKernel(memory: KernelMemory, scratch: number): Kernel {
   const module = new wasm.Module(Buffer.from(treeSumWasm, 'base64'));
   const wasmKernel = new wasm.Instance(module, { env: { memory } }).exports as Exports;

@@ -3,15 +3,14 @@ import type { Bucket } from '../types.ts';
 import { type AllReduceInputs, planAllReduce } from './plan.ts';
 import { computeSecondsOf, type Operation, predictUpdate, scaled } from './predict-step.ts';
 
-/** A job is bound by the network if it waits for more than this share of its time. */
+/** A job is network-bound if it spends more than this fraction of its time waiting for the network. */
 export const maxWaitedShare = 0.25;
-/** The smallest gain in throughput that counts. A smaller one is within the error of a prediction. */
+/** The smallest speedup that justifies more nodes. A smaller speedup is within the error of the prediction. */
 const minSpeedup = 1.1;
 
-/** Quantization changes the result, so it is recommended only for a larger gain. */
+/** Quantization changes the training result, so it is recommended only if the speedup exceeds this higher threshold. */
 export const minQuantizationSpeedup = 1.25;
 
-/** The settings that the advice may recommend. */
 export interface Remedies {
   /** Whether the engine can send gradients in bfloat16. */
   bfloat16: boolean;
@@ -20,8 +19,8 @@ export interface Remedies {
 }
 
 /**
- * Says what would speed up a job that is bound by the network between its nodes, and whether more nodes would.
- * Undefined for any other job.
+ * Returns advice for a job that is limited by the network between its nodes, or undefined for any other job. The advice
+ * says which changes would speed up the job, and whether more nodes would help.
  */
 export function networkAdvice(
   operations: readonly Operation[],
@@ -41,8 +40,8 @@ export function networkAdvice(
     return isQuantized ? 1 : seconds / predict({ buckets: smaller }).seconds;
   };
   const passes = operations.filter(({ kind }) => kind === 'forward' || kind === 'backward');
-  // False for `Full` sharding, which crosses the network in every micro-batch. `Full` is recognized by its buckets
-  // between pods, which have a `region`.
+  // Whether data crosses the network only once per optimizer update. With `Full` sharding, it crosses in every
+  // micro-batch. Only `Full` sharding has `betweenPods` buckets with a `region`, which is a shared buffer.
   const crossesOnce = !buckets.some(({ level, region }) => level === 'betweenPods' && region !== undefined);
   const faster = {
     ...constants,

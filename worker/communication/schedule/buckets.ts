@@ -8,12 +8,12 @@ export interface TrainedVariable {
 }
 
 /**
- * The size of the first layers' bucket. It is small, because it is ready last and the next step waits for it. An even
- * smaller size would lose more to per-message overhead than it gains.
+ * The size of the bucket for the model's first layers. The bucket is small, because its gradients are computed last and
+ * the next step waits for them. Below this size, the overhead per message would outweigh the gain.
  */
 const firstBytes = 256 << 10;
 
-/** Larger gradients are split, so that the first part's result can return before the last part is sent. */
+/** A larger gradient is split into several buckets, so that sending one part overlaps with receiving another. */
 export const defaultMaxBucketBytes = 32 << 20;
 
 export interface BucketSizes {
@@ -23,23 +23,22 @@ export interface BucketSizes {
 }
 
 /**
- * One eighth of the total gradient size, clamped to 4 KiB–4 MiB. Larger buckets would start communication later and
- * lengthen its exposed tail. Smaller ones would need more messages.
+ * One eighth of the total gradient size, clamped to 4 KiB–4 MiB. With larger buckets, communication would start later
+ * and overlap less with the backward pass. Smaller buckets would need more messages.
  */
 function defaultBucketBytes(variables: readonly TrainedVariable[]): number {
   const total = variables.reduce((sum, { elements }) => sum + 4 * elements, 0);
   return Math.min(4 << 20, Math.max(4 << 10, Math.ceil(total / 8 / 64) * 64));
 }
 
-/** A variable, or a part of one. */
 interface Chunk extends TrainedVariable {
   first: number;
 }
 
 /**
- * Assigns gradients to buckets. Adjacent layers share a bucket of at most `bucketBytes`. The limit starts lower and
- * doubles with each bucket. A gradient that reaches the limit gets its own bucket, and one above `maxBytes` is split.
- * Bucket IDs follow layer order.
+ * Assigns gradients to buckets, whose IDs follow the layer order. Adjacent layers share a bucket up to a size limit.
+ * The limit starts at `firstBytes` and doubles with each bucket until it reaches `bucketBytes`. A gradient that reaches
+ * the limit by itself gets its own bucket. A gradient larger than `maxBytes` is split into several buckets.
  */
 export function planBuckets(
   variables: readonly TrainedVariable[],

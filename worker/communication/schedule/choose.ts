@@ -11,7 +11,6 @@ export interface Choice {
   reason: string;
 }
 
-/** Chooses the all-reduce algorithm for a bucket of `bytes`. */
 export function chooseCollective(
   bytes: number,
   ranks: RanksAndChunks,
@@ -33,8 +32,8 @@ export function chooseCollective(
 const settings = { OneShot: 'one-shot', TwoShot: 'two-shot' } as const;
 
 /**
- * The collectives that preserve the order of tree.ts, with one-shot first. Recursive doubling is omitted for two ranks,
- * because it equals one-shot.
+ * Returns the all-reduce algorithms that can be used with `worldSize` ranks, one-shot first. All of them add values in
+ * the same order. With two ranks, recursive doubling is omitted, because it is identical to one-shot.
  */
 export function candidates(worldSize: number): readonly Collective[] {
   return collectives.filter((one) => one !== 'recursive-doubling' || (worldSize > 2 && isPowerOfTwo(worldSize)));

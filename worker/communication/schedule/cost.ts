@@ -13,8 +13,8 @@ import {
 /**
  * Duration of an all-reduce of `bytes` on idle links. See docs/design/communication.md for the formulas.
  *
- * They follow Thakur, Rabenseifner, Gropp, "Optimization of Collective Communication Operations in MPICH", IJHPCA
- * 19(1), 2005, with the per-message overhead o from LogGP (Alexandrov et al., SPAA 1995).
+ * The formulas follow Thakur, Rabenseifner, Gropp, "Optimization of Collective Communication Operations in MPICH",
+ * IJHPCA 19(1), 2005. The per-message overhead `o` is from LogGP (Alexandrov et al., SPAA 1995).
  */
 export function allReduceSeconds(
   collective: Collective,
@@ -41,7 +41,7 @@ export function allReduceSeconds(
       const rounds = Math.log2(worldSize);
       const localRounds = Math.log2(local);
       const sending = (rounds - localRounds) * beta + localRounds * localBeta;
-      // Unlike the other collectives, chunks are not pipelined: each completes all rounds before the next starts.
+      // Recursive doubling does not pipeline its chunks: each chunk completes all rounds before the next chunk starts.
       const chunks = Math.max(1, Math.ceil(bytes / (ranks.chunkBytes ?? Infinity)));
       return chunks * rounds * (alpha + 2 * o) + bytes * (sending + rounds * gamma);
     }
@@ -68,7 +68,7 @@ export function collectiveSeconds(bucket: ScheduledBucket, ranks: RanksAndChunks
       reduction +
       (sentBytes * 8 * ranks.ranksPerHost) / nodeBitsPerSecond(constants, ranks)
     );
-  // If NCCL was measured across nodes, the link within a node is unknown, and is assumed to be NVLink.
+  // A measurement of NCCL across nodes says nothing about the link within a node, so assume NVLink.
   const isUnknown = allReduceTimes !== undefined && ranks.worldSize > ranks.ranksPerHost;
   const beta = localBetaSecondsPerByte ?? (isUnknown ? 8 / nvlinkBitsPerSecond : betaSecondsPerByte);
   return 2 * (shards - 1) * overheadSeconds + reduction + sentBytes * beta;
@@ -91,7 +91,7 @@ export interface Link {
   latencySeconds?: number | undefined;
 }
 
-/** The constants of a link that is not measured. Message and reduction costs are typical measurements on Linux. */
+/** Returns cost constants for an unmeasured link. The message overhead and reduction cost are typical Linux values. */
 export function assumedConstants(link: Link, ranksPerHost: number, device: 'cpu' | 'gpu'): LinkConstants {
   return {
     alphaSeconds: link.latencySeconds ?? 50e-6,
@@ -102,12 +102,12 @@ export function assumedConstants(link: Link, ranksPerHost: number, device: 'cpu'
   };
 }
 
-/** The bytes by which nccl-tests defines the bus bandwidth of an all-reduce: those that each rank of a ring sends. */
+/** Returns the bytes that each rank sends in a ring all-reduce. nccl-tests defines bus bandwidth with this number. */
 export function busBytes(bytes: number, worldSize: number): number {
   return (2 * (worldSize - 1) * bytes) / worldSize;
 }
 
-/** Linear between the measured sizes, constant below them, and proportional to size above them. */
+/** Interpolates the measured `times` linearly. The time is constant for smaller sizes and proportional for larger. */
 function interpolate(times: readonly AllReduceTime[], bytes: number): number {
   const at = times.findIndex((time) => time.bytes >= bytes);
   if (at === 0) return times[0]!.seconds;
@@ -118,9 +118,10 @@ function interpolate(times: readonly AllReduceTime[], bytes: number): number {
 }
 
 /**
- * The time of NCCL's ring or tree all-reduce, whichever is faster. The hop counts are from NCCL's src/graph/tuning.cc.
- * A hop takes α between nodes, and o within a node. NCCL runs one ring per GPU, so it uses all links of a node at once.
- * The tree has half the ring's bandwidth, except with two nodes, where it sends the buffer once in each direction.
+ * Estimates the time of NCCL's ring or tree all-reduce, whichever is faster. The hop counts are from NCCL's
+ * src/graph/tuning.cc. A hop takes `alpha` between nodes, and `o` within a node. NCCL runs one ring per GPU, so it uses
+ * all links of a node at once. The tree has half the ring's bandwidth. With exactly two nodes, however, the tree sends
+ * the buffer only once in each direction.
  */
 function ncclSeconds(bytes: number, { worldSize, ranksPerHost }: Ranks, constants: LinkConstants): number {
   const { alphaSeconds: alpha, betaSecondsPerByte: beta, overheadSeconds: o } = constants;

@@ -2,13 +2,13 @@ import { type AllReducePlan, type Bucket, bucketBytes, type LinkConstants } from
 import { allReduceSeconds } from './cost.ts';
 
 /*
- * The launch order of NCCL's collectives.
+ * Plans the order in which NCCL all-reduces are launched.
  *
- * A collective cannot be preempted, and all ranks must launch the same ones in the same order. So preemption is planned
- * ahead: a bucket is cut where a more urgent one is expected to become ready, and its remainder is launched later.
+ * NCCL cannot preempt a collective, and all ranks must launch collectives in the same order. So preemption is planned
+ * in advance. A gradient bucket is split where a more urgent bucket should become ready, and its remainder runs later.
  */
 
-/** One all-reduce of a range of a bucket, in elements. */
+/** One all-reduce of a part of a gradient bucket. The part starts at element `first`. */
 export interface Launch {
   bucket: number;
   first: number;
@@ -18,21 +18,20 @@ export interface Launch {
 type Sized = Pick<Bucket, 'id' | 'elements' | 'elementBytes'>;
 
 export interface LaunchInputs {
-  /** In the order in which the next forward pass needs them. `readySeconds` may have any origin. */
+  /** The buckets, in the order in which the next forward pass needs them. Only differences in `readySeconds` matter. */
   buckets: readonly (Sized & { readySeconds: number })[];
-  /** Duration of an all-reduce. It must not decrease with size. */
+  /** Returns the duration of an all-reduce. A larger size must never have a shorter duration. */
   secondsOf: (bytes: number) => number;
-  /** See {@link fixedChunkBytes}. */
   fixedChunkBytes?: number | undefined;
 }
 
-/** NCCL is fastest on ranges that are aligned to its slices. */
+/** Buckets are split at multiples of this size, because NCCL is fastest on aligned ranges. */
 const alignmentBytes = 4096;
 
 /**
- * Orders the all-reduces by Jackson's preemptive rule: the link always carries the ready bucket that is needed first
- * (Jackson, "Scheduling a production line to minimize maximum tardiness", 1955). A bucket is split only to let a more
- * urgent bucket pass. The urgent bucket waits for at most one chunk, of {@link smallChunkBytes} or of the fixed size.
+ * Orders the all-reduces by Jackson's preemptive rule: among the ready buckets, always send the bucket that is needed
+ * first (Jackson, "Scheduling a production line to minimize maximum tardiness", 1955). A bucket is split into chunks so
+ * that a more urgent bucket can overtake it. The urgent bucket waits for at most one chunk.
  */
 export function planLaunches({ buckets, secondsOf, fixedChunkBytes: fixedBytes }: LaunchInputs): Launch[] {
   const smallBytes = smallChunkBytes(secondsOf);
@@ -57,7 +56,7 @@ export function planLaunches({ buckets, secondsOf, fixedChunkBytes: fixedBytes }
   return launches;
 }
 
-/** Hockney's n½, rounded up to a power of two: the size from which an all-reduce attains half of the peak bandwidth. */
+/** Returns the smallest power-of-two size at which an all-reduce reaches half its peak bandwidth (Hockney's n½). */
 export function smallChunkBytes(secondsOf: LaunchInputs['secondsOf']): number {
   const maxBytes = 2 ** 30;
   let bytes = alignmentBytes;
@@ -66,20 +65,19 @@ export function smallChunkBytes(secondsOf: LaunchInputs['secondsOf']): number {
 }
 
 /**
- * The chunk size of a deterministic run. NCCL's order of summation depends on where a collective begins and ends, so
- * buckets are cut at multiples of this size, which depends on no measurement. Launch order does not affect the sums.
+ * Returns the chunk size for a deterministic run. NCCL's order of summation depends on where a bucket is split, so this
+ * size must not depend on measured times. The order in which chunks are launched does not affect the sums.
  */
 export function fixedChunkBytes(buckets: readonly Sized[]): number {
   const totalBytes = buckets.reduce((sum, bucket) => sum + bucketBytes(bucket), 0);
   return Math.max(8 << 20, Math.ceil(totalBytes / 64 / alignmentBytes) * alignmentBytes);
 }
 
-/** Whether buckets launch by priority. If the next step needs all gradients at once, they launch when ready instead. */
+/** Whether urgent buckets are launched first. Priorities are pointless if the next step needs all gradients at once. */
 export function usesPriority({ order, awaitsAll }: Pick<AllReducePlan, 'order' | 'awaitsAll'>): boolean {
   return order === 'Priority' && awaitsAll !== true;
 }
 
-/** The arguments of {@link planLaunches} that do not depend on the times at which buckets become ready. */
 export function linkInputs(plan: AllReducePlan, constants: LinkConstants): Omit<LaunchInputs, 'buckets'> {
   return {
     secondsOf: (bytes) => allReduceSeconds('nccl', bytes, plan, constants),

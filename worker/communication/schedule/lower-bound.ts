@@ -1,7 +1,6 @@
 export interface LayerTimes {
   forwardSeconds: number;
   backwardSeconds: number;
-  /** Transfer time of the layer's gradients. */
   linkSeconds: number;
 }
 
@@ -14,7 +13,8 @@ export interface LayerTimes {
  *
  * T* = max(F + B, max over k of [Σ_{j≥k}(b_j + f_j) + Σ_{i≤k} p_i])
  *
- * A preemptive lowest-layer-first schedule attains the bound (Jackson's preemptive rule).
+ * Here f, b and p are a layer's forward, backward and gradient transfer times. F and B are the sums of f and b.
+ * Always sending the lowest ready layer first, with preemption, attains the bound (Jackson's preemptive rule).
  *
  * @param betweenSeconds time between steps, during which no layer computes but communication continues
  */

@@ -9,36 +9,33 @@ export interface AllReduceInputs {
   worldSize: number;
   /** Defaults to 1. Ranks on the same host are consecutive. */
   ranksPerHost?: number;
-  /** Equal on all ranks: the result of mergeConstants in calibrate.ts. */
+  /** The measured latency and bandwidth. They must be equal on all ranks; see `mergeConstants` in calibrate.ts. */
   constants: LinkConstants;
   order: AllReducePlan['order'];
   algorithm: AlgorithmSetting;
-  /** See {@link AllReducePlan.awaitsAll}. */
   awaitsAll?: boolean | undefined;
-  /** Defaults to `cpu`. GPUs use NCCL, and ignore the settings of algorithms, messages and threads. */
+  /** Defaults to `cpu`. With `gpu`, NCCL is used, and the algorithm, message size and thread settings are ignored. */
   device?: 'cpu' | 'gpu';
-  /** Whether GPUs must reproduce their sums. CPUs always do. */
+  /** Whether sums on GPUs must be bitwise reproducible. Sums on CPUs are always reproducible. */
   deterministic?: boolean | undefined;
   /**
-   * Maximum message size. The default depends on link bandwidth. It must be a multiple of 64 and at most 512 KiB,
-   * since a socket must buffer three messages (collective/two-shot.ts).
+   * The maximum message size. It must be a multiple of 64 and at most 512 KiB, since a socket must buffer three
+   * messages (collective/two-shot.ts). The default depends on the link's bandwidth.
    */
   chunkBytes?: number;
   /**
-   * Total size of the buckets that the compute thread may reduce itself, unless another algorithm is much faster.
-   * Defaults to the limit in routes.ts.
+   * The compute thread reduces small buckets itself, up to this total size. It leaves a bucket to the communication
+   * threads if their algorithm is much faster. The default is in routes.ts.
    */
   computeThreadBytes?: number;
 }
 
-/**
- * The message size. Large messages cost less CPU per byte, but on a slow link they delay the start of the reduction.
- */
+/** Chooses the message size. Large messages cost less CPU per byte, but on a slow link they delay the reduction. */
 function chunkBytesFor({ betaSecondsPerByte }: LinkConstants): number {
   return betaSecondsPerByte < 4e-9 ? 256 << 10 : 128 << 10;
 }
 
-/** Plans the all-reduce. All ranks need the same plan, so it depends only on inputs agreed during rendezvous. */
+/** Plans the all-reduce. All ranks need the same plan, so it uses only inputs that they agreed on during rendezvous. */
 export function planAllReduce(inputs: AllReduceInputs): AllReducePlan {
   const { buckets, worldSize, constants, order, algorithm, chunkBytes = chunkBytesFor(constants) } = inputs;
   const ranks = { worldSize, ranksPerHost: inputs.ranksPerHost ?? 1, chunkBytes };
@@ -52,8 +49,8 @@ export function planAllReduce(inputs: AllReduceInputs): AllReducePlan {
     };
   }
   let remainingBytes = algorithm === 'Auto' && worldSize > 1 ? (inputs.computeThreadBytes ?? computeThreadBytes) : 0;
-  // Using channels wakes the comm threads of all ranks, which in turn wake the compute threads. That costs about as
-  // much as an empty all-to-all.
+  // Handing a bucket to the communication threads wakes them on every rank, and they later wake the compute threads.
+  // These wake-ups take about as long as an empty all-to-all.
   const wakingSeconds = allReduceSeconds('one-shot', 0, ranks, constants);
   const chosen = buckets.map((bucket): ScheduledBucket => {
     if (bucket.phase !== undefined) return { ...bucket, collective: 'two-shot', reason: `${bucket.phase} of shards` };

@@ -20,15 +20,14 @@ export interface PredictedBucket {
 }
 
 export interface PredictedStep {
-  /** The duration of all operations. */
   seconds: number;
-  /** Exposed communication, included in `seconds`. */
+  /** The time that compute waits for communication. It is included in `seconds`. */
   waitedSeconds: number;
   /** Sorted by start time. */
   buckets: readonly PredictedBucket[];
 }
 
-/** A bucket's collective or, where a more urgent bucket preempts it, a part of it. */
+/** The transfer of a gradient bucket. If a more urgent bucket interrupts the transfer, each part is a launch. */
 interface TimedLaunch {
   bucket: number;
   seconds: number;
@@ -36,8 +35,8 @@ interface TimedLaunch {
 
 /**
  * Predicts the timing of one optimizer update in the steady state. Each rank has a compute queue, and an in-order queue
- * of collectives per {@link Level}. Assumes that ranks are equally fast, and communication does not slow compute down.
- * @param operations one full cycle, which starts with the last backward pass before an update
+ * of collectives per {@link Level}. Assumes that all ranks are equally fast and that communication never slows compute.
+ * @param operations the operations of one update, starting with the backward pass just before the optimizer runs
  */
 export function predictUpdate(
   operations: readonly Operation[],
@@ -86,13 +85,13 @@ export function predictUpdate(
     };
   };
   const first = simulate(0);
-  // Simulate a sharded step twice, since it may have all-gathers in flight when its backward pass begins.
+  // A sharded step may begin with all-gathers in flight from the previous step, so simulate a second step.
   return plan.buckets.some(({ phase }) => phase !== undefined) ? simulate(first.seconds) : first;
 }
 
 /**
- * The order in which the buckets of a backward pass are sent, with the most urgent ready bucket first. GPUs plan the
- * order ahead (launches.ts). On CPUs, a more urgent bucket preempts another between slices (routes.ts).
+ * Predicts the order in which the buckets of a backward pass are sent. The most urgent ready bucket goes first. GPUs
+ * plan the order ahead (launches.ts). CPUs send buckets in slices, and may switch buckets after each slice (routes.ts).
  */
 function priorityOrder(operations: readonly Operation[], plan: AllReducePlan, constants: LinkConstants): TimedLaunch[] {
   let now = 0;
@@ -125,7 +124,6 @@ function priorityOrder(operations: readonly Operation[], plan: AllReducePlan, co
   return order;
 }
 
-/** The time of the operations without communication. */
 export function computeSecondsOf(operations: readonly Operation[]): number {
   return operations.reduce((sum, operation) => sum + ('seconds' in operation ? operation.seconds : 0), 0);
 }
@@ -134,16 +132,14 @@ export function scaled(operations: readonly Operation[], factor: number): Operat
   return operations.map((each) => ('seconds' in each ? { ...each, seconds: factor * each.seconds } : each));
 }
 
-/** Per-step costs of a layer. `layers[0]` is layer 1, closest to the input. */
+/** The costs of a layer in one step. In a list of layers, the first element is layer 1, closest to the input. */
 export interface Layer {
   forwardSeconds: number;
   backwardSeconds: number;
   gradientBytes: number;
 }
 
-/**
- * Lower bound on the step time for this link, assuming no latency, free reduction and a bandwidth-optimal collective.
- */
+/** A lower bound on the step time, assuming no latency, no time for summing, and a bandwidth-optimal collective. */
 export function lowerBoundForLink(
   layers: readonly Layer[],
   ranks: Ranks,
@@ -158,7 +154,7 @@ export function lowerBoundForLink(
   );
 }
 
-/** Converts the float32 gradient sizes of `layers` to the element type of the gradient `buckets`. */
+/** Rescales the `gradientBytes` of each layer from float32 to the smallest element type of the `buckets`. */
 export function withGradientType(
   layers: readonly Layer[],
   buckets: readonly Pick<ScheduledBucket, 'elementBytes'>[],

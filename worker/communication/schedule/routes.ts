@@ -3,33 +3,35 @@ import type { Chunk } from '../collective/step.ts';
 import { type AllReducePlan, bucketRows, bucketWords, type LinkConstants } from '../types.ts';
 import { hasTwoLevels } from './sharding.ts';
 
-/** A range that one channel reduces without preemption, in 4-byte words. In a sharded bucket, it spans all rows. */
+/**
+ * A range of a bucket, in 4-byte words, that one communication thread (a "channel") reduces without interruption. A
+ * sharded bucket has one row per rank, and the range then applies to every row.
+ */
 export interface Slice extends Chunk {
   channel: number;
 }
 
 /**
- * The threads that all-reduce a bucket. The compute thread handles small buckets, sending in `submit` and receiving in
- * `await`. Channels handle large buckets in one or more slices.
+ * Which threads all-reduce a bucket. The compute thread handles small buckets: it sends in `submit` and receives in
+ * `await`. Communication threads ("channels") handle large buckets, in one or more slices.
  */
 export type Route = { by: 'computeThread' } | { by: 'channels'; slices: readonly Slice[] };
 
 /**
- * Maximum bytes that the compute thread sends to each peer per step. They stay unread while the peer computes, so they
- * must fit in the socket buffers (well over 100 KiB with Linux defaults).
+ * The maximum bytes that the compute thread sends to each peer per step. The peer does not read while it computes, so
+ * the bytes must fit in the socket buffers. With Linux defaults, those buffers hold well over 100 KiB.
  */
 export const computeThreadBytes = 80 << 10;
 
-/** Larger slices are no faster on any link. */
+/** Large buckets are reduced in slices of at most this size. Larger slices are no faster on any link. */
 export const maxSliceBytes = 4 << 20;
-/** The link idles briefly between slices. For smaller slices, the idle time outweighs the benefit of preemption. */
+/** Small slices let an urgent bucket start sooner. Below this size, the link's idle time between slices costs more. */
 const minPreemptionSliceBytes = 1 << 20;
-/** Target duration of a slice, which bounds the wait of a higher-priority bucket. */
+/** The target duration of a slice. A bucket with higher priority waits about this long for the current slice to end. */
 const sliceSeconds = 10e-3;
-/** Below this size, dividing a bucket among channels gains nothing. */
+/** Below this size, dividing a bucket among several communication threads gains nothing. */
 const minParallelSliceBytes = 128 << 10;
 
-/** Slice size for a link. Slower links get smaller slices. */
 export function sliceBytesFor({ betaSecondsPerByte }: LinkConstants): number {
   return Math.min(maxSliceBytes, Math.max(minPreemptionSliceBytes, Math.floor(sliceSeconds / betaSecondsPerByte)));
 }
@@ -40,7 +42,7 @@ export function planRoutes(
   channels: number,
 ): Route[] {
   let remainingBytes = computeThreadBytes;
-  // A slow transfer between pods must not hold up one within a pod, so the levels get separate channels.
+  // Give transfers within a pod their own channels, so that slow transfers between pods do not delay them.
   const localChannels = hasTwoLevels(buckets) ? channels >> 1 : 0;
   return buckets.map((bucket): Route => {
     const { id, collective, level } = bucket;
@@ -53,7 +55,7 @@ export function planRoutes(
     const isLocal = level === 'withinPod' && localChannels > 0;
     const [first, usable] = isLocal ? [0, localChannels] : [localChannels, channels - localChannels];
     const parallel = Math.min(usable, Math.ceil(bytes / minParallelSliceBytes));
-    // Nothing preempts the collectives of a sharded step, so they are sliced only to use several channels.
+    // With sharding, no collective interrupts another. A bucket is then sliced only to spread it over several channels.
     const count = level === undefined ? Math.max(Math.ceil(bytes / sliceBytes), parallel) : parallel;
     const rowWords = elements / bucketRows(bucket);
     const slices = chunks(0, rowWords, Math.ceil(rowWords / count / 16) * 16);

@@ -1,17 +1,18 @@
 import { alignment, type Bucket, type Level } from '../types.ts';
 
 /*
- * Buckets of a sharded step. See docs/design/communication.md.
+ * Communication buckets for sharded training. See docs/design/communication.md.
  *
- * A reduce-scatter, all-gather or all-to-all runs either among the ranks of a pod, or among the ranks with the same
- * local rank in all pods. Its bucket is a matrix with one row for each of those ranks, so all ranks run the same code.
+ * A reduce-scatter, all-gather or all-to-all runs in a group of ranks. A group is either the ranks of one pod, or the
+ * ranks with the same local rank in all pods. The collective's bucket is a matrix with one row per rank of the group,
+ * so all ranks run the same code.
  */
 
-/** The ids of the buckets through which the ranks of a sharded step make common decisions. */
+/** The ids of two small buckets of flags. In sharded training, the ranks all-reduce these flags to agree on actions. */
 export interface Votes {
   /** Tells all ranks that rank 0 needs a checkpoint. */
   checkpointVote: number;
-  /** Tells all ranks whether any has another batch to validate, has to stop, or is compiling. */
+  /** Tells all ranks whether any rank has another batch to validate, has to stop, or is compiling. */
   validationVote: number;
 }
 
@@ -19,25 +20,25 @@ export function shardElements(elements: number, shards: number): number {
   return Math.ceil(elements / shards);
 }
 
-/** The length of a bucket's row that holds `columns` elements, rounded up to the alignment. */
+/** Rounds the length of a bucket's row up to a positive multiple of `alignment`. */
 export function rowElements(columns: number): number {
   return alignment * Math.max(1, Math.ceil(columns / alignment));
 }
 
-/** The `shards` ranks that run a bucket's collective with `rank`. The i-th owns row i. */
+/** Returns the group of `shards` ranks that includes `rank`. The i-th rank of the group owns row i of a bucket. */
 export function groupOf(rank: number, worldSize: number, level: Level, shards: number): number[] {
   const stride = level === 'withinPod' ? 1 : worldSize / shards;
   const first = rank - stride * (Math.floor(rank / stride) % shards);
   return Array.from({ length: shards }, (_, row) => first + stride * row);
 }
 
-/** Appends the votes to the other buckets of a sharded step. */
+/** Appends two small buckets, in which the ranks all-reduce flags for checkpoints and validation. See {@link Votes}. */
 export function withVotes(buckets: readonly Bucket[]): Bucket[] {
   const votes = [1, 3].map((elements, at) => ({ id: buckets.length + at, layer: 1, elements, parts: [] }));
   return [...buckets, ...votes.map((vote) => ({ ...vote, holdsCounts: true }))];
 }
 
-/** The vote buckets of a sharded step. Undefined unless `buckets` come from {@link withVotes}. */
+/** Returns the ids of the buckets that {@link withVotes} added, or undefined if training is not sharded. */
 export function shardingOf(buckets: readonly Bucket[]): Votes | undefined {
   if (buckets[0]?.phase === undefined) return undefined;
   const checkpointVote = buckets.findIndex(({ holdsCounts }) => holdsCounts);

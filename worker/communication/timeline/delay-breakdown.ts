@@ -15,25 +15,25 @@ export interface DelayBreakdown {
     straggler: number;
     /** The link was slower than during calibration. */
     slowLink: number;
-    /** The time that a sharded step waited for its all-gathers and reduce-scatters. Unset for other steps. */
+    /** The wait for all-gathers and reduce-scatters. Unset if the job uses no sharding. */
     sharding?: number;
     /** Unattributed time, such as message latency, bucketing and CPU contention. */
     other: number;
   };
 }
 
-/** Attributes the time by which a recorded step exceeded its lower bound to the causes that were measured. */
+/** Computes how much longer a recorded step took than its lower bound, and splits that delay by cause. */
 export function delayBreakdown(timeline: Timeline, step: RecordedStep): DelayBreakdown {
   const seconds = recordedSeconds(step);
   if (isSharded(timeline)) {
-    // Use the compute time as a sharded step's lower bound, since the link's bound covers only all-reduces.
+    // With sharding, use the compute time as the lower bound, because the network model covers only all-reduces.
     const copies = secondsIn(step, ['markReady']);
     const sharding = secondsIn(step, ['wait']);
     const causes = { copies, straggler: 0, slowLink: 0, sharding, other: 0 };
     return { seconds, lowerBoundSeconds: seconds - copies - sharding, causes };
   }
   const lowerBoundSeconds = lowerBoundOf(timeline, step, () => 0);
-  // `copies` uses the shortest recorded time of each layer, because the OS may preempt this rank while it sends.
+  // Use each layer's shortest copy time across all steps, because a longer time may include preemption by the OS.
   const withCopies = lowerBoundOf(timeline, step, (layer) =>
     Math.min(...[step, ...timeline.steps].map((one) => secondsIn(one, ['markReady'], layer))),
   );
@@ -57,7 +57,7 @@ function lowerBoundOf(timeline: Timeline, step: RecordedStep, copySecondsOf: (la
   return lowerBoundForLink(layers, timeline, timeline.constants, between);
 }
 
-/** How many seconds of the wait for each bucket were due to a late rank, and to a slow link. */
+/** Splits the wait for each gradient bucket into seconds caused by a late rank and seconds caused by a slow link. */
 function waitsOf(timeline: Timeline, step: RecordedStep): { late: number; slow: number }[] {
   const { constants, worldSize, ranksPerHost, order, chunkBytes } = timeline;
   const buckets = timeline.buckets.map((bucket, id) => ({ ...bucket, id, parts: [] }));
@@ -73,7 +73,6 @@ function waitsOf(timeline: Timeline, step: RecordedStep): { late: number; slow: 
   });
 }
 
-/** Total time spent in `activities`, by one layer or by all. */
 export function secondsIn({ intervals }: RecordedStep, activities: readonly Activity[], layer?: number): number {
   const matching = intervals.filter((one) => activities.includes(one.kind) && one.layer === (layer ?? one.layer));
   return total(matching.map(({ startMs, endMs }) => (endMs - startMs) / 1000));

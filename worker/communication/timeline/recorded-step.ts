@@ -5,7 +5,7 @@ import { type AllReducePlan, type Bucket, collectives, type LinkConstants, phase
 /** Milliseconds since the recorded backward pass began. */
 const ms = z.number();
 
-/** Activities of the compute thread. `wait` is exposed communication, and `between` is all work between two steps. */
+/** What the compute thread does. `wait` means blocked on communication, and `between` is work between two steps. */
 const activity = z.enum(['forward', 'backward', 'update', 'markReady', 'wait', 'between']);
 export type Activity = z.output<typeof activity>;
 
@@ -28,31 +28,31 @@ const reducedBucket = z.object({
   /** When the compute thread requested the result. It then blocked for `waitedMs`. */
   neededMs: ms,
   waitedMs: z.number(),
-  /** On a GPU, the collectives into which the bucket was cut. */
+  /** The NCCL calls that reduced the bucket, one for each chunk. Set only on a GPU. */
   launches: z.array(z.object({ elements: z.int().min(0), startMs: ms, endMs: ms })).optional(),
   /** The peer that this rank waited for longest. */
   latest: z.object({ rank: z.int().min(0), waitedMs: z.number() }).optional(),
 });
 export type ReducedBucket = z.output<typeof reducedBucket>;
 
-/** A profiled step: a backward pass and the next forward pass, which consumes its reduced gradients. */
+/** A profiled step. It covers a backward pass and the next forward pass, which waits for the reduced gradients. */
 export const recordedStep = z.object({
   /** One-based. */
   step: z.int().min(1),
   intervals: z.array(interval),
-  /** In the order of the timeline's buckets. */
+  /** The timings of each gradient bucket, in the same order as `timeline.buckets`. */
   buckets: z.array(reducedBucket),
 });
 export type RecordedStep = z.output<typeof recordedStep>;
 
-/** Recorded steps, with the plan and link constants needed to analyse them. */
+/** The profiled steps of a rank, with the all-reduce plan and the network measurements needed to analyse them. */
 export const timeline = z.object({
   rank: z.int().min(0),
   worldSize: z.int().min(2),
   ranksPerHost: z.int().min(1),
   order: z.enum(['Priority', 'FIFO']) satisfies z.ZodType<AllReducePlan['order']>,
   chunkBytes: z.number(),
-  /** Calibrated at startup. */
+  /** The network's latency and bandwidth, measured at startup. */
   constants: z.object({
     alphaSeconds: z.number(),
     betaSecondsPerByte: z.number(),
@@ -77,25 +77,24 @@ export const timeline = z.object({
       reason: z.string(),
     }),
   ),
-  /** In chronological order. */
   steps: z.array(recordedStep),
-  /** See `advice` in the status of the network. */
+  /** Advice for the user on settings that would suit the measured bandwidth better. */
   advice: z.string().optional(),
 });
 export type Timeline = z.output<typeof timeline>;
 
-/** The buckets that a timeline shows: not those that hold counts, nor those that no regular step runs. */
+/** Selects the buckets to show in a timeline. Omits buckets of counters, and buckets that regular steps never send. */
 export function recordedBuckets<T extends Bucket>(buckets: readonly T[]): T[] {
   return buckets.filter(({ holdsCounts, repeats }) => !holdsCounts && repeats !== 0);
 }
 
-/** From the beginning of the backward pass to the end of the next forward pass. */
+/** Returns the time from the start of the backward pass to the end of the next forward pass. */
 export function recordedSeconds({ intervals }: RecordedStep): number {
   return (intervals.at(-1)?.endMs ?? 0) / 1000;
 }
 
 /**
- * Replaces the estimated times of `operations` with measured ones. For each activity and layer, the estimates are
+ * Replaces the estimated times of `operations` with measured times. For each activity and layer, the estimates are
  * scaled to match the mean time in the recorded `steps`. Gradient accumulation steps use the same scale factors.
  */
 export function withMeasuredTimes(operations: readonly Operation[], steps: readonly RecordedStep[]): Operation[] {
@@ -126,7 +125,7 @@ export function bucketLabel(timeline: Timeline, bucket: number): string {
   const { buckets, layers } = timeline;
   const { layer: first, phase } = buckets[bucket]!;
   if (phase === undefined && isSharded(timeline)) return 'all-reduce of norms';
-  // Treat all-to-alls and reduce-scatters as one kind, since a quantized step divides its gradients between them.
+  // Only all-gathers are set apart. All-to-alls and reduce-scatters count as one kind, since both carry gradients.
   const sendsWeights = phase === 'all-gather';
   const later = buckets.filter((other) => other.layer > first && (other.phase === 'all-gather') === sendsWeights);
   const next = Math.min(layers.length + 1, ...later.map(({ layer }) => layer));

@@ -11,8 +11,8 @@ export const activities: Readonly<Record<Activity, string>> = {
 };
 
 /**
- * A step in the Trace Event Format, which Perfetto (ui.perfetto.dev) and Chrome open: one track for the compute thread,
- * and one for each bucket. https://docs.google.com/document/d/1CvAClvFfyA5R-PhYUmn5OOQtYMH4h6I0nSsKchNAySU
+ * Converts a step to the Trace Event Format for Perfetto (ui.perfetto.dev) and Chrome. The compute thread and each
+ * gradient bucket get one track. https://docs.google.com/document/d/1CvAClvFfyA5R-PhYUmn5OOQtYMH4h6I0nSsKchNAySU
  */
 export function traceOf(timeline: Timeline, step: RecordedStep): object {
   const us = (ms: number) => Math.round(1000 * ms);

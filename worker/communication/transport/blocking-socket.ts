@@ -31,7 +31,7 @@ interface DatagramHandle {
 
 const handleOf = (socket: Socket | Server) => (socket as unknown as { _handle: Partial<StreamHandle> | null })._handle;
 
-/** Whether threads of this runtime can block on a socket, and be woken. */
+/** Whether this Node version and platform support blocking socket calls, and waking a blocked thread. */
 export async function canBlock(platform = process.platform): Promise<boolean> {
   // Only Linux resets a TCP connection on connect(AF_UNSPEC). Elsewhere a blocked thread could never be woken.
   if (platform !== 'linux') return false;
@@ -45,14 +45,14 @@ export async function canBlock(platform = process.platform): Promise<boolean> {
 }
 
 /**
- * Detaches a connected socket from the event loop and returns its descriptor. The caller must keep a reference, since
- * Node closes garbage-collected sockets.
+ * Detaches a connected socket from the event loop and returns its file descriptor. The caller must keep a reference to
+ * `socket`, since Node closes garbage-collected sockets.
  */
 export function makeBlocking(socket: Socket): number {
   socket.pause();
   const handle = handleOf(socket) as StreamHandle;
   handle.readStop();
-  // Prevents the stream from restarting its reads.
+  // Pretend that a read is in progress, so that Node's stream does not start reading again.
   handle.reading = true;
   const problem = handle.setBlocking(true);
   if (problem !== 0) throw new Error(`could not switch the socket to blocking mode: error ${problem}`);

@@ -15,8 +15,8 @@ export interface Transport {
 }
 
 /**
- * Chooses TCP if this runtime supports blocking sockets, and gRPC otherwise. Rejects if TCP is requested but
- * unsupported.
+ * Chooses the transport. `Auto` means TCP if the runtime supports blocking sockets, and gRPC otherwise. Rejects if
+ * `setting` is `TCP` and the runtime does not support blocking sockets.
  */
 export async function chooseTransport(
   setting: TransportSetting,

@@ -20,8 +20,8 @@ export function resetConnection(connection: Connection): void {
 }
 
 /**
- * Whether the connection can buffer three unread chunks. Intra-host sockets buffer megabytes, but inter-host sockets
- * may buffer only 100 KiB.
+ * Whether the connection can buffer three unread chunks, the most that an all-reduce has in flight. Sockets within a
+ * host buffer megabytes, but sockets between hosts may buffer only 100 KiB.
  */
 export function hasLargeBuffer(connection: Connection): boolean {
   return connection.kind === 'rings' || connection.isWithinHost;

@@ -6,7 +6,6 @@ export interface Address {
   port: number;
 }
 
-/** Formats `host:port`, with brackets for IPv6. */
 export function formatAddress({ host, port }: Address): string {
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
 }
@@ -18,7 +17,7 @@ export interface Connector {
   listen(address: Address, accept: (stream: Duplex) => Promise<boolean>): Promise<void>;
   /** Connects to a peer and returns a paused stream. Rejects if the peer is unreachable. */
   dial(address: Address): Promise<Duplex>;
-  /** Converts an event-loop stream into a connection for worker threads. */
+  /** Takes a stream off the event loop, and returns a connection that worker threads can use. */
   detach(stream: Duplex): Connection;
   close(): void;
 }

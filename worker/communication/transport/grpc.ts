@@ -35,8 +35,8 @@ const channelOptions: ChannelOptions = {
 };
 
 /**
- * Tunnels each connection through a bidirectional gRPC stream with mutual TLS. For encrypted gradients, networks that
- * allow only gRPC, and runtimes without blocking sockets.
+ * Tunnels each connection through a bidirectional gRPC stream with mutual TLS. Use this connector if gradients must be
+ * encrypted, if the network allows only gRPC, or if the runtime has no blocking sockets.
  */
 export class GrpcConnector implements Connector {
   port = 0;

@@ -24,7 +24,7 @@ export function handshakeKey({ privateKey }: Credentials): Buffer {
   return Buffer.from(hkdfSync('sha256', privateKey, '', 'hayate all-reduce handshake', 32));
 }
 
-/** Authenticates a connection to `listenerRank` and leaves it paused. Rejects if the listener lacks the key. */
+/** Authenticates a connection to `listenerRank` and leaves `stream` paused. Rejects if the peer lacks `key`. */
 export async function dialHandshake(stream: Duplex, key: Buffer, hello: Hello, listenerRank: number): Promise<void> {
   const { remoteAddress, remotePort } = stream as Partial<Socket>;
   const request = Buffer.concat([encodeHello(hello), randomBytes(nonceBytes)]);
@@ -48,9 +48,9 @@ export async function acceptHandshake(stream: Duplex, key: Buffer, listenerRank:
   return hello;
 }
 
-/** Identifies the listener. A gRPC stream has no address, and needs none: a relay cannot read or modify TLS traffic. */
+/** Encodes the listener's identity. A gRPC stream has no address here, because TLS already protects it from relays. */
 function target(rank: number, address = '', port = 0): Buffer {
-  // A dual-stack listener sees IPv4-mapped addresses, and IPv6 zone IDs differ between hosts.
+  // Strip the `::ffff:` prefix of IPv4-mapped addresses and any IPv6 zone ID, so that both ends get the same text.
   return Buffer.from(JSON.stringify([rank, address.replace(/^::ffff:|%.*$/g, ''), port]));
 }
 
@@ -65,7 +65,7 @@ function verify(actual: Buffer, expected: Buffer): void {
   );
 }
 
-/** Reads exactly `bytes`. The two ends take turns, so surplus bytes are a protocol violation. */
+/** Reads exactly `bytes` bytes. Rejects if more arrive, because the peer must wait for a reply after each message. */
 async function readMessage(stream: Duplex, bytes: number): Promise<Buffer> {
   const { promise, resolve, reject } = Promise.withResolvers<Buffer>();
   let received = Buffer.alloc(0);

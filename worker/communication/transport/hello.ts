@@ -2,7 +2,6 @@ import { createHash } from 'node:crypto';
 
 /** The first message of every connection. See handshake.ts. */
 export interface Hello {
-  /** See {@link fenceHash}. */
   fence: bigint;
   rank: number;
   worldSize: number;
@@ -11,7 +10,7 @@ export interface Hello {
 }
 
 export const helloBytes = 24;
-/** "HYT4". Other protocol versions use another value and are rejected. */
+/** "HYT4" in ASCII. The value changes with the protocol version, so peers with a different version are rejected. */
 const magic = 0x34_54_59_48;
 
 export function encodeHello({ fence, rank, worldSize, channel }: Hello): Buffer {
@@ -21,7 +20,6 @@ export function encodeHello({ fence, rank, worldSize, channel }: Hello): Buffer 
   return bytes;
 }
 
-/** Returns undefined if `bytes` is not a valid handshake. */
 export function decodeHello(bytes: Buffer): Hello | undefined {
   if (bytes.length !== helloBytes || bytes.readUInt32LE(0) !== magic) return undefined;
   const [rank, worldSize, channel] = [4, 8, 12].map((at) => bytes.readUInt32LE(at)) as [number, number, number];
@@ -34,7 +32,6 @@ export interface Fence {
   attempt: number;
 }
 
-/** Sent in the handshake of every connection. */
 export function fenceHash({ jobUid, attempt }: Fence): bigint {
   const text = JSON.stringify([jobUid, attempt]);
   return createHash('sha256').update(text).digest().readBigUInt64LE(0);

@@ -4,18 +4,16 @@ import { z } from 'zod';
 import { type AllReduceErrorCode, allReduceClasses } from '../../errors/all-reduce-error.ts';
 import { ConnectionClosedError } from './stream.ts';
 
-/** Control messages between two ranks. */
 const messageSchema = z.discriminatedUnion('kind', [
-  /** Responses to the handshake of the link or of a data connection. */
+  /** Responses to the handshake of a control connection or a data connection. */
   z.object({ kind: z.literal('accepted') }),
   z.object({ kind: z.literal('rejected'), reason: z.string() }),
   /** All connections between the two ranks are established. */
   z.object({ kind: z.literal('connected') }),
-  /** The sender has been blocked on rank `for` for half the timeout. */
+  /** The sender has been waiting for the rank given in `for`, and half of the timeout has passed. */
   z.object({ kind: z.literal('waiting'), for: z.int() }),
   /** The sender has completed its all-reduces and is shutting down. */
   z.object({ kind: z.literal('leaving') }),
-  /** The sender's all-reduce has failed. */
   z.object({
     kind: z.literal('failed'),
     code: z.enum(Object.keys(allReduceClasses) as AllReduceErrorCode[]),
@@ -63,7 +61,6 @@ export class Link {
     }
   }
 
-  /** Closes the connection after flushing pending messages. */
   close(): void {
     this.#stream.end();
   }

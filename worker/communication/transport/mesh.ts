@@ -12,7 +12,6 @@ import { Link } from './link.ts';
 export interface MeshOptions {
   /** Address to listen on. */
   host: string;
-  /** 0 selects a free port. */
   port: number;
   rank: number;
   worldSize: number;
@@ -25,15 +24,14 @@ const advice = 'network policies must let workers connect at communication.port 
 /** This rank's connections to one other rank. */
 class Peer {
   link: Link | undefined;
-  /** Indexed by channel, starting at 1. */
+  /** The data connections, indexed by channel number. Index 0 is unused, because channel 0 is the control link. */
   readonly connections: (Connection | undefined)[] = [];
   /** The most recent connection error. */
   why = `it did not dial this rank; ${advice}`;
   readonly connected = Promise.withResolvers<void>();
-  /** Set once this rank has confirmed all connections of a dialing peer. They are never replaced after that. */
+  /** Set once this rank has confirmed all connections that the peer opened. The peer then cannot replace them. */
   isConfirmed = false;
 
-  /** Drops the data connections of a failed dial. */
   discardConnections(): void {
     for (const connection of this.connections.splice(0)) if (connection !== undefined) resetConnection(connection);
   }
@@ -44,9 +42,9 @@ class Peer {
 }
 
 /**
- * Connects one rank to all others. Each pair has a control {@link Link} and several data connections. The lower rank
- * dials the link first and, once accepted, the data connections. The higher rank then confirms on the link. No data may
- * be sent before that, because the event loop would consume bytes meant for a thread.
+ * Connects one rank to all other ranks. Each pair of ranks has a control {@link Link} and several data connections. The
+ * lower rank opens the control link and, once it is accepted, the data connections. The higher rank then confirms on
+ * the control link. No data may be sent earlier, because the event loop would consume bytes meant for a thread.
  */
 export class Mesh {
   readonly #options: MeshOptions;
@@ -57,8 +55,7 @@ export class Mesh {
   #isClosed = false;
 
   /**
-   * Starts to listen, so that others can dial before {@link connect} is called. Rejects with AllReduceError
-   * `portInUse`.
+   * Starts listening, so that peers can connect before {@link connect} is called. Throws AllReduceError `portInUse`.
    */
   static async listen(connector: Connector, options: MeshOptions): Promise<Mesh> {
     const mesh = new Mesh(connector, options);
@@ -86,8 +83,8 @@ export class Mesh {
   }
 
   /**
-   * Opens a link and `channels` data connections to every peer. After `timeoutMs`, rejects with an AllReduceError that
-   * names the missing ranks.
+   * Opens a control link and `channels` data connections to every peer. After `timeoutMs`, rejects with an
+   * AllReduceError that names the missing ranks.
    */
   async connect(addresses: readonly Address[], channels: number, timeoutMs: number): Promise<void> {
     const { rank } = this.#options;
@@ -110,17 +107,17 @@ export class Mesh {
     if (missing.size > 0) throw unreachableError([...missing], timeoutMs, this.#peers[[...missing][0]!]!.why);
   }
 
-  /** The link to each rank; undefined for this rank. */
+  /** The control link to each rank, indexed by rank. This rank's own entry is undefined. */
   links(): (Link | undefined)[] {
     return this.#peers.map(({ link }) => link);
   }
 
-  /** The connection of a channel to each rank; undefined for this rank. */
+  /** The data connection of `channel` to each rank, indexed by rank. This rank's own entry is undefined. */
   connections(channel: number): (Connection | undefined)[] {
     return this.#peers.map(({ connections }) => connections[channel]);
   }
 
-  /** Resets all data connections and wakes the threads blocked on them. Links stay open. */
+  /** Resets all data connections and wakes the threads that are blocked on them. The control links stay open. */
   reset(): void {
     for (const { connections } of this.#peers)
       for (const connection of connections) if (connection !== undefined) resetConnection(connection);
@@ -172,7 +169,7 @@ export class Mesh {
     return isConfirmed || isLive ? `rank ${rank} is already connected` : undefined;
   }
 
-  /** Sends `connected` to a dialing rank once all its connections have arrived. */
+  /** If all connections from the lower rank `rank` have arrived, confirms them with a `connected` message. */
   #welcome(rank: number): void {
     const peer = this.#peers[rank]!;
     if (this.#channels === undefined || peer.link?.isOpen !== true || !peer.has(this.#channels)) return;
@@ -192,7 +189,7 @@ export class Mesh {
     }
   }
 
-  /** Opens the link and the data connections. On failure, closes them so that the peer accepts a retry. */
+  /** Opens the control link and the data connections. On failure, closes them so that the peer accepts a retry. */
   async #open(rank: number, address: Address): Promise<undefined> {
     const peer = this.#peers[rank]!;
     const link = new Link(await this.#reach(rank, address, 0));
@@ -225,7 +222,7 @@ export class Mesh {
   }
 }
 
-/** Waits until the peer acknowledges a connection. During a connection flood, the peer may have evicted it instead. */
+/** Waits until the peer acknowledges a connection. The wait has a timeout, because a flooded peer drops connections. */
 async function accepted(link: Link): Promise<void> {
   const response = await Promise.race([link.next(), sleep(handshakeTimeoutMs, undefined, { ref: false })]);
   if (response?.kind === 'accepted') return;

@@ -6,22 +6,22 @@ const recordWords = 11;
 const headerWords = 3;
 
 /**
- * A stream whose writes are delegated to a sender thread. If all ranks wrote before reading, any message larger than
- * the socket buffer would deadlock them. Inter-host buffers may be as small as 100 KiB.
+ * A stream that hands its writes to a sender thread, so that the caller can go on to read. With blocking writes, ranks
+ * that all write first would deadlock on a message larger than the socket buffer. That buffer may be only 100 KiB.
  */
 export class QueuedStream implements Stream {
   readonly #socket: Stream;
   readonly #rank: number;
   readonly #queue: Ring;
 
-  /** @param queue shared by all streams that the same thread writes */
+  /** @param queue the sender thread's queue. All streams of one writing thread share it. */
   constructor(socket: Stream, rank: number, queue: Ring) {
     this.#socket = socket;
     this.#rank = rank;
     this.#queue = queue;
   }
 
-  /** The payload must be in the memory that both threads share, and must not change before {@link flush}. */
+  /** `payload` must be in memory that is shared with the sender thread, and must not change until {@link flush}. */
   write(header: Uint8Array, payload: Uint8Array): void {
     const record = new Uint32Array(recordWords);
     record.set([this.#rank, payload.byteOffset, payload.length]);
@@ -34,7 +34,7 @@ export class QueuedStream implements Stream {
     this.#socket.read(header, payload);
   }
 
-  /** Flushes all streams that share the queue. */
+  /** Waits until at most `maxPending` messages are unsent, counted over all streams that share the queue. */
   flush(maxPending: number): void {
     this.#queue.wait(() => this.#queue.filled <= maxPending * 4 * recordWords);
   }

@@ -2,12 +2,12 @@ import type { Duplex } from 'node:stream';
 import { Ring } from './ring.ts';
 import type { Stream } from './stream.ts';
 
-/** Large enough for three chunks. */
+/** The size of each ring buffer. It is large enough for several all-reduce messages. */
 const capacityBytes = 2 << 20;
 /** Maximum size of one write to the underlying stream. */
 const chunkBytes = 64 << 10;
 
-/** A stream whose I/O is performed by an event loop. See {@link pump}. */
+/** A blocking stream on two ring buffers. Another thread's event loop does the actual I/O: see {@link pump}. */
 export class RingStream implements Stream {
   readonly #incoming: Ring;
   readonly #outgoing: Ring;
@@ -46,7 +46,7 @@ export function pump(stream: Duplex): { incoming: SharedArrayBuffer; outgoing: S
   const end = () => {
     incoming.close();
     outgoing.close();
-    // Destroying a gRPC call does not notify the peer.
+    // End the stream first, because destroying a gRPC call does not notify the peer.
     stream.end();
     stream.destroy();
   };

@@ -1,6 +1,6 @@
 import { ConnectionClosedError } from './stream.ts';
 
-/** `written` and `taken` count bytes. `changes` counts all changes, so that threads can wait for the next one. */
+/** Indexes of the header's counters. `written` and `taken` count bytes. Threads wait for `changes` to increase. */
 const words = { written: 0, taken: 1, closed: 2, changes: 3 } as const;
 const dataOffset = 64;
 
@@ -24,7 +24,6 @@ export class Ring {
     return new Ring(new SharedArrayBuffer(dataOffset + capacity));
   }
 
-  /** Readable bytes. */
   get filled(): number {
     return (Atomics.load(this.#words, words.written) - Atomics.load(this.#words, words.taken)) | 0;
   }
@@ -60,7 +59,7 @@ export class Ring {
     this.#change('closed', 1);
   }
 
-  /** Blocks this thread until `isReady` returns true. It is called again after every change. */
+  /** Blocks this thread until `isReady` returns true. `isReady` is called again after every change to the ring. */
   wait(isReady: () => boolean): void {
     for (;;) {
       const seen = this.#seen(isReady);
@@ -69,7 +68,6 @@ export class Ring {
     }
   }
 
-  /** Non-blocking version of {@link wait}. */
   async waitAsync(isReady: () => boolean): Promise<void> {
     for (;;) {
       const seen = this.#seen(isReady);
@@ -78,7 +76,7 @@ export class Ring {
     }
   }
 
-  /** Returns undefined if `isReady()`, and otherwise the current value of the change counter, to wait on. */
+  /** Returns undefined if `isReady()` is true. Otherwise returns the change counter's value, for `Atomics.wait`. */
   #seen(isReady: () => boolean): number | undefined {
     const seen = Atomics.load(this.#words, words.changes);
     if (isReady()) return undefined;

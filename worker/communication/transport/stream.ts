@@ -3,11 +3,10 @@ export interface Stream {
   write(header: Uint8Array, payload: Uint8Array): void;
   /** Returns when `header` and `payload` are full. */
   read(header: Uint8Array, payload: Uint8Array): void;
-  /** Blocks until the buffers of all but the last `maxPending` written messages can be reused. */
+  /** Blocks until at most `maxPending` writes are unfinished. The buffers of finished writes can then be reused. */
   flush(maxPending: number): void;
 }
 
-/** The connection was closed or reset by either end. */
 export class ConnectionClosedError extends Error {
   override readonly name = 'ConnectionClosedError';
 }

@@ -12,7 +12,7 @@ const dialMs = 5000;
 /** TCP with Nagle's algorithm disabled. Worker threads get blocking sockets. */
 export class TcpConnector implements Connector {
   readonly #server: Server = createServer({ noDelay: true, blockList: new ConnectionRateLimit() });
-  /** Kept because Node closes sockets that are garbage-collected. */
+  /** Holds references to the sockets, because Node closes a socket that is garbage-collected. */
   readonly #sockets: Socket[] = [];
   readonly #unauthenticated = new UnauthenticatedSockets();
 
@@ -33,7 +33,7 @@ export class TcpConnector implements Connector {
     const socket = connect({ ...address, noDelay: true });
     // Pause now, or the event loop would begin to read as soon as the socket is connected.
     socket.pause();
-    // The address of a deleted pod may drop packets, and TCP's own connect timeout is two minutes.
+    // Use a short timeout. The address of a deleted pod may drop packets, and TCP would then wait for two minutes.
     const timer = setTimeout(() => socket.destroy(new Error('connect ETIMEDOUT')), dialMs);
     await once(socket, 'connect').finally(() => clearTimeout(timer));
     return socket;

@@ -2,27 +2,26 @@ import type { Machine } from '../machine.ts';
 import type { Strategy } from './strategy.ts';
 
 /*
- * The planner's policy. compile/estimator.ts says what a strategy costs on a machine. This file says whether that fits,
- * and which of two strategies is better.
+ * A strategy is a choice of sharding, recomputation and micro-batching. compile/estimator.ts estimates its time and
+ * memory. This file decides whether a strategy fits a machine, and which of two strategies is better.
  */
 
 /** The time of one optimizer update. */
 export interface UpdateTime {
-  /** Kernels, including recomputation, the optimizer and copies to and from the buffers of collectives. */
+  /** The time of all kernels, including recomputation, the optimizer, and copies to and from communication buffers. */
   computeSeconds: number;
-  /** Communication that computation does not hide. */
+  /** The time of communication that does not overlap with computation. */
   exposedSeconds: number;
 }
 
-/** What a strategy costs on a machine. */
 export interface Estimate extends UpdateTime {
-  /** The peak of a rank, including everything that counts against the budget. */
+  /** The peak device memory of one rank, including everything that counts against the memory budget. */
   deviceBytes: number;
   /** The part of `deviceBytes` that is always in use: weights, optimizer state and the buffers of collectives. */
   residentBytes: number;
-  /** The host memory of a pod. */
+  /** The host memory that one pod needs. */
   hostBytes: number;
-  /** Set if weights are sharded across pods. Rank 0 cannot then save them all, so pods must share their storage. */
+  /** Set if weights are sharded across pods. Rank 0 then cannot save all weights, so the pods need shared storage. */
   needsSharedStorage: boolean;
   /** The time of recomputation as a fraction of the forward pass. */
   recomputedFraction: number;
@@ -48,26 +47,26 @@ export function unmetConstraints(estimate: Estimate, machine: Machine): Constrai
 }
 
 /**
- * Whether a job can start. Too little host memory only causes a warning, because a memory request is not a limit, and
- * the estimate includes a generous allowance for the runtime.
+ * Whether a job can start. Too little host memory only causes a warning, because a pod may exceed its memory request.
+ * The estimate of host memory also includes a generous allowance for the runtime.
  */
 export function canRun(estimate: Estimate, machine: Machine): boolean {
   return unmetConstraints(estimate, machine).every((constraint) => constraint === 'hostMemory');
 }
 
-/** The speedup that sharding must bring to be chosen, because a sharded job loses its in-memory snapshots. */
+/** Sharding is chosen only if it is this many times faster, because a sharded job cannot keep in-memory snapshots. */
 const minShardingSpeedup = 1.1;
-/** Times that differ by a smaller factor count as equal. */
+/** Two times count as equal unless their ratio exceeds this value. */
 export const timeResolution = 1.02;
-/** Amounts of host memory that differ by a smaller factor count as equal. */
+/** Two amounts of host memory count as equal unless their ratio exceeds this value. */
 const hostResolution = 1.1;
 
 /**
- * Whether `a` is better than `b`. The first rule that tells them apart decides:
+ * Whether `a` is better than `b`. These rules are tried in order, until a rule prefers either candidate:
  *
- * 1. It meets a constraint that `b` violates, or comes closer to a memory limit that both violate.
- * 2. Its update takes less time.
- * 3. It computes less, and so is faster if the link turns out faster than assumed.
+ * 1. Prefer the candidate that meets a constraint. If both exceed a memory limit, prefer the smaller excess.
+ * 2. Prefer the candidate with the shorter update time.
+ * 3. Prefer the candidate that computes less, because it wins if the network is faster than assumed.
  */
 export function isBetter(a: Candidate, b: Candidate, machine: Machine): boolean {
   const unmetByA = unmetConstraints(a, machine);
@@ -87,7 +86,7 @@ export function isBetter(a: Candidate, b: Candidate, machine: Machine): boolean 
   return a.computeSeconds < b.computeSeconds;
 }
 
-/** The time that a change adds to an update. Extra computation counts even if it overlaps with communication. */
+/** How much longer an update takes after a change of strategy. Extra computation counts even if it is overlapped. */
 export function addedSeconds(before: UpdateTime, after: UpdateTime): number {
   return after.computeSeconds - before.computeSeconds + Math.max(0, after.exposedSeconds - before.exposedSeconds);
 }
@@ -100,7 +99,6 @@ function differ(a: number, b: number, factor: number): boolean {
   return Math.max(a, b) > factor * Math.min(a, b);
 }
 
-/** Names the techniques of a strategy for the user. */
 export function describeCandidate({ strategy, recomputedFraction }: Candidate): string {
   const { forwardSegments, lossChunks, microBatches, sharding, regathered } = strategy;
   const percent = Math.ceil(100 * recomputedFraction);

@@ -1,8 +1,8 @@
 const maxRanks = 4096;
 
 /**
- * Finds the smallest world size whose peak memory is within the budget, if any. Beyond one pod, it tries only whole
- * pods. It interpolates to build fewer plans: from 2 ranks on, the peak is nearly linear in 1 / ranks.
+ * Finds the smallest world size whose peak memory fits the budget, if any. Sizes above one pod must be whole pods. To
+ * call `peakAt` less often, the search interpolates: with 2 or more ranks, the peak is nearly linear in 1 / ranks.
  */
 export async function smallestWorldSize(
   peakAt: (worldSize: number) => Promise<number>,

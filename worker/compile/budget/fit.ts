@@ -2,16 +2,16 @@ import type { Candidate } from './estimate.ts';
 import type { StrategySearch } from './search.ts';
 import type { Strategy } from './strategy.ts';
 
-/** The most plans that are compiled, since each can take minutes. The last attempt uses the smallest strategy. */
+/** The maximum number of plans to compile, since each can take minutes. The last try minimizes memory use. */
 const maxAttempts = 4;
-/** The extra fraction by which each retry lowers its memory target, on top of the last estimate's error. */
+/** Retry n lowers its memory target by n times this fraction, in addition to correcting the last estimate's error. */
 const retryMargin = 0.01;
 
 /**
  * Chooses a strategy by its estimated peak memory, and calls `compile` to get the true peak. If the true peak exceeds
- * the budget, it lowers its target by the same ratio and searches again.
- * @param limitBytes the limit for the true peak. It is below the budget if a GPU's pool was sized for the estimate.
- * @returns the first result that fits, or else the result of the smallest strategy
+ * `limitBytes` by, say, 10 %, searches again for a strategy with a 10 % lower estimate.
+ * @param limitBytes the limit for the true peak. It is below `budgetBytes` if a smaller GPU memory pool was reserved.
+ * @returns the first result that fits, or else the result of the strategy that needs the least memory
  */
 export async function fitBudget<Result extends { peakBytes: number }>(
   search: Pick<StrategySearch, 'choose'>,

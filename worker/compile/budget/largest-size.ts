@@ -1,10 +1,11 @@
 const maxSize = 2 ** 20;
-/** An interpolated size within this fraction of a traced size is not verified. */
+/** If an estimate is within this fraction of the last measured size, it is accepted without another measurement. */
 const trustedRange = 0.2;
 
 /**
- * Estimates the largest size, such as a batch size, whose peak memory is within the budget, or 0 if none is. Each
- * `peakOf` traces the model, so this interpolates instead of bisecting. The peak is nearly linear in the size.
+ * Estimates the largest size, such as a batch size, whose peak memory is within the budget. Returns 0 if no size fits.
+ * Each call of `peakOf` traces the model, so the search interpolates instead of bisecting. Peak memory is nearly linear
+ * in the size.
  * @param baseBytes the memory that does not depend on the size
  */
 export async function largestSize(
@@ -21,7 +22,7 @@ export async function largestSize(
     if (exceeds - fits <= 1 || bytes === Infinity) return fits;
     const slope = (bytes - previous.bytes) / (size - previous.size);
     const guess = slope > 0 ? size + (budgetBytes - bytes) / slope : Math.min(4 * size, (fits + exceeds) / 2);
-    // Always verify the first guess. Its slope is too steep, since it treats weight gradients as growing with the size.
+    // Always measure the first guess. Its slope is too steep, as it assumes that weight gradients grow with the size.
     if (previous.size > 0 && Math.abs(guess - size) <= trustedRange * size)
       return Math.max(fits, Math.min(exceeds - 1, Math.floor(guess)));
     previous = { size, bytes };

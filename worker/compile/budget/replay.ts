@@ -4,9 +4,9 @@ import type { Schedule } from '../../memory/event.ts';
 import { definedBy } from '../../memory/lifetimes.ts';
 import type { Plan } from '../../memory/plan.ts';
 
-/* A plan's allocations are known in advance, so a replay tells whether fragmentation will exhaust a GPU's pool. */
+/* Replays a memory plan's allocations on a model of XLA's allocator, to predict whether fragmentation causes an OOM. */
 
-/** An allocation, or without `bytes` the release of the one with this `id`. */
+/** Allocates `bytes` under the given `id`. If `bytes` is omitted, frees the allocation with that `id`. */
 export interface MemoryRequest {
   id: number | 'scratch' | 'resident';
   bytes?: number;
@@ -18,12 +18,11 @@ interface ReplayedJob {
   evaluation: { graph: Graph; schedule: Schedule } | undefined;
 }
 
-/** The peak bytes that each node of a graph allocates. */
 type BytesOf = (graph: Graph) => (node: Node) => number;
 
 /** Lists a rank's allocations and releases during startup, its first update, a later update, and two validations. */
 export function requestsOf({ graph, plan, evaluation }: ReplayedJob, bytesOf: BytesOf): MemoryRequest[] {
-  // Resident tensors are allocated first and never freed, so they leave no holes.
+  // Permanent tensors, such as the weights, are allocated first and never freed, so one block stands for them all.
   const resident: MemoryRequest = { id: 'resident', bytes: plan.baseBytes };
   const update = (start: 'first' | 'steady') =>
     plan.accumulating === undefined ? [plan[start]] : [plan.accumulating[start], plan.first];
@@ -34,8 +33,8 @@ export function requestsOf({ graph, plan, evaluation }: ReplayedJob, bytesOf: By
 }
 
 /**
- * The allocations and releases of the schedules, in XLA's order: an execution's results from the largest to the
- * smallest, and then its scratch memory as one block (xla/service/buffer_assignment.cc).
+ * Lists the allocations and releases of `schedules` in XLA's order. An execution first allocates its results, largest
+ * first. It then allocates its scratch memory as one block (xla/service/buffer_assignment.cc).
  */
 function stepRequests(graph: Graph, schedules: readonly Schedule[], bytesOf: BytesOf): MemoryRequest[] {
   const nodeBytes = bytesOf(graph);
@@ -54,15 +53,14 @@ function stepRequests(graph: Graph, schedules: readonly Schedule[], bytesOf: Byt
   });
 }
 
-/** The share of its pool that a plan must leave unused, because the replay only models the allocator. */
+/** The fraction of the GPU memory pool that must stay unused, because the simulated allocator is not exact. */
 const spareShare = 0.01;
 
-/** Whether the requests fit both the whole pool and a slightly smaller one. Best fit can fail in either alone. */
+/** Checks the whole pool and a slightly smaller pool. With best-fit allocation, a larger pool does not always help. */
 export function fitsPoolSafely(requests: readonly MemoryRequest[], poolBytes: number): boolean {
   return fitsPool(requests, poolBytes) && fitsPool(requests, (1 - spareShare) * poolBytes);
 }
 
-/** Whether XLA's allocator can serve all requests from a pool. */
 export function fitsPool(requests: readonly MemoryRequest[], poolBytes: number): boolean {
   const allocator = new BestFitAllocator(poolBytes);
   const addresses = new Map<MemoryRequest['id'], number>();

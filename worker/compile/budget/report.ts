@@ -3,18 +3,18 @@ import { type Candidate, describeCandidate, updateSeconds } from './estimate.ts'
 
 export interface Decision {
   budgetBytes: number;
-  /** The budget, or a GPU's pool if that is smaller. */
+  /** The smaller of the memory budget and the size of the GPU's memory pool. */
   limitBytes: number;
   fastest: Candidate;
-  /** The choice by the estimates alone. */
+  /** The plan that was chosen from memory estimates, before any plan was compiled. */
   estimated: Candidate;
-  /** The final choice, after plans were compiled. */
+  /** The plan that was finally chosen, after compilation. */
   chosen: Candidate;
 }
 
 const poolAdvice = 'which was sized for its estimate (memory.budget sets a larger one)';
 
-/** Tells the user which plan was chosen instead of the fastest one, and why. */
+/** Returns a message that says which plan was chosen instead of the fastest plan, and why. */
 export function describeChoice(decision: Decision): string {
   const { budgetBytes, fastest, estimated, chosen } = decision;
   const percent = Math.max(0, Math.round(100 * (updateSeconds(chosen) / updateSeconds(fastest) - 1)));
@@ -33,12 +33,12 @@ function goalOf({ budgetBytes, limitBytes, fastest, estimated, chosen }: Decisio
   return `fit the plan into its pool of ${formatBytes(limitBytes)}, ${poolAdvice}`;
 }
 
-/** The message for a plan that is within the budget, but exceeds the GPU pool that was sized for its estimate. */
+/** The message for a plan that fits the budget but not the GPU's memory pool, which was sized from an estimate. */
 export function describeSmallPool(peakBytes: number, poolBytes: number): string {
   return `the smallest plan needs ${formatBytes(peakBytes)}, more than its pool of ${formatBytes(poolBytes)}, ${poolAdvice}`;
 }
 
-/** A change to a job that lowers its peak by up to `savedBytes`. */
+/** A change to a job that lowers its peak memory by up to `savedBytes`. */
 export interface Remedy {
   advice: string;
   savedBytes: number;
@@ -55,10 +55,10 @@ export interface Refusal {
   remedies: readonly Remedy[];
 }
 
-/** If no remedy suffices alone, the message combines those that save at least this share of the missing bytes. */
+/** If no single remedy is enough, several are combined. Each must save at least this share of the missing memory. */
 const minPartialSaving = 0.1;
 
-/** Says that no plan fits, and names only the remedies that can make the job fit. */
+/** Returns the error message for a job that exceeds its memory budget. It suggests only changes that save enough. */
 export function describeRefusal(refusal: Refusal): string {
   const { smallest, budgetBytes, capacityBytes, isLimited, isEstimate, remedies } = refusal;
   const { deviceBytes, residentBytes } = smallest;

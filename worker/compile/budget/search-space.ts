@@ -13,20 +13,23 @@ import { shardableWeights } from '../segments/all-gathers.ts';
 import { defaultForwardSegments } from '../segments/outline.ts';
 import type { ShardingOption } from './sharding-search.ts';
 
-/** Constraints on the search. An option that is set keeps its value, and the search varies only the others. */
+/** Constraints on the search for a memory-saving strategy. The search varies only the options that are not set. */
 export interface SearchOptions extends Omit<StepOptions, 'sharding'> {
   /** See `memory.sharding`. Defaults to `Auto`. */
   sharding?: ShardingKind | 'Auto' | undefined;
-  /** The number of chunks of the output head and loss. */
+  /** The number of chunks that the output head and the loss are split into, to save memory. */
   lossChunks?: number | undefined;
 }
 
-/** The most loss chunks or micro-batches. More would save little, and slow down planning and compilation. */
+/** The maximum number of loss chunks or micro-batches. More would save little memory and slow down compilation. */
 export const maxParts = 32;
 export const maxForwardSegments = 64;
-/** The fewest segments with which sharding saves memory. A rank holds a few segments' weights and gradients whole. */
+/**
+ * With sharding, the forward pass is split into at least this many segments. A rank holds the unsharded weights and
+ * gradients of a few segments at a time, so sharding saves memory only if segments are small.
+ */
 const minShardedSegments = 16;
-/** The search may make a deep model's segments this many times longer, as long as eight segments remain. */
+/** The search may make segments up to this many times longer, as long as `minCoarsenedSegments` segments remain. */
 const maxCoarsening = 4;
 const minCoarsenedSegments = 8;
 
@@ -42,7 +45,6 @@ export function needsXla(setting: string): ConfigurationError {
   return new ConfigurationError([`${setting} needs the XLA engine; ${advice}`], 'needsXla');
 }
 
-/** Builds one search space for each kind of sharding that the options allow. */
 export function shardingOptions(
   options: SearchOptions & { batchSize: number },
   model: { graph: Graph; optimizer: OptimizerOptions; allowsMicroBatches: boolean },
@@ -75,7 +77,7 @@ export function shardingOptions(
         microBatches: unlessFixed(options.microBatches, divisors),
         regathered: copyShards > 1 ? unlessFixed(options.regathered, [0, 0.5, 1]) : [0],
       },
-      // Frozen weights take at least two bytes each.
+      // A lower bound, which counts two bytes for each frozen parameter.
       stateBytes: ((1 + slotNamesOf(optimizer).length) * trainedBytes) / shards + (2 * frozenElements) / copyShards,
     };
   });
@@ -97,7 +99,8 @@ function segmentCounts({ repeats }: Graph, fastest: number): number[] {
 function allowedShardings({ sharding = 'Auto', ranks, quantizedBits }: SearchOptions, graph: Graph): ShardingKind[] {
   const { worldSize = 1, ranksPerPod = 1 } = ranks ?? {};
   if (sharding !== 'Auto') return [sharding];
-  // With no weight to shard, sharding would not even save traffic: unsharded weights are all-gathered in float32.
+  // If no weight is shardable, do not shard. Sharding would not even save traffic, because a sharded step all-gathers
+  // the updates of replicated weights in float32.
   if (shardableWeights(graph, true).size === 0) return ['None'];
   const hasTwoLevels = ranksPerPod > 1 && ranksPerPod < worldSize;
   const withWorkingCopy: ShardingKind[] = hasTwoLevels ? ['Optimizer', 'Hybrid'] : ['Optimizer'];

@@ -3,29 +3,37 @@ import { addedSeconds, type Candidate, type Estimate, isBetter } from './estimat
 import type { Strategy } from './strategy.ts';
 
 /**
- * The values to try for each field of a `Strategy`, starting with the fastest. `forwardSegments` may end with counts
- * below its first value: fewer segments can save memory, since activations are kept at each segment boundary.
+ * The values to try for each field of a `Strategy`, fastest value first. The `forwardSegments` list may end with counts
+ * that are smaller than its first count. Fewer segments can save memory, since activations are kept at each segment
+ * boundary.
  */
 export type SearchSpace = { readonly [K in keyof Strategy]: readonly Strategy[K][] };
 
-/** Estimates a strategy. Resolves to undefined if the model cannot use it, which never happens for the fastest. */
+/**
+ * Estimates a strategy's time and memory, or resolves to undefined if the model cannot use the strategy. The fastest
+ * strategy of the search space is always usable.
+ */
 export type EstimateStrategy = (strategy: Strategy) => Promise<Estimate | undefined>;
 
 type Dimension = Exclude<keyof Strategy, 'sharding'>;
 
-/** A move must lower the peak by this fraction. A smaller saving is within the error of the estimates. */
+/** The search accepts a change only if peak memory falls by this fraction. Smaller savings are estimation noise. */
 const minSaving = 0.005;
-/** How many values a move tries. The first may add memory, say for an accumulator, and only the second save any. */
+/**
+ * How many larger values the search tries for a field. One is not enough: the first increase may cost memory, for
+ * example for a gradient accumulator, while the second increase saves memory.
+ */
 const lookahead = 2;
-/** The fewest segments if activations are recomputed or weights gathered twice. Small models default to fewer. */
+/** If activations are recomputed or weights are all-gathered twice, the search uses at least this many segments. */
 const minRecomputedSegments = 4;
 /** The number of fractional steps that the search tries between two recomputation levels. */
 const stepsPerLevel = 8;
 
 /**
- * Searches for the fastest strategy within a memory budget. It starts from the fastest strategy, and repeatedly makes
- * the change (a move) that saves the most bytes per added second. The sequence of moves does not depend on the budget,
- * so any budget above the sequence's lowest peak is met. The search is deterministic.
+ * Searches for the fastest strategy within a memory budget. The search starts from the fastest strategy and makes one
+ * change at a time, called a move. It always picks the move that saves the most bytes per second of added step time.
+ * The sequence of moves is deterministic and independent of the budget. So if the search can meet a budget, it also
+ * meets every larger budget.
  */
 export class StrategySearch {
   readonly #space: SearchSpace;
@@ -41,7 +49,7 @@ export class StrategySearch {
     this.#machine = machine;
   }
 
-  /** Makes moves until a candidate fits or no move saves memory. Returns all candidates on the way, fastest first. */
+  /** Changes the strategy until it fits the budget or no change saves memory. Returns each candidate, fastest first. */
   async descend(budgetBytes: number): Promise<Candidate[]> {
     const path = [(await this.estimate(fastestStrategy(this.#space))) as Candidate];
     for (const current of path) {
@@ -52,7 +60,7 @@ export class StrategySearch {
     return path;
   }
 
-  /** The fastest candidate found that fits, or the smallest if none does. */
+  /** Returns the fastest candidate that fits the budget. If none fits, returns the candidate with the lowest peak. */
   async choose(budgetBytes: number): Promise<Candidate> {
     const path = await this.descend(budgetBytes);
     const previous = path.at(-2);
@@ -66,7 +74,7 @@ export class StrategySearch {
       if (isBetter(candidate, best, machine)) best = candidate;
       return true;
     };
-    // Refine the result: the last move may save more than necessary, or make earlier moves unnecessary.
+    // The last change may have saved more memory than needed. Look for a faster strategy that still fits the budget.
     for (const { strategy, deviceBytes } of await this.#moves(previous)) {
       let low = 0;
       let high = deviceBytes > budgetBytes ? 0 : stepsPerLevel * strategy.recomputation;
@@ -105,19 +113,19 @@ export class StrategySearch {
     for (const value of values) {
       const candidate = await this.estimate(this.#withCuts({ ...strategy, [dimension]: value }));
       if (candidate === undefined || candidate.deviceBytes <= (1 - minSaving) * deviceBytes) return candidate;
-      // If chunking changes nothing, the peak is not in the loss, and more chunks cannot help.
+      // If more loss chunks leave the memory unchanged, the peak is outside the loss, so stop trying chunk counts.
       if (dimension === 'lossChunks' && candidate.deviceBytes === deviceBytes) break;
     }
     return undefined;
   }
 
-  /** The values of a dimension that are above (1) or below (−1) the strategy's, nearest first. */
+  /** The values of `dimension` that are larger (direction 1) or smaller (−1) than its current value, nearest first. */
   #valuesFrom(strategy: Strategy, dimension: Dimension, direction: 1 | -1): number[] {
     const beyond = this.#space[dimension].filter((value) => Math.sign(value - strategy[dimension]) === direction);
     return beyond.sort((a, b) => direction * (a - b));
   }
 
-  /** The values of a dimension from the strategy's back to the fastest, nearest first. */
+  /** The values of `dimension` that lead from its current value back to its fastest value, nearest first. */
   #fasterValues(strategy: Strategy, dimension: Dimension): number[] {
     const fastest = this.#space[dimension][0]!;
     const direction = fastest < strategy[dimension] ? -1 : 1;

@@ -10,14 +10,13 @@ export interface ShardingOption {
   stateBytes: number;
 }
 
-/** The cost model, as the search uses it. */
 export interface CostModel {
   estimate: EstimateStrategy;
-  /** The time of an update on a very fast network between nodes. The strategy must apply to the model. */
+  /** Estimates the time of an update if the network between nodes were very fast. `strategy` must suit the model. */
   secondsOnFastNetwork: (strategy: Strategy) => Promise<number>;
 }
 
-/** The share of its budget that a GPU plan leaves free, if doing so costs almost no time. */
+/** The fraction of the memory budget to leave free on a GPU, provided that training gets almost no slower. */
 const headroomShare = 0.1;
 
 /** Runs a separate search for each kind of sharding, because each kind has its own best ways to save memory. */
@@ -27,7 +26,7 @@ export class ShardingSearch {
   readonly #costs: CostModel;
   readonly #machine: Machine;
 
-  /** @param options from the least sharding to the most */
+  /** @param options sorted from the least sharding to the most sharding */
   constructor(options: readonly ShardingOption[], costs: CostModel, machine: Machine) {
     this.spaces = options.map(({ space }) => space);
     this.#options = options.map((option) => ({
@@ -45,8 +44,8 @@ export class ShardingSearch {
   }
 
   /**
-   * The best candidate found within a budget, by {@link isBetter}, or the smallest if none fits. On a GPU, the peak is
-   * only a prediction, so an equally fast candidate with headroom is preferred.
+   * Returns the best candidate within the memory budget (see {@link isBetter}). If none fits, returns the smallest
+   * candidate. GPU memory use is only a prediction, so on a GPU an equally fast candidate with headroom is preferred.
    */
   async choose(budgetBytes: number): Promise<Candidate> {
     const best = await this.#bestWithin(budgetBytes, () => true);
@@ -65,7 +64,7 @@ export class ShardingSearch {
     return startsSharding || startsShardingAcrossPods || exceedsHost;
   }
 
-  /** Whether `candidate` is as fast as `best`. Also compares on a fast network, as a slow one hides computation. */
+  /** Also compares the two candidates on a fast network, because a slow network can hide extra compute time. */
   async #isAsFast(candidate: Candidate, best: Candidate): Promise<boolean> {
     if (updateSeconds(candidate) > timeResolution * updateSeconds(best)) return false;
     const fastSeconds = await this.#costs.secondsOnFastNetwork(candidate.strategy);
@@ -88,13 +87,13 @@ export class ShardingSearch {
         const candidate = await search.choose(budgetBytes);
         if (improves(candidate)) best = candidate;
       }
-      // If this sharding's fastest strategy fits, stop: more sharding would only add all-gathers.
+      // Stop if this kind of sharding fits even with its fastest strategy. More sharding would only add all-gathers.
       if (fastest.strategy.sharding !== 'None' && unmetConstraints(fastest, machine).length === 0) break;
     }
     return best;
   }
 
-  /** The best sharded candidate if the given strategy is unsharded, and vice versa. Undefined if it does not fit. */
+  /** For an unsharded strategy, returns the best sharded candidate, and vice versa. Undefined if no candidate fits. */
   async alternativeTo({ sharding }: Strategy, budgetBytes: number): Promise<Candidate | undefined> {
     const isUnsharded = sharding === 'None';
     const other = this.#options.find(({ space }) => space.sharding.includes('None') !== isUnsharded);
@@ -103,7 +102,6 @@ export class ShardingSearch {
     return candidate.deviceBytes <= budgetBytes ? candidate : undefined;
   }
 
-  /** The candidate that needs the least device memory. */
   async smallest(): Promise<Candidate> {
     let smallest: Candidate | undefined;
     for (const { search, stateBytes } of this.#options.toReversed()) {
@@ -114,7 +112,7 @@ export class ShardingSearch {
     return smallest!;
   }
 
-  /** The Pareto front of time and memory, from the fastest candidate to the smallest. */
+  /** The Pareto front of time and memory, sorted from the fastest candidate to the candidate with the least memory. */
   async paretoFront(budgetBytes: number): Promise<Candidate[]> {
     const all = [await this.choose(Infinity), await this.smallest()];
     for (const { search, stateBytes } of this.#options) {

@@ -1,14 +1,14 @@
 import type { ShardingKind } from '@hayate/crds/memory.ts';
 
-/** The ways in which a step trades time for memory. None changes its result beyond rounding. */
+/** Settings that make a training step use less memory but more time. They affect the result only through rounding. */
 export interface Strategy {
   /** The level of activation checkpointing (also called gradient checkpointing). See recomputation/select.ts. */
   recomputation: number;
-  /** The number of forward segments. More segments can lower the peak, since only one is recomputed at a time. */
+  /** How many segments the forward pass has. They are recomputed one at a time, so more segments can save memory. */
   forwardSegments: number;
   lossChunks: number;
   microBatches: number;
   sharding: ShardingKind;
-  /** The fraction of the segments whose weights are freed after the forward pass, and gathered again. */
+  /** The fraction of segments that free their weights after the forward pass, like FSDP's `reshard_after_forward`. */
   regathered: number;
 }

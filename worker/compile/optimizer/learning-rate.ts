@@ -2,9 +2,9 @@ import { callProgram, ProgramError, textOf } from '../../errors/program-error.ts
 import type { LearningRate } from '../../program/optimizer.ts';
 
 /**
- * The learning rate after `step` of `steps` optimizer updates.
- * @param decayShift see `TrainingState`
- * @throws ProgramError if a function returns an invalid rate
+ * Returns the learning rate after `step` optimizer updates, out of `steps` in total.
+ * @param decayShift moves the start of the decay by this many updates. See `TrainingState`.
+ * @throws ProgramError if `rate` is a function and returns an invalid value
  */
 export function learningRateAt(rate: LearningRate, step: number, steps: number, decayShift = 0): number {
   if (typeof rate === 'number') return rate;
@@ -16,7 +16,7 @@ export function learningRateAt(rate: LearningRate, step: number, steps: number, 
   }
   const { peak, decay, totalSteps = steps, end = 0, warmupRatio = 0 } = rate;
   const { warmupSteps = Math.ceil(warmupRatio * totalSteps) } = rate;
-  // With a `decayShift`, the decay has already begun. Do not warm up again, even if the job has become longer.
+  // A nonzero `decayShift` means that the decay has begun. Do not warm up again, even if `warmupSteps` has grown.
   if (step < warmupSteps && decayShift === 0) return (peak * step) / warmupSteps;
   if (decay === undefined) return peak;
   if (typeof decay === 'object') return peak * decay.gamma ** decay.milestones.filter((at) => at <= step).length;

@@ -9,7 +9,7 @@ interface CostInputs {
   graph: Graph;
   buckets: readonly Bucket[];
   sharding: PlannedSharding;
-  /** Extra peak memory caused by updates waiting for the global gradient norm. */
+  /** The extra peak memory that is needed because weight updates must wait for the global gradient norm. */
   extraBytes: number;
 }
 

@@ -7,7 +7,7 @@ import type { OptimizerOptions } from '../../program/define.ts';
 /** The epsilon of TensorFlow.js's optimizers. */
 const defaultEpsilon = 1e-7;
 
-/** The passes over a gradient that the optimizer needs. */
+/** Lists the optimizer's passes over the gradients. Clipping by norm adds a pass that computes the norm. */
 export function passesOf({ clip }: Pick<OptimizerOptions, 'clip'>): Passes {
   return {
     all: clip !== undefined && 'globalNorm' in clip ? ['gradientNorm'] : [],
@@ -19,10 +19,10 @@ export function clipsByNorm({ clip }: Pick<OptimizerOptions, 'clip'>): boolean {
   return clip !== undefined && !('value' in clip);
 }
 
-/** The engine operation for each pass of one step. Whether a norm is reset (`starts`) is decided per variable. */
+/** The engine operation for each optimizer pass. The caller sets `starts`, which resets the norm, for each variable. */
 export type OptimizerOps = Readonly<Record<Pass, OptimizerStep>>;
 
-/** @param updates the number of updates that were applied before */
+/** @param updates the number of optimizer updates that have already been applied */
 export function optimizerOps(
   settings: OptimizerOptions,
   updates: number,
@@ -62,7 +62,6 @@ function clipping({ clip }: OptimizerOptions): { clipValue?: number; clipNorm?: 
   return { clipNorm: 'norm' in clip ? clip.norm : clip.globalNorm };
 }
 
-/** Whether the weight decay is decoupled from the gradient, as in AdamW. */
 const isDecoupled = ({ kind }: OptimizerOptions) => kind === 'adamw';
 
 function decaying(settings: OptimizerOptions): { l2?: number; weightDecay?: number } {
@@ -72,13 +71,12 @@ function decaying(settings: OptimizerOptions): { l2?: number; weightDecay?: numb
   return isDecoupled(settings) ? { weightDecay: rate } : { l2: rate };
 }
 
-/** Whether weight decay applies to this weight. */
 export function mayDecay(
   { weightDecay }: OptimizerOptions,
   { name, shape }: Pick<Variable, 'name' | 'shape'>,
 ): boolean {
   const except = typeof weightDecay === 'object' ? (weightDecay.except ?? []) : [];
-  // The biases of experts count as vectors, although they are stacked in a matrix.
+  // The biases of all experts are stacked in one matrix, but still count as vectors.
   if (except === 'vectors') return shape.length > 1 && !name.endsWith('_bias');
   return !except.some((pattern) => matches(pattern, name));
 }

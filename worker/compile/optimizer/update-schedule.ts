@@ -6,8 +6,8 @@ type Start = Pick<TrainingState, 'step' | 'updates' | 'decayShift'>;
 type Settings = Pick<OptimizerOptions, 'learningRate' | 'gradientAccumulationSteps'>;
 
 /**
- * Maps the zero-based steps (batches) of an attempt to optimizer updates. Accumulation windows begin at the step that
- * the attempt resumes from, because earlier steps may have had windows of another size.
+ * Maps zero-based steps (batches) to optimizer updates. A window is the run of steps whose gradients are accumulated
+ * for one update. Windows are counted from the step where training resumed, since earlier windows may differ in size.
  */
 export class UpdateSchedule {
   readonly #settings: Settings;
@@ -15,7 +15,7 @@ export class UpdateSchedule {
   readonly #steps: number;
   readonly #windowSteps: number;
 
-  /** @param steps the job's total */
+  /** @param steps the job's total number of steps */
   constructor(settings: Settings, start: Start, steps: number) {
     this.#settings = settings;
     this.#start = start;
@@ -23,22 +23,22 @@ export class UpdateSchedule {
     this.#windowSteps = settings.gradientAccumulationSteps ?? 1;
   }
 
-  /** The zero-based update that uses the gradients of `step`. */
+  /** Returns the zero-based index of the update that uses the gradients of `step`. */
   updateOf(step: number): number {
     return Math.max(0, this.updatesAfter(step + 1) - 1);
   }
 
-  /** The number of updates whose window has begun within the first `steps` steps. */
+  /** Returns the number of optimizer updates in the first `steps` steps. A partial accumulation counts as an update. */
   updatesAfter(steps: number): number {
     return updatesAfter(steps, this.#start, this.#windowSteps);
   }
 
-  /** The number of steps in the window of `step`, up to and including it. */
+  /** Returns how many steps have accumulated gradients for the current update, including `step`. */
   accumulatedSteps(step: number): number {
     return (Math.max(0, step - this.#start.step) % this.#windowSteps) + 1;
   }
 
-  /** The first step after the window of `step`. The job's last window may be short. */
+  /** Returns the first step after the accumulation window that contains `step`. The job's last window may be short. */
   windowEnd(step: number): number {
     return Math.min(this.#steps, step + 1 + this.#windowSteps - this.accumulatedSteps(step));
   }
@@ -49,7 +49,7 @@ export class UpdateSchedule {
   }
 }
 
-/** The number of updates after `steps` steps. Without `start.updates`, all earlier windows count as `windowSteps`. */
+/** Counts the updates after `steps` steps. If `start.updates` is unset, assumes that `windowSteps` never changed. */
 export function updatesAfter(steps: number, start: Start, windowSteps: number): number {
   return (start.updates ?? Math.ceil(start.step / windowSteps)) + Math.ceil((steps - start.step) / windowSteps);
 }

@@ -9,9 +9,9 @@ import { isContraction, isFusible } from '../../graph/kernel-kinds.ts';
 /** The work of a kernel, independent of the device. */
 export interface KernelWork {
   flops: number;
-  /** The memory traffic. */
+  /** The bytes that the kernel reads and writes. */
   bytes: number;
-  /** A fused kernel needs no launch of its own. */
+  /** `fused` means that the kernel is fused into another kernel, and so has no launch overhead. */
   kind: 'attention' | 'fused' | 'other';
 }
 
@@ -19,13 +19,13 @@ export interface Costs {
   bytesOf: (id: ValueId) => number;
   workOf: (node: Node) => KernelWork;
   /**
-   * A node's time, in bytes of memory traffic that would take equally long. This unit does not depend on the machine,
-   * so a recomputation level selects the same nodes everywhere.
+   * Returns a node's run time, expressed as the bytes of memory traffic that would take equally long. This unit does
+   * not depend on the machine, so activation checkpointing selects the same nodes on every machine.
    */
   timeOf: (node: Node) => number;
 }
 
-/** Multiply-accumulates per byte of memory traffic, roughly those of a data center GPU. */
+/** The multiply-accumulates that a typical data center GPU computes in the time it takes to move one byte. */
 const gpuMacsPerByte = { float32: 7, tf32: 45, bfloat16: 90 };
 /** Fused attention reaches about half the throughput of a matmul. */
 const attentionSlowdown = 2;
@@ -40,7 +40,7 @@ export function eagerCosts(graph: Graph): Costs {
   return { bytesOf, workOf, timeOf: (node) => (isView(graph, node) ? 0 : nodeCost(graph, node)) };
 }
 
-/** The costs for an engine that compiles. A fusible kernel is nearly free, unless its output must be stored. */
+/** Returns the node costs for XLA. A kernel that XLA can fuse is nearly free, unless its output must be stored. */
 export function compiledCosts(
   graph: Graph,
   types: readonly ElementType[],
@@ -80,17 +80,14 @@ export function compiledCosts(
   return { bytesOf, workOf: ({ id }) => work[id]!, timeOf };
 }
 
-/**
- * The memory traffic of writing a segment's results and in-place updates.
- * @param traffic the bytes moved per byte written
- */
+/** Estimates the memory traffic of writing a computation's outputs. `traffic` is the bytes moved per byte written. */
 export function writingWork({ calls, values, results, updates }: Computation, traffic: number): KernelWork {
   const rows = new Map(calls.flatMap(({ inputs, outputs }) => ('row' in inputs ? [[outputs[0], inputs['row']]] : [])));
   const written = [...results, ...updates.map(({ value }) => Number(rows.get(value) ?? value))];
   return { flops: 0, bytes: traffic * written.reduce((sum, id) => sum + tensorBytes(values[id]!), 0), kind: 'fused' };
 }
 
-/** The work of a segment's quantization kernels. Quantizing reads its input twice, and dequantizing writes once. */
+/** Estimates the work of quantization kernels. Quantizing reads its input twice, and dequantizing writes once. */
 export function roundingWork({ calls, values }: Computation): KernelWork[] {
   return calls.flatMap(({ kernel, inputs, outputs }): KernelWork[] => {
     const bytesOf = (id: unknown) => tensorBytes(values[Number(id)]!);
@@ -99,7 +96,7 @@ export function roundingWork({ calls, values }: Computation): KernelWork[] {
   });
 }
 
-/** The kernels of a forward pass, and those of them that the backward pass runs again. */
+/** The kernels of a forward pass, and the subset that the backward pass recomputes. */
 export interface RecomputedWork {
   forward: readonly KernelWork[];
   recomputed: readonly KernelWork[];

@@ -5,8 +5,9 @@ import { eagerCosts } from './costs.ts';
 import { selectRecomputed } from './select.ts';
 
 /**
- * Activation checkpointing for eager engines: copies forward nodes to just before their first use in the backward pass.
- * A copy samples the same random numbers again, and assigns no variable. See {@link selectRecomputed} for `level`.
+ * Activation checkpointing for eager engines. Inserts a copy of a forward node just before the backward pass first
+ * reads its output. A copy draws the same random numbers as the original node, and assigns no variable.
+ * @param level see {@link selectRecomputed}
  */
 export function withRecomputation(graph: Graph, level: number, forwardSegments: number | undefined): Graph {
   if (level === 0) return graph;

@@ -1,4 +1,4 @@
-/** A directed edge. Capacities are integers or Infinity, so that equal networks have equal cuts. */
+/** A directed edge. The capacity must be an integer or Infinity, so that rounding errors cannot change the cut. */
 export interface Edge {
   from: number;
   to: number;
@@ -12,7 +12,8 @@ interface Arc {
 }
 
 /**
- * The smallest source side of a minimum cut (Dinic, 1970). Every path from `source` to `sink` must have a finite edge.
+ * Finds a minimum cut (Dinic, 1970) and returns the vertices on the source side. If several cuts are minimal, returns
+ * the smallest such set. Every path from `source` to `sink` must have an edge of finite capacity.
  */
 export function minCut(edges: readonly Edge[], source: number, sink: number): Set<number> {
   const arcs = new Map<number, Arc[]>();

@@ -3,7 +3,7 @@ import type { Partition } from '../../graph/partition.ts';
 import type { Costs } from './costs.ts';
 import { type Edge, minCut } from './min-cut.ts';
 
-/** By recomputation level: the time that may be spent to save one byte. The last level pays almost any price. */
+/** For each recomputation level, the time that may be spent to save one byte. The last level is almost unlimited. */
 const prices = [0, 1.5, 3, 5, 8, 16, 48, 4096];
 
 export const maxRecomputationLevel = prices.length - 1;
@@ -14,16 +14,15 @@ interface Selection {
   costs: Costs;
   /** Nodes that are recomputed at every level, such as views. */
   inlined: ReadonlySet<Node>;
-  /** Values that must not be recomputed. */
   pinned: ReadonlySet<ValueId>;
 }
 
 /**
- * Selective activation checkpointing: chooses the forward nodes that the backward pass runs again. In each segment, it
- * minimizes recomputation time + price × saved bytes, which is a minimum cut (He and Yu, 2023, "Transcending
- * Runtime-Memory Tradeoffs in Checkpointing by being Fusion Aware"). Equal segments get equal selections.
- * @param level from 0 to {@link maxRecomputationLevel}. At 2.25, the first quarter of the segments, whose activations
- *   live longest, use level 3 and the others level 2.
+ * Selective activation checkpointing: chooses the forward nodes that the backward pass runs again. For each segment of
+ * the graph, a minimum cut minimizes recomputation time + price × stored bytes. See He and Yu, 2023, "Transcending
+ * Runtime-Memory Tradeoffs in Checkpointing by being Fusion Aware". Identical segments get identical selections.
+ * @param level from 0 to {@link maxRecomputationLevel}. A fraction mixes two levels: 2.25 means level 3 for the first
+ *   quarter of the segments, whose activations live longest, and level 2 for all later segments.
  */
 export function selectRecomputed(selection: Selection, level: number): Set<Node> {
   if (level === 0) return new Set();
@@ -46,10 +45,10 @@ export function selectRecomputed(selection: Selection, level: number): Set<Node>
 }
 
 interface Uses {
-  /** The stored values that a node reads, directly or through inlined nodes. */
+  /** The values that a node reads. The output of a node in `Selection.inlined` is replaced by that node's inputs. */
   readsOf: (node: Node) => readonly ValueId[];
   readInBackward: ReadonlySet<ValueId>;
-  /** Values that are never recomputed. Every segment's inputs are pinned, so recomputation stays within a segment. */
+  /** Values that are never recomputed. They include each segment's inputs, so recomputation stays within a segment. */
   pinned: ReadonlySet<ValueId>;
 }
 

@@ -3,14 +3,15 @@ import { elementsOf } from '../../engine/tensor.ts';
 import type { Graph, Node, ValueId } from '../../graph/graph.ts';
 import { GraphEditor, type Origin } from './graph-editor.ts';
 
-/** The fewest time steps to batch. With fewer, concatenating costs as many kernel launches as batching saves. */
+/** A loop with fewer time steps is not batched. Concatenating would add as many kernel launches as batching saves. */
 const minSteps = 3;
-/** A time step with more rows is not batched. It already saturates the device, so batching would only cost memory. */
+/** A time step with more rows than this already saturates the device, so batching it would only cost memory. */
 const maxStepRows = 2048;
 
 /**
- * Batches the matmuls of an unrolled loop that are not part of its recurrence (Appleyard et al., 2016, "Optimizing
- * Performance of Recurrent Neural Networks on GPUs"). An LSTM keeps two of its six matmuls per time step.
+ * Batches the matmuls of an unrolled loop across time steps, unless they are part of the recurrence. In an LSTM, only
+ * two of six matmuls per time step remain. See Appleyard et al., 2016, "Optimizing Performance of Recurrent Neural
+ * Networks on GPUs".
  *
  * - xₜ·W for all slices xₜ of an Unpack becomes an Unpack of X·W.
  * - A Pack of the input gradients dyₜ·Wᵀ becomes dY·Wᵀ.
@@ -70,8 +71,8 @@ class Batcher {
   }
 
   /**
-   * Identifies what a node does to the rows of its input `a`: a matmul with a weight, or a multiplication with a mask,
-   * such as that of input dropout. Undefined for other nodes.
+   * Returns a key that identifies what `node` does to each row of its input `a`. The operation is either a matmul with
+   * a weight, or a multiplication with a mask, such as a dropout mask. Returns undefined for any other node.
    */
   #rowFunction(node: Node): string | undefined {
     if (!isMatMul(node) && node.kernel !== 'Multiply') return undefined;
@@ -87,7 +88,7 @@ class Batcher {
     return JSON.stringify([node.kernel, node.attrs, this.#shape(a), operands]);
   }
 
-  /** Applies the row-wise function of `step` to `count` stacked operands. */
+  /** Applies the operation of the node `step` to `stacked`, which holds the inputs of `count` time steps. */
   #applyStacked(step: Node, stacked: ValueId, count: number): ValueId {
     const stackedShape = (id: ValueId) => {
       const shape = [count, ...this.#shape(id)];
@@ -99,7 +100,7 @@ class Batcher {
     return this.#editor.emit(step, { ...step, inputs: { ...step.inputs, a, b } }, stackedShape(outputOf(step)));
   }
 
-  /** The rows of equally shaped values as one matrix. */
+  /** Concatenates the rows of equally shaped values into one matrix. */
   #concatenate(origin: Origin, ids: readonly ValueId[]): ValueId {
     const editor = this.#editor;
     const first = ids[0] as ValueId;
@@ -145,7 +146,7 @@ class Batcher {
     else this.#editor.append({ ...node, kernel: 'Transpose', inputs: { x }, attrs: { perm } });
   }
 
-  /** Computes the stacked `ids` with one matmul, if each is the same (possibly masked) matmul on different rows. */
+  /** Computes all `ids` with one matmul. Each id must come from the same matmul, optionally masked, on its own rows. */
   #stackProducts(ids: readonly ValueId[]): ValueId | undefined {
     const steps = ids.flatMap((id) => this.#editor.producer(id) ?? []);
     const keys = new Set(steps.map((step) => this.#rowFunction(step)));
@@ -171,7 +172,7 @@ class Batcher {
     return this.#editor.emit(origin, { kernel: 'AddN', inputs: { tensors }, attrs: {} }, this.#shape(first));
   }
 
-  /** Returns fewer terms with the same sum. Unrelated terms, such as the gradient of a regularizer, remain. */
+  /** Merges similar terms of a sum. A term that cannot be merged, such as a regularizer's gradient, is kept as is. */
   #mergeTerms(origin: Origin, terms: readonly ValueId[]): ValueId[] {
     return [...Map.groupBy(terms, (id) => this.#termKind(id))].flatMap(([kind, group]) => {
       if (kind === undefined || group.length < minSteps) return group;
@@ -187,7 +188,7 @@ class Batcher {
     });
   }
 
-  /** A key that is equal for terms that can be merged. Only reductions over rows, or Concats of them, have a key. */
+  /** Terms with equal keys can be merged. A term has a key only if it sums over rows, or concatenates such sums. */
   #termKind(id: ValueId): string | undefined {
     const node = this.#editor.producer(id);
     if (node === undefined) return undefined;

@@ -4,7 +4,7 @@ import { dependentsOf, type Graph, inputsOf, type Node, type Value, type ValueId
 import { isContraction } from '../../graph/kernel-kinds.ts';
 import { GraphEditor } from './graph-editor.ts';
 
-/** How a node's per-chunk results are combined. `logits` means not at all: each chunk reads only its own logits. */
+/** How a node's outputs for all chunks are combined. A `logits` output is not combined: it stays within its chunk. */
 type Combination = 'logits' | 'concat' | 'sum' | 'mean';
 
 const elementwise = new Set([
@@ -13,17 +13,17 @@ const elementwise = new Set([
   ...'Equal NotEqual Greater GreaterEqual Less LessEqual LogicalAnd LogicalOr'.split(' '),
 ]);
 
-/** The output head, and all nodes that read a tensor of the shape of its logits. */
+/** The output head of a model, with all nodes that read its logits or a tensor of that shape derived from them. */
 interface Head {
   rows: number;
   nodes: ReadonlyMap<Node, Combination>;
 }
 
 /**
- * Computes the output head, the loss, the metrics and their gradients for one chunk of rows at a time, so that the
- * logits of the whole batch never exist (Hsu et al., 2024, "Liger Kernel"). Nothing is recomputed, and results change
- * only by the order of summation.
- * @returns undefined unless the model ends with a matmul whose rows are used independently, and has enough rows
+ * Computes the output head, the loss, the metrics and their gradients for one chunk of rows at a time. The logits of
+ * the whole batch are thus never in memory (Hsu et al., 2024, "Liger Kernel"). Nothing is recomputed, and only the
+ * order of summation changes.
+ * @returns undefined if the model does not end with a matmul, if rows depend on each other, or if rows are too few
  */
 export function chunkLoss(graph: Graph, chunks: number): Graph | undefined {
   if (chunks === 1) return graph;
@@ -103,7 +103,7 @@ function findHead(graph: Graph): Head | undefined {
   return returned.some((id) => logits.has(id)) ? undefined : { rows, nodes };
 }
 
-/** @param parts for each result of the head, its chunks so far or their running sum */
+/** Emits the nodes of one chunk. For each result node, `parts` collects the chunks' outputs or their running sum. */
 function emitChunk(
   editor: GraphEditor,
   head: Head,
@@ -144,7 +144,7 @@ function emitChunk(
   }
 }
 
-/** The attributes and output shape of a node within one chunk, where the logits are a matrix. */
+/** The attributes and output shape of `node` for one chunk. Within a chunk, logits have the shape [rows, classes]. */
 function chunkSignature(node: Node, combination: Combination, whole: readonly number[], rows: number) {
   const { attrs } = node;
   if (combination === 'mean') return { attrs, shape: whole };
@@ -156,8 +156,8 @@ function chunkSignature(node: Node, combination: Combination, whole: readonly nu
 }
 
 /**
- * Maps the first slice of each chunk to the results of the previous chunk, which must be complete before the slice is
- * used. Without these barriers, a compiler would merge or interleave the chunks.
+ * Maps the first Slice node of each chunk to the results of the previous chunk. The Slice must wait for those results,
+ * because the compiler would otherwise merge or interleave the chunks.
  */
 export function chunkBarriers({ nodes }: Graph): Map<Node, ValueId[]> {
   const chunks = [

@@ -21,9 +21,10 @@ export function foldRepeats(graph: Graph, count: number): Graph | undefined {
     ...(nodesOf.get(layer) ?? []).flatMap(({ outputs }) => outputs),
   ];
 
-  // Maps each value of a removed layer to the same value in the last repetition that is kept.
+  // Maps each value of a removed layer to the corresponding value in the last kept repetition.
   const standIns = new Map<ValueId, ValueId>();
-  // Maps each node of the last kept repetition to the same node in the model's last one, whose inputs it takes over.
+  // Maps each node of the last kept repetition to the corresponding node in the original graph's last repetition. If
+  // the kept node reads a removed value, it uses the corresponding node's input instead.
   const twins = new Map<Node, Node | undefined>();
   for (let layer = gapStart - period; layer < gapStart; layer++) {
     const kept = valuesOf(layer);

@@ -2,9 +2,9 @@ import type { Graph, Node, ValueId } from '../../graph/graph.ts';
 import { prune } from '../../graph/prune.ts';
 
 /**
- * Fuses the gradient of a ReLU6 into the gradient of the batch normalization before it, as the attribute `limit`.
- * TensorFlow.js differentiates min(6, y) as dy × (6 > y), and XLA would otherwise store that mask. Only the XLA engine
- * supports `limit`.
+ * Fuses the gradient of a ReLU6 into the gradient of the preceding batch normalization, which gets the attribute
+ * `limit`. TensorFlow.js differentiates min(6, y) as dy × (6 > y), so XLA would otherwise store the mask 6 > y. Only
+ * the XLA engine supports `limit`.
  */
 export function fuseReluLimit(graph: Graph): Graph {
   const producers = new Map(graph.nodes.map((node) => [node.outputs[0], node]));

@@ -3,7 +3,7 @@ import { bytesOf, type DType } from '../../engine/tensor.ts';
 import type { Graph, Node, Value, ValueId } from '../../graph/graph.ts';
 import { prune } from '../../graph/prune.ts';
 
-/** The node whose layer and role a new node inherits. */
+/** The layer and role for a new node, usually copied from an existing node. */
 export type Origin = Pick<Node, 'layer' | 'role'>;
 
 /** Rebuilds a graph node by node, in topological order. Values keep their ids until {@link finish}. */
@@ -55,7 +55,6 @@ export class GraphEditor {
     return id;
   }
 
-  /** Appends a call with one new output. */
   emit(origin: Origin, call: Omit<KernelCall, 'outputs'>, shape: readonly number[], dtype?: DType): ValueId {
     const id = this.input(shape, dtype);
     this.append({ ...origin, ...call, outputs: [id] });
@@ -84,7 +83,7 @@ export class GraphEditor {
     this.append({ ...node, kernel: 'Reshape', inputs: { x }, attrs: { shape } });
   }
 
-  /** Removes dead nodes and renumbers the rest. */
+  /** Returns the new graph, with dead nodes removed and the remaining nodes renumbered. */
   finish(changes: Partial<Graph> = {}): Graph {
     return prune({ ...this.#graph, ...changes, values: this.#values, nodes: this.#nodes });
   }

@@ -15,7 +15,7 @@ export function microBatchObstacle(graph: Graph, batchSize: number): string | un
     : undefined;
 }
 
-/** Whether every activation is proportional to the batch size, which rules out reductions over the batch. */
+/** Whether every activation's size is proportional to the batch size. If so, the model never reduces over the batch. */
 export function scalesWithBatch(whole: Graph, micro: Graph, count: number): boolean {
   const sizes = (graph: Graph, factor: number) =>
     modelNodes(graph).flatMap(({ outputs }) =>
@@ -34,16 +34,16 @@ function modelNodes(graph: Graph) {
 
 const lossAccumulatorName = 'the loss';
 
-/** The variable that {@link withMicroBatchAccumulation} adds. */
+/** Returns the variable that sums the loss over the micro-batches. {@link withMicroBatchAccumulation} adds it. */
 export function lossAccumulatorOf({ variables }: Graph): Variable {
   return variables.find(({ name, kind }) => kind === 'accumulated' && name === lossAccumulatorName)!;
 }
 
-/** Adapts the graph of one of `count` micro-batches, so that the loss and gradients add up to the batch's mean. */
+/** Rewrites a micro-batch's graph so that `count` runs accumulate the mean loss and gradients of the whole batch. */
 export function withMicroBatchAccumulation(graph: Graph, count: number): Graph {
   const editor = new GraphEditor(graph);
   const ofLoss = { layer: graph.layerCount, role: 'forward', isLoss: true } as const;
-  // A `lossScale` feed already normalizes over the whole batch. Multiply it by `count`, to avoid dividing twice.
+  // A `lossScale` input already averages over the whole batch. Multiply it by `count` to cancel the division below.
   const scales = new Map(
     graph.feeds.flatMap(({ part, value }) => (part === 'lossScale' ? [[value, editor.input([])]] : [])),
   );
@@ -70,7 +70,7 @@ export function withMicroBatchAccumulation(graph: Graph, count: number): Graph {
   return editor.finish({ feeds, variables, loss });
 }
 
-/** Gives the feeds of a planned step the shapes of the whole batch, which is what the data loader supplies. */
+/** Resizes a micro-batch graph's inputs to the whole batch, because the data loader supplies whole batches. */
 export function withWholeFeeds(graph: Graph, count: number): Graph {
   if (count === 1) return graph;
   const values = [...graph.values];

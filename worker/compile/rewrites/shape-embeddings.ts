@@ -1,8 +1,8 @@
 import { type Graph, inputsOf } from '../../graph/graph.ts';
 
 /**
- * Makes an embedding's gather return its final shape, instead of flat rows that are reshaped later. The first repeated
- * layer then has the same input shapes as the later layers, and can share their executables.
+ * Makes an embedding's gather return its final shape, instead of flat rows that are reshaped later. In a stack of
+ * identical layers, the first layer then has the same input shapes as all later layers and shares their executables.
  */
 export function shapeEmbeddings(graph: Graph): Graph {
   if (graph.repeats === undefined) return graph;

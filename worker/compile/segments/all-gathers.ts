@@ -7,12 +7,12 @@ import type { LocalId, SegmentBuilder } from './segment-builder.ts';
 import { type Axis, type Packing, ShardCopies, type ShardedBuffer, submit, wait } from './sharded-buffer.ts';
 
 /*
- * A sharded weight reaches a segment through up to two all-gathers: first between pods, then within the pod. The first
- * of these may run only once per update. Their result is kept, and is called the working copy. The remaining
- * all-gathers run each time that the weight is used.
+ * A segment is a separately compiled part of a step. A sharded weight reaches a segment through up to two all-gathers:
+ * first between pods, then within the pod. Depending on the sharding, some all-gathers run only once per optimizer
+ * update. Their result is kept as the "working copy". The remaining all-gathers run each time the weight is used.
  */
 
-/** A weight of which a rank keeps only its `shard`. The whole tensor exists from an all-gather to its last use. */
+/** A weight that is split over ranks. The whole tensor exists only from an all-gather until the tensor's last use. */
 export interface ShardedWeight {
   name: string;
   shape: readonly number[];
@@ -20,25 +20,23 @@ export interface ShardedWeight {
   shard: ValueId;
 }
 
-/** Weights that are gathered together. */
 export interface WeightGroup {
   packing: Packing<ShardedWeight>;
   type: ElementType;
   layer: number;
   /** The training segment that needs these weights. All groups of one segment are gathered at the same time. */
   segment: number;
-  /** The result of the all-gathers that run once per update. Undefined if each use starts from the shards. */
+  /** The result of the all-gathers that run once per optimizer update. Undefined if all of them run at every use. */
   workingCopy: ValueId | undefined;
   perUse: readonly ShardedBuffer[];
 }
 
-/** How the forward pass gathers its weights. Validation repeats it. */
+/** How the forward pass of training all-gathers its weights. Validation runs the same all-gathers. */
 export interface WeightGathers {
   /** Each sharded weight is in exactly one group. */
   groups: readonly WeightGroup[];
-  /** The values of the training graph. */
   values: Graph['values'];
-  /** The number of forward segments that the training step asked for. Validation uses the same. */
+  /** The number of forward segments that the training step asked for. Validation uses the same number. */
   forwardSegments: number | undefined;
 }
 
@@ -46,19 +44,17 @@ export interface WeightGathers {
 export type Stages = readonly (readonly Action[])[];
 
 export interface AllGather {
-  /** See {@link WeightGroup.segment}. */
   segment: number;
   /** The first segment that needs the result. */
   neededBy: number;
-  /** The last stage copies the weights out of the collective's buffer. */
   stages: Stages;
-  /** Set if the first collective has a buffer of its own, so that it need not wait for an earlier group. */
+  /** Set if the first collective has its own buffer. It can then start before earlier all-gathers have finished. */
   startsEarly?: boolean;
 }
 
 /**
- * The names of the weights that can be sharded: trained matrices and filters and, with `withFrozen`, frozen and NF4
- * ones. Vectors are left out, since they are small. So are weights with a constraint, which needs the whole tensor.
+ * The names of the weights that can be sharded: trained matrices and filters. `withFrozen` adds frozen matrices,
+ * including NF4. Vectors are too small to shard, and a weight with a constraint is needed as a whole tensor.
  */
 export function shardableWeights({ variables, constants, values, nodes }: Graph, withFrozen: boolean): Set<string> {
   const packed = new Set(nodes.filter(({ kernel }) => kernel === 'DequantizeNf4').flatMap(inputsOf));
@@ -68,23 +64,22 @@ export function shardableWeights({ variables, constants, values, nodes }: Graph,
   return new Set(large.map(({ name }) => name));
 }
 
-/** When a stage of an all-gather runs. See {@link scheduleGathers}. */
 interface TimedStage {
   actions: readonly Action[];
-  /** The wave before whose segment the stage runs. A wave is one segment's all-gathers. Negative waves run first. */
+  /** A wave is the all-gathers of one segment. The stage runs before this wave's segment. Waves below 0 go first. */
   wave: number;
   /** Among the stages of one wave, lower values run first. */
   precedence: number;
 }
 
-/** A {@link TimedStage.wave}: the stage runs at the start of the step, however late its weights are needed. */
+/** A value of {@link TimedStage.wave} for stages that run at the very start of the step. */
 const startOfStep = -1;
-/** The lowest {@link TimedStage.precedence}. All other values are at least 0. */
 const firstInWave = -1;
 
 /**
- * The actions before each of the segments 0 to `last`, and so the launch order. The all-gathers of one segment are a
- * wave, and waves form a pipeline, so that each level needs memory for only one of them and both links stay busy:
+ * Returns the actions to run before each of the segments 0 to `last`, in launch order. The all-gathers of one segment
+ * are called a wave. Waves are pipelined, so that the links between pods and within the pod both stay busy. Each of
+ * these two levels needs memory for only one wave. The table shows which waves go through each stage:
  *
  * | before the segment of | between pods | within the pod | copied out |
  * | --------------------- | ------------ | -------------- | ---------- |
@@ -92,10 +87,10 @@ const firstInWave = -1;
  * | wave 1                | 3            | 2              | 1          |
  * | wave 2                | 4            | 3              | 2          |
  *
- * Within a row, stages run from right to left, since each frees the buffer that the one to its left fills. An
- * all-gather that starts early has a buffer of its own, so its first stage precedes them. With one level, all such
- * all-gathers are launched at once. With two they cannot be: NCCL starts the kernels of concurrent communicators in
- * launch order, so the first segment would wait for the weights of the last.
+ * Within a row, stages run from right to left, because each stage frees the buffer that its left neighbor fills. An
+ * all-gather with `startsEarly` has its own buffer, so its first stage runs first in the row. If such an all-gather has
+ * only one level, it is launched at the start of the step. With two levels, this would make the first segment wait for
+ * the weights of the last segment, because NCCL starts the kernels of concurrent communicators in launch order.
  */
 export function scheduleGathers(gathers: readonly AllGather[], last: number): Action[][] {
   const waves = [...Map.groupBy(gathers, ({ segment }) => segment).values()];
@@ -122,14 +117,15 @@ function timeStages({ stages, startsEarly }: AllGather, ownWave: number): TimedS
   });
 }
 
-/** Chains two lists of stages. The last stage of `first` continues with the first stage of `second`. */
+/** Concatenates two lists of stages, and merges the last stage of `first` with the first stage of `second`. */
 export function joinStages(first: Stages, second: Stages): Stages {
   const joint = [...(first.at(-1) ?? []), ...(second[0] ?? [])];
   return [...first.slice(0, -1), joint, ...second.slice(1)];
 }
 
 /**
- * The stages that all-gather this rank's row through each of `buffers` in turn. The last stage only waits.
+ * Returns the stages of a chain of all-gathers, one per buffer. `rowOf` builds this rank's input to the first
+ * all-gather, and each result is the input to the next all-gather. The last stage only waits.
  * @param isDeferred whether the all-gathers belong to the optimizer update
  */
 export function gatherStages(
@@ -149,7 +145,7 @@ export function gatherStages(
   return stages;
 }
 
-/** This rank's shards of a group's weights, as one row. */
+/** Concatenates this rank's shards of a group's weights into one flat tensor, as the input of an all-gather. */
 export function packedShardsOf({ packing, type }: Pick<WeightGroup, 'packing' | 'type'>, copies: ShardCopies): LocalId {
   return copies.packShards(packing, ({ shard }) => copies.use(shard), type);
 }
@@ -173,7 +169,7 @@ export function stagesOfUse(outliner: Outliner, group: WeightGroup): Action[][] 
 
 /**
  * Repeats the all-gathers of the training step's forward pass in another graph with the same weights.
- * @returns the all-gathers, and `borrowed`, which maps shards and buffers to their values in the training graph
+ * @returns the all-gathers, and `borrowed`, which maps the ids of shards and buffers to their ids in the training graph
  */
 export function repeatGathers(
   outliner: Outliner,
@@ -206,7 +202,7 @@ export function repeatGathers(
   return { gathers, borrowed };
 }
 
-/** The index of the first segment, starting at `from`, that reads one of the values. Infinity if none does. */
+/** The index of the first segment at or after `from` that reads any of `values`. Infinity if there is none. */
 export function firstUse(segments: readonly SegmentBuilder[], values: readonly ValueId[], from = 0): number {
   const found = segments.findIndex(({ parameters }, at) => at >= from && values.some((id) => parameters.has(id)));
   return found === -1 ? Infinity : found;

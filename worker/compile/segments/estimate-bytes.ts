@@ -16,13 +16,13 @@ type Axes = [batch: number, length: number, heads: number, headSize: number];
 /** The largest workspace that cuBLAS takes. */
 const maxWorkspaceBytes = 32 * 2 ** 20;
 
-/** Tensor cores take bfloat16 matrices whose sizes are multiples of this. */
+/** Tensor cores require the dimensions of a bfloat16 matrix to be multiples of this number. */
 const tensorCoreMultiple = 8;
 
-/** A safety factor, since XLA orders and fuses kernels differently. test/gpu/deviceless.test.ts checks its size. */
+/** A safety factor, since XLA orders and fuses kernels differently than assumed. See test/gpu/deviceless.test.ts. */
 const gpuMargin = 1.1;
 
-/** A temporary or a result, with the stages in which it is written and last read. */
+/** The memory of a temporary or a result. It is live from stage `first` to stage `last` of the breadth-first order. */
 interface Buffer {
   bytes: number;
   first: number;
@@ -30,11 +30,11 @@ interface Buffer {
 }
 
 /**
- * Estimates the bytes that a segment allocates, without compiling it: the peak of its results and temporaries. The
- * model follows XLA's buffer assignments for an H200:
+ * Estimates the peak bytes of a segment's results and temporaries, without compiling the segment. The estimate imitates
+ * how XLA assigns buffers on an H200:
  *
- * - The output of a fusible kernel is stored only for an unfusible consumer, in that consumer's type, and may
- *   overwrite its input.
+ * - A fusible kernel's output is stored only if an unfusible kernel reads it. The output is then stored in the reader's
+ *   dtype, and may overwrite the fusible kernel's input.
  * - Kernels run in breadth-first order, and weights are updated last.
  */
 export function estimateSegmentBytes(
@@ -43,7 +43,7 @@ export function estimateSegmentBytes(
 ): number {
   const typeOf = (id: number) => values[id] as TensorType;
   const buffers: Buffer[] = [];
-  /** For each value: the buffers that computing it reads, and the earliest stage after which it can be computed. */
+  /** Maps each value to the buffers that it is computed from, and to the stage after which it can be computed. */
   const states = new Map<number, { reads: readonly Buffer[]; stage: number; isStored: boolean }>(
     parameters.map((id) => [id, { reads: [], stage: 0, isStored: true }]),
   );
@@ -64,7 +64,7 @@ export function estimateSegmentBytes(
     read(id, stage - 1);
     Object.assign(state, allocate(tensorBytes(typeOf(id)) / (narrows ? 2 : 1), stage), { stage: state.stage });
   };
-  /** The copies that XLA makes of matmul operands. Each stays alive until the matmul's gradients have run. */
+  /** The copies that XLA makes of matmul operands. Each copy stays alive until the matmul's gradients have run. */
   const operandCopies = new Map<unknown, Buffer>();
   const copyOperand = (key: unknown, bytes: number, stage: number) => {
     const copy = operandCopies.get(key) ?? allocate(bytes, stage).reads[0]!;
@@ -81,7 +81,7 @@ export function estimateSegmentBytes(
       copyOperand(key, elements * bytesPerElement, stage);
     }
   };
-  /** Adds XLA's padded copy of a matrix that does not suit tensor cores, such as a head with an odd vocabulary size. */
+  /** If a weight's shape does not suit tensor cores, counts XLA's padded copy. An odd vocabulary size causes this. */
   const padParameter = (id: number, stage: number) => {
     const { type, shape } = typeOf(id);
     const state = stateOf(id);
@@ -103,14 +103,14 @@ export function estimateSegmentBytes(
     } else if (isFused(call) && !caps.includes(call)) {
       const reads = [...new Set(inputs.flatMap((id) => stateOf(id).reads))];
       for (const id of call.outputs) states.set(id, { reads, stage: stage - 1, isStored: false });
-      // XLA stores a residual sum instead of duplicating it into its many consumers.
+      // XLA stores the sum of a residual connection, instead of recomputing the sum in each of its many consumers.
       const operands = reads.filter(({ bytes }) => 2 * bytes >= tensorBytes(typeOf(output)));
       if (returned.has(output) || (/^AddN?$/.test(call.kernel) && operands.length > 1)) store(output, stage);
     } else {
       for (const id of inputs) {
         if (gpu && call.kernel.endsWith('MatMul')) padParameter(id, stage);
         if (isContraction(call)) store(id, stage, typeOf(output).type === 'bf16');
-        // Quantization reads its input twice: for the scales, and for the levels.
+        // Quantization needs a stored input, because it reads the input twice: first for the scales, then to round.
         if (call.kernel === 'QuantizeBlocks') store(id, stage);
         read(id, stage);
       }
@@ -131,7 +131,7 @@ export function estimateSegmentBytes(
   return Math.max(Math.ceil(peak * (gpu ? gpuMargin : 1)) + workspace, sumOf(resultSizes));
 }
 
-/** Finds the tanh calls that cap logits, as in Gemma 4. On a GPU, XLA stores their results instead of fusing them. */
+/** Finds the tanh calls that soft-cap logits, as in Gemma 4. On a GPU, XLA does not fuse these calls. */
 function softCapsOfLogits(calls: readonly Call[]): Call[] {
   const producers = new Map(calls.map((call) => [call.outputs[0], call]));
   const sourceOf = (call: Call) => producers.get(inputsOf(call)[0]);
@@ -144,13 +144,13 @@ function softCapsOfLogits(calls: readonly Call[]): Call[] {
 
 const isAttention = ({ kernel }: Call) => kernel.startsWith('Attention');
 
-/** The temporaries of an attention or its gradient: cuDNN's workspace, and tensors of all scores. */
+/** Estimates the temporaries of an attention kernel or its gradient: cuDNN's workspace and the score matrices. */
 function attentionBytes(call: Call, typeOf: (id: number) => TensorType, gpu: AttentionTarget | undefined) {
   const shapes = mapInputs(call, typeOf) as AttentionShapes;
   const [[batch, queries, heads], [, keys]] = [shapes.q.shape, shapes.k.shape] as [Axes, Axes];
   const choice = gpu && chooseAttention(shapes, call.attrs, call.isFloat32 ? { ...gpu, precision: 'float32' } : gpu);
   const isGradient = call.kernel === 'AttentionGrad';
-  // In float32: the scores and the probabilities, and for the gradient also their gradients.
+  // Without cuDNN, the scores and probabilities are stored in float32. The backward pass also stores their gradients.
   if (choice?.kernel !== 'cudnn')
     return { workspace: 0, scores: (isGradient ? 16 : 8) * batch * heads * queries * keys };
   const documentsPerSample = choice.masking === 'offsets' ? Number(call.attrs['maxDocuments']) : 1;
@@ -169,8 +169,8 @@ function isFused(call: Call): boolean {
 const sumOf = (sizes: readonly number[]) => sizes.reduce((sum, bytes) => sum + bytes, 0);
 
 /**
- * The peak of all results plus the large temporaries. XLA allocates all results before a segment starts. A small
- * temporary can borrow a result's memory, but one that is larger than every result, such as the logits, cannot.
+ * Returns the bytes of all results plus the peak of the large temporaries. XLA allocates all results before a segment
+ * starts. A small temporary can borrow a result's memory. A temporary that is larger than every result cannot.
  */
 function peakBesideResults(buffers: readonly Buffer[], resultSizes: readonly number[], end: number): number {
   const largestResult = Math.max(0, ...resultSizes);

@@ -6,7 +6,7 @@ import type { Action } from '../../memory/event.ts';
 import type { LocalId, SegmentBuilder } from './segment-builder.ts';
 import type { StepValues } from './step-values.ts';
 
-/** A persistent flat tensor. One backward segment writes its gradients into it, and they are all-reduced in place. */
+/** A persistent flat tensor that holds gradients from one segment of the backward pass. It is all-reduced in place. */
 export interface GradientBuffer {
   value: ValueId;
   segment: number;
@@ -22,29 +22,29 @@ export interface GradientBufferOptions {
   maxBucketBytes: number;
 }
 
-/** How the ranks of a step combine their gradients, and how the results reach the weights. */
+/** Reduces the gradients across ranks, and applies the reduced gradients to the weights. */
 export interface GradientExchange<Segment = SegmentBuilder> {
   readonly buckets: readonly Bucket[];
   readonly residents: readonly Resident[];
-  /** Set if the next step applies the gradients. */
+  /** Whether a step's gradients are applied only during the next step. */
   readonly isDeferred: boolean;
-  /** Set if gradients are quantized. See `Resident`. */
+  /** Holds the relative error of gradient quantization. Undefined without quantization. */
   readonly roundingError?: ValueId | undefined;
   /** Reads this rank's reduced gradients, as vectors. */
   reducedGradients(segment: Segment): LocalId[];
-  /** Makes the segments output their gradients. Returns the actions to run after each segment, and what they read. */
+  /** Makes the segments output their gradients. Returns these `outputs`, and the actions to run after each segment. */
   send(segments: readonly SegmentBuilder[], accumulates: boolean): { after: Action[][]; outputs: ValueId[] };
   /**
-   * The actions that receive and apply the previous step's gradients, to run before each segment. The updates are
-   * separate segments, so that they can also run without a step, as before a checkpoint.
+   * Returns, for each segment, the actions to run before it. They receive and apply the previous step's gradients.
+   * Weight updates are compiled separately, so they can also run between steps, for example before a checkpoint.
    */
   receive(segments: readonly SegmentBuilder[]): Action[][];
 }
 
 /**
- * One buffer per backward segment and element type, in the order in which the next forward pass needs them. Moving
- * averages are always all-reduced in f32. A gradient that fills a bucket has its own buffer, so that its kernel writes
- * there directly.
+ * Plans one buffer per backward segment and element type, ordered as the next forward pass needs their weights. Moving
+ * averages are always all-reduced in f32. If a gradient fills a bucket, it gets its own buffer, so that its kernel can
+ * write to the buffer directly.
  */
 export function planGradientBuffers(
   step: StepValues,
@@ -91,7 +91,6 @@ function partsOf(members: GradientBuffer['members'], start: number, end: number)
   });
 }
 
-/** Starts the collectives of a buffer. */
 export function submissions(
   { value, buckets }: Pick<GradientBuffer, 'value' | 'buckets'>,
   isDeferred = false,
@@ -112,7 +111,7 @@ export function waits({ value, buckets }: Pick<GradientBuffer, 'value' | 'bucket
   ];
 }
 
-/** Writes the gradients to their buffer, which rounds them if its type is bfloat16. */
+/** Writes the gradients to their buffer. If the buffer is bfloat16, the gradients are rounded. */
 export function packGradients(segment: SegmentBuilder, { value, members }: GradientBuffer): void {
   const buffer = segment.typeOf(segment.use(value));
   const tensors = members.map(({ variable }) => {

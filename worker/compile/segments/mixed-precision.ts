@@ -5,13 +5,13 @@ import { batchFeeds, type Graph, inputsOf, type Node, rootOf, type Value, type V
 import { isContraction } from '../../graph/kernel-kinds.ts';
 import { referenceName } from '../../graph/weight-names.ts';
 
-/** Kernels that stay in float32: reductions, and functions that amplify rounding errors. Compare PyTorch's autocast. */
+/** Kernels that stay in float32, much as in PyTorch's autocast: reductions, and functions that amplify rounding. */
 const float32Kernels = new Set([
   ...'Sum Mean Prod Cumsum Cumprod UnsortedSegmentSum ScatterNd BatchNormStatistics Softmax'.split(' '),
   ...'Square SquaredDifference Pow Exp Expm1 Log Log1p Reciprocal Rsqrt Softplus'.split(' '),
 ]);
 
-/** For each kernel, how many of its outputs are activations. Its other outputs are statistics or weight gradients. */
+/** The number of leading outputs of a kernel that are activations. Later outputs are statistics or weight gradients. */
 const activationOutputs: Readonly<Record<string, number>> = {
   Attention: 1,
   AttentionGrad: 3,
@@ -21,13 +21,13 @@ const activationOutputs: Readonly<Record<string, number>> = {
 /**
  * The element type of each value, by id. With bfloat16 (Micikevicius et al. 2018, "Mixed Precision Training"):
  *
- * - The model's contractions produce bf16, and activations computed from bf16 stay bf16. Unlike with PyTorch's
- *   autocast, this includes the residual stream.
- * - Frozen matrices and filters are stored in bf16, since no small update has to be added to them. So are the
- *   `gathered` copies of sharded matrices. The words of NF4 stay f32, which keeps their bits.
- * - A matmul with the attribute `isFloat32`, which is that of a router, has f32 weights and results.
+ * - The model's matmuls and convolutions produce bf16, and activations computed from bf16 stay bf16. Unlike in
+ *   PyTorch's autocast, the residual stream is bf16 too.
+ * - Frozen matrices and filters are stored in bf16, since no small update has to be added to them. The `gathered`
+ *   copies of sharded matrices are also bf16. Packed NF4 weights keep the type f32, which preserves their bits.
+ * - A matmul with the attribute `isFloat32` has f32 weights and results. MoE routers use this attribute.
  * - Other weights, reductions, softmax and sums of weight gradients are f32.
- * - So is everything between the model's last contraction and its gradient, which covers any loss.
+ * - All ops between the model's last matmul or convolution and that op's gradient are f32. These ops include the loss.
  */
 export function assignElementTypes(
   graph: Graph,
@@ -38,8 +38,8 @@ export function assignElementTypes(
   for (const { value, preprocessing } of batchFeeds(graph)) if (preprocessing !== undefined) types[value] = 'ui8';
   if (precision !== 'bfloat16') return types;
 
-  // Keep a reference model's embeddings in float32 whenever the trained model's are. Otherwise the two models would
-  // give different logits, and DPO's first loss would not be ln 2.
+  // If the trained model's embeddings are float32, keep the reference model's embeddings in float32 too. Otherwise the
+  // two models would give different logits, and DPO's first loss would not be ln 2.
   const exact = new Set(
     graph.variables.flatMap(({ name, value }) =>
       name.endsWith('/embeddings') && !gathered.has(value) ? referenceName(name) : [],
@@ -80,8 +80,8 @@ export function isMatrix({ shape, dtype }: Value): boolean {
 }
 
 /**
- * Whether a node widens bf16 inputs before it computes. Losses such as SSIM subtract nearly equal products, which bf16
- * would turn into noise. The fused cross-entropy widens the logits itself, without storing a copy.
+ * Whether a node converts bf16 inputs to float32 first. Loss nodes do, because losses such as SSIM subtract nearly
+ * equal products, which bf16 turns into noise. The fused cross-entropy is exempt: it converts the logits internally.
  */
 export function computesInFloat32({ isLoss, kernel }: Node): boolean {
   return isLoss === true && !/^(Reshape|SoftmaxCrossEntropy)/.test(kernel);
@@ -91,7 +91,7 @@ function isModelContraction(node: Node): boolean {
   return isContraction(node) && !node.isLoss;
 }
 
-/** The nodes of the loss: those between the model's last matmul or convolution and the gradient of that op. */
+/** The nodes of the loss. They run after the model's last matmul or convolution, and before that op's gradient. */
 function lossNodes({ nodes }: Graph): Set<Node> {
   const found = new Set<Node>();
   const before = new Set<ValueId>();

@@ -25,17 +25,17 @@ export interface OutlineOptions {
   /** Used only to estimate costs. Defaults to the CPU. */
   device?: EngineSettings['device'];
   recycling: boolean;
-  /** See {@link partition}. */
+  /** The approximate number of segments in the forward pass. See {@link partition}. */
   forwardSegments?: number | undefined;
-  /** See {@link selectRecomputed}. */
+  /** The level of activation checkpointing. See {@link selectRecomputed}. */
   recomputation?: number | undefined;
-  /** The names of the weights of which a rank keeps only its shard. */
+  /** The names of the weights that are sharded across ranks. */
   shardedWeights?: ReadonlySet<string> | undefined;
 }
 
 const analyses = new WeakMap<Graph, Map<string, unknown>>();
 
-/** Caches an analysis, since the search outlines one graph many times. `key` must name the analysis and its options. */
+/** Caches an analysis of `graph`, which the planner reuses often. `key` must identify the analysis and its options. */
 function once<T>(graph: Graph, key: string, analyse: () => T): T {
   const known = analyses.get(graph) ?? new Map<string, unknown>();
   analyses.set(graph, known);
@@ -47,7 +47,7 @@ function rewrite(captured: Graph): Graph {
   return once(captured, 'rewrite', () => shapeEmbeddings(splitBatchNorm(batchMatMuls(fuseReluLimit(captured)))));
 }
 
-/** @param hasPeers whether there is communication to overlap */
+/** @param hasPeers whether the job has other ranks, so that communication can overlap with computation */
 export function defaultForwardSegments(captured: Graph, device: EngineSettings['device'], hasPeers: boolean): number {
   const slowdown = device === 'cpu' && hasPeers ? cpuSlowdown : 1;
   const { repeats } = captured;
@@ -55,25 +55,24 @@ export function defaultForwardSegments(captured: Graph, device: EngineSettings['
   return Math.max(segmentCount(captured, slowdown), repeatedSegmentCount(captured, repeats, device));
 }
 
-/** Bytes moved per byte written. AdamW with clipping moves 32 bytes per parameter and writes 12 of them. */
+/** Memory traffic per byte written. For each parameter, AdamW with clipping reads 20 bytes and writes 12. */
 const trafficPerWrittenByte = { update: 32 / 12, copy: 2 };
 
-/** Groups the nodes of a captured graph into segments, and builds a new graph with one node per segment. */
+/** Splits a captured graph into segments, which are compiled separately. Builds a graph with one node per segment. */
 export class Outliner {
-  /** The captured graph after rewrites. */
+  /** The captured graph, after {@link rewrite} has been applied. */
   readonly source: Graph;
   readonly step: StepValues;
   readonly middle: number;
-  /** The whole tensor of each sharded weight that the graph has, by name. */
+  /** Maps the name of each sharded weight in the graph to the id of its full, unsharded tensor. */
   readonly sharded: ReadonlyMap<string, ValueId>;
   readonly recomputation: RecomputedWork;
-  /** The kernels of each node, by its id. */
+  /** The work of the kernels in each new node, indexed by node id. */
   readonly work: KernelWork[][] = [];
-  /** The kernels of each segment. */
   readonly #segmentWork: readonly KernelWork[][];
   readonly #segmentOf: Partition['segmentOf'];
   readonly #recomputed: ReadonlySet<Node>;
-  /** The segment of the node that produces each value or, for a variable, first reads it. */
+  /** Maps each value to the segment that produces it. A variable maps to the first segment that reads it. */
   readonly #firstSegment = new Map<ValueId, number>();
   readonly #nodes: Node[] = [];
 
@@ -110,7 +109,7 @@ export class Outliner {
     }
   }
 
-  /** New builders for segments 0 to `last`, each with its share of the graph's nodes. */
+  /** Creates a builder for each segment from 0 to `last`, and adds the segment's nodes to that builder. */
   segments(last: number): SegmentBuilder[] {
     const segments = Array.from({ length: last + 1 }, () => new SegmentBuilder(this.step));
     const barriers = chunkBarriers(this.source);
@@ -123,19 +122,19 @@ export class Outliner {
     return segments;
   }
 
-  /** The backward segment that completes the variable's gradient. It mirrors the variable's first forward use. */
+  /** Returns the backward segment that completes a variable's gradient. Backward segments run in reverse order. */
   gradientSegment({ value, localGradient }: Variable): number {
-    // Clamp to the middle, since a custom gradient can read a weight that the forward pass does not use.
+    // A custom gradient can read a weight that the forward pass never uses, so clamp to the last forward segment.
     const firstUse = Math.min(this.#firstSegment.get(value) ?? Infinity, this.middle);
     return Math.max(2 * this.middle - firstUse, this.#firstSegment.get(localGradient) ?? 0);
   }
 
-  /** The layer to which timelines attribute the first use of a weight. */
+  /** Returns the index of the layer that timelines show for the first use of `weight`. */
   layerOf(weight: ValueId): number {
     return this.#firstLayer(this.#firstSegment.get(weight) ?? this.middle);
   }
 
-  /** Makes `segment` return a float32 copy of `id` as `output`, for the host to read. */
+  /** Makes `segment` return a float32 copy of the value `id`, so that the host can read it. The copy is `output`. */
   expose(segment: SegmentBuilder, id: ValueId, output: ValueId): void {
     segment.saved.set(output, segment.call('Identity', { x: segment.use(id) }, this.step.typeOf(output)));
   }
@@ -176,7 +175,7 @@ export class Outliner {
     const inputs = { tensors: [...segment.parameters.keys(), ...keys] };
     const attrs = { computation: { ...segment.build(outputs), isReplicated: place.role === 'update' } };
     this.#nodes.push({ id, kernel: segmentKernel, inputs, attrs, outputs, ...place });
-    // Count the writing of results only for a copy segment. In other segments, the kernels' work already includes it.
+    // Add the cost of writing results only for copy segments. In other segments, the kernels' costs include the writes.
     const written = place.role === 'copy' ? attrs.computation : { ...attrs.computation, results: [] };
     const optimizes = written.calls.some(({ kernel }) => kernel === 'ApplyOptimizer');
     this.work.push([
@@ -186,7 +185,6 @@ export class Outliner {
     return { kind: 'run', node: id };
   }
 
-  /** The graph of all nodes added so far. */
   graph(): Graph {
     return {
       ...this.source,
@@ -197,7 +195,7 @@ export class Outliner {
     };
   }
 
-  /** A segment's first layer, to which timelines attribute the segment and its buckets. */
+  /** Returns the index of a segment's first layer. Timelines show the segment and its gradient buckets there. */
   #firstLayer(segment: number): number {
     const forward = Math.min(segment, 2 * this.middle - segment);
     const { variables, layerCount } = this.source;

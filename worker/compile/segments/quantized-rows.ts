@@ -3,11 +3,10 @@ import { type QuantizedBits, quantizedWords } from '../../engine/block-quantizat
 import type { LocalId } from './segment-builder.ts';
 import type { ShardCopies } from './sharded-buffer.ts';
 
-/** One shard of a tensor in a row. */
 interface Field {
-  /** The number of values before encoding. */
+  /** The number of values in one shard of the tensor, before encoding. */
   elements: number;
-  /** Vectors and constrained weights travel in float32. */
+  /** False for vectors and for weights with a constraint, which are sent in float32. */
   isQuantized: boolean;
 }
 
@@ -17,8 +16,9 @@ interface PlacedField extends Field {
 }
 
 /**
- * The layout of the rows that cross the network with `communication.quantization`. A row holds one shard of each
- * member, in the format of engine/block-quantization.ts. Each shard is encoded on its own, so no block spans tensors.
+ * The layout of the data that ranks exchange with `communication.quantization`. Each `Member` stands for one tensor. A
+ * row holds one shard of every tensor, in the format of engine/block-quantization.ts. Each shard is encoded separately,
+ * so no quantization block spans two tensors.
  */
 export class QuantizedRows<Member> {
   /** The length of a row, in 32-bit words. */
@@ -38,8 +38,8 @@ export class QuantizedRows<Member> {
   }
 
   /**
-   * @param valuesOf returns a member's shards, of shape [rows, elements]
-   * @returns the encoded rows, [rows, words], and for each quantized member its squared rounding error and squared norm
+   * @param valuesOf returns all shards of one tensor, with shape [rows, elements]
+   * @returns the encoded rows, with shape [rows, words], and each quantized tensor's squared error and squared norm
    */
   encode(
     copies: ShardCopies,
@@ -61,7 +61,7 @@ export class QuantizedRows<Member> {
     return { encoded: copies.sideBySide(parts, rows, this.words, 'f32'), roundingSums };
   }
 
-  /** Decodes a member's shards, [rows, elements], from `encoded`, [rows, words]. */
+  /** Decodes one tensor's shards from `encoded`, which has shape [rows, words]. The result is [rows, elements]. */
   decode(copies: ShardCopies, encoded: LocalId, member: Member): LocalId {
     const { elements, isQuantized, firstWord, words } = this.#fields.get(member)!;
     const x = copies.columns(encoded, firstWord, words);

@@ -3,15 +3,15 @@ import { dependentsOf, type Graph, inputsOf, type Node, rootOf, type Value, type
 import { isContraction, isFusible } from '../../graph/kernel-kinds.ts';
 
 /**
- * The nodes that each segment computes for itself, instead of receiving their outputs from an earlier one:
+ * Returns the nodes that each segment recomputes, instead of receiving their outputs from an earlier segment:
  *
- * - reshapes;
- * - whatever does not depend on the batch, such as dropout masks, unless it is a contraction;
- * - with `recycling`, fusible functions of a single saved activation, such as a layer normalization. A function of two,
- *   such as a residual sum, is saved, because that usually frees both operands.
+ * - Reshapes.
+ * - Nodes that do not depend on the batch, such as dropout masks, except contractions (matmuls and convolutions).
+ * - If `recycling` is set, fusible functions of a single saved activation, such as a layer normalization.
  *
- * An activation between two contractions is saved too. Recomputing it would take an extra pass over the largest
- * tensors of the model, because a contraction cannot fuse its input.
+ * A function of two activations, such as a residual sum, is saved, because saving it usually frees both operands. An
+ * activation between two contractions is saved too. A contraction cannot fuse its input, so recomputing that activation
+ * would take an extra pass over the largest tensors of the model.
  */
 export function recomputedNodes(graph: Graph, recycling: boolean): Set<Node> {
   const activations = dependentsOf(graph.nodes, graph.feeds);

@@ -12,15 +12,15 @@ export function fill(segment: SegmentBuilder, shape: readonly number[], value: n
 }
 
 /**
- * Builds the computation of one segment. Local values are numbered by first use, so that repeated blocks of a model
- * give equal computations.
+ * Builds the computation of one segment, which is a separately compiled part of a step. Local values are numbered in
+ * order of first use, so that repeated blocks of a model produce identical computations.
  */
 export class SegmentBuilder {
   /** Maps each value that the segment receives as an input to its local id. */
   readonly parameters = new Map<ValueId, LocalId>();
-  /** The values that later segments can receive from this one. */
+  /** The values that this segment can pass to later segments. */
   readonly saved = new Map<ValueId, LocalId>();
-  /** The random inputs that the segment generates, in the order of their keys. */
+  /** The indices of the random tensors that this segment generates. The i-th tensor uses the i-th RNG key. */
   readonly randomInputs: number[] = [];
   readonly #step: StepValues;
   readonly #values: TensorType[] = [];
@@ -33,7 +33,7 @@ export class SegmentBuilder {
     this.#step = step;
   }
 
-  /** Makes a value of the step available: inlined, recomputed or as a parameter. */
+  /** Returns the local id of a value. On first use, the value is inlined, recomputed or added as a parameter. */
   use(id: ValueId): LocalId {
     if (!this.#locals.has(id)) this.#define(id);
     return this.#locals.get(id) as LocalId;
@@ -49,7 +49,7 @@ export class SegmentBuilder {
     }
   }
 
-  /** Makes all later uses of these values wait until all of them are computed. */
+  /** Adds a barrier: no value in `ids` can be used until all values in `ids` have been computed. */
   barrier(ids: readonly ValueId[]): void {
     const tensors = ids.map((id) => this.use(id));
     const types = tensors.map((local) => this.typeOf(local));
@@ -71,17 +71,17 @@ export class SegmentBuilder {
     return this.#values[local] as TensorType;
   }
 
-  /** Overwrites a resident tensor when the segment ends. {@link use} still returns its old value. */
+  /** Overwrites a persistent tensor, such as a weight, when the segment ends. {@link use} returns the old value. */
   assign(id: ValueId, value: LocalId): void {
     this.#updates.set(this.use(id), value);
   }
 
-  /** Like {@link use}, but sees an assignment by this segment. */
+  /** Like {@link use}, but returns the new value if {@link assign} was called for `id`. */
   current(id: ValueId): LocalId {
     return this.#updates.get(this.use(id)) ?? this.use(id);
   }
 
-  /** Builds the computation. If the segment has {@link randomInputs}, its last parameter holds their keys. */
+  /** Builds the computation. If the segment has {@link randomInputs}, the last parameter holds their RNG keys. */
   build(results: readonly ValueId[]): Computation {
     const parameters = [...this.parameters.values()];
     if (this.#keys !== undefined) {

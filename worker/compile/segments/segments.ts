@@ -23,13 +23,13 @@ import { ShardedStep } from './sharded-step.ts';
 import { WeightUpdates } from './weight-updates.ts';
 
 /*
- * Plans a step for an engine that compiles. The result is again a graph, whose nodes are whole segments.
+ * Splits a step into segments, which are compiled separately. The result is a graph with one node per segment.
  *
- * 1. graph/partition.ts cuts the forward and backward passes.
- * 2. recompute.ts decides what is saved between segments, and mixed-precision.ts in which type.
+ * 1. graph/partition.ts cuts the forward and backward passes into segments.
+ * 2. recompute.ts decides which values are saved between segments. mixed-precision.ts chooses their dtypes.
  * 3. On a single rank, each weight is updated in the last segment that uses it.
- * 4. With several ranks, each backward segment ends with the all-reduce of its gradients. The next step awaits and
- *    applies them just before the first segment that uses those weights. See sharded-step.ts for sharded state.
+ * 4. With several ranks, each backward segment ends with the all-reduce of its gradients. The next step applies each
+ *    gradient just before it first uses the weight. See sharded-step.ts for sharded training.
  */
 
 export interface SegmentOptions extends OutlineOptions {
@@ -38,9 +38,9 @@ export interface SegmentOptions extends OutlineOptions {
   allReduce: (GradientBufferOptions & { worldSize: number }) | undefined;
   /** If set, the step is sharded and does not use `allReduce`. */
   sharding?: ShardingOptions | undefined;
-  /** The host decides whether to run the updates, from the result of `finiteCheck`. Requires `allReduce`. */
+  /** If true, the host skips the weight updates when a gradient is not finite. Requires `allReduce`. */
   skipsNonFinite?: boolean;
-  /** See `StepVariants.resetLoss`. */
+  /** Whether to plan the actions that zero the accumulated loss. See `StepVariants.resetLoss`. */
   resetsLoss?: boolean;
 }
 
@@ -56,13 +56,13 @@ export interface SegmentedStep extends StepVariants {
 export interface SegmentedInference {
   graph: Graph;
   actions: readonly Action[];
-  /** With sharded weights: only the all-gathers, for a rank that has no batch while others do. */
+  /** If weights are sharded, a rank without a batch runs these actions to take part in the all-gathers. */
   idle?: readonly Action[];
-  /** The training graph's value for each shard and buffer. */
+  /** Maps each weight shard and all-gather buffer in `graph` to the same tensor in the training graph. */
   borrowed?: ReadonlyMap<ValueId, ValueId>;
 }
 
-/** Segments a graph without gradients, such as that of validation. `training` is set if weights are sharded. */
+/** Splits a forward-only graph, as for validation, into segments. Pass `training` if the weights are sharded. */
 export function segmentInference(
   captured: Graph,
   options: OutlineOptions,
@@ -83,7 +83,7 @@ export function segmentInference(
   if (training === undefined)
     return { graph: { ...outliner.graph(), outputs }, actions: [...uploads, ...runs, ...reads] };
 
-  // Repeat the training step's all-gathers, so that ranks agree even if their batch sizes give different segments.
+  // Reuse the training step's all-gathers. All ranks then run the same collectives, even if their batch sizes differ.
   const { gathers, borrowed } = repeatGathers(outliner, segments, training);
   const before = scheduleGathers(gathers, middle);
   const definesWeights = (action: Action) => action.kind === 'run' && graph.nodes[action.node]!.outputs.length > 0;
@@ -138,7 +138,7 @@ interface StepParts {
   skipsNonFinite: boolean;
 }
 
-/** The actions of a step. With `accumulates`, the step does not apply its gradients. */
+/** Returns the actions of one step. If `accumulates` is true, the step only accumulates its gradients. */
 function stepActions({ outliner, updates, exchange, loss, skipsNonFinite }: StepParts, accumulates: boolean): Action[] {
   const { middle, source } = outliner;
   const segments = outliner.segments(2 * middle);
@@ -164,7 +164,7 @@ function stepActions({ outliner, updates, exchange, loss, skipsNonFinite }: Step
   ];
 }
 
-/** Plans the all-reduce and the deferred updates. Without `options`, as on a single rank, nothing is exchanged. */
+/** Plans the gradient all-reduce and the weight updates that follow it. A single rank passes no `options`. */
 function allReduceGradients(
   outliner: Outliner,
   updates: WeightUpdates,
@@ -173,8 +173,8 @@ function allReduceGradients(
   const { step, source, middle } = outliner;
   const segmentOf = (variable: Variable) => outliner.gradientSegment(variable);
   const buffers = options ? planGradientBuffers(step, source.variables, segmentOf, options) : [];
-  // In a deep model, compute the global norm in its own segment, so that all layers can share one update executable. A
-  // single segment that updates all layers would take longer to compile than the rest of the model.
+  // In a deep model, compute the global gradient norm in its own segment, so that all layers can share one update
+  // executable. A single segment that updates all layers would take longer to compile than the rest of the model.
   const hasNormSegment = updates.needsGlobalNorm && source.repeats !== undefined && buffers.length > 0;
   const isOneUpdate = updates.needsGlobalNorm && !hasNormSegment;
   const norm = hasNormSegment ? globalNorm(outliner, updates, buffers) : [];
@@ -217,7 +217,7 @@ function applyLocally(
       segment.parameters.has(variable.value) ||
       outliner.gradientSegment(variable) >= at ||
       (updates.needsGlobalNorm && variable.kind === 'trained');
-    // Repeat until no variable is due, since recomputing a gradient may make this segment the last user of another.
+    // Updating one variable may recompute a gradient that reads another variable. So repeat until no update is due.
     for (let due = [...pending].filter(isDue); due.length > 0; due = [...pending].filter(isDue)) {
       const gradients = due.map((variable): [Variable, number] => {
         pending.delete(variable);
@@ -229,7 +229,7 @@ function applyLocally(
   }
 }
 
-/** Awaits all gradients, and stores their squared norm. */
+/** Returns actions that wait for the all-reduce of all gradients, and then store the squared gradient norm. */
 function globalNorm(outliner: Outliner, updates: WeightUpdates, buffers: readonly GradientBuffer[]): Action[] {
   const segment = new SegmentBuilder(outliner.step);
   const isTrained = ({ kind }: Variable) => kind === 'trained';
@@ -241,7 +241,7 @@ function globalNorm(outliner: Outliner, updates: WeightUpdates, buffers: readonl
   return [...buffers.flatMap((buffer) => waits(buffer)), outliner.addNode(segment, { role: 'update', layer: 1 })];
 }
 
-/** @param followsNorm whether {@link globalNorm} has run */
+/** @param followsNorm whether the actions of {@link globalNorm} run before this update */
 function deferredUpdate(
   outliner: Outliner,
   updates: WeightUpdates,

@@ -20,14 +20,14 @@ import type { StepValues } from './step-values.ts';
 export interface Axis {
   level: Level;
   size: number;
-  /** The index of this rank's row. It is an input, so all ranks share their executables. */
+  /** The index of this rank's row. It is a runtime input, not a constant, so all ranks run the same executable. */
   index: ValueId;
 }
 
 export interface Packing<Member> {
-  /** The level within a pod comes first. */
+  /** If there are two axes, the `withinPod` axis comes before the `betweenPods` axis. */
   axes: readonly Axis[];
-  /** `offset` and `length` are in columns. */
+  /** The packed tensors. Each occupies `length` columns, starting at column `offset`. */
   members: readonly { member: Member; offset: number; length: number }[];
   columns: number;
 }
@@ -38,7 +38,7 @@ export interface BucketBuffer {
   bucket: Bucket;
 }
 
-/** The operand of a collective at one level. */
+/** The operand of a collective that runs either within a pod or between pods, as `axis` says. */
 export interface ShardedBuffer extends BucketBuffer {
   axis: Axis;
 }
@@ -64,7 +64,7 @@ export function layOut<Member extends Shaped>(tensors: readonly Member[], axes: 
   return { axes, members, columns: rowElements(columns) };
 }
 
-/** Starts a buffer's collective. Set `isDeferred` if it belongs to an optimizer update instead of a micro-batch. */
+/** Returns the actions that start a buffer's collective. `isDeferred` marks a collective of the optimizer update. */
 export function submit({ value, bucket }: BucketBuffer, isDeferred = false): Action[] {
   return submissions({ value, buckets: [{ bucket, first: 0 }] }, isDeferred);
 }
@@ -73,7 +73,7 @@ export function wait({ value, bucket }: BucketBuffer, isDeferred = false): Actio
   return waits({ value, buckets: [{ bucket, first: 0 }] }, !isDeferred);
 }
 
-/** Allocates the buckets and the other resident tensors of a sharded step. */
+/** Allocates the tensors that stay in memory across sharded steps, such as communication buffers and accumulators. */
 export class ShardedBuffers {
   readonly buckets: Bucket[] = [];
   readonly residents: Resident[] = [];
@@ -84,7 +84,7 @@ export class ShardedBuffers {
     this.#step = step;
   }
 
-  /** The levels that have more than one rank. */
+  /** Creates one axis for the ranks within a pod and one axis for the pods. An axis of size 1 is omitted. */
   addAxes({ worldSize, ranksPerPod }: { worldSize: number; ranksPerPod: number }): Axis[] {
     const levels = [
       { level: 'withinPod', size: ranksPerPod, stride: 1 },
@@ -98,7 +98,7 @@ export class ShardedBuffers {
     });
   }
 
-  /** Adds a buffer. Buffers of one level with the same `region` share memory. Without one, a buffer has its own. */
+  /** Adds the buffer for a collective along `axis`. Buffers with the same `axis` and `region` name share memory. */
   add(
     { axes, columns }: Packing<unknown>,
     axis: Axis,
@@ -110,7 +110,7 @@ export class ShardedBuffers {
     return this.addRows(columns * shardCountOf(innerAxes), axis, purpose, type, region);
   }
 
-  /** Like {@link add}, for rows of any layout. */
+  /** Like {@link add}, but takes the length of a row directly instead of computing it from a `Packing`. */
   addRows(rowLength: number, axis: Axis, purpose: BucketPurpose, type: ElementType, region?: string): ShardedBuffer {
     const { phase, layer, parts, repeats } = purpose;
     const { level, size: shards } = axis;
@@ -142,13 +142,13 @@ export class ShardedBuffers {
 
 /** A segment that moves tensors into and out of sharded buffers. */
 export class ShardCopies extends SegmentBuilder {
-  /** Packs one whole tensor per member. */
+  /** Packs unsharded tensors into one buffer. `tensorOf` returns the tensor for each member of `packing`. */
   pack<Member>(packing: Packing<Member>, tensorOf: (member: Member) => LocalId): LocalId {
     const matrices = packing.members.map(({ member }) => this.#toMatrix(tensorOf(member), packing.axes));
     return this.sideBySide(matrices, shardCountOf(packing.axes), packing.columns, 'f32');
   }
 
-  /** The whole tensor of each member. */
+  /** The inverse of {@link pack}: extracts each member's unsharded tensor from `packed`. */
   unpack<Member extends Shaped>({ axes, members, columns }: Packing<Member>, packed: LocalId): [Member, LocalId][] {
     const shards = shardCountOf(axes);
     const matrix = this.#reshape(packed, [shards, columns]);
@@ -159,7 +159,7 @@ export class ShardCopies extends SegmentBuilder {
     });
   }
 
-  /** Packs this rank's shard of each member into one row. */
+  /** Packs this rank's shards of several tensors into one row. `shardOf` returns the shard of each tensor. */
   packShards<Member>(packing: Packing<Member>, shardOf: (member: Member) => LocalId, type: ElementType): LocalId {
     const shards = packing.members.map(({ member, length }) => this.#reshape(shardOf(member), [1, length]));
     return this.sideBySide(shards, 1, packing.columns, type);
@@ -176,7 +176,6 @@ export class ShardCopies extends SegmentBuilder {
     return this.call('Row', { x, index: this.use(index) }, { shape: shape.slice(1), type });
   }
 
-  /** Overwrites this rank's row of a buffer. */
   setOwnRow({ value, axis }: ShardedBuffer, row: LocalId): void {
     const x = this.rows(this.use(value), axis.size);
     const converted = this.convert(row, this.typeOf(x).type);
@@ -184,7 +183,7 @@ export class ShardCopies extends SegmentBuilder {
     this.assign(value, this.call('UpdateRow', inputs, this.typeOf(x)));
   }
 
-  /** What an all-to-all has received from each rank, as matrices of one row. */
+  /** Returns the data that an all-to-all has received, as one single-row matrix per sending rank. */
   receivedRows({ value, axis: { size } }: ShardedBuffer): LocalId[] {
     // Skip the first `size` rows, which this rank sent.
     const matrix = this.rows(this.use(value), 2 * size);
@@ -204,7 +203,7 @@ export class ShardCopies extends SegmentBuilder {
     return this.#slice(matrix, [0, first], this.typeOf(matrix).shape.with(1, count));
   }
 
-  /** Joins the rows of matrices, pads them with zeros to `columns`, and flattens the result. */
+  /** Concatenates matrices horizontally, pads the result with zeros to a width of `columns`, and flattens it. */
   sideBySide(matrices: readonly LocalId[], rows: number, columns: number, type: ElementType): LocalId {
     const usedColumns = matrices.reduce((sum, x) => sum + this.typeOf(x).shape[1]!, 0);
     const padding = usedColumns < columns ? [fill(this, [rows, columns - usedColumns], 0)] : [];
@@ -225,7 +224,7 @@ export class ShardCopies extends SegmentBuilder {
     return this.#swapAxes(matrix, axes.toReversed());
   }
 
-  /** Switches the row order between [pod, rank in pod], as in rank numbers, and [rank in pod, pod], as in buffers. */
+  /** Converts the row order between [pod, local rank], used by rank numbers, and [local rank, pod], used by buffers. */
   #swapAxes(matrix: LocalId, axes: readonly Axis[]): LocalId {
     if (axes.length < 2) return matrix;
     const { shape } = this.typeOf(matrix);
@@ -241,7 +240,7 @@ export class ShardCopies extends SegmentBuilder {
     return this.#call('Identity', x, shape);
   }
 
-  /** Calls a kernel on `x`. The lowering reshapes its result to `shape`. */
+  /** Calls a kernel on `x`. The kernel's result is reshaped to `shape` when the call is lowered for XLA. */
   #call(kernel: string, x: LocalId, shape: readonly number[], attrs = {}): LocalId {
     return this.call(kernel, { x }, { ...this.typeOf(x), shape }, attrs);
   }

@@ -39,24 +39,23 @@ export interface ShardingOptions {
   gradientType: 'f32' | 'bf16';
   /** Quantizes gradients and weight updates, overriding `gradientType`. Requires several pods, and excludes `Full`. */
   quantizedBits?: QuantizedBits | undefined;
-  /** The fraction of the forward segments, from the first, whose weights the backward pass gathers again. */
+  /** The backward pass all-gathers the weights again for this fraction of forward segments, starting at the first. */
   regathered: number;
-  /** Whether an update sums several micro-batches. */
   hasMicroBatches: boolean;
 }
 
-/** The variables whose gradients one backward segment completes. Trained and averaged variables are grouped apart. */
+/** The variables whose gradients are final after one backward segment. Moving averages form separate groups. */
 interface GradientGroup {
   packing: Packing<Variable>;
   segment: number;
   layer: number;
-  /** The reduce-scatters of every micro-batch. */
+  /** The buffers that are reduce-scattered in every micro-batch. */
   perMicroBatch: readonly ShardedBuffer[];
   /** Sums the results of `perMicroBatch` in f32. Undefined if only the last micro-batch contributes. */
   accumulator: ValueId | undefined;
   /** The buffer that receives the sum over all micro-batches. It may be the same buffer as `accumulator`. */
   total: ValueId;
-  /** Sends the total between pods. */
+  /** The buffer that is sent between pods once per optimizer update. It holds `total`. */
   perUpdate: ShardedBuffer | undefined;
   /** Set if the total is quantized. `perUpdate` is then an all-to-all. */
   quantized: QuantizedRows<Variable> | undefined;
@@ -65,13 +64,13 @@ interface GradientGroup {
 export class ShardedGradients {
   /** In the order of the backward pass. */
   readonly groups: readonly GradientGroup[];
-  /** With quantization: the norm of the rounding errors of this rank's last gradients, relative to their norm. */
+  /** This rank's latest quantization error: ‖rounding errors‖ / ‖gradients‖. Undefined without quantization. */
   readonly roundingError: ValueId | undefined;
   readonly #outliner: Outliner;
   readonly #buffers: ShardedBuffers;
   readonly #options: ShardingOptions;
   readonly #placeOf = new Map<Variable, { group: GradientGroup; offset: number; length: number }>();
-  /** Holds 1 if the accumulators contain earlier micro-batches. At 0, their contents are ignored instead of zeroed. */
+  /** 1 if the accumulators hold sums of earlier micro-batches. If 0, they are ignored, so they need no zeroing. */
   readonly #hasSums: ValueId | undefined;
   /** The squared norms of the rounding errors and of the gradients, summed over the groups so far. */
   readonly #roundingSums: ValueId | undefined;
@@ -94,7 +93,6 @@ export class ShardedGradients {
     this.roundingError = isQuantized ? buffers.addAccumulator(1, 'roundingError') : undefined;
   }
 
-  /** The variables, in the order of their groups. */
   get variables(): Variable[] {
     return [...this.#placeOf.keys()];
   }
@@ -106,7 +104,7 @@ export class ShardedGradients {
   send(segments: readonly SegmentBuilder[], accumulates: boolean): ReturnType<GradientExchange['send']> {
     const { step } = this.#outliner;
     const outputs: ValueId[] = [];
-    // While accumulating, skip the groups without an accumulator. They take their values from the last micro-batch.
+    // Skip groups without an accumulator until the last micro-batch, because only their last values count.
     const sent = this.groups.filter(({ accumulator }) => !accumulates || accumulator !== undefined);
     const timed = sent.flatMap((group) => {
       const backward = segments[group.segment]!;
@@ -121,7 +119,7 @@ export class ShardedGradients {
     });
     const after = segments.map((): Action[] => []);
     const last = segments.length - 1;
-    // After a segment, run later stages first. Each frees the memory that the next group's earlier stage will fill.
+    // After each segment, run later stages first, because they free memory that the next group's earlier stages need.
     const ordered = timed.toSorted((a, b) => a.afterSegment - b.afterSegment || b.stage - a.stage);
     for (const { actions, afterSegment } of ordered) after[Math.min(afterSegment, last)]!.push(...actions);
     if (this.#hasSums !== undefined) {
@@ -151,7 +149,6 @@ export class ShardedGradients {
     if (quantized === undefined)
       return copies.call('Slice', { x: this.reducedRow(copies, group) }, type, { begin: [offset], size: [length] });
     const podGradients = copies.receivedRows(perUpdate!).map((row) => quantized.decode(copies, row, variable));
-    // Add in a fixed order, by pod.
     return podGradients.reduce((a, b) => copies.call('Add', { a, b }, type));
   }
 
@@ -160,7 +157,7 @@ export class ShardedGradients {
     const packing = layOut(variables, axes);
     const layer = Math.min(...variables.map((variable) => variable.layer));
     const parts = packing.members.map(({ member, ...columns }) => ({ variable: member.index, first: 0, ...columns }));
-    // Moving averages are assigned, and not accumulated. They always travel in f32.
+    // Moving averages are overwritten by each micro-batch instead of summed. They are always sent in f32.
     const isTrained = variables[0]!.kind === 'trained';
     const quantized = isTrained ? this.#quantizedRowsOf(packing) : undefined;
     const buffers = axes.map((axis) => {
@@ -172,7 +169,7 @@ export class ShardedGradients {
       const type = isBetweenPods && isTrained ? gradientType : 'f32';
       return this.#buffers.add(packing, axis, { phase: 'reduce-scatter', layer, parts }, type, region);
     });
-    // Only the buffer that is sent once per update has memory of its own. The others share a region.
+    // A buffer that is sent once per update has its own memory. Per-micro-batch buffers share a memory region.
     const perUpdate = buffers.find(({ bucket }) => bucket.region === undefined);
     const perMicroBatch = buffers.filter((buffer) => buffer !== perUpdate);
     const total = perUpdate?.value ?? this.#buffers.addAccumulator(packing.columns);
@@ -186,7 +183,7 @@ export class ShardedGradients {
     return isRounded ? this.#buffers.addAccumulator(perUpdate!.axis.size * packing.columns) : total;
   }
 
-  /** Undefined without quantization, and for a group of only vectors. */
+  /** Returns undefined if quantization is off, or if the group has only vectors, which are not quantized. */
   #quantizedRowsOf({ members }: Packing<Variable>): QuantizedRows<Variable> | undefined {
     const { quantizedBits } = this.#options;
     const fields = members.map(({ member, length }) => {
@@ -196,7 +193,7 @@ export class ShardedGradients {
     return new QuantizedRows(fields, quantizedBits);
   }
 
-  /** The stages that reduce a group's gradients. Each awaits a reduce-scatter, and passes this rank's row on. */
+  /** Returns the actions of each stage of reducing a group's gradients. See the table at the top of this file. */
   #stagesOf(group: GradientGroup, exportGradient: (variable: Variable) => ValueId, accumulates: boolean): Action[][] {
     const { packing, layer, perMicroBatch, perUpdate } = group;
     return [undefined, ...perMicroBatch].map((previous, stage) => {
@@ -213,7 +210,7 @@ export class ShardedGradients {
     });
   }
 
-  /** Adds a micro-batch to the earlier ones. The last micro-batch stores the sum as the total. */
+  /** Adds a micro-batch's gradients to the running sum. For the last micro-batch, stores the sum in `group.total`. */
   #storeSum(copies: ShardCopies, group: GradientGroup, gradients: LocalId, accumulates: boolean): void {
     const { accumulator, total, quantized } = group;
     const sum = accumulator === undefined ? gradients : this.#accumulate(copies, accumulator, gradients);
@@ -231,7 +228,7 @@ export class ShardedGradients {
     return copies.call('Select', { condition: hasSums, t: sum, e: converted }, type);
   }
 
-  /** Returns the contents of the group's all-to-all. */
+  /** Quantizes `sum`, and returns the buffer contents for the group's all-to-all. */
   #quantize(copies: ShardCopies, group: GradientGroup, sum: LocalId): LocalId {
     const pods = group.perUpdate!.axis.size;
     const matrix = copies.rows(sum, pods);
@@ -241,12 +238,12 @@ export class ShardedGradients {
     });
     const isFirst = group === this.groups.find(({ quantized }) => quantized !== undefined);
     this.#recordRounding(copies, isFirst ? roundingSums : [copies.use(this.#roundingSums!), ...roundingSums]);
-    // The buffer's first half is sent, and its second half receives. Write the rows to both halves, because the
-    // all-to-all does not copy a rank's own row.
+    // The all-to-all sends from the first half of the buffer and receives into the second half. Write the rows to both
+    // halves, because the all-to-all does not copy a rank's own row.
     return copies.call('Concat', { tensors: [encoded, encoded] }, this.#outliner.step.typeOf(group.total), { axis: 0 });
   }
 
-  /** @param tensors pairs of a squared rounding error and a squared norm, which are summed */
+  /** @param tensors vectors `[squared rounding error, squared gradient norm]` to add up */
   #recordRounding(copies: ShardCopies, tensors: readonly LocalId[]): void {
     const scalar = { shape: [1], type: 'f32' } as const;
     const sums = copies.call('AddN', { tensors }, { shape: [2], type: 'f32' });

@@ -37,15 +37,18 @@ import { ShardedGradients, type ShardingOptions } from './sharded-gradients.ts';
 import type { WeightUpdates } from './weight-updates.ts';
 
 /*
- * The communication of a sharded step. See docs/design/communication.md. Forward and backward segments are those of an
- * unsharded step, and the float32 weights and the optimizer state are sharded over all ranks.
+ * The communication of a sharded step. See docs/design/communication.md. The forward and backward segments are the same
+ * as without sharding. The float32 weights and the optimizer state are sharded over all ranks.
  *
- * 1. The backward pass sends each shard of the gradients to its owner. See sharded-gradients.ts.
- * 2. The next step begins with the norms for clipping. It then updates the shards in the order of the forward pass.
- * 3. Each updated group is all-gathered, while the forward pass runs. See all-gathers.ts.
+ * 1. The backward pass sends each gradient shard to the rank that owns it. See sharded-gradients.ts.
+ * 2. The next step first computes the gradient norms for clipping. It then updates the weight shards in layer order.
+ * 3. Each group of updated weights is all-gathered while the forward pass runs. See all-gathers.ts.
  */
 
-/** How each kind of sharding treats the weights. An all-gather that is not `perUpdate` runs for each use. */
+/**
+ * When each kind of sharding all-gathers the weights. At the levels listed in `perUpdate`, weights are gathered once
+ * per optimizer update. At any other level, they are gathered each time they are used.
+ */
 const policies = {
   Optimizer: { perUpdate: ['betweenPods', 'withinPod'], shardsFrozenOverPods: false },
   Hybrid: { perUpdate: ['betweenPods'], shardsFrozenOverPods: false },
@@ -55,7 +58,7 @@ const policies = {
 /** `variable` is undefined if the weight is frozen. */
 type Weight = ShardedWeight & { variable: Variable | undefined };
 
-/** A weight, and the forward and backward segments before which it is all-gathered. */
+/** A weight, and the indices of the forward and backward segments that need it all-gathered. */
 interface WeightUse {
   weight: Weight;
   type: ElementType;
@@ -64,10 +67,10 @@ interface WeightUse {
   backward: number;
 }
 
-/** The segment that {@link firstUse} gives for a value that is not used. */
+/** {@link firstUse} returns this segment index if no segment uses a value. */
 const neverUsed = Infinity;
 const scalar = { shape: [], type: 'f32' } as const;
-/** The layer to which timelines attribute the work of the whole model: the norms and the replicated variables. */
+/** Work that belongs to no single layer, such as computing gradient norms, is shown under this layer in timelines. */
 const firstLayer = 1;
 
 export class ShardedStep implements GradientExchange<ShardCopies> {
@@ -79,13 +82,13 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
   readonly #options: ShardingOptions;
   readonly #buffers: ShardedBuffers;
   readonly #axes: readonly Axis[];
-  /** The sharded weights, keyed by the value of the whole tensor. */
+  /** The sharded weights, keyed by the id of the unsharded tensor. */
   readonly #weights = new Map<ValueId, Weight>();
   readonly #gradients: ShardedGradients;
-  /** The squared norms for clipping: one per gradient group for a global norm, and otherwise one per variable. */
+  /** Squared gradient norms for clipping: one norm per variable, or per gradient group for global-norm clipping. */
   readonly #norms: BucketBuffer | undefined;
   readonly #forwardGroups: WeightGroup[] = [];
-  /** Caches {@link receive}, so that the steps with and without accumulation have the same nodes and buckets. */
+  /** The cached result of {@link receive}. Steps with and without gradient accumulation must share these actions. */
   #beforeSegments: Action[][] | undefined;
 
   constructor(outliner: Outliner, updates: WeightUpdates, options: ShardingOptions) {
@@ -127,7 +130,6 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     return this.#gradients.groups.map((group) => this.#gradients.reducedRow(segment, group));
   }
 
-  /** Undefined if no weight is sharded. */
   weightGathers(forwardSegments: number | undefined): WeightGathers | undefined {
     if (this.#weights.size === 0) return undefined;
     return { groups: this.#forwardGroups, values: this.#outliner.step.values, forwardSegments };
@@ -178,7 +180,7 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     return [this.#addUpdateNode(copies, firstLayer), ...submit(this.#norms, true), ...wait(this.#norms, true)];
   }
 
-  /** The squared norm by which a variable's gradient is clipped, if any. */
+  /** Returns the squared norm to use for clipping a variable's gradient, or undefined if no norm is needed. */
   #squaredNormOf(copies: ShardCopies, variable: Variable): LocalId | undefined {
     if (this.#norms === undefined) return undefined;
     const x = copies.use(this.#norms.value);
@@ -186,14 +188,14 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     return copies.call('Slice', { x }, scalar, { begin: [variable.index], size: [1] });
   }
 
-  /** The new value of this rank's shard of a trainable variable. */
+  /** Applies the optimizer to this rank's shard of a trainable variable, and returns the updated shard. */
   #optimize(copies: ShardCopies, variable: Variable, weights: LocalId): LocalId {
     const squaredNorm = this.#squaredNormOf(copies, variable);
     const gradient = this.#gradients.reduced(copies, variable);
     return this.#updates.optimize(copies, variable, { weights, gradient, squaredNorm });
   }
 
-  /** Updates this rank's part of the variables that every rank holds whole, and all-gathers the results in f32. */
+  /** Updates the replicated variables. Each rank updates one slice, and the slices are all-gathered in f32. */
   #updateReplicated(): AllGather[] {
     const variables = this.#gradients.variables.filter(({ value }) => !this.#weights.has(value));
     if (variables.length === 0) return [];
@@ -213,7 +215,7 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     return [{ segment: 0, neededBy: 0, stages: joinStages(stages, [[assignment]]), startsEarly: true }];
   }
 
-  /** Plans the all-gathers of both passes. An all-gather of the forward pass first updates its shards. */
+  /** Plans the weight all-gathers of both passes. In the forward pass, shards are updated before they are gathered. */
   #planGathers(segments: readonly SegmentBuilder[]): AllGather[] {
     const groups = this.#groupByUse(segments);
     const gathers = groups.flatMap((uses): AllGather[] => {
@@ -232,7 +234,7 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     return gathers.sort((a, b) => a.segment - b.segment);
   }
 
-  /** The groups of weights that can share their all-gathers. */
+  /** Groups weights that have the same type and are needed at the same time. Each group is all-gathered together. */
   #groupByUse(segments: readonly SegmentBuilder[]): WeightUse[][] {
     const { middle: lossSegment, step } = this.#outliner;
     const uses = [...this.#weights].map(([value, weight]): WeightUse => {
@@ -243,13 +245,13 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
       const backward = isRegathered ? firstUse(segments, [value], lossSegment) : neverUsed;
       return { weight, forward, backward, type: step.typeOf(value).type };
     });
-    // A buffer has one element type and one layout, so NF4 words and frozen weights are gathered on their own.
+    // A buffer has one element type and one layout, so also group by type (such as packed NF4) and by frozen or not.
     const keyOf = ({ weight, forward, backward, type }: WeightUse) =>
       `${forward} ${backward} ${type} ${weight.variable === undefined}`;
     return [...Map.groupBy(uses, keyOf).values()];
   }
 
-  /** @param region the memory of the all-gathers that run for each use */
+  /** @param region names the shared memory for temporary all-gather results, which are gathered again for each use */
   #planForwardGather(
     weights: readonly Weight[],
     type: ElementType,
@@ -282,8 +284,8 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
   }
 
   /**
-   * Adds one all-gather buffer for each axis of a group, first the one between pods. Those that are filled `perUpdate`
-   * keep their contents, and those that are filled `perUse` share the memory of `region`.
+   * Adds one all-gather buffer for each axis of `packing`, starting with the axis between pods. The `perUpdate` buffers
+   * keep their contents until the next optimizer update. The temporary `perUse` buffers share the memory of `region`.
    */
   #addGatherBuffers(
     { packing, type, layer }: Pick<WeightGroup, 'packing' | 'type' | 'layer'>,
@@ -314,8 +316,8 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
 
   /**
    * Updates the weights by all-gathering quantized deltas between pods, instead of the weights themselves. Every pod
-   * adds the deltas to its float32 master weights. Each rank then copies its own shard, which checkpoints save, from
-   * the master weights, so that the shard and the master weights cannot drift apart.
+   * adds the deltas to its float32 master weights. Each rank then overwrites its own shard with the matching slice of
+   * the master weights. Checkpoints save the shards, so the shards must not drift from the master weights.
    */
   #quantizedUpdate(
     { packing, layer }: WeightGroup,

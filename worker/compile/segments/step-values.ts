@@ -14,7 +14,7 @@ type Source =
 /** The largest constant that is inlined as a literal. Larger literals would slow down compilation. */
 const maxLiteralElements = 64;
 
-/** The values of a segmented step: those of the captured graph with their element types, and any added later. */
+/** The tensors of a step that is split into segments: the traced graph's values, plus values that are added later. */
 export class StepValues {
   readonly values: Value[] = [];
   readonly compared: ReadonlySet<ValueId>;

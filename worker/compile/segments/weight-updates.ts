@@ -12,29 +12,27 @@ import type { StepValues } from './step-values.ts';
 const scalar: TensorType = { shape: [], type: 'f32' };
 const flag: TensorType = { shape: [], type: 'i1' };
 
-/** The inputs of an optimizer step, for a variable or for a shard of it. */
 interface Operands {
   weights: LocalId;
   gradient: LocalId;
-  /** The norm to clip by. Defaults to that of `gradient`. */
+  /** The squared gradient norm for clipping. Defaults to the squared norm of `gradient`. */
   squaredNorm: LocalId | undefined;
 }
 
 /**
- * Adds optimizer steps, weight constraints and assignments to segments.
+ * Adds optimizer steps, weight constraints and assignments to segments, the separately compiled parts of a step.
  *
- * Checking every gradient for NaN would cost a reduction per variable. Instead, a non-finite gradient makes its
- * variable non-finite, and with it the next loss. All updates stop at the first non-finite loss, so the host can still
- * find the variable that caused it. See `Weights.diagnose`.
+ * Gradients are not checked for NaN, because that would cost a reduction per variable. A non-finite gradient makes its
+ * variable non-finite, and then the next loss too. All updates stop at the first non-finite loss, so the host can still
+ * find the faulty variable. See `Weights.diagnose`.
  */
 export class WeightUpdates {
-  /** See `Weights.scalarsOf`. */
+  /** The values that change with each step: the learning rate, the gradient scale and Adam's two bias corrections. */
   readonly scalars: ValueId;
   readonly residents: Resident[] = [];
-  /** Whether each update needs the norm of all gradients. */
   readonly needsGlobalNorm: boolean;
   readonly needsNorms: boolean;
-  /** Keeps the global norm for the metrics. */
+  /** Stores the squared global gradient norm, so that it can be reported as a metric. */
   readonly squaredNorm: ValueId | undefined;
   readonly #optimizer: OptimizerOptions;
   readonly #lossIsFinite: ValueId;
@@ -57,7 +55,7 @@ export class WeightUpdates {
     }
   }
 
-  /** Records whether the loss is finite. Call before adding the segment's updates. */
+  /** Records whether the loss is finite. Call this method before adding weight updates to `segment`. */
   checkLoss(segment: SegmentBuilder, loss: ValueId): void {
     const operands = {
       a: segment.use(this.#lossIsFinite),
@@ -67,8 +65,8 @@ export class WeightUpdates {
   }
 
   /**
-   * Updates each variable from its local gradient, which is a sum over `ranks` ranks.
-   * @param knownNorm the squared global norm. If omitted, it is computed from `gradients`, which must be complete.
+   * Updates each variable in `gradients`. Each gradient is a sum over `ranks` ranks.
+   * @param knownNorm the squared global gradient norm. If it is omitted, `gradients` must include all variables.
    */
   apply(segment: SegmentBuilder, gradients: readonly [Variable, LocalId][], ranks: number, knownNorm?: LocalId): void {
     const tensors = gradients.flatMap(([{ kind }, gradient]) => (kind === 'trained' ? [gradient] : []));
@@ -85,7 +83,7 @@ export class WeightUpdates {
     }
   }
 
-  /** Updates the slots and returns the new `weights`. */
+  /** Adds an optimizer step for `variable`. Updates the optimizer state and returns the new weights. */
   optimize(segment: SegmentBuilder, variable: Variable, operands: Operands): LocalId {
     const call = this.#optimizerCall(segment, variable, operands);
     if (this.squaredNorm !== undefined && segment.use(this.squaredNorm) !== operands.squaredNorm)
@@ -109,7 +107,7 @@ export class WeightUpdates {
     return { kernel: 'ApplyOptimizer', inputs, attrs: { step: this.#stepOf(variable) } };
   }
 
-  /** The optimizer's settings for a variable. The 0s are placeholders for the values in {@link scalars}. */
+  /** The optimizer's settings for a variable. The step and learning rate are 0 here, since `scalars` replaces them. */
   #stepOf(variable: Variable) {
     return optimizerOps(this.#optimizer, 0, 0, mayDecay(this.#optimizer, variable)).update;
   }
@@ -122,7 +120,7 @@ export class WeightUpdates {
     return segment.call('Select', operands, type);
   }
 
-  /** Assigns `result`, which is a trained variable's new value, or an averaged variable's sum over `ranks` ranks. */
+  /** Stores `result` in a variable. For an averaged variable, `result` is a sum and is first divided by `ranks`. */
   assign(segment: SegmentBuilder, { kind, value, constraint }: Variable, result: LocalId, ranks: number): void {
     const before = segment.use(value);
     const type = segment.typeOf(before);
@@ -134,7 +132,6 @@ export class WeightUpdates {
   }
 }
 
-/** Inlines the graph of a weight constraint. */
 function constrain(segment: SegmentBuilder, { values, nodes, constants, variables }: Graph, weight: LocalId): LocalId {
   const { value: input, localGradient: output, name } = variables[0] as Variable;
   const typeOf = (id: ValueId) => {

@@ -28,8 +28,8 @@ export interface CsvOptions {
   /** The column that becomes `y`. */
   target: string;
   /**
-   * Whether `y` is the number, the standardized number or a class index. Losses and metrics are in the units of `y`,
-   * while `predict` of `loadModel` returns the units of the file. Default: `number`.
+   * Whether `y` is the cell's number, the standardized number, or a class index. Losses and metrics use the units of
+   * `y`. After `loadModel`, `predict` returns values in the units of the file. Default: `number`.
    */
   targetType?: 'number' | 'standardized' | 'class';
   /** Whether an empty cell of a numeric feature is an error, or counts as the column's mean. Default: `error`. */
@@ -37,9 +37,9 @@ export interface CsvOptions {
 }
 
 export interface CsvDataset extends IndexedDataset {
-  /** Length of a sample's `x`: the numeric columns, then the categories of each categorical one. */
+  /** The length of a sample's `x`: one value per numeric column, then one value per category. */
   numFeatures: number;
-  /** The scaling and the categories, which are saved with the model. */
+  /** The means, standard deviations and categories of the columns. They are saved with the model. */
   metadata: { csv: CsvEncoding };
 }
 
@@ -54,7 +54,7 @@ const schema = options({
 
 const maxCategories = 1000;
 
-/** Calls `read` for every row, and adds the file and the line to its errors. */
+/** Calls `read` for every row. If `read` throws, adds the row's file name and line number to the error. */
 type MapRows = <T>(read: (row: Cells) => T) => T[];
 
 /**
@@ -87,7 +87,7 @@ export async function csvDataset(files: DataFiles, columns: CsvOptions | CsvEnco
 
   const csv = isFitted ? columns : fit(columns, mapRows);
   const classes = 'categories' in csv.target ? csv.target.categories : undefined;
-  // One-hot features can be a thousand times larger than their cells, so they are only encoded on demand.
+  // Only validate the rows here. `getItem` encodes on demand, because one-hot features can be a thousand times larger.
   mapRows((row) => [...csv.features, csv.target].forEach((column) => encodeCell(row, column)));
   return {
     numSamples: rows.length,
@@ -120,7 +120,7 @@ function fit(
     if (values.length === 0) throw invalid(`found no numbers in the column ${name}`);
     const mean = values.reduce((sum, value) => sum + value, 0) / values.length;
     const variance = values.reduce((sum, value) => sum + (value - mean) ** 2, 0) / values.length;
-    // Rounding can give a constant column a tiny variance.
+    // Compare the values instead of testing the variance, because rounding can give a constant column a tiny variance.
     const isConstant = values.every((value) => value === values[0]);
     return { name, mean, std: isConstant ? 1 : Math.sqrt(variance), fillsMissing };
   };
@@ -132,7 +132,7 @@ function fit(
   const features = [...numeric.map((name) => scaled(name, missing === 'mean')), ...categorical.map(listed)];
   if (targetType === 'standardized') return { features, target: scaled(target, false) };
   if (targetType !== 'class') return { features, target: { name: target, mean: 0, std: 1, fillsMissing: false } };
-  // An empty label is a missing one, and not a class.
+  // An empty cell means that the label is missing, so the empty string is not a class.
   return { features, target: { name: target, categories: listed(target).categories.filter((name) => name !== '') } };
 }
 

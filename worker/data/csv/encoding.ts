@@ -26,7 +26,7 @@ export interface CategoricalColumn {
 export interface CsvEncoding {
   /** The feature columns, in the order of the model's input. */
   features: readonly (NumericColumn | CategoricalColumn)[];
-  /** A target that is not standardized has the mean 0 and the std 1. */
+  /** The column to predict. If a numeric target is not standardized, its `mean` is 0 and its `std` is 1. */
   target: NumericColumn | CategoricalColumn;
 }
 
@@ -38,7 +38,7 @@ export const isEncoding = (value: unknown): value is CsvEncoding =>
 
 export const widthOf = (column: Column): number => ('categories' in column ? column.categories.length : 1);
 
-/** Undefined for an empty cell. @throws TypeError */
+/** Parses the cell in column `name` as a number. Returns undefined for an empty cell. @throws TypeError */
 export function numberIn(row: Cells, name: string): number | undefined {
   const text = textIn(row, name);
   if (text === '') return undefined;
@@ -46,7 +46,6 @@ export function numberIn(row: Cells, name: string): number | undefined {
   throw new TypeError(`column ${name} has ${textOf(text)}, which is not a finite number`);
 }
 
-/** @throws TypeError if the row lacks the column */
 export function textIn(row: Cells, name: string): string {
   if (!Object.hasOwn(row, name))
     throw new TypeError(`there is no column ${name}; the columns are ${Object.keys(row).join(', ')}`);
@@ -54,7 +53,7 @@ export function textIn(row: Cells, name: string): string {
   return (typeof cell === 'string' ? cell : textOf(cell)).trim();
 }
 
-/** The standardized number, or the index of the category. @throws TypeError */
+/** Encodes a numeric cell as its standardized value, and a categorical cell as its category index. @throws TypeError */
 export function encodeCell(row: Cells, column: Column): number {
   const { name } = column;
   if ('categories' in column) {

@@ -1,6 +1,6 @@
 import type { Region, Size } from './geometry.ts';
 
-/** A decoded image, channels last. Never modified, since `data` may be in the cache. */
+/** A decoded image, channels last. Do not modify `data`, since the image cache may hold the same array. */
 export interface Bitmap extends Size {
   channels: 1 | 3;
   data: Uint8Array;
@@ -9,7 +9,7 @@ export interface Bitmap extends Size {
 /** Pillow's threshold for decompression bombs: 256 MiB of RGB. */
 export const maxPixels = 89_478_485;
 
-/** Pixels outside of the image are black. */
+/** Crops an image to a region. If the region extends beyond the image, the pixels outside the image are black. */
 export function crop(image: Bitmap, { top, left, height, width }: Region, into?: Uint8Array): Bitmap {
   const { channels } = image;
   const data = into ?? new Uint8Array(height * width * channels);
@@ -25,8 +25,8 @@ export function crop(image: Bitmap, { top, left, height, width }: Region, into?:
 export function flipHorizontally(image: Bitmap): Bitmap {
   const { channels, data: source } = image;
   const rowBytes = image.width * channels;
-  // Copy each pixel with one 32-bit move, which is faster than a move per channel. The next pixel overwrites the
-  // surplus bytes. Both buffers have three bytes of padding for the last pixel's move.
+  // Copy each pixel with one 32-bit write, which is faster than one write per channel. A pixel has fewer than 4 bytes,
+  // and the next pixel overwrites the extra bytes. For the last pixel, both buffers have 3 bytes of padding.
   const data = new Uint8Array(source.length + 3);
   const row = new Uint8Array(rowBytes + 3);
   const input = new DataView(row.buffer);

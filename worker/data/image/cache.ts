@@ -1,21 +1,21 @@
 import type { Bitmap } from './bitmap.ts';
 
 /**
- * Decoded images in memory that the loader threads of a rank share. Nothing is evicted: each epoch reads every sample
- * once in random order, so replacement could not raise the hit rate (Mohan et al. 2021, "Analyzing and Mitigating Data
+ * A cache of decoded images, shared by the loader threads of a rank. Nothing is evicted. Each epoch reads every sample
+ * once in random order, so eviction could not raise the hit rate (Mohan et al. 2021, "Analyzing and Mitigating Data
  * Stalls in DNN Training").
  */
 export interface ImageCache {
   /** Each entry is a header followed by pixels. The operating system commits pages when they are first written. */
   memory: SharedArrayBuffer;
-  /** One element: the bytes requested so far, which may exceed the capacity. */
+  /** A single counter of the bytes requested so far. It may exceed the size of `memory`. */
   allocated: BigInt64Array;
   /** For each sample, the offset of its pixels in `memory`, or else `absent` or `claimed`. */
   offsets: BigInt64Array;
 }
 
 const absent = 0n;
-/** The image is being written, or did not fit. */
+/** A marker in `offsets` for an image that a thread is still writing, or that did not fit. */
 const claimed = -1n;
 /** A header holds the height, the width and the number of channels. */
 const headerBytes = 12;
@@ -33,7 +33,7 @@ export function readCache({ memory, offsets }: ImageCache, index: number): Bitma
   return { height, width, channels: channels as Bitmap['channels'], data };
 }
 
-/** Does nothing if the cache is full or has the image. */
+/** Stores the image of sample `index`. Does nothing if the cache is full or already has the image. */
 export function writeCache({ memory, allocated, offsets }: ImageCache, index: number, image: Bitmap): void {
   if (Atomics.compareExchange(offsets, index, absent, claimed) !== absent) return;
   const bytes = headerBytes + 4 * Math.ceil(image.data.length / 4);

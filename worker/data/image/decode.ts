@@ -3,12 +3,12 @@ import { type Bitmap, maxPixels, toRgb } from './bitmap.ts';
 import type { Size } from './geometry.ts';
 import { imageRs, libvips } from './libraries.ts';
 
-/** The largest image for {@link decodePlain}, whose library makes several copies of the pixels. */
+/** The pixel limit of {@link decodePlain}. Its decoding library makes several copies of the pixels. */
 const maxPlainPixels = 2 ** 24;
-/** The longest side that JPEG allows. It applies to all formats, because decoders keep tables per row and column. */
+/** The maximum side length of a JPEG. It is enforced for all formats, since decoders keep tables per row and column. */
 const maxSide = 65_535;
 
-/** Decodes an ordinary JPEG or PNG file to RGB on this thread. Undefined if it needs {@link decodeAny}. */
+/** Decodes an ordinary JPEG or PNG file to RGB on this thread. Returns undefined if {@link decodeAny} is needed. */
 export function decodePlain(bytes: Uint8Array): Bitmap | undefined {
   const header = plainHeader(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length));
   if (header === undefined) return undefined;
@@ -24,19 +24,19 @@ export function decodePlain(bytes: Uint8Array): Bitmap | undefined {
   }
 }
 
-/** Like Pillow, ignores ICC profiles and the decoder warnings that many valid photographs cause. */
+/** Like Pillow, these options ignore ICC profiles and decoder warnings. Many valid photographs cause such warnings. */
 const options: SharpOptions = { autoOrient: true, ignoreIcc: true, failOn: 'error', limitInputPixels: maxPixels };
 
-/** The magic numbers of JPEG, PNG, WebP, TIFF and GIF. libvips would also render SVG, which can take unbounded work. */
+/** The magic numbers of JPEG, PNG, WebP, TIFF and GIF. SVG is excluded, since rendering it can take unbounded time. */
 const signatures = /^(ffd8ff|89504e47|52494646.{8}57454250|49492[ab]00|4d4d002[ab]|47494638)/;
 
-/** Decodes to upright RGB on libuv's pool. Rejects if the file is corrupt or too large. */
+/** Decodes to RGB on libuv's thread pool, applying EXIF rotation. Rejects if the file is corrupt or too large. */
 export async function decodeAny(bytes: Uint8Array): Promise<Bitmap> {
   if (!signatures.test(Buffer.from(bytes.subarray(0, 12)).toString('hex')))
     throw new Error('it has an unsupported image format; use JPEG, PNG, WebP or TIFF');
   const image = libvips()(bytes, options);
   const { height, width, channels, depth } = await image.metadata();
-  // An interlaced file is decoded as a whole, with all its channels and bits.
+  // Limit the size in bytes, because an interlaced file is decoded in one piece, with all channels at full bit depth.
   const smallDepthBytes: Record<string, number> = { char: 1, uchar: 1, short: 2, ushort: 2 };
   const bytesPerPixel = channels * (smallDepthBytes[depth] ?? 8);
   if (Math.max(height, width) > maxSide || height * width * bytesPerPixel > 4 * maxPixels)
@@ -47,11 +47,11 @@ export async function decodeAny(bytes: Uint8Array): Promise<Bitmap> {
   return toRgb({ data, height: info.height, width: info.width, channels: info.channels as Bitmap['channels'] });
 }
 
-/** There are as many decoder slots as libuv's pool has threads, which keeps the pool busy. */
+/** Allow as many concurrent decodes as libuv's thread pool has threads, which keeps the pool busy. */
 let freeSlots = Number(process.env['UV_THREADPOOL_SIZE']) || 4;
 const waiting: (() => void)[] = [];
 
-/** Limits the number of full-size images that this thread holds, however many samples are prefetched. */
+/** Runs `body` once a decoder slot is free. Slots limit how many full-size images this thread holds in memory. */
 export async function withDecoderSlot<T>(body: () => Promise<T>): Promise<T> {
   if (freeSlots-- <= 0) await new Promise<void>((resolve) => waiting.push(resolve));
   try {
@@ -62,7 +62,7 @@ export async function withDecoderSlot<T>(body: () => Promise<T>): Promise<T> {
   }
 }
 
-/** Reads the size of a complete, upright JPEG or PNG file in 8-bit RGB or grayscale. Undefined for any other file. */
+/** Reads the image size. Returns undefined unless the file is a complete, unrotated, 8-bit RGB or gray JPEG or PNG. */
 function plainHeader(file: Buffer): Size | undefined {
   if (file.length < 32) return undefined;
   if (file.readUInt16BE(0) === 0xffd8)
@@ -76,7 +76,7 @@ function plainHeader(file: Buffer): Size | undefined {
 /** The JPEG markers of ITU-T T.81, table B.1. */
 const markers = { baseline: 0xc0, progressive: 0xc2, startOfScan: 0xda, app1: 0xe1 };
 
-/** Matches unusual JPEG markers, such as other frame types, after which a decoder might read a different size. */
+/** Whether a JPEG marker is unusual, such as another frame type. Such a marker could change the decoded image size. */
 const isOtherFrame = (marker: number) => ![0xc0, 0xc2, 0xc4, 0xdb, 0xdd, 0xfe].includes(marker) && marker >> 4 !== 0xe;
 
 function jpegHeader(file: Buffer): Size | undefined {

@@ -18,14 +18,17 @@ import { applyTransforms, checkTransforms, toPixels } from './pipeline.ts';
 export interface ImageFolderOptions {
   /** Applied in order. All images must end up with the size of the model's input. Default: none. */
   transforms?: readonly Transform[];
-  /** Class names by label; other subdirectories are ignored. Default: the sorted classes of the first folder opened. */
+  /**
+   * The class names in label order. Other subdirectories are ignored. Default: the sorted subdirectories of the first
+   * image folder that the program opens.
+   */
   classes?: readonly string[];
-  /** Memory per rank for caching images, which are stored before the first random transform. Default: 0, no cache. */
+  /** Bytes per rank for caching images as they are before the first random transform. Default: 0, no cache. */
   cacheBytes?: number;
 }
 
 export interface ImageFolder extends IndexedDataset {
-  /** Class names by label. */
+  /** The class names in label order. */
   classes: readonly string[];
   /** Decodes and transforms one image. Random transforms need `random`. */
   getItem: (index: number, random?: () => number) => Promise<{ x: Pixels; y: Int32Array }>;
@@ -56,7 +59,7 @@ export function imageFolder(folder: string | URL, options: ImageFolderOptions = 
   const key = JSON.stringify(['imageCache', root, classes, cached, cacheBytes]);
   const cache = cacheBytes > 0 ? sharedAcrossThreads(key, () => createCache(numSamples, cacheBytes)) : undefined;
   const load = async (file: string, index: number, random: (() => number) | undefined) => {
-    // Synchronous, since asynchronous reads would queue behind the decoders in libuv's pool.
+    // Read synchronously, because asynchronous reads would queue behind the image decoders in libuv's thread pool.
     const read = () => readListed(file, maxFileBytes, root);
     if (cache === undefined) return applyTransforms(read(), transforms, random);
     const image = readCache(cache, index) ?? (await applyTransforms(read(), cached));
@@ -80,7 +83,7 @@ export function imageFolder(folder: string | URL, options: ImageFolderOptions = 
   return { numSamples, getItem, classes };
 }
 
-/** How many file sizes go into the fingerprint. Each takes a system call, which is slow on a network file system. */
+/** The dataset's fingerprint includes the sizes of only this many files, since `stat` is slow on network storage. */
 const sizedFiles = 1024;
 
 function describeListing(root: string, listing: Listing) {
@@ -106,7 +109,7 @@ function scan(root: string, given: readonly string[] | undefined): { classes: re
   const listing = readOnce(classes, () => listImages(root, classes));
   if (listing.labels.length === 0)
     throw invalid(`needs one subdirectory per class, with image files; it has ${names(found) || 'none'}`);
-  // A stray directory such as .ipynb_checkpoints would shift the labels.
+  // Refuse directories without images, such as .ipynb_checkpoints. They would count as classes and shift the labels.
   if (classes === found && listing.empty.length > 0)
     throw invalid(`has no images in ${names(listing.empty)}; remove these directories or set classes`);
   const { count, examples } = listing.ignored;

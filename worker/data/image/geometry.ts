@@ -1,4 +1,4 @@
-// Sizes and regions, rounded as in torchvision.transforms.
+// Computes image sizes and crop regions, with the same rounding as torchvision.transforms.
 import type { Pair } from '../../program/pixels.ts';
 
 export interface Size {
@@ -17,13 +17,13 @@ export function resizedSize({ height, width }: Size, size: number | Pair): Size 
   return { height: Math.floor((size * height) / shorter), width: Math.floor((size * width) / shorter) };
 }
 
-/** The region extends beyond an image that is too small. */
+/** Returns the region of a center crop. If the image is smaller than the crop, the region extends beyond the image. */
 export function centerRegion(image: Size, [height, width]: Pair): Region {
   const offset = (margin: number) => round(margin / 2);
   return { top: offset(image.height - height), left: offset(image.width - width), height, width };
 }
 
-/** The crop of Szegedy et al. 2015: ten random attempts, then the largest central region with an allowed ratio. */
+/** Picks a region like RandomResizedCrop (Szegedy et al. 2015). After ten failed tries, it uses a center crop. */
 export function randomRegion(
   image: Size,
   { scale, ratio }: { scale: Pair; ratio: Pair },

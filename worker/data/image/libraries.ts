@@ -1,4 +1,4 @@
-// Both libraries are native addons, loaded on first use. docs/design/data-and-models.md explains why there are two.
+// Loads the native addons sharp and @napi-rs/image on first use. docs/design/data-and-models.md says why both are used.
 import { createRequire } from 'node:module';
 import type * as ImageRs from '@napi-rs/image';
 import type Sharp from 'sharp';

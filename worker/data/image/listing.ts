@@ -21,7 +21,7 @@ export function subdirectories(root: string): string[] {
   return sorted(entries.filter((entry) => !isVolumeInternal(entry.name) && isDirectory(entry)).map(({ name }) => name));
 }
 
-/** A ConfigMap or Secret volume has its files in `..data` and in a directory whose name differs in each pod. */
+/** Matches the kubelet's directories in a ConfigMap or Secret volume, such as `..data`. They hold duplicate files. */
 const isVolumeInternal = (name: string) => name.startsWith('..');
 
 /** Lists the images of `classes` in the order of torchvision's `make_dataset`. */
@@ -83,7 +83,7 @@ function isDirectory(entry: Dirent): boolean {
   return statSync(path.join(entry.parentPath, entry.name), { throwIfNoEntry: false })?.isDirectory() === true;
 }
 
-/** Sorts by code point, as Python does. JavaScript's faster sort by UTF-16 unit differs only for surrogate pairs. */
+/** Sorts by code point, like Python. JavaScript's faster default sort is used if no name has a surrogate pair. */
 function sorted(names: string[]): string[] {
   if (!names.some((name) => /[\ud800-\udfff]/.test(name))) return names.sort();
   return names.sort((a, b) => Buffer.compare(Buffer.from(a), Buffer.from(b)));

@@ -29,7 +29,6 @@ function missingRandom(): never {
   throw new ProgramError('badBatch', 'a random transform needs the random generator of its sample; pass it on');
 }
 
-/** Throws {@link ProgramError} if the transforms cannot be composed. */
 export function checkTransforms(transforms: readonly Transform[]): void {
   const invalid = (problem: string) => new ProgramError('badBatch', problem);
   if (!transforms?.every?.((each) => typeof each?.kind === 'string'))
@@ -43,7 +42,6 @@ export function checkTransforms(transforms: readonly Transform[]): void {
   }
 }
 
-/** `source` is the bytes of an image file, or its pixels. */
 export async function applyTransforms(
   source: Uint8Array | Bitmap,
   transforms: readonly Transform[],
@@ -70,7 +68,7 @@ function apply(image: Bitmap, transform: Transform, random: () => number): Bitma
   }
 }
 
-/** Attaches the normalization to the result of `transforms`. */
+/** Returns the image's bytes with a `preprocessing` property. It holds the mean and std, which are applied later. */
 export function toPixels({ data, height, width, channels }: Bitmap, transforms: readonly Transform[]): Pixels {
   const { mean = [0], std = [1] } = transforms.find((each) => each.kind === 'normalize') ?? {};
   const perChannel = (values: readonly number[]) =>
@@ -81,7 +79,7 @@ export function toPixels({ data, height, width, channels }: Bitmap, transforms: 
     mean: perChannel(mean),
     std: perChannel(std),
   };
-  // Pixels from the cache are copied, because programs may edit the result.
+  // Cached images are in shared memory. Copy them, because the training program may modify the result.
   const view = new Uint8Array(data.buffer, data.byteOffset, data.length);
   return Object.assign(data.buffer instanceof SharedArrayBuffer ? view.slice() : view, { preprocessing });
 }

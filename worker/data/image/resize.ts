@@ -3,21 +3,21 @@ import { type Bitmap, crop, maxPixels } from './bitmap.ts';
 import type { Region, Size } from './geometry.ts';
 import { imageRs } from './libraries.ts';
 
-/** FastResizeFilter.Bilinear and ResizeFit.Fill, which are const enums. */
+/** The values of FastResizeFilter.Bilinear and ResizeFit.Fill. These const enums cannot be imported at run time. */
 const bilinearFill = { filter: 1, fit: 1 } as unknown as Pick<FastResizeOptions, 'filter' | 'fit'>;
-/** Larger regions are resized in strips, because the library makes several copies of its input. */
+/** Regions with more pixels are resized in strips, because the image library makes several copies of its input. */
 const maxWholePixels = 2 ** 24;
 /** This buffer is reused for all regions that fit, because the first write to a fresh page is slow. */
 let scratch: Buffer | undefined;
 
-/** Resizes a region within the image: bilinear with antialiasing, like Pillow. */
+/** Resizes `region` of the image to `size`. Uses bilinear interpolation with antialiasing, like Pillow. */
 export function resize(image: Bitmap, size: Size, region: Region = { ...image, top: 0, left: 0 }): Bitmap {
   if (size.height * size.width > maxPixels)
     throw new RangeError(`resizing it to ${size.height} × ${size.width} exceeds the pixel limit`);
   if (region.height * region.width > maxWholePixels && size.width < region.width)
     return resize(narrowed(image, size.width, region), size);
   const { channels } = image;
-  // The library accepts pixels without alpha only as a file. A Netpbm file is a header and the raw pixels.
+  // The image library accepts pixels without alpha only as a file. Prepend a header to make them a Netpbm file.
   const header = `P${channels === 1 ? 5 : 6} ${region.width} ${region.height} 255\n`;
   const bytes = header.length + region.height * region.width * channels;
   scratch ??= Buffer.alloc(4 << 20);
@@ -28,7 +28,7 @@ export function resize(image: Bitmap, size: Size, region: Region = { ...image, t
   return { ...size, channels, data: dropChannels(rgba, channels) };
 }
 
-/** The horizontal pass of a resize, in strips. */
+/** Resizes only the width of `region`, one strip of rows at a time. */
 function narrowed(image: Bitmap, width: number, region: Region): Bitmap {
   const { channels } = image;
   const data = new Uint8Array(region.height * width * channels);
@@ -43,7 +43,7 @@ function narrowed(image: Bitmap, width: number, region: Region): Bitmap {
   return { height: region.height, width, channels, data };
 }
 
-/** Keeps the first `channels` of four, in place. */
+/** Keeps the first `channels` channels of each RGBA pixel. Works in place. */
 function dropChannels(rgba: Uint8Array, channels: number): Uint8Array {
   const { length } = rgba;
   const view = new DataView(rgba.buffer, rgba.byteOffset, length);

@@ -8,16 +8,16 @@ import type { Pair, Transform } from '../../program/pixels.ts';
  * const augment = [transforms.randomResizedCrop(224), transforms.randomHorizontalFlip()];
  */
 export const transforms = {
-  /** A number is the length of the shorter edge, and keeps the aspect ratio. */
+  /** Resizes the image. If `size` is a number, it sets the shorter edge, and the aspect ratio is kept. */
   resize(size: number | Pair): Transform {
     sizeOf('resize', size);
     return { kind: 'resize', size };
   },
-  /** Pads a smaller image with black. */
+  /** Crops the center of the image. An image that is smaller than `size` is padded with black. */
   centerCrop(size: number | Pair): Transform {
     return { kind: 'centerCrop', size: sizeOf('centerCrop', size) };
   },
-  /** Resizes a random region. `scale` bounds its fraction of the area, and `ratio` its width / height. */
+  /** Crops a random region and resizes it. `scale` bounds the region's share of the area, `ratio` its aspect ratio. */
   randomResizedCrop(size: number | Pair, options: { scale?: Pair; ratio?: Pair } = {}): Transform {
     const { scale = [0.08, 1], ratio = [3 / 4, 4 / 3] } = options;
     for (const range of [scale, ratio])
@@ -33,7 +33,7 @@ export const transforms = {
   grayscale(): Transform {
     return { kind: 'grayscale' };
   },
-  /** `(pixel / 255 − mean) / std`, with one value per channel or one for all. It runs on the device, so put it last. */
+  /** Computes `(pixel / 255 − mean) / std`. Pass one value or one per channel. Put it last: it runs on the device. */
   normalize(mean: readonly number[], std: readonly number[]): Transform {
     check(Array.isArray(mean) && mean.every(Number.isFinite), 'normalize', 'a list of means', mean);
     check(Array.isArray(std) && std.every((each) => each > 0), 'normalize', 'a list of positive std', std);

@@ -7,19 +7,19 @@ import { type DataPart, loadSample } from '../samples.ts';
 import type { RawSample } from '../shards/block-reader.ts';
 import { ShardedDataset } from '../shards/sharded-dataset.ts';
 
-/** The loader's unit of work: consecutive samples of one batch. Its result is the same on every thread. */
+/** The loader's unit of work: consecutive samples of one batch. Loading a chunk gives the same result on any thread. */
 export interface Chunk {
   part: DataPart;
   specs: readonly FeedSpec[];
   indices: readonly number[];
   seed: number;
-  /** The position of each sample in the global stream. */
+  /** The position of each sample in the job's sample order, counted over all ranks. */
   positions: readonly number[];
-  /** The samples of a sharded dataset, as the data thread read them. */
+  /** For a sharded dataset, the raw samples that the data thread has already read. */
   raw?: readonly RawSample[];
 }
 
-/** Loads and checks the samples. A corrupt one is replaced in training, and omitted in validation. */
+/** Loads and checks the samples of a chunk. A corrupt sample is replaced in training, and omitted in validation. */
 export async function loadChunk(
   dataset: IndexedDataset,
   { part, specs, indices, seed, positions, raw = [] }: Chunk,

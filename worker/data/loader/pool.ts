@@ -14,23 +14,21 @@ import { type Chunk, loadChunk } from './chunk.ts';
 import { type LoaderLimits, threadsToAdd } from './sizing.ts';
 
 export interface PoolOptions {
-  /** How a loader thread opens the program. */
   request: OpenRequest;
   limits: LoaderLimits;
 }
 
 interface Dispatch {
-  /** Absent if the calling thread must load the chunk. */
+  /** Absent if no loader thread took the chunk. The calling thread then loads the chunk itself. */
   response?: Promise<LoaderResponse>;
 }
 
-/** Chunks in flight per core. */
 export const chunksPerCore = 4;
 const intervalMs = 400;
-/** Memory of a thread outside of its heap, and of buffers that await garbage collection. */
+/** The estimated memory of a thread beyond its heap, including buffers that await garbage collection. */
 const threadOverheadBytes = 192 << 20;
 
-/** Loads chunks of indexed datasets: on the calling thread at first, and on loader threads if that is too slow. */
+/** Loads chunks (parts of a batch) of indexed datasets. Starts loader threads if the calling thread is too slow. */
 export class LoaderPool {
   readonly cores: number;
   readonly #scope: DataScope;
@@ -52,19 +50,19 @@ export class LoaderPool {
     const { response } = await this.#dispatched;
     const { batch, skipped = [] } = (await response) ?? {};
     for (const sample of skipped) this.#scope.skip(sample);
-    // If a loader thread failed, load the chunk again on this thread, to raise the error with its class and stack.
+    // If the loader thread failed, reload the chunk here, so that the error is thrown with its class and stack.
     return batch ?? loadChunk(dataset, chunk, this.#scope.skip);
   }
 
   /**
-   * Sends a chunk to a loader thread, if there is one. Chunks are assigned one at a time and as late as possible, so
-   * that new threads can take over the prefetch backlog.
+   * Sends a chunk to a loader thread, if any is available. Chunks are assigned one at a time and as late as possible,
+   * so that newly started threads can take over the waiting chunks.
    */
   async #dispatch(dataset: IndexedDataset, chunk: Chunk): Promise<Dispatch> {
     this.#start((this.#options?.limits.threads ?? 0) - this.#threads.length);
     for (;;) {
       const thread = this.#idlestThread(dataset, chunk.part);
-      // Yield, so that a synchronous getItem on this thread does not block its messages.
+      // Yield to the event loop, so that a synchronous getItem cannot keep this thread from handling messages.
       if (thread === undefined) return setImmediate({});
       if (thread.pending < chunksPerCore)
         return { response: thread.call({ kind: 'load', chunk }).finally(() => this.#responded.resolve()) };
@@ -73,7 +71,7 @@ export class LoaderPool {
     }
   }
 
-  /** The thread with the fewest pending chunks that has `part` open. Starts to open `part` on the other threads. */
+  /** Picks the least busy thread that has opened the dataset `part`. Asks threads that lack the dataset to open it. */
   #idlestThread(dataset: IndexedDataset, part: DataPart): LoaderThread | undefined {
     let idlest: LoaderThread | undefined;
     for (const thread of this.#threads) {
@@ -83,7 +81,7 @@ export class LoaderPool {
     return idlest;
   }
 
-  /** Awaits the chunk that is needed next. The time spent here decides whether the pool grows. */
+  /** Awaits the next chunk and measures the wait. If the waits are long, the pool starts more loader threads. */
   async wait(loading: Promise<PreparedBatch>, part: DataPart): Promise<PreparedBatch> {
     const startedMs = performance.now();
     const batch = await loading;
@@ -137,8 +135,8 @@ export class LoaderPool {
   }
 
   /**
-   * Stops the loader threads with a warning, and loads on the calling thread from now on. Their failure must not fail
-   * the job, because timing decides whether they start at all.
+   * Logs a warning, stops the loader threads, and loads on the calling thread from now on. A failed loader thread must
+   * not fail the job, because whether any loader thread starts depends on timing.
    */
   #disable(reason: string): void {
     if (this.#options === undefined) return;
@@ -148,7 +146,7 @@ export class LoaderPool {
   }
 }
 
-/** Data thread → loader thread. A part is opened before its first chunk. */
+/** A request to a loader thread. A dataset must be opened with `open` before its first chunk is loaded. */
 export type LoaderRequest =
   | ({ kind: 'open'; part: DataPart; numSamples: number } & Pick<DataScope, 'shared' | 'classes'>)
   | { kind: 'load'; chunk: Chunk };
@@ -160,7 +158,7 @@ export interface LoaderResponse {
   error?: string;
 }
 
-/** The data thread's handle of one loader thread. The loader thread ends when the data thread does. */
+/** A handle to one loader thread. The loader thread ends when its parent thread ends. */
 class LoaderThread extends Thread<LoaderRequest, LoaderResponse> {
   readonly parts = new Map<DataPart, 'opening' | 'open'>();
 
@@ -177,8 +175,8 @@ const maxChunkBytes = 1 << 20;
 const maxChunkSamples = 32;
 
 /**
- * Loads batches in chunks on the pool, and yields them in order. Prefetches one batch, or four chunks per core if that
- * is more. Errors also surface in order, so all earlier batches are delivered.
+ * Loads batches in chunks on the pool, and yields the batches in order. Prefetches one batch or four chunks per core,
+ * whichever is more. If a batch fails, all earlier batches are yielded before the error is thrown.
  */
 export async function* prefetchBatches(
   pool: LoaderPool,

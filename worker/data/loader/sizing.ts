@@ -2,7 +2,7 @@ import { localRankCount } from '../../engine/threads.ts';
 
 type Variables = Record<string, string | undefined>;
 
-/** Holds the container's core count. A rank sets the variable before NUMA binding hides some of the cores. */
+/** The environment variable with the container's core count. A rank sets it before NUMA binding hides some cores. */
 export const containerCoresVariable = 'HAYATE_CONTAINER_CORES';
 
 export interface LoaderLimits {
@@ -10,7 +10,7 @@ export interface LoaderLimits {
   ranks: number;
   /** This rank's share of the cores. */
   cores: number;
-  /** A fixed number of loader threads. By default, they are started on demand. */
+  /** A fixed number of loader threads. If undefined, threads are started on demand. */
   threads: number | undefined;
 }
 
@@ -23,8 +23,8 @@ export function loaderLimits(env: Readonly<Variables>, cores: number): LoaderLim
 }
 
 /**
- * sharp decodes on libuv's pool, which all threads of a process share and which has four threads by default. libuv
- * reads the variable once, so the main thread must call this before its first asynchronous file operation.
+ * Enlarges libuv's thread pool, which sharp uses to decode images. By default, the whole process shares four threads.
+ * libuv reads UV_THREADPOOL_SIZE only once, so call this on the main thread before any asynchronous file operation.
  */
 export function sizeLibuvPool(env: Variables, cores: number): void {
   env['UV_THREADPOOL_SIZE'] ??= String(Math.min(128, Math.max(4, loaderLimits(env, cores).cores)));
@@ -37,19 +37,19 @@ export interface LoaderLoad {
   /** Mean event loop utilization of the threads that load samples. */
   utilization: number;
   msPerSample: number;
-  /** Estimated memory of another thread, including its copy of the dataset. */
+  /** The estimated memory of one more loader thread, including its copy of the dataset. */
   threadBytes: number;
   availableBytes: number;
 }
 
-/** Samples that load faster than this cost more to pass between threads than to load. */
+/** If samples load faster than this, no threads are added. Passing them between threads would cost more time. */
 const minMsPerSample = 0.02;
 
-/** Doubles the pool if training waits for busy threads. New threads may take up to half of the free memory. */
+/** Doubles the loader threads if they are busy and training waits for data. They may take half the free memory. */
 export function threadsToAdd(load: LoaderLoad, { cores, ranks }: LoaderLimits): number {
   if (load.starved < 0.5 || load.utilization < 0.6 || load.msPerSample < minMsPerSample) return 0;
   const threadsThatFit = Math.floor(load.availableBytes / 2 / ranks / load.threadBytes);
   const total = Math.min(cores, Math.max(2, 2 * load.threads), load.threads + threadsThatFit);
-  // A single loader thread would be no faster than the data thread.
+  // Start at least two loader threads or none. A single loader thread would be no faster than loading on this thread.
   return total < 2 ? 0 : total - load.threads;
 }

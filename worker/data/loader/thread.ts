@@ -28,7 +28,7 @@ async function respond(request: LoaderRequest): Promise<LoaderResponse> {
     return { batch: await loadChunk(datasets.get(request.chunk.part) as IndexedDataset, request.chunk, skip), skipped };
   }
   const { part, numSamples, shared, classes } = request;
-  // Skips are ignored here, because the data thread has already counted and logged them when it opened the dataset.
+  // Do not report skipped samples here. The main data thread already counted and logged them when opening the dataset.
   const { value: dataset } = await withScope({ ...createScope(Infinity), shared, classes }, () =>
     withMathRandom(context.seed, 'data', () =>
       (part === 'data' ? program : program.validation)?.data(dataContextOf({ ...context, parameters })),

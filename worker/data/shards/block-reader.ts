@@ -1,7 +1,7 @@
 import { ProgramError } from '../../errors/program-error.ts';
 import type { SampleAddress } from './order.ts';
 
-/** A sample before decoding, or the reason why it is unreadable. It can be sent to a loader thread. */
+/** A sample before decoding, or the reason why the sample is unreadable. Can be posted to a data loader thread. */
 export type RawSample = { file: string; position: string } & ({ value: unknown } | { error: string });
 
 /** The unit of IO: a Parquet row group, or consecutive samples of a tar file. */
@@ -11,7 +11,7 @@ export interface Block {
   first: number;
   numSamples: number;
   sizeBytes: number;
-  /** Any error but a ProgramError marks all samples of the block as corrupt. */
+  /** If this rejects with anything other than a ProgramError, all samples of the block count as corrupt. */
   read(): Promise<LoadedBlock>;
 }
 
@@ -19,7 +19,7 @@ export type LoadedBlock = (offset: number) => RawSample;
 
 const maxPrefetchBytes = 16 << 20;
 
-/** Reads blocks, and caches the current and the next block of each stream. Each stream reads one block at a time. */
+/** Reads samples for several streams, which are sequential readers. Caches each stream's current and next block. */
 export class BlockReader {
   readonly #blocks: readonly Block[];
   readonly #streams = new Map<number, { loaded: Map<number, Promise<LoadedBlock>>; idle: Promise<void> }>();

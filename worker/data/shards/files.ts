@@ -17,14 +17,14 @@ import { S3File } from './s3-file.ts';
 export type DataFiles = string | URL | readonly (string | URL)[];
 
 export interface FileOptions {
-  /** For example `authorization`. Sent only to the origin of the data files, which must be one. Default: none. */
+  /** HTTP headers, such as `authorization`. They are sent only to the data files' single origin. Default: none. */
   headers?: Readonly<Record<string, string>>;
 }
 
 /** A local or remote file. IO errors are ProgramErrors, so they are never mistaken for corrupt samples. */
 export interface DataFile {
   readonly name: string;
-  /** Changes with the content. Undefined if only reading the file can tell. */
+  /** A string that changes whenever the content changes. Undefined if the file's metadata cannot show a change. */
   version?(): Promise<string | undefined>;
   size(): Promise<number>;
   /** The bytes from `start` to `end` (exclusive), or to the end of the file. */
@@ -35,7 +35,7 @@ export const isRemote = (location: string | URL): boolean => /^(https?|s3|hf):\/
 
 const locationOf = (file: string | URL) => (String(file).startsWith('file:') ? fileURLToPath(file) : String(file));
 
-/** @param folder the folder that a local file's symbolic links must stay in; by default the file's own folder */
+/** @param folder symbolic links of a local file must point inside this folder. Default: the file's own folder. */
 export function openFile(file: string | URL, { headers }: FileOptions = {}, folder?: string): DataFile {
   if (isS3(String(file))) return new S3File(String(file), defaultStorage);
   if (/^hf:/i.test(String(file))) return openDatasetFile(String(file), dataScope().host.env, dataScope().warn);
@@ -53,7 +53,7 @@ export function openFile(file: string | URL, { headers }: FileOptions = {}, fold
     try {
       target ??= confine(name, folder);
       const stats = statSync(target);
-      // Opening a FIFO would block.
+      // Reject special files, because opening a FIFO would block.
       if (!stats.isFile()) throw new Error('it is not a regular file');
       return stats.size;
     } catch (error) {
@@ -75,7 +75,7 @@ export function openFile(file: string | URL, { headers }: FileOptions = {}, fold
   return { name, size, stream, version };
 }
 
-/** @param extensions selects the files of a directory */
+/** @param extensions if a path is a directory, only the files that match this pattern are opened */
 export async function openFiles(files: DataFiles, extensions: RegExp, options: FileOptions): Promise<DataFile[]> {
   const patterns = [files].flat().map(locationOf);
   if (patterns.length === 0) throw new ProgramError('badBatch', 'the list of data files is empty');
@@ -100,12 +100,12 @@ export async function openFiles(files: DataFiles, extensions: RegExp, options: F
 const originOf = (location: string | URL) =>
   /^https?:/i.test(String(location)) ? URL.parse(String(location))?.origin : undefined;
 
-/** The options for an index or tokenizer file. Headers may hold credentials, so only the data's origin gets them. */
+/** Returns `options` only if `location` has the same origin as a data file, because headers may hold credentials. */
 export function optionsFor(location: string | URL, files: readonly DataFile[], options: FileOptions): FileOptions {
   return files.some(({ name }) => originOf(name) === originOf(location)) ? options : {};
 }
 
-/** A file, and the directory or the fixed part of the glob in which it was found. */
+/** A matched file. `folder` is the directory that was searched. For a glob, it is the path before any wildcard. */
 interface Match {
   file: string;
   folder?: string;
@@ -114,7 +114,7 @@ interface Match {
 const maxFiles = 1_000_000;
 
 function expandRanges(pattern: string): string[] {
-  // URL objects percent-encode braces.
+  // Also match %7B and %7D, because URL objects percent-encode braces.
   const [, before, from, to, after = ''] = /^(.*?)(?:\{|%7B)(\d+)\.\.(\d+)(?:\}|%7D)(.*)$/.exec(pattern) ?? [];
   if (from === undefined) return [pattern];
   const length = Number(to) - Number(from) + 1;

@@ -1,7 +1,7 @@
 import { splitBatch } from '@hayate/crds/world-size.ts';
 import { permutation } from '../../program/permutation.ts';
 
-/** Consecutive blocks of samples. */
+/** Divides a dataset's samples into consecutive blocks. `counts` holds the number of samples in each block. */
 export class BlockLayout {
   readonly counts: readonly number[];
   readonly numSamples: number;
@@ -33,11 +33,11 @@ export class BlockLayout {
 }
 
 export interface SampleAddress {
-  /** The stream that reads the sample. A stream finishes one block before it starts the next. */
+  /** The id of the stream (a sequential reader) that reads the sample. A stream reads one block at a time. */
   stream: number;
   block: number;
   offset: number;
-  /** The stream's following block, for prefetching. */
+  /** The block that the stream reads next, for prefetching. */
   nextBlock: number | undefined;
 }
 
@@ -49,9 +49,9 @@ interface Rank {
 const minStreams = 8;
 
 /**
- * The number of streams that the data is cut into. A resumed job keeps its saved number, and a new job gets at least
- * one per rank.
- * @param worldSize the job's full size, also if it starts with fewer ranks
+ * Returns how many streams (sequential readers) read the dataset. A resumed job keeps its saved count. A new job gets
+ * at least one stream per rank.
+ * @param worldSize the job's maximum world size, even if the job starts with fewer ranks
  */
 export function streamCount(state: { dataStreams?: number | undefined }, worldSize: number): number {
   return state.dataStreams ?? Math.max(minStreams, worldSize);
@@ -65,9 +65,9 @@ interface TrainingShard extends Rank {
 }
 
 /**
- * A rank's training samples, indefinitely, each with its position in the global order. Each epoch shuffles the blocks
- * and the samples within each block, cuts the result into streams of equal length, and interleaves them. That order
- * depends on neither the world size nor the batch size.
+ * Yields a rank's training samples indefinitely, each with its position in the global sample order. Each epoch shuffles
+ * the blocks and the samples within each block. The result is cut into streams of equal length, which are interleaved.
+ * The global order depends on neither the world size nor the batch size.
  */
 export function* trainingOrder(
   { counts, numSamples }: BlockLayout,
@@ -82,7 +82,7 @@ export function* trainingOrder(
     const layout = new BlockLayout(Array.from(blocks, (block) => counts[block] as number));
     return { epoch, blocks, layout, current: new Map<number, { block: number; offsets: Uint32Array }>() };
   };
-  // A rank's streams can change between epochs. Give the new streams the old streams' ids, to free the cached blocks.
+  // A rank may read different streams in the next epoch. Reuse the stream ids, so that old cached blocks are evicted.
   const readerOf = (stream: number) => (isAligned(shard, streams) ? Math.floor(stream / shard.worldSize) : stream);
   let shuffled: ReturnType<typeof shuffle> | undefined;
   for (const position of positionsOf(shard, streams, streamOf)) {
@@ -104,14 +104,15 @@ export function* trainingOrder(
   }
 }
 
-/** Whether the world size divides both the stream count and the global batch size, so each stream has one reader. */
+/** Whether each stream is read by only one rank. The world size must divide the stream count and global batch size. */
 function isAligned({ worldSize, globalBatchSize = worldSize }: TrainingShard, streams: number): boolean {
   return streams % worldSize === 0 && globalBatchSize % worldSize === 0;
 }
 
 /**
- * Yields this rank's positions in the global order, chosen so that the rank reads few streams. If {@link isAligned}, it
- * takes every `worldSize`-th position. Otherwise it takes a slice of each step's positions, sorted by stream.
+ * Yields this rank's positions in the global sample order, chosen so that the rank reads from few streams. If {@link
+ * isAligned} is true, the rank takes every `worldSize`-th position. Otherwise, each step's positions are sorted by
+ * stream, and the rank takes one slice of them.
  */
 function* positionsOf(
   shard: TrainingShard,

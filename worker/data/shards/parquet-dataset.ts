@@ -5,7 +5,7 @@ import { type DataFiles, emptyDataset, type FileOptions, mapFiles, openFiles } f
 import { checkMap, type MapFunction, ShardedDataset } from './sharded-dataset.ts';
 
 export interface ParquetDatasetOptions<Row> extends FileOptions {
-  /** Gets a row by column name. Binary values are a Uint8Array; int64 is a number, or a bigint beyond 2^53. */
+  /** Converts a row, keyed by column name. Binary values are Uint8Arrays. int64 is a number, or a bigint above 2^53. */
   map: MapFunction<Row>;
   /** The columns to read. Default: all. */
   columns?: readonly string[];
@@ -13,7 +13,7 @@ export interface ParquetDatasetOptions<Row> extends FileOptions {
 
 /**
  * Streams Parquet files, like Hugging Face's `load_dataset('parquet', streaming=True).map(…)` for PyTorch. Hayate
- * shuffles them every epoch, and each rank reads only its share of the row groups.
+ * shuffles the data every epoch, and each rank reads only its share of the row groups.
  * @throws ProgramError if a file or a column is missing, a row group exceeds 512 MiB, or there are no rows
  * @example
  * const data = () =>

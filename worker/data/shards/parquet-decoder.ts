@@ -4,10 +4,10 @@ import { fileURLToPath } from 'node:url';
 import type { FileMetaData } from 'hyparquet';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
 
-/** The metadata of a Parquet file, reduced to what reading `columns` needs. */
+/** The part of a Parquet file's metadata that is needed to read `columns`. */
 export interface Footer {
   sizeBytes: number;
-  /** The selected columns, which may be missing from `allColumns`. */
+  /** The requested columns. The file may lack some of them. */
   columns: string[];
   allColumns: string[];
   metadata: FileMetaData;
@@ -16,7 +16,7 @@ export interface Footer {
 export interface FooterTask {
   kind: 'footer';
   sizeBytes: number;
-  /** The end of the file. */
+  /** The last bytes of the file, which contain the footer. */
   bytes: Uint8Array;
   selected: readonly string[] | undefined;
 }
@@ -31,9 +31,9 @@ export interface RowGroupTask extends Footer {
 export interface DecodeLimits {
   /** How much the decoder's resident memory may grow. */
   memoryBytes: number;
-  /** The limit is on CPU time, so that a busy host does not make valid data look corrupt. */
+  /** Limits CPU time instead of wall time, so that valid data is not reported as corrupt on a busy host. */
   cpuMs: number;
-  /** The largest result. Dictionary encoding can make a result much larger than the memory that decoding it took. */
+  /** Limits the size of the result. With dictionary encoding, a result can be far larger than the decoder's memory. */
   resultBytes: number;
 }
 
@@ -49,10 +49,10 @@ let decoder: ChildProcess | undefined;
 let idle = Promise.resolve();
 
 /**
- * Decodes a footer or the rows of a row group, one at a time, in a process that is killed if it exceeds the limits.
- * hyparquet trusts the lengths in a file, so a few bytes can make it loop or allocate gigabytes. A thread would not do:
- * V8 aborts the whole process if one allocation is too large.
- * @throws DataUnavailableError if the process was lost for another reason; any other error means corrupt data
+ * Decodes a Parquet footer or row group in a child process, one request at a time. The process is killed if it exceeds
+ * the limits. This is needed because hyparquet trusts the lengths in a file, so a corrupt file can make it loop or
+ * allocate gigabytes. A thread is not enough, because V8 aborts the whole process if one allocation is too large.
+ * @throws DataUnavailableError if the child process dies without exceeding a limit. Any other error means corrupt data.
  */
 export function decodeParquet(request: DecodeRequest): Promise<unknown[]> {
   const values = idle.then(() => decode(request));
@@ -76,7 +76,7 @@ function start(): ChildProcess {
   return child.on('error', forget).on('exit', forget);
 }
 
-/** An idle decoder must not keep its parent alive. It exits when the parent does. */
+/** Unrefs the decoder process while it is idle, so that the parent can exit. The decoder then exits too. */
 function setActive(child: ChildProcess, isActive: boolean): void {
   for (const handle of [child, child.channel, child.stderr as Socket | null]) handle?.[isActive ? 'ref' : 'unref']();
 }
@@ -106,7 +106,7 @@ async function decode(request: DecodeRequest): Promise<unknown[]> {
   child.on('message', onMessage).on('error', onError).on('close', onClose).stderr?.on('data', onStderr);
   setActive(child, true);
   try {
-    // A failure to send is ignored: it means that the process has ended, and onClose reports why.
+    // Ignore a send error. It means that the child process has exited, and `onClose` reports why.
     child.send(request, ignore);
     return await promise;
   } finally {

@@ -12,7 +12,7 @@ const bounded =
   (input: Uint8Array, length: number) =>
     new Uint8Array(decompress(input, { maxOutputLength: Math.max(1, length) }));
 
-/** hyparquet itself decodes Snappy. */
+/** Decompressors from node:zlib. Snappy is not listed, because hyparquet has its own Snappy decoder. */
 const zlibCodecs: Compressors = {
   GZIP: bounded(gunzipSync),
   BROTLI: bounded(brotliDecompressSync),
@@ -32,7 +32,7 @@ function decodeFooter({ bytes, sizeBytes, selected }: FooterTask): Footer {
 }
 
 async function decodeRows({ sizeBytes, metadata, columns, ranges }: RowGroupTask): Promise<unknown[]> {
-  // hyparquet may request several column chunks at once, together with the gaps between them.
+  // hyparquet may request one byte range that spans several column chunks. Fill the gaps between chunks with zeros.
   const slice = (from: number, to = sizeBytes) => {
     const result = new Uint8Array(to - from);
     for (const { start, bytes } of ranges.filter((range) => range.start < to))
@@ -46,7 +46,7 @@ async function decodeRows({ sizeBytes, metadata, columns, ranges }: RowGroupTask
   return await parquetReadObjects({ file, metadata, columns, compressors, utf8: false });
 }
 
-/** Estimates the memory of a copy, in which the values of a dictionary are no longer shared. */
+/** Estimates the memory that `value` takes in the parent process, where dictionary-encoded values are duplicated. */
 function bytesOf(value: unknown): number {
   if (typeof value === 'string') return 8 + value.length;
   if (typeof value !== 'object' || value === null) return typeof value === 'bigint' ? 24 : 8;
@@ -77,7 +77,7 @@ async function serve({ task, limits }: DecodeRequest): Promise<void> {
 
 let idle = Promise.resolve();
 process.on('message', (request: DecodeRequest) => {
-  // The next request may arrive before the last send of this one has called back.
+  // Serve requests one at a time. A new request may arrive while the previous response is still being sent.
   idle = idle.then(async () => {
     watchdog.postMessage(request.limits);
     await once(watchdog, 'message');
@@ -86,7 +86,7 @@ process.on('message', (request: DecodeRequest) => {
   });
 });
 process.on('disconnect', () => process.exit());
-// hyparquet decodes columns concurrently, and reports only the first error.
+// Ignore unhandled rejections. hyparquet decodes columns concurrently, and handles only the first column's error.
 process.on('unhandledRejection', () => {});
-// These signals are ignored: they reach the whole process group, but the worker needs data until it has stopped.
+// Ignore stop signals. They reach the whole process group, but the parent worker needs data until it has stopped.
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => {});

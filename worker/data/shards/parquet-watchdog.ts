@@ -1,4 +1,4 @@
-// This thread enforces the limits of the decoder's process, whose main thread is blocked while it decodes.
+// This thread kills the Parquet decoder's process if it exceeds a limit. The main thread is blocked while decoding.
 import { writeSync } from 'node:fs';
 import { parentPort } from 'node:worker_threads';
 import { formatBytes } from '../../format.ts';
@@ -12,7 +12,7 @@ function abort(limit: string): void {
 }
 
 let timer: NodeJS.Timeout | undefined;
-/** Receives the limits before a task, and null after it. Answers once it is watching. */
+/** The main thread sends the limits before each task, and null afterwards. The reply confirms that the limits apply. */
 parentPort?.on('message', (limits: DecodeLimits | null) => {
   clearInterval(timer);
   if (limits === null) return;

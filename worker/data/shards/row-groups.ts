@@ -9,10 +9,10 @@ import { type DecodeLimits, decodeParquet, type Footer, type RowGroupTask } from
 const MiB = 1 << 20;
 const maxRowGroupBytes = 512 * MiB;
 const maxFooterBytes = 32 * MiB;
-/** The estimated memory of a decoded value. A run of equal values is tiny in the file, but not once it is decoded. */
+/** The estimated memory per decoded value. File sizes are no guide, because Parquet compresses repeated values. */
 const bytesPerValue = 32;
 
-/** Returns undefined if the file is corrupt and may be skipped. */
+/** Reads the metadata of a Parquet file. Returns undefined if the file is corrupt and may be skipped. */
 export async function readFooter(file: DataFile, selected?: readonly string[]): Promise<Footer | undefined> {
   const sizeBytes = await file.size();
   try {
@@ -39,7 +39,7 @@ export async function readFooter(file: DataFile, selected?: readonly string[]): 
   }
 }
 
-/** A file ends with its metadata, the length of the metadata, and `PAR1`. */
+/** Reads the footer of a Parquet file: the metadata, the length of the metadata, and the magic bytes `PAR1`. */
 async function footerBytes(file: DataFile, sizeBytes: number): Promise<Uint8Array> {
   const tail = Buffer.from((await readRange(file, Math.max(0, sizeBytes - 4096), sizeBytes)).buffer);
   if (tail.length < 12 || tail.toString('latin1', tail.length - 4) !== 'PAR1')
@@ -94,7 +94,7 @@ export function* rowGroups(file: DataFile, footer: Footer | undefined): Generato
   }
 }
 
-/** The limits for decoding a row group. The file itself declares `decodedBytes`, so the memory limit caps it. */
+/** The limits for decoding a row group. `decodedBytes` is untrusted, so it adds at most 1 GiB to the memory limit. */
 function limitsOf(storedBytes: number, decodedBytes: number): DecodeLimits {
   return {
     memoryBytes: 256 * MiB + 4 * storedBytes + Math.min(4 * decodedBytes, 1024 * MiB),
@@ -103,7 +103,7 @@ function limitsOf(storedBytes: number, decodedBytes: number): DecodeLimits {
   };
 }
 
-/** The byte ranges of the column chunks, with adjacent ones merged. */
+/** The byte ranges of a row group's column chunks. Adjacent ranges are merged. */
 function rangesOf({ columns }: RowGroup): { start: number; end: number }[] {
   const ranges: { start: number; end: number }[] = [];
   for (const { meta_data } of columns) {
@@ -116,7 +116,10 @@ function rangesOf({ columns }: RowGroup): { start: number; end: number }[] {
   return ranges;
 }
 
-/** Copies byte arrays, since posting a view would clone its whole buffer. An int64 becomes a number if it fits. */
+/**
+ * Deep-copies a decoded value. Byte arrays are copied because postMessage would clone the whole buffer behind a view. A
+ * bigint becomes a number if it is a safe integer.
+ */
 function copyOf(value: unknown): unknown {
   if (typeof value === 'bigint') return Number.isSafeInteger(Number(value)) ? Number(value) : value;
   if (typeof value !== 'object' || value === null || value instanceof Date) return value;

@@ -3,11 +3,11 @@ import { ProgramError, textOf } from '../../errors/program-error.ts';
 import { S3Error } from '../../io/storage/s3-client.ts';
 import type { Storage } from '../../io/storage/storage.ts';
 
-/** Ranges start small and grow, because a stream may be opened only to read a header. */
+/** Range requests start small and then grow, because a stream may be opened only to read a header. */
 const firstRangeBytes = 1 << 20;
 const maxRangeBytes = 8 << 20;
 
-/** A dataset shard in S3. It is read in ranges, so that no connection idles while training consumes them. */
+/** A dataset shard in S3. It is read with range requests, so that no connection sits idle while training is busy. */
 export class S3File {
   readonly name: string;
   readonly #storage: Storage;

@@ -8,7 +8,7 @@ import type { DataShard } from '../source.ts';
 import { type Block, BlockReader, type RawSample } from './block-reader.ts';
 import { BlockLayout, type SampleAddress, trainingOrder, validationOrder } from './order.ts';
 
-/** Converts a stored sample to a batch of one. `random` is as in `getItem`. An error marks the sample as corrupt. */
+/** Converts a stored sample to a batch of size 1. `random` is as in `getItem`. If it throws, the sample is corrupt. */
 export type MapFunction<T> = (sample: T, random: () => number) => Batch | Promise<Batch>;
 
 export function checkMap(caller: string, options: { map?: unknown } | undefined): void {
@@ -18,14 +18,15 @@ export function checkMap(caller: string, options: { map?: unknown } | undefined)
 
 export interface ShardedBatch {
   indices: number[];
-  /** The position of each sample in the global stream. */
+  /** The position of each sample in the sample order that all ranks share. */
   positions: number[];
   raw: Promise<RawSample>[];
 }
 
 /**
- * A dataset that is stored in blocks. `getItem` reads a whole block, so the loader uses it only for the first batch and
- * to replace corrupt samples. Otherwise the data thread reads in block order, and the loader pool runs `map`.
+ * A dataset that is read in blocks, such as Parquet row groups. Normally the data thread reads block after block, and
+ * the loader threads run `map`. `getItem` reads a whole block for one sample, so it is used only for the first batch
+ * and to replace corrupt samples.
  */
 export class ShardedDataset implements SampleSource {
   readonly numSamples: number;
@@ -50,7 +51,7 @@ export class ShardedDataset implements SampleSource {
     return this.#decode(await this.#randomAccess.read(address), random);
   };
 
-  /** In each epoch, all corrupt samples of a block are replaced from the same block. This saves a read per sample. */
+  /** Picks a block to replace a corrupt sample from. To save reads, the pick is the same for a whole block. */
   readonly replacementRange: NonNullable<SampleSource['replacementRange']> = (index, { seed, epoch, attempt }) => {
     const layout = this.#layout;
     const { block: own } = layout.locate(index);
@@ -61,7 +62,7 @@ export class ShardedDataset implements SampleSource {
     return { start: layout.start(block), count: layout.counts[block] as number };
   };
 
-  /** The same dataset, with the samples at `indices` already read. */
+  /** Returns a view of this dataset that takes the samples at `indices` from `raw` instead of reading them again. */
   preloaded(indices: readonly number[], raw: readonly RawSample[]): SampleSource {
     const getItem: IndexedDataset['getItem'] = (index, random) => {
       const sample = raw[indices.indexOf(index)];
@@ -70,7 +71,7 @@ export class ShardedDataset implements SampleSource {
     return { numSamples: this.numSamples, getItem, replacementRange: this.replacementRange };
   }
 
-  /** A batch that is cheap to read, from which to infer shapes. */
+  /** The indices of a batch that is cheap to read. The batch is used to infer shapes. */
   exampleBatch(batchSize: number): BatchIndices {
     return { first: 0, indices: Array.from({ length: batchSize }, (_, at) => at % this.numSamples) };
   }

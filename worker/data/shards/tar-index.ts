@@ -13,7 +13,7 @@ const shardIndex = z.object({
   /** The shard's file name without its directory, so that the dataset can be moved. */
   name: z.string(),
   sizeBytes: count,
-  /** For each block, its start offset, end offset and number of samples. */
+  /** The shard's blocks, which are runs of consecutive samples: [start byte, end byte, number of samples]. */
   blocks: z.array(z.tuple([count, count, count])),
   corrupt: z.array(z.object({ position: z.string(), reason: z.string() })),
   ignored: z.object({ count, example: z.string() }),
@@ -21,13 +21,13 @@ const shardIndex = z.object({
 export type ShardIndex = z.infer<typeof shardIndex>;
 
 const maxBlockBytes = 4 << 20;
-/** Each shard is cut into at least this many blocks, so that the ranks can divide a small dataset too. */
+/** Each shard is cut into at least this many blocks, so that even a small dataset can be divided among the ranks. */
 const minBlocksPerShard = 16;
 const maxSampleBytes = 256 << 20;
 
 const baseName = ({ name }: DataFile) => name.slice(name.lastIndexOf('/') + 1);
 
-/** Reads the index at `location`. If there is none, scans the shards and saves it there. */
+/** Reads the shards' index from `location`. If the file does not exist, scans the shards and saves the index there. */
 export async function loadIndex(
   shards: readonly DataFile[],
   location: string | URL | undefined,
@@ -41,13 +41,13 @@ export async function loadIndex(
   const file = openFile(location, optionsFor(location, shards, options));
   if (isRemote(location) || existsSync(file.name)) {
     const saved = await readIndex(file, shards);
-    // A corrupt shard may have been repaired since.
+    // Scan corrupt shards again, because they may have been repaired after the index was saved.
     for (const [at, shard] of shards.entries()) if (saved[at]?.corrupt.length) saved[at] = await scan(shard);
     return saved;
   }
   const index = await mapFiles(shards, scan);
   try {
-    // Several ranks may write at once.
+    // Write to a unique temporary file and rename it, because several ranks may save the index at once.
     const temporary = `${file.name}.${randomUUID()}`;
     writeFileSync(temporary, JSON.stringify(index));
     renameSync(temporary, file.name);
@@ -58,7 +58,7 @@ export async function loadIndex(
 }
 
 async function readIndex(file: DataFile, shards: readonly DataFile[]): Promise<ShardIndex[]> {
-  // This limit fits an index of 4 GiB shards, or of 100 GiB shards if there are only a few.
+  // Limit the size of the JSON. The limit allows any number of 4 GiB shards, or a few 100 GiB shards.
   const maxValues = 500_000 + 4096 * shards.length;
   const document = await readAtMost(file.stream(), 16 * maxValues)
     .then((bytes) => parseBoundedJson(bytes.toString(), maxValues))
@@ -72,7 +72,7 @@ async function readIndex(file: DataFile, shards: readonly DataFile[]): Promise<S
   throw new ProgramError('badBatch', `${file.name} is not an index of these shards; delete it or choose another path`);
 }
 
-/** Whether a scan could have produced these blocks. This matters because their sizes determine what is allocated. */
+/** Whether a scan could have produced these blocks. Unchecked block sizes could cause huge allocations. */
 function hasPlausibleBlocks({ blocks, sizeBytes }: ShardIndex): boolean {
   return blocks.every(([start, end, numSamples], at) => {
     const isInOrder = start >= (blocks[at - 1]?.[1] ?? 0) && end <= sizeBytes;
@@ -99,7 +99,7 @@ async function scan(file: DataFile): Promise<ShardIndex> {
   try {
     if (sizeBytes === 0) throw new Error('the file is empty');
     for await (const { key, start, end } of tarSamples(file.stream(), ignore)) {
-      // tar-stream accepts an archive that was cut between two entries.
+      // Detect truncation here, because tar-stream accepts an archive that was cut off between two entries.
       if (end === sizeBytes) throw new Error('the end-of-archive marker is missing');
       scanned = end;
       const last = index.blocks.at(-1);

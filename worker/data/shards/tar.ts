@@ -1,7 +1,7 @@
 import { pipeline } from 'node:stream/promises';
 import type { DataFile } from './files.ts';
 
-/** Consecutive tar entries whose paths are equal up to the first dot of the file name. */
+/** A WebDataset sample: consecutive tar entries with the same base name, such as `a/001.jpg` and `a/001.cls`. */
 export interface TarSample {
   key: string;
   /** Offsets in the tar file, including headers and padding. */
@@ -12,7 +12,7 @@ export interface TarSample {
 }
 
 export const recordBytes = 512;
-/** Names are limited to Linux's PATH_MAX, because an extended header can hold a name of 4 MiB. */
+/** Entries with longer names are ignored. This is Linux's PATH_MAX; a tar header could hold a name of 4 MiB. */
 const maxNameLength = 4096;
 
 /**

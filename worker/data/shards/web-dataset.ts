@@ -10,7 +10,7 @@ import { checkMap, type MapFunction, ShardedDataset } from './sharded-dataset.ts
 import { type TarSample, tarSamples } from './tar.ts';
 import type { ShardIndex } from './tar-index.ts';
 
-/** The files of one sample by extension. Reading a missing `cls` throws; other missing files are undefined. */
+/** The files of one sample, keyed by extension. A missing file is undefined, but reading a missing `cls` throws. */
 export interface WebDatasetSample {
   /** The path of the sample's files in the shard, without extension. */
   __key__: string;
@@ -28,15 +28,18 @@ export interface WebDatasetSample {
 }
 
 export interface WebDatasetOptions<Sample> extends FileOptions {
-  /** Gets a sample's files by extension: `cls` as a number, `txt` as a string, `json` parsed, and others as bytes. */
+  /** Receives a sample's files by extension. `cls`, `txt` and `json` files are decoded, and other files are bytes. */
   map: MapFunction<Sample>;
-  /** Path or URL of the index of sample offsets. A missing local file is created. Default: scan at every start. */
+  /**
+   * Path or URL of an index of the samples' offsets. If a local index file is missing, it is created. By default, there
+   * is no index, and the shards are scanned at every start.
+   */
   index?: string | URL;
 }
 
 /**
- * Streams uncompressed tar shards, like `webdataset.WebDataset(urls).decode().map(…)` in PyTorch. Hayate shuffles them
- * every epoch, and each rank reads only its share.
+ * Streams uncompressed tar shards, like `webdataset.WebDataset(urls).decode().map(…)` in PyTorch. Hayate shuffles the
+ * data every epoch, and each rank reads only its own part.
  * @throws ProgramError if a shard is missing or there are no samples
  * @example
  * const data = () =>

@@ -8,10 +8,10 @@ import { maxRowBytes } from './rows.ts';
 import { sourceOf } from './tokenizer.ts';
 
 /*
- * Each assistant turn is trained on the text that the model sees at inference. The turn's prompt is the rendering of
- * the earlier messages, with the generation prompt. Its completion is what the template adds when the turn is the last
- * message. Two turns share a sequence if the second prompt begins with the first prompt and completion. Some templates
- * rewrite earlier turns, as Qwen3's does by removing their reasoning. A rewritten turn gets a sequence of its own.
+ * Each assistant turn is trained on the same text that the model sees at inference. A turn's prompt is the rendered
+ * earlier messages plus the generation prompt. A turn's completion is the text that the template adds if the turn is
+ * the last message. If the next turn's prompt begins with this prompt and completion, both turns share one training
+ * sequence. Otherwise the next turn starts a new sequence. This happens with Qwen3, which removes earlier reasoning.
  *
  * With ChatML, a chat of two messages has these parts:
  *
@@ -19,13 +19,12 @@ import { sourceOf } from './tokenizer.ts';
  *   └──────────────────────── prompt ────────────────────┘└─ completion ──┘
  *                                   └─ generation prompt ┘     └terminator┘
  *
- * A template does not report where it writes a message, so a sentinel character in the message marks the position.
+ * A template does not report where it writes a message, so a sentinel character is inserted to find the position.
  */
 
-/** Offsets into a text. The end is exclusive. */
 type Span = readonly [start: number, end: number];
 
-/** A text, and its parts that are trained. */
+/** A rendered text. The loss is computed only on `spans`, which are character ranges with an exclusive end. */
 export interface LabelledText {
   text: string;
   spans: Span[];
@@ -43,11 +42,11 @@ interface Generation {
   prompt: string;
   /** What the model generates for the turn. It ends with a stop token and optional white space. */
   completion: string;
-  /** What the template writes after a whole chat, such as the EOS of Phi. */
+  /** The text that the template appends after a whole chat. For example, Phi's template appends EOS. */
   suffix: string;
 }
 
-/** How a template writes the assistant's turns, as short probe chats show. */
+/** How a template formats the assistant's turns. It is detected by rendering short test chats. */
 interface Dialect {
   /** What the template writes after a turn's content, such as `<|im_end|>\n`. */
   terminator: string;
@@ -58,7 +57,7 @@ interface Dialect {
   callEndId: number | undefined;
   /** The texts of all tokens at which generation stops. */
   stops: string[];
-  /** Builds the fields of a message with reasoning. Undefined if the template expects reasoning inside the content. */
+  /** Puts reasoning into the message fields that the template reads. Undefined if reasoning belongs in `content`. */
   withReasoning: ReasoningForm | undefined;
   /** Whether the template expects the arguments of a tool call as JSON text, and not as an object. */
   hasTextArguments: boolean;
@@ -71,15 +70,15 @@ const reasoningForms: ReasoningForm[] = [
   (thinking, text) => ({ content: [{ type: 'thinking', thinking }, ...(text ? [{ type: 'text', text }] : [])] }),
 ];
 
-/** Unicode reserves these noncharacters for internal use. */
+/** These markers are Unicode noncharacters, which are reserved for internal use and should not occur in text. */
 const sentinel = '\ufdd0';
 const hiddenThinkEnd = '\ufdd1';
-/** A word that no template contains. Unlike the sentinel, it is never escaped. */
+/** A made-up word for test chats. Unlike the `sentinel` character, this word is never escaped by a template. */
 const probeWord = 'qzprobezq';
 const thinkingOn = { enable_thinking: true, thinking: true };
-/** Limits the work for one chat, which is quadratic: each trained turn renders all messages before it again. */
+/** Limits the rendering time of one chat. The time is quadratic, because each turn renders all earlier messages. */
 const maxRenderedMessages = 1_000_000;
-/** The most characters that all sequences of one chat may have together. */
+/** The maximum total length of the training sequences of one chat, in characters. */
 const maxTotalLength = 4 * maxRowBytes;
 const advice = 'change the messages or set chatTemplate';
 
@@ -119,13 +118,13 @@ export class ChatTemplate {
     }
   }
 
-  /** The special tokens with which the template ends the assistant's turns. Throws if it renders no simple chat. */
+  /** Returns the ids of the special tokens that end an assistant turn. Throws if a simple chat cannot be rendered. */
   endsOfTurns(): number[] {
     const { endId, callEndId } = this.#probe({});
     return [endId, callEndId].filter((id) => id !== undefined);
   }
 
-  /** The variables of a chat and the keys of its messages that have no effect on the rendered text. */
+  /** Lists the chat's template variables and message keys that have no effect on the rendered text. */
   unusedKeys({ turns, variables }: Chat): string[] {
     const keys = new Map<string, { role: string; key: string }>();
     for (const { message } of turns)
@@ -139,7 +138,7 @@ export class ChatTemplate {
     const textOf = (all: readonly Message[], given: Variables) =>
       `${this.#tryRender(all, given)}${this.#tryRender(all.slice(0, lastAnswer), given, true)}`;
     const text = textOf(messages, variables);
-    // A variable may equal the template's default, so its opposite is tried too.
+    // Removing a variable changes nothing if it equals the template's default, so also try the negated value.
     const isUnusedVariable = (name: string) =>
       [undefined, !isTrue(variables[name])].every(
         (value) => textOf(messages, { ...variables, [name]: value }) === text,
@@ -162,9 +161,9 @@ export class ChatTemplate {
   }
 
   /**
-   * Renders a chat as sequences, in which each trained assistant turn is labelled exactly once.
-   * @param trainsAllRoles whether to also label the trained messages of other roles that lead to such a turn
-   * @throws ProgramError if the template is unusable, and Error if it cannot render all of this chat
+   * Renders a chat as training sequences. Each trained assistant turn is labelled in exactly one sequence.
+   * @param trainsAllRoles whether to also label the trained non-assistant messages directly before each labelled turn
+   * @throws ProgramError if the template is unusable, and Error if the template cannot render all of this chat
    */
   sequences({ turns, variables }: Chat, trainsAllRoles: boolean): LabelledText[] {
     const dialect = (this.#dialect ??= this.#probe(variables));
@@ -172,7 +171,7 @@ export class ChatTemplate {
       throw new Error(`the chat has too many messages (${turns.length}); divide it`);
     const chat = { turns, variables, messages: turns.map(({ message }) => inDialect(message, dialect)) };
     const sequences: LabelledText[] = [];
-    /** The number of messages up to and including the latest trained answer. */
+    /** The number of messages up to and including the last assistant turn that has been labelled. */
     let coveredMessages = 0;
     let totalLength = 0;
     let suffix = '';
@@ -211,7 +210,7 @@ export class ChatTemplate {
     return [...sequences.slice(0, -1), extendedTo(wholeText, last, isTrained)];
   }
 
-  /** Throws if a message up to `answer` calls a tool, and the template never mentions `tool_calls`. */
+  /** If the template ignores `tool_calls`, throws if any message up to the index `answer` has a tool call. */
   #checkToolCalls(turns: readonly Turn[], answer: number): void {
     if (this.#readsToolCalls) return;
     const firstCall = turns.findIndex(({ message }) => message.tool_calls);
@@ -223,13 +222,13 @@ export class ChatTemplate {
     const { turns } = chat;
     for (let index = first; index < answer; index++) {
       if (isAnswer(turns[index]!) || occursVerbatim(turns, index, answer, prompt)) continue;
-      // Render again with the sentinel. This is slower, but finds a message that the template has escaped or edited.
+      // The template may have escaped or edited the message. Check by rendering again with the sentinel, which is slow.
       if (this.#offsetInPrompt(chat, index, answer) < 0)
         throw leftOut(`message ${index + 1} (${turns[index]!.message.role})`);
     }
   }
 
-  /** Where the text of message `index` begins in the prompt of the turn `answer`, or -1 if it is left out. */
+  /** Returns the offset of message `index` in the prompt for message `answer`, or -1 if the prompt omits it. */
   #offsetInPrompt({ messages, variables }: ChatInDialect, index: number, answer: number): number {
     return this.render(withSentinel(messages.slice(0, answer), index), variables, true).indexOf(sentinel);
   }
@@ -242,7 +241,7 @@ export class ChatTemplate {
     const attempts = [() => this.#renderTurn(messages, at, variables, hasReasoning)];
     // Retry with thinking turned on, because some templates write reasoning only if the model was asked to think.
     if (hasReasoning) attempts.push(() => this.#renderTurn(messages, at, { ...thinkingOn, ...variables }, true));
-    // DeepSeek-R1's template removes the reasoning even from the last turn. Hiding `</think>` from it prevents that.
+    // DeepSeek-R1's template removes reasoning even from the last turn. To keep the reasoning, hide the `</think>` tag.
     if (hasReasoning && this.#dialect!.withReasoning === undefined)
       attempts.push(() => {
         const content = messages[at]!.content.replaceAll('</think>', hiddenThinkEnd);
@@ -263,11 +262,11 @@ export class ChatTemplate {
     throw leftOut(`the ${lostPart} of message ${at + 1}`);
   }
 
-  /** The prompt and completion of message `at`. Undefined if the turn has reasoning, but its prompt allows none. */
+  /** Renders the prompt and completion of message `at`. Undefined if the prompt rules out the turn's reasoning. */
   #renderTurn(messages: readonly Message[], at: number, variables: Variables, hasReasoning: boolean) {
     const renderBoth = (all: readonly Message[]) =>
       [this.render(all.slice(0, at), variables, true), this.render(all.slice(0, at + 1), variables)] as const;
-    // Treat an answer before any user message separately. Many templates throw for a prompt without a user message.
+    // Many templates throw if a prompt has no user message. For an opening greeting, cut up the whole chat instead.
     const isGreeting = !messages.slice(0, at).some(({ role }) => role === 'user');
     if (isGreeting && typeof messages[at]!.content === 'string') {
       const text = this.render(messages.with(at, { role: 'assistant', content: sentinel }), variables);
@@ -276,20 +275,20 @@ export class ChatTemplate {
     }
     const [prompt, whole] = renderBoth(messages);
     if (beginsWith(whole, prompt)) return withMatchingThinkTags(prompt, whole.slice(prompt.length), hasReasoning);
-    // Compare the two renderings only from the previous message on. They may already differ before it: Mistral 7B
-    // writes the system prompt only into the last message.
+    // Compare `prompt` and `whole` only from the previous message on, because their earlier text may differ. For
+    // example, Mistral 7B's template writes the system prompt only into the last message.
     const [promptTail, wholeTail] = renderBoth(withSentinel(messages, at - 1)).map((text) =>
       text.slice(text.lastIndexOf(sentinel) + 1),
     );
     const sharedLength = commonStart(promptTail!, wholeTail!).length;
-    // What only the generation prompt has, such as an opening `<think>`.
+    // The text that only the generation prompt contains, such as an opening `<think>`.
     const prefilled = promptTail!.slice(sharedLength);
     const completion = wholeTail!.slice(sharedLength);
     if (hasReasoning && prefilled.trim() !== '') return undefined;
     return withMatchingThinkTags(prompt, completion, hasReasoning);
   }
 
-  /** A turn that the template does not end with a stop token gets EOS. */
+  /** Appends EOS to the completion if the template did not end the turn with a stop token. */
   #withStopToken({ prompt, completion: all }: Omit<Generation, 'suffix'>): Generation {
     const { terminator, stops } = this.#dialect!;
     const suffix = all.endsWith(terminator + this.#dialect!.suffix) ? this.#dialect!.suffix : '';
@@ -328,14 +327,14 @@ export class ChatTemplate {
     const withCalls = this.#tryRender([user, { ...assistant, content: '', tool_calls: [call, call] }], variables) ?? '';
     const calls = withCalls.split(probeWord).slice(1).join('');
     const lastId = endIdOf(calls);
-    // The probe has two tool calls. A token that occurs twice ends each call, and not the turn.
+    // The test chat has two tool calls. If the last token occurs twice, it ends each call and does not end the turn.
     const isEnd = tokenizer.encode(calls, { addSpecialTokens: false }).filter((id) => id === lastId).length === 1;
     const callEndId = isEnd && endId !== undefined ? lastId : undefined;
     const { eosTokenId, stopTokenIds = [] } = this.#tokens;
     const stopIds = [eosTokenId, endId, callEndId, ...stopTokenIds].filter((id) => id !== undefined);
     const isRendered = (fields: object) => {
       const text = this.#tryRender([user, { ...assistant, ...fields }], variables) ?? '';
-      // A template that does not understand a content part prints the whole object, including its key `thinking`.
+      // Reject text with the key `thinking`. It shows that the template printed an object that it does not support.
       return text.includes(probeWord) && !/["']thinking["']/.test(text);
     };
     const calling = (values: unknown) => ({
@@ -353,7 +352,7 @@ export class ChatTemplate {
   }
 }
 
-/** Closes a `<think>` block that the prompt leaves open, and removes the tags that only repeat those of the prompt. */
+/** Closes a `<think>` block that the prompt leaves open. Removes think tags that the prompt already ends with. */
 function withMatchingThinkTags(prompt: string, completion: string, hasReasoning: boolean) {
   if (prompt.trimEnd().endsWith('</think>'))
     return { prompt, completion: completion.replace(/^\s*<think>\s*<\/think>\n*/, '') };
@@ -362,32 +361,32 @@ function withMatchingThinkTags(prompt: string, completion: string, hasReasoning:
   return { prompt, completion: closing + completion.replace(/^\s*<think>\n?/, '') };
 }
 
-/** Replaces the `generation` tags of transformers with empty blocks that control white space in the same way. */
+/** Replaces transformers' `{% generation %}` tags with empty `if` blocks that trim the same white space. */
 export const withoutGenerationTags = (source: string) =>
   source.replaceAll(/\{%(-?)\s*(?:end)?generation\s*(-?)%\}/g, '{%$1 if true %}{% endif $2%}');
 
 const leftOut = (part: string) => new Error(`the chat template leaves out ${part}, or changes it; ${advice}`);
 
-/** Like `startsWith`, which is slower in V8, because it compares one character at a time. */
+/** A faster `startsWith`. V8's `startsWith` compares one character at a time. */
 export const beginsWith = (text: string, part: string, at = 0) => text.slice(at, at + part.length) === part;
 
 const spaces = new RegExp(`[\\s${whiteSpace}]`, 'g');
 
-/** Whether `text` includes `part`, ignoring white space: templates trim texts, and some normalize line breaks. */
+/** Whether `text` includes `part`. White space is ignored, because templates may trim text or change line breaks. */
 function includesText(text: string, part: string): boolean {
   return text.includes(strip(part)) || text.replaceAll(spaces, '').includes(part.replaceAll(spaces, ''));
 }
 
 const isAnswer = ({ message }: Turn) => message.role === 'assistant';
 
-/** Extends `sequence` to all of `text`. Returns `sequence` unchanged if `text` does not begin with it. */
+/** If `text` begins with the text of `sequence`, appends the remaining text. Otherwise returns `sequence` unchanged. */
 function extendedTo(text: string, sequence: LabelledText, isRestTrained: boolean): LabelledText {
   if (!beginsWith(text, sequence.text)) return sequence;
   const rest: Span = [sequence.text.length, text.length];
   return { text, spans: isRestTrained ? [...sequence.spans, rest] : sequence.spans };
 }
 
-/** Whether `prompt` contains the text of message `index`. False if another message before `answer` has that text. */
+/** Whether `prompt` contains the text of message `index`. Returns false if the match could be another message. */
 function occursVerbatim(turns: readonly Turn[], index: number, answer: number, prompt: string): boolean {
   const text = turns[index]!.message.content.trim();
   if (text === '') return true;
@@ -395,13 +394,13 @@ function occursVerbatim(turns: readonly Turn[], index: number, answer: number, p
   return !isRepeated && prompt.lastIndexOf(text) >= 0;
 }
 
-/** The index at which the run of trained non-assistant messages directly before `answer` begins. */
+/** Finds the consecutive trained non-assistant messages directly before `answer`, and returns their first index. */
 function firstLeadingMessage(turns: readonly Turn[], answer: number): number {
   const interrupts = (turn: Turn) => isAnswer(turn) || !turn.isTrained;
   return turns.slice(0, answer).findLastIndex(interrupts) + 1;
 }
 
-/** What any rendering of a message's tool calls must contain: their names, and the first words of each argument. */
+/** Lists words that the rendered tool calls of `message` must contain: tool names and each argument's first words. */
 function toolCallWords(message: Message): string[] {
   // Only words are compared, because a template may escape a value's other characters.
   const wordsOf = (value: unknown) => (typeof value === 'string' ? (value.slice(0, 64).match(/\w+/g) ?? []) : []);
@@ -415,12 +414,11 @@ function withSentinel(messages: readonly Message[], index: number): Message[] {
   return messages.map((each, at) => (at === index ? { ...each, content: sentinel + each.content } : each));
 }
 
-/** The common prefix of two texts. It never ends inside a marker such as `<|end|>`. */
 function commonStart(a: string, b: string): string {
   return a.slice(0, commonLength(a, b)).replace(/<[^<>\s]*$|\[[^[\]\s]*$/, '');
 }
 
-/** Gives an answer's reasoning and tool calls the form that the template reads. */
+/** Converts an assistant message's reasoning and tool calls to the format that the template expects. */
 function inDialect(message: Message, { withReasoning, hasTextArguments }: Dialect): Message {
   if (message.role !== 'assistant') return message;
   const { reasoning_content: given = '', ...rest } = message;

@@ -45,25 +45,22 @@ import {
 import { sourceOf } from './tokenizer.ts';
 
 interface Description {
-  /** The distinct formats of the files. Each file has one format. */
   formats: TextFormat[];
-  /** See {@link RowFormat.hasChats}. */
   hasChats: boolean;
   /** The number of rows, not counting corrupt rows. */
   numRows: number;
-  /** The columns and keys that have no effect. */
+  /** The names of the columns and keys that are in the rows but do not affect the tokens. */
   unused: string[];
   /** CRC-32 of the tokens, the sequences' lengths and the labels. */
   checksum: number;
   /** The distinct class labels of a classification corpus. Each row's last token holds an index into this list. */
   labels: string[];
-  /** Corrupt rows. */
   skipped: SkippedSample[];
 }
 
-/** The tokenized rows of some files, at their full length. Threads can share it. */
+/** The tokenized rows of a set of files, without truncation. A corpus can be shared between threads. */
 export interface Corpus extends CorpusIndex, Description {
-  /** The token ids, marked with `labelBit`, or the path of a file that holds them. */
+  /** The token ids, or the path of a file that holds them. `labelBit` is set in the ids that count toward the loss. */
   tokens: Uint32Array | string;
   /** For each row, 53 bits of a hash of its tokens and labels, or 0 if the row has no tokens. */
   rowHashes: Float64Array;
@@ -76,24 +73,24 @@ export interface CorpusRequest {
   columns: RowFormat;
 }
 
-/** Increases whenever the same rows and settings may give other tokens or labels. */
+/** Increase this number whenever a code change may turn the same rows and settings into different tokens or labels. */
 export const encodingVersion = 5;
 
-/** Less data than this is not cached, because it is tokenized faster than a thread starts. */
+/** Datasets below this size are not cached, because tokenizing them takes less time than starting a thread. */
 const minCachedBytes = 256 << 10;
 const maxTokensInMemory = 2 ** 28;
 const rowsPerRequest = 128;
-/** More distinct labels than this suggest that the column holds something else, such as an id. */
+/** The limit on distinct class labels. A column with more values probably holds something else, such as an id. */
 const maxClasses = 10_000;
 const progressIntervalMs = 2000;
 const waitingIntervalMs = 250;
 const maxUnusedNames = 64;
-/** The index has six numbers per sequence: its length, first label, row and kind, and both halves of its row's hash. */
+/** The numbers stored per sequence: its length, first label, row and kind, and the two halves of its row's hash. */
 const indexFields = 6;
 
 /**
- * Finds the tokens of the files in the cache, fetches them from the job, or tokenizes the files. Corrupt rows are
- * charged to the skip budget.
+ * Returns the tokens of the files. It tries the local cache first, then the job's storage or rank 0, and otherwise
+ * tokenizes the files. Corrupt rows count toward `maxSkippedSamples`.
  */
 export async function loadCorpus(request: CorpusRequest): Promise<Corpus> {
   const { files, tokenizer, settings } = request;
@@ -112,7 +109,7 @@ export async function loadCorpus(request: CorpusRequest): Promise<Corpus> {
     });
   }
   const { id } = JSON.parse(readFileSync(join(folder, manifestName), 'utf8')) as TokenManifest;
-  // Do not await the offer. After a peer has failed, the answer arrives only in the next attempt.
+  // Offer the tokens to other pods. Do not wait: if a peer has failed, the answer arrives only in the next attempt.
   void askRank0('offerTokens', id, folder);
   const description = JSON.parse(readFileSync(join(folder, 'corpus.json'), 'utf8')) as Description;
   for (const row of description.skipped) dataScope().skip(row);
@@ -121,9 +118,9 @@ export async function loadCorpus(request: CorpusRequest): Promise<Corpus> {
 }
 
 /**
- * Returns the folder of the files' entry in the token cache. The local cache key depends on file timestamps, which are
- * cheap to check at every start. The id that pods use to share an entry depends on the files' content instead, because
- * timestamps differ between pods.
+ * Returns the folder that holds the files' tokens in the token cache, and fills it if necessary. The local cache key
+ * depends on file timestamps, which are cheap to check at every start. Timestamps differ between pods, so pods share
+ * tokens under a separate id, which depends on the files' content.
  */
 async function openEntry(request: CorpusRequest, setup: EncoderSetup, bytes: number): Promise<string> {
   const { files, columns } = request;
@@ -155,7 +152,7 @@ async function openEntry(request: CorpusRequest, setup: EncoderSetup, bytes: num
       await tokenizeInto(folder, request, setup, bytes);
       await writeManifest(folder, id, onRead);
     }
-    // A new timestamp does not prove new content: it also changes when another pod mounts the volume with an fsGroup.
+    // If a file's timestamp has changed, compare its content. Mounting with an fsGroup also changes timestamps.
     const isTouched = await mapFiles(localFiles, async (file) => (await versionOf(file)) !== versions.get(file));
     const touched = localFiles[isTouched.indexOf(true)];
     if (touched !== undefined && (await identify()) !== id)
@@ -177,7 +174,7 @@ async function tokenizeInto(folder: string, request: CorpusRequest, setup: Encod
   const { cores, availableBytes } = dataScope().host;
   const threads = Math.min(maxEncoderThreads(setup, cores, availableBytes()), Math.ceil(bytes / minCachedBytes));
   const pool = new EncoderPool(setup, threads);
-  // A fetch that failed may have left some bytes.
+  // Empty the files first, because a failed download may have left partial data in them.
   for (const name of entryFiles) writeFileSync(join(folder, name), '');
   const append = (tokens: Uint32Array, rows: Uint32Array) => {
     appendFileSync(join(folder, 'tokens.bin'), new Uint8Array(tokens.buffer));
@@ -190,7 +187,7 @@ async function tokenizeInto(folder: string, request: CorpusRequest, setup: Encod
   }
 }
 
-/** Awaits an answer of the main thread, and keeps the data timeout from expiring meanwhile. */
+/** Awaits an answer from the main thread. Reports progress meanwhile, so that the data timeout does not expire. */
 async function whileWaiting<T>(answer: Promise<T>): Promise<T> {
   const { progress } = dataScope();
   const timer = setInterval(() => progress('waiting'), waitingIntervalMs);
@@ -211,7 +208,7 @@ function throttledProgress(): DataScope['progress'] {
   };
 }
 
-/** The file's size, or 0 if its server reports none. Most server errors are ignored here, and surface on reading. */
+/** The file's size, or 0 if its server reports no size. Most server errors are ignored until the file is read. */
 async function sizeOf(file: DataFile): Promise<number> {
   try {
     return await file.size();
@@ -221,7 +218,7 @@ async function sizeOf(file: DataFile): Promise<number> {
   }
 }
 
-/** A string that changes with the file's content: its version, such as a strong ETag, or else its hash. */
+/** Returns a string that changes with the file's content. It uses a version such as a strong ETag, or else a hash. */
 async function versionOf(file: DataFile, onRead?: () => void): Promise<string> {
   return [file.name, (await file.version?.()) ?? (await hashFile(file, onRead))].join();
 }
@@ -293,7 +290,7 @@ async function tokenize(
     scope.skip({ file, position, message });
     skipped.push({ file, position, message });
   };
-  // An unreadable row counts against the skip budget only after the rows before it, so that errors come in file order.
+  // Report an unreadable row only after the rows before it are tokenized, so that errors appear in file order.
   const unreadable: SkippedSample[] = [];
   const skipLater = (row: SkippedSample) => {
     unreadable.push(row);
@@ -339,7 +336,7 @@ async function tokenize(
           return [];
         }
         const label = ofRows === 'classification' ? labelOf(new Cells(value, columns), columns.labels!) : undefined;
-        // Hash the class name and not its index, because the index differs between sources.
+        // Hash the class name instead of the class index, because a class's index differs between datasets.
         const hash = hashOf(each, label);
         if (label !== undefined) each.sequences[0]![each.sequences[0]!.length - 1]! += labelIndexOf(label);
         for (const name of each.unused) if (unused.size < maxUnusedNames) unused.add(name);
@@ -359,13 +356,13 @@ async function tokenize(
   const mapped = Object.entries(columns.columns ?? {}).filter((each): each is [string, string] => Boolean(each[1]));
   const unseen = new Set(mapped);
   let firstRow: Row | undefined;
-  // The Parquet reader takes its budget from the scope.
+  // The Parquet reader reports corrupt rows through the data scope, so replace `skip` there too.
   await withScope({ ...scope, skip: skipLater }, async () => {
     for (const file of files) {
       let isFirst = true;
       for await (const row of readRows(file, rowOptions)) {
         firstRow ??= row;
-        // A mapped column must be in the first row of each file, or in any row if it is optional.
+        // Columns that the user named must be in the first row of each file. An optional column may appear in any row.
         for (const column of mapped) {
           if (Object.hasOwn(Object(row.value), column[1])) unseen.delete(column);
           else if (isFirst && !optionalColumns.includes(column[0])) throw missingColumn(column, row);
@@ -411,7 +408,7 @@ const mayBeChat = (format: TextFormat) => format === 'prompt-completion' || form
 
 /** Whether any prompt-completion or preference row is a chat. If so, all rows get the chat template. */
 async function findChat(files: readonly DataFile[], columns: RowFormat): Promise<boolean> {
-  // Corrupt rows are reported when they are tokenized.
+  // Ignore corrupt rows here. They are reported later, when they are tokenized.
   const options = { columns: columnsOf(columns), sampleBy: 'line', skip: () => {} } as const;
   let rowsLeft = columns.maxRows ?? Infinity;
   return await withScope({ ...dataScope(), skip: options.skip }, async () => {
@@ -423,7 +420,7 @@ async function findChat(files: readonly DataFile[], columns: RowFormat): Promise
           format ??= detectFormat(value, columns);
           const example = mayBeChat(format) ? exampleOf(new Cells(value, columns), format, columns) : undefined;
           if ((example?.kind === 'preference' ? example.chosen : example)?.kind === 'chat') return true;
-          // All rows of a Parquet file have the same columns and types.
+          // One usable row decides for a whole Parquet file, because all its rows have the same columns and types.
           const isDecided = example === undefined || (example.kind !== 'untrained' && file.name.endsWith('.parquet'));
           if (isDecided && rowsLeft === Infinity) break;
         } catch {
@@ -453,7 +450,6 @@ function missingColumn([standard, name]: [string, string], { file, value }: Row)
   return new ProgramError('badBatch', `columns.${standard} is ${name}, but ${file} has no such column; ${advice}`);
 }
 
-/** The tokens from `start` to `end` (exclusive). */
 export function readTokens({ tokens }: Corpus, start: number, end: number): Uint32Array {
   if (typeof tokens !== 'string') return tokens.subarray(start, end);
   const result = new Uint32Array(end - start);

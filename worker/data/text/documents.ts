@@ -10,25 +10,24 @@ export const textFormats = ['messages', 'prompt-completion', 'text', 'alpaca'] a
 export type TextFormat = (typeof textFormats)[number] | 'preference' | 'classification';
 
 export interface DocumentOptions {
-  /** What a row holds. Default: detected from the columns of each file's first row. */
+  /** The format of the rows. Default: detected from the columns of each file's first row. */
   format?: 'messages' | 'prompt-completion' | 'text' | 'alpaca' | undefined;
   /** The column that has the text, the completion or the messages. Default: `text`, `completion` or `messages`. */
   column?: string;
-  /** The column of a prompt that precedes the text and has no labels. Default: `prompt`. */
+  /** The column that has the prompt. The prompt precedes the text and is excluded from the loss. Default: `prompt`. */
   promptColumn?: string;
-  /** Whether each line of a `.txt` file is a document, or the whole file. Default: `line`. */
+  /** Whether one document is a line of a `.txt` file, or the whole file. Default: `line`. */
   sampleBy?: 'line' | 'document';
 }
 
 export interface RowFormat extends Omit<DocumentOptions, 'format'> {
   format?: TextFormat | undefined;
-  /** Maps names in {@link standardColumns} to the names that the file uses instead. Null ignores the column. */
+  /** Maps a name in {@link standardColumns} to the column's name in the file. A column mapped to null is ignored. */
   columns?: Readonly<Partial<Record<string, string | null>>> | undefined;
-  /** Reads only this many rows from the start. Default: all rows. */
   maxRows?: number | undefined;
-  /** Whether other rows are chats. Plain-text prompts and answers then get the chat template too. */
+  /** Whether the dataset contains chats. If so, the chat template is also applied to plain prompts and answers. */
   hasChats?: boolean | undefined;
-  /** For `classification`: the column of the class, and the values that it may have. */
+  /** For `classification`: the column that holds each row's class, and the allowed classes. */
   labels?: { column: string; allowed: readonly string[] | undefined };
 }
 
@@ -63,27 +62,29 @@ export const standardColumns = [
   ...optionalColumns,
 ];
 
-/** The columns of a file that may be needed. */
+/** The names of the columns to read from a file. The file need not have all of them. */
 export function columnsOf({ format, column, promptColumn, labels, columns = {} }: RowFormat): string[] {
   const all = [...standardColumns, ...trainingFlags, column ?? [], promptColumn ?? []].flat();
   const needed = format === 'text' || labels ? [column ?? 'text', labels?.column ?? []].flat() : all;
   return [...new Set(needed.flatMap((name) => (name in columns ? (columns[name] ?? []) : name)))];
 }
 
-/** A row whose cells are read by the standard names of their columns. It records which columns were used. */
+/** Gives access to a row's cells by the names in {@link standardColumns}, and records which columns were read. */
 export class Cells {
   readonly #row: Readonly<Record<string, unknown>>;
   readonly #columns: NonNullable<RowFormat['columns']>;
   readonly #used = new Set<string | undefined>();
 
-  /** @param row a string is the column `text` */
   constructor(row: unknown, { columns = {} }: RowFormat) {
     if (typeof row !== 'string' && !isObject(row)) throw new Error(`the row has no columns: ${textOf(row)}`);
     this.#row = typeof row === 'string' ? { text: row } : row;
     this.#columns = columns;
   }
 
-  /** The file's name for a standard column. If `text` is mapped to the file's `prompt`, then `prompt` is undefined. */
+  /**
+   * Maps a standard column name to the column's name in the file. Returns undefined if the column is ignored or is
+   * mapped to another standard name. For example, with `columns: { text: 'prompt' }`, `prompt` gives undefined.
+   */
   #nameOf(column: string): string | undefined {
     if (Object.hasOwn(this.#columns, column)) return this.#columns[column] ?? undefined;
     return Object.values(this.#columns).includes(column) ? undefined : column;
@@ -132,7 +133,7 @@ export class Cells {
   }
 }
 
-/** Throws if the row has none of the formats, and ProgramError if it is for another program. */
+/** Detects a row's format from its columns. Throws if no format matches, or if the row is a DPO preference pair. */
 export function detectFormat(row: unknown, options: RowFormat): TextFormat {
   const { format, column, promptColumn } = options;
   if (format !== undefined) return format;
@@ -140,7 +141,7 @@ export function detectFormat(row: unknown, options: RowFormat): TextFormat {
   const cells = new Cells(row, options);
   if (column !== undefined) return Array.isArray(cells.peek(column)) ? 'messages' : 'text';
   const formatWith = (has: (column: string) => boolean) => {
-    // If the row also has ShareGPT's `chosen` answer, its messages are only the prompt of a preference pair.
+    // In ShareGPT data, a row with messages and a `chosen` answer is a preference pair, and not a chat.
     if ((has('messages') || has('conversations')) && !isObject(cells.peek('chosen'))) return 'messages';
     if (has('prompt') && cells.has('completion')) return 'prompt-completion';
     if (has('instruction') && cells.has('output')) return 'alpaca';
@@ -151,12 +152,12 @@ export function detectFormat(row: unknown, options: RowFormat): TextFormat {
   if (cells.has('chosen') && cells.has('rejected'))
     throw new ProgramError('badBatch', 'the rows are preference pairs; use the program dpo');
   const expected = 'messages, prompt and completion, instruction and output, or text';
-  // Suggest `columns` only to built-in programs, since `textDataset` has no such option.
+  // Suggest the `columns` option only if the caller supports it. Built-in programs do, but `textDataset` does not.
   const advice = 'columns' in options ? '; to use other names, set data: { path, columns: { prompt: NAME, … } }' : '';
   throw new Error(`the row has the columns ${textOf(cells.names)}, but needs ${expected}${advice}`);
 }
 
-/** Throws if the row does not have the format. */
+/** Converts a row to a training example. Throws if the row does not match `format`. */
 export function exampleOf(cells: Cells, format: TextFormat, options: RowFormat): Example {
   const { column, promptColumn, labels, hasChats = false } = options;
   if (format === 'classification') {
@@ -164,7 +165,7 @@ export function exampleOf(cells: Cells, format: TextFormat, options: RowFormat):
     return { kind: 'classified', text: cells.text(column ?? 'text') };
   }
   if (format === 'text') return { kind: 'text', text: cells.text(column ?? 'text') };
-  // In TRL's unpaired preferences, the label false marks an undesirable answer.
+  // Skip rows whose `label` is false. In TRL's unpaired preference data, that label marks an undesirable answer.
   const isPreference = ([true, false, 'true', 'false', 'True', 'False'] as unknown[]).includes(cells.peek('label'));
   const flags = isPreference ? [...trainingFlags, 'label'] : trainingFlags;
   const given = flags.filter((name) => flagOf(cells.peek(name)) !== undefined).map((name) => flagOf(cells.get(name)));
@@ -186,7 +187,10 @@ export function exampleOf(cells: Cells, format: TextFormat, options: RowFormat):
 const messagesColumn = (cells: Cells) =>
   cells.has('conversations') && !cells.isMapped('messages') ? 'conversations' : 'messages';
 
-/** A prompt with its completion. A row with a `system` column becomes a chat, as plain text has no system prompt. */
+/**
+ * Reads a prompt and its completion. If the row has a `system` column, the result is a chat, because plain text cannot
+ * have a system prompt.
+ */
 function completionOf(cells: Cells, prompt: string, completion: string, hasChats: boolean): Document {
   if (hasChats || isChat(cells.peek(prompt)) || isChat(cells.peek(completion)) || cells.exists('system'))
     return chatOf(cells, turnsOf(cells, prompt, 'user'), turnsOf(cells, completion, 'assistant'));
@@ -204,7 +208,7 @@ function alpacaPrompt(cells: Cells): Turn[] {
 /** Trims a label and turns `1.0` into `1`. pandas writes integers as floats if their column has an empty cell. */
 export const normalizedLabel = (label: string) => label.trim().replace(/^(-?\d+)\.0+$/, '$1');
 
-/** The normalized class of a row. Throws if it has none that is allowed. */
+/** Returns the normalized class label of a row. Throws if the label is missing or is not in `allowed`. */
 export function labelOf(cells: Cells, { column, allowed }: NonNullable<RowFormat['labels']>): string {
   const value = cells.get(column) ?? '';
   const label = typeof value === 'object' ? '' : normalizedLabel(`${value as string | number}`);
@@ -215,8 +219,8 @@ export function labelOf(cells: Cells, { column, allowed }: NonNullable<RowFormat
 }
 
 /**
- * Reads a preference pair. As in TRL, the prompt column is used only if it has the same type (text or messages) as the
- * answers. Otherwise the prompt is the common prefix of both answers.
+ * Reads a preference pair. As in TRL, the `prompt` column is used only if the prompt and the answers are both text or
+ * both messages. Otherwise the prompt is the common prefix of the two answers.
  */
 function preferenceOf(cells: Cells, hasChats: boolean): Example {
   if (isDeepStrictEqual(cells.peek('chosen'), cells.peek('rejected')))
@@ -248,13 +252,13 @@ export function commonLength<T>(a: ArrayLike<T>, b: ArrayLike<T>): number {
   return length;
 }
 
-/** Whether a cell holds messages rather than text. In a CSV file, messages are a string of JSON. */
+/** Whether a cell holds messages rather than text. A CSV file stores the messages as a JSON string. */
 const isChat = (cell: unknown) =>
   typeof cell === 'string'
     ? /^\[\s*\{.*["'](role|from)["']: ?["'](user|assistant|human|gpt)["']/s.test(cell)
     : Array.isArray(cell) || isObject(cell);
 
-/** @param role the role to give a cell that is plain text. Without a role, such a cell is invalid. */
+/** Reads the messages in a cell. A plain-text cell becomes one message with `role`, and is invalid without `role`. */
 function turnsOf(cells: Cells, column: string, role?: 'user' | 'assistant'): Turn[] {
   const isText = role !== undefined && !isChat(cells.peek(column));
   const messages = isText ? { role, content: cells.text(column) } : jsonOf(cells.get(column));
@@ -266,13 +270,13 @@ function chatOf(cells: Cells, prompt: Turn[], completion: Turn[]): Chat {
   if (!completion.some(({ message }) => message.role === 'assistant')) throw new Error('the row has no assistant turn');
   const turns = [...prompt.map(({ message }) => ({ message, isTrained: false })), ...completion];
   const { message: first, isTrained } = turns[0]!;
-  // A system message in the chat overrides the `system` column. The column counts as used only if both are equal.
+  // A system message in the chat overrides the `system` column. If the two are equal, mark the column as used.
   if (first.role === 'system' && first.content === cells.peek('system')) cells.get('system');
   else if (first.role !== 'system' && cells.peek('system'))
     turns.unshift({ message: { role: 'system', content: cells.text('system') }, isTrained });
   const others = jsonOf(cells.get('chat_template_kwargs')) ?? {};
   if (!isDict(others)) throw cells.error('chat_template_kwargs', 'is not an object');
-  // ShareGPT lists only the functions' schemas.
+  // ShareGPT data lists each tool as a bare function schema, so wrap the schema in the usual tool object.
   const isBare = (tool: unknown) => cells.has('conversations') && isObject(tool) && !('function' in tool);
   const tools = cells
     .list('tools')
@@ -288,7 +292,6 @@ function chatOf(cells: Cells, prompt: Turn[], completion: Turn[]): Chat {
 /** The longest word allowed. A tokenizer needs hundreds of bytes of memory for each character of a word. */
 const maxWordLength = 1 << 20;
 
-/** Throws if a text is too large to tokenize. */
 export function checked(text: string): string {
   if (text.length > maxRowBytes) throw new Error(`the document exceeds ${maxRowBytes >> 20} MiB`);
   if (text.length > maxWordLength && text.matchAll(/\s+|\S+/g).some(([word]) => word.length > maxWordLength))

@@ -13,46 +13,44 @@ import {
 } from './documents.ts';
 import { sourceOf } from './tokenizer.ts';
 
-/** Set in a token id if predicting the token counts toward the loss. */
+/** This bit is set in a token id if the token is a label, that is, if predicting it counts toward the loss. */
 export const labelBit = 2 ** 31;
 
 export interface EncodeSettings extends TemplateTokens {
-  /** A pretrained model may have no embedding for the last tokens of its tokenizer. */
+  /** The number of rows in the model's embedding. A tokenizer may have more tokens, and those tokens are rejected. */
   vocabSize?: number;
   chatTemplate: string | undefined;
   assistantOnlyLoss: boolean;
 }
 
-/** What a row becomes. */
 export interface EncodedRow {
-  /** Token ids with {@link labelBit}. There are none if nothing of the row is to be trained. */
+  /** Token ids, with {@link labelBit} set on labels. Empty if the row has nothing to train on. */
   sequences: Uint32Array[];
   /** How many sequences at the end of `sequences` belong to the rejected answer of a preference pair. */
   rejected: number;
-  /** The columns and keys that have no effect. */
+  /** The row's columns and chat keys that training ignores. */
   unused: string[];
 }
 
-/** The text from one special token to the next. It can be tokenized on its own, since no token spans its ends. */
+/** The text from one special token to the next. A piece can be tokenized alone, since no token spans two pieces. */
 interface Piece {
   text: string;
   ids: number[];
 }
 
-/** The cache of tokenized pieces is emptied when it holds this many characters. */
 const maxCachedLength = 1 << 21;
 
-/** Gives documents the token ids and labels of TRL's `SFTTrainer`, except that BOS and EOS are never doubled. */
+/** Tokenizes and labels documents like TRL's `SFTTrainer`, except that BOS and EOS are never doubled. */
 export class Encoder {
   readonly #tokenizer: Tokenizer;
   readonly #settings: EncodeSettings;
-  /** The first token that the post-processor adds. */
+  /** The first special token that the tokenizer adds to every text, usually BOS. */
   readonly #addedId: number | undefined;
   #template: ChatTemplate | undefined;
   /** Caches tokenized pieces. Headers, system prompts and tools recur in all chats, and turns recur within a chat. */
   readonly #pieces = new Map<string, number[]>();
   #cachedLength = 0;
-  /** The pieces of the previous sequence. The next sequence of the same chat begins with them. */
+  /** The pieces of the previous sequence. They are reused, as the next sequence of a chat starts with the same text. */
   #previous: Piece[] = [];
 
   constructor(tokenizer: Tokenizer, settings: EncodeSettings) {
@@ -81,7 +79,8 @@ export class Encoder {
     for (const each of documents) if (each.kind === 'chat') unused.push(...new Set(this.#template!.unusedKeys(each)));
     if (example.kind !== 'preference') return { sequences: chosen, rejected: 0, unused };
     if (chosen.length === 0 || rejected.length === 0) return { sequences: [], rejected: 0, unused };
-    // Start the labels of both answers at the same token. In only one of them, a token may span the end of the prompt.
+    // Start the labels of both answers at the same index. The first labels can differ, because the end of the prompt
+    // may merge into one token with the start of only one answer.
     const pair = [chosen[0]!, rejected[0]!];
     const first = Math.min(...pair.map(firstLabelOf));
     const [chosenStart, rejectedStart] = documents.map(promptLengthOf);
@@ -103,7 +102,7 @@ export class Encoder {
     throw new Error(`the model has no embedding for the token ${this.#tokenizer.decode([unknown])}`);
   }
 
-  /** Tokenizes prompt and text together, as a token may span their boundary. Labels start after the prompt's ids. */
+  /** Tokenizes prompt and text together, because a token may span their boundary. The prompt's tokens get no labels. */
   #plain(document: Exclude<Document, Chat>): Uint32Array {
     if (document.kind === 'text')
       return labelled(document.text === '' ? [] : this.#withEos(this.#withBos(document.text)), 0);
@@ -121,7 +120,7 @@ export class Encoder {
     return this.#template.sequences(chat, !assistantOnlyLoss).map((sequence) => this.#tokenize(sequence));
   }
 
-  /** Labels the tokens that overlap a span, as in transformers. */
+  /** Tokenizes `text`. As in transformers, a token is a label if it overlaps one of the character ranges in `spans`. */
   #tokenize({ text, spans }: LabelledText): Uint32Array {
     const pieces = (this.#previous = this.#piecesOf(checked(text)));
     const tokens = new Uint32Array(pieces.reduce((sum, { ids }) => sum + ids.length, 0));
@@ -149,7 +148,7 @@ export class Encoder {
       offset += piece.text.length;
       kept.push(piece);
     }
-    // Tokenize the last reused piece again, because in this text the piece may continue.
+    // Tokenize the last reused piece again, because that piece may be longer in the new text.
     const rest = text.slice(offset - (kept.pop()?.text.length ?? 0));
     const boundary = sourceOf(this.#tokenizer)?.boundary;
     return kept.concat(
@@ -170,7 +169,7 @@ export class Encoder {
     return ids;
   }
 
-  /** Finds the token at a character offset by tokenizing the text before it, as the tokenizer gives no offsets. */
+  /** Finds the token at a character offset. The tokenizer reports no offsets, so this tokenizes the preceding text. */
   #locate(piece: string, offset: number): { index: number; isInside: boolean } {
     const ids = this.#idsOf(piece);
     const prefix = this.#idsOf(piece.slice(0, Math.max(0, offset)));
@@ -190,7 +189,7 @@ export class Encoder {
   #withEos(ids: number[]): number[] {
     const { eosTokenId: eosId } = this.#settings;
     if (eosId === undefined) return ids;
-    // Ignore a final EOS in this check, because the post-processor may have added it after the text's own EOS.
+    // Look for the text's own EOS. Skip a final EOS first, because the tokenizer may have appended it.
     const text = ids.at(-1) === eosId ? ids.slice(0, -1) : ids;
     const tail = text.slice(-4);
     const at = tail.lastIndexOf(eosId);
@@ -200,7 +199,7 @@ export class Encoder {
   }
 }
 
-/** The index of the first token that is predicted, or 0 if there is none. Nothing predicts the token at index 0. */
+/** The index of the first label, or 0 if there is none. Token 0 is skipped, since nothing predicts it. */
 export function firstLabelOf(tokens: Uint32Array): number {
   for (let at = 1; at < tokens.length; at++) if (tokens[at]! & labelBit) return at;
   return 0;

@@ -26,22 +26,21 @@ export function encodeRows(encoder: Encoder, { rows, format, columns }: EncodeRe
   return { rows: results };
 }
 
-/** The `workerData` of an encoder thread. */
 export interface EncoderSetup {
   source: Pick<TokenizerSource, 'text' | 'config'>;
   settings: EncodeSettings;
 }
 
 /**
- * One thread for each core, within half of the available memory. A thread holds its own tokenizer, which takes up to
- * 500 MB for a `tokenizer.json` of 32 MiB.
+ * Allows one thread per core, as long as the threads fit in half of the available memory. Each thread holds its own
+ * tokenizer, which takes up to 500 MB for a `tokenizer.json` of 32 MiB.
  */
 export function maxEncoderThreads({ source }: EncoderSetup, cores: number, availableBytes: number): number {
   const threadBytes = (128 << 20) + 16 * source.text.length;
   return Math.max(1, Math.min(cores, Math.floor(availableBytes / 2 / threadBytes)));
 }
 
-/** Threads that take requests in turn. Each starts with its first request. */
+/** Distributes requests round-robin over tokenizer threads. Each thread is started when it gets its first request. */
 export class EncoderPool {
   readonly #setup: EncoderSetup;
   readonly #size: number;

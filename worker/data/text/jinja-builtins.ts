@@ -24,7 +24,7 @@ import {
   whiteSpace,
 } from './python-values.ts';
 
-/* The operators, methods, filters, tests and globals that chat templates use. Any other is an error. */
+/* The Jinja operators, methods, filters, tests and globals that chat templates use. Other names throw an error. */
 
 export type Keywords = ReadonlyMap<string, unknown>;
 export type Callable = (positional: readonly unknown[], keywords: Keywords) => unknown;
@@ -38,7 +38,7 @@ export function lookUp<Entry>(entries: ReadonlyMap<string, Entry>, kind: string,
   return entry;
 }
 
-/** Wraps `body` as a Python method with the parameters `names`, which can be passed by position or by keyword. */
+/** Wraps `body` as a Python method. `names` lists its parameters, which can be passed by position or by keyword. */
 function taking<Self>(names: string, body: (self: Self, ...values: unknown[]) => unknown): Method<Self> {
   const all = names.split(' ').filter((name) => name !== '');
   return (self, positional, keywords) => {
@@ -96,7 +96,7 @@ function repeat(items: string | unknown[], times: unknown): unknown {
   return sequenceLike(items, scanned(Array<unknown>(count).fill(items).flat()));
 }
 
-/** The result has the sign of `b`, even if it is zero. */
+/** Python's `%` operator. The result has the sign of `b`, even if the result is zero. */
 function modulo(a: number, b: number): number {
   const rest = a % b;
   if (rest === 0) return b < 0 ? -0 : 0;
@@ -207,16 +207,16 @@ function elementOf(container: unknown, key: unknown): unknown {
   return isSequence && ['int', 'bool'].includes(typeOf(key)) ? itemsOf(container).at(Number(key)) : undefined;
 }
 
-/** `object.name` prefers a method, so `arguments.items()` works even if an argument is named `items`. */
+/** Evaluates `object.name`. A method wins over a dict key, so `d.items()` works even if `d` has the key `items`. */
 export const attributeOf = (object: unknown, name: unknown) => methodOf(object, name) ?? elementOf(object, name);
 
-/** `object[key]` prefers an element. */
+/** Evaluates `object[key]`. An element of `object` wins over a method of the same name. */
 export function itemOf(object: unknown, key: unknown): unknown {
   const element = elementOf(object, key);
   return element === undefined ? methodOf(object, key) : element;
 }
 
-/** The argument `attribute` of filters is a path such as `function.name`. */
+/** Looks up a dotted path such as `function.name` in `item`. Filters take such a path as their `attribute` argument. */
 function atPath(item: unknown, path: unknown): unknown {
   if (path === undefined || path === null) return item;
   const keys = scanned(str(path)).split('.');
@@ -256,7 +256,6 @@ export const tests = table<(value: unknown, argument?: unknown) => unknown>({
   ...Object.fromEntries(['==', '!=', '<', '<=', '>', '>=', 'in'].map((name) => [name, operators.get(name)!])),
 });
 
-/** `select`, `reject` and their variants for an attribute. */
 function selecting(isKept: boolean, hasPath: boolean): Method<unknown> {
   return (value, positional) => {
     const [path, name, argument] = hasPath ? positional : [undefined, ...positional];
@@ -284,14 +283,14 @@ function indent(value: unknown, width: unknown, first: unknown, blank: unknown):
   return join([...lines.entries()], '\n', ([at, line]) => (isIndented(line, at) ? prefix + line : line));
 }
 
-/** Like `float(value)`, but undefined instead of an error. */
+/** Like Python's `float(value)`, but returns undefined if the value is not numeric. */
 function numberOf(value: unknown): number | undefined {
   if (value === undefined) throw new TypeError('it converts an undefined value to a number');
   const isDecimal = typeof value === 'string' && /^[+-]?(\d+(\.\d*)?|\.\d+)(e[+-]?\d+)?$/i.test(strip(value));
   return isNumber(value) || isDecimal ? Number(value) : undefined;
 }
 
-/** Counts code points without listing them, since a text may be long. */
+/** Like Python's `len`. For a string, it counts code points without building an array, since the string may be long. */
 function lengthOf(value: unknown): number {
   if (typeof value !== 'string') return itemsOf(value).length;
   return value.length - (value.match(/[\u{10000}-\u{10ffff}]/gu)?.length ?? 0);
@@ -368,7 +367,7 @@ const filters = table<Method<unknown>>({
   },
 });
 
-/** Templates get a fixed date, Llama 3's default, so that the tokens are the same on all ranks and attempts. */
+/** `strftime_now` always returns this date, Llama 3's default, so that all ranks and attempts get the same tokens. */
 const fixedDate: Record<string, string> = { Y: '2024', m: '07', d: '26', b: 'Jul', B: 'July', H: '00', M: '00' };
 
 const entriesFrom = ([given = {}]: readonly unknown[], keywords: Keywords) => [

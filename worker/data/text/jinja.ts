@@ -29,8 +29,8 @@ import {
 } from './python-values.ts';
 
 /*
- * The library parses a template, and this file evaluates its syntax tree. The library's own interpreter has the
- * semantics of JavaScript: it prints, compares, adds and iterates values differently than Jinja2, and has no limits.
+ * @huggingface/jinja parses a template, and this file evaluates the syntax tree. The library's interpreter is not used,
+ * because it prints, compares, adds and iterates values as JavaScript does, unlike Jinja2. It also has no step limit.
  */
 
 type Identifier = { type: 'Identifier'; value: string };
@@ -66,7 +66,7 @@ type Statement =
   | { type: 'FilterStatement'; filter: Identifier | Call; body: Statement[] }
   | { type: 'Break' | 'Continue' | 'Comment' };
 
-/** The package's declarations use imports without extensions, which do not resolve under `nodenext`. */
+/** Declare the types here, because the library's .d.ts files do not resolve under `nodenext`. */
 const { tokenize, parse } = library as unknown as {
   tokenize: (source: string, options: { trim_blocks: boolean; lstrip_blocks: boolean }) => Omit<Token, 'depth'>[];
   parse: (tokens: Token[]) => { body: Statement[] };
@@ -128,7 +128,7 @@ function render(body: readonly Statement[], scope: Scope): string {
   return output.text;
 }
 
-/** Returns the statement that ends an iteration early, if there is one. */
+/** Runs the statements. If a `break` or `continue` ends them early, returns its type. */
 function execute(body: readonly Statement[], scope: Scope, output: Output): 'Break' | 'Continue' | undefined {
   for (const node of body) {
     countStep();
@@ -304,7 +304,6 @@ function regrouped(node: Binary): Binary {
   return left.operator.value === '~' ? node : { ...left, right: { ...node, left: left.right } };
 }
 
-/** Returns `value`, and throws if it is a string or a list that is too long. */
 function bounded(value: unknown): unknown {
   if (typeof value === 'string') checkLength(value.length, 'str');
   else if (Array.isArray(value)) checkLength(value.length, 'list');

@@ -2,12 +2,12 @@ import { isObject } from '@hayate/crds/object-meta.ts';
 import { textOf } from '../../errors/program-error.ts';
 import { type Dict, fromJson, isDict, unboxed } from './python-values.ts';
 
-/** A tool call in the form that transformers uses, whichever form the data has. */
+/** A tool call, normalized to the format of transformers. */
 export interface ToolCall {
   readonly function: { readonly name: string; readonly arguments?: Dict };
 }
 
-/** A message in the form that transformers uses. Other keys of the data are passed on to the template. */
+/** A chat message in the format of transformers. Any other keys in the data are passed on to the chat template. */
 export interface Message {
   readonly [key: string]: unknown;
   readonly role: string;
@@ -33,11 +33,11 @@ const shareGptRoles = new Map<unknown, string>([
   ...['observation', 'function', 'ipython', 'function_response'].map((role) => [role, 'tool'] as const),
 ]);
 
-/** The keys with which Axolotl, ms-swift, OpenAI and LLaMA-Factory mark a message or a row as trained or not. */
+/** The keys that include a message or row in the loss, or exclude it, in Axolotl, ms-swift, OpenAI, LLaMA-Factory. */
 export const trainingFlags = ['train', 'training', 'loss', 'weight', 'loss_weight'];
 export const reasoningKeys = ['reasoning_content', 'reasoning', 'thinking'];
 
-/** Reads a boolean, 0 or 1, also from the text of a CSV cell. Any other value, such as 0.5, gives undefined. */
+/** Parses a boolean, 0 or 1. Strings such as 'true' are accepted too. Returns undefined for other values, like 0.5. */
 export const flagOf = (value: unknown): boolean | undefined =>
   flags.get(typeof value === 'string' ? value.toLowerCase() : unboxed(value));
 
@@ -46,7 +46,7 @@ const flags = new Map<unknown, boolean>([
   ...[false, 0, 'false', '0', '0.0'].map((value) => [value, false] as const),
 ]);
 
-/** Splits a leading `<think>` block from an answer. The opening tag is optional: some models put it in the prompt. */
+/** Splits a leading `<think>` block from an answer. `<think>` itself may be missing, as some prompts end with it. */
 export function splitReasoning(text: string): { reasoning: string; answer: string } {
   const end = text.indexOf('</think>');
   if (end < 0) return { reasoning: '', answer: text };
@@ -55,8 +55,8 @@ export function splitReasoning(text: string): { reasoning: string; answer: strin
 }
 
 /**
- * Reads a message in the form of transformers, OpenAI or ShareGPT. Throws if it is invalid.
- * @param name such as `message 2`
+ * Parses a message in the format of transformers, OpenAI or ShareGPT. Throws if the message is invalid.
+ * @param name identifies the message in errors, such as `message 2`
  */
 export function turnOf(given: unknown, name: string): Turn {
   if (!isObject(given)) throw new Error(`${name} is not an object with a role and a content`);
@@ -79,7 +79,7 @@ export function turnOf(given: unknown, name: string): Turn {
     if (flag === undefined)
       throw new Error(`the ${key} of ${name} is ${textOf(fields[key])}, and not 0, 1 or a boolean`);
     isTrained &&= flag;
-    // A flag cannot make a non-assistant message trained. Leave such a flag in place, to be reported as unused.
+    // Only assistant messages are trained on. On other messages, leave a true flag in place to be reported as unused.
     if (role === 'assistant' || !flag) take(key);
   }
 
@@ -96,7 +96,7 @@ export function turnOf(given: unknown, name: string): Turn {
   return { message: { ...fields, role, content: text, ...extras }, isTrained };
 }
 
-/** In ShareGPT, the text of a call is its JSON, perhaps after reasoning. */
+/** Parses a `function_call` message of ShareGPT. Its text is the call as JSON, optionally preceded by reasoning. */
 function functionCallParts(body: unknown): Fields[] {
   const { reasoning, answer } = typeof body === 'string' ? splitReasoning(body) : { reasoning: '', answer: body };
   return [
@@ -114,7 +114,7 @@ function contentOf(content: unknown = '', name: string): { text: string; thought
   const result = { text: '', thought: '', calls: [] as unknown[] };
   for (const part of [content].flat()) {
     const { type = 'text', text, thinking, value } = isObject(part) ? part : ({ text: part } as Fields);
-    // Refuse an object without a type, such as a tool's result. All but one of its fields would be lost.
+    // Refuse an object without a type, such as a tool's result, because at most one of its fields would be read.
     if (isObject(part) && !('type' in part) && Object.keys(part).join() !== 'text')
       throw new Error(`the content of ${name} has an object without a type; write it as a string of JSON`);
     const body = text ?? thinking ?? value;
@@ -130,7 +130,7 @@ function contentOf(content: unknown = '', name: string): { text: string; thought
   return result;
 }
 
-/** Normalizes a tool call. Its arguments become an object, since templates would encode OpenAI's JSON string again. */
+/** Normalizes a tool call. Arguments in a JSON string are parsed, or a chat template would encode them twice. */
 function callOf(given: unknown, name: string): ToolCall {
   const call = isObject(given) && 'function' in given ? given : { type: 'function', function: given };
   // Llama 3, LangChain and Anthropic have other names for the arguments.
@@ -143,7 +143,7 @@ function callOf(given: unknown, name: string): ToolCall {
   return { ...call, function: { ...called, name: called['name'], arguments: values } };
 }
 
-/** Parses a list or an object that is given as text, as in a CSV cell. Undefined for null and for empty text. */
+/** If `cell` is a string with a JSON list or object, parses it. Returns undefined for null and for an empty string. */
 export function jsonOf(cell: unknown): unknown {
   if (typeof cell !== 'string') return cell ?? undefined;
   return /^\s*[[{]|^null$/.test(cell) ? (fromJson(cell) ?? undefined) : cell || undefined;

@@ -2,14 +2,14 @@
 export interface SequenceIndex {
   /** The offset after each sequence's last token. */
   ends: Float64Array;
-  /** Within each sequence, the index of the first token that is predicted, or 0 if there is none. */
+  /** For each sequence, the index of its first token that counts toward the loss, or 0 if no token counts. */
   firstLabels: Uint32Array;
 }
 
 /** Kinds of sequence. Only `text` may be split across samples. `rejected` is the worse answer of a preference pair. */
 export const sequenceKinds = { text: 0, answers: 1, rejected: 2 };
 
-/** A row is usually one sequence. A chat may become several sequences, and a row that is not trained has none. */
+/** Maps sequences to dataset rows. A row usually yields one sequence. A chat may yield several sequences. */
 export interface CorpusIndex extends SequenceIndex {
   /** The row of each sequence, in ascending order. */
   rows: Uint32Array;
@@ -19,33 +19,33 @@ export interface CorpusIndex extends SequenceIndex {
 
 export interface PackingRequest {
   sequenceLength: number;
-  /** The most sequences, or parts of sequences, in a sample. 1 turns packing off. Default: no limit. */
+  /** The maximum number of sequences, or parts of sequences, per sample. 1 turns packing off. Default: no limit. */
   maxDocuments?: number | undefined;
   /** Whether an overlong sequence is split across samples. Otherwise it is truncated. */
   splits: (sequence: number) => boolean;
-  /** Selects sequences by index. */
+  /** Whether to use the sequence with this index. */
   includes: (sequence: number) => boolean;
 }
 
 export interface SequenceCounts {
-  /** Sequences that keep all their tokens. Long plain text counts too, although it continues in other samples. */
+  /** The number of sequences that keep all their tokens, including texts that are split across samples. */
   kept: number;
-  /** Sequences that lose their end. */
+  /** The number of sequences that are truncated. */
   cut: number;
-  /** Sequences that are left out, because none of their labels fits into a sample. */
+  /** The number of sequences that are left out, because none of their labels fits into a sample. */
   dropped: number;
-  /** The sequence length at which no row is cut. */
+  /** The length of the longest sequence. With this `sequenceLength`, nothing would be truncated. */
   longest: number;
-  /** Positions of all samples that are not padding. */
+  /** The total number of token positions in all samples, excluding padding. */
   positions: number;
 }
 
 /** Assigns pieces (sequences or parts of them) to samples. A piece of n + 1 tokens fills n positions of a sample. */
 export interface PackingPlan extends SequenceCounts {
-  /** Each piece's token offset, and its length in positions. The pieces of one sample are listed consecutively. */
+  /** The corpus offset and the length of each piece. The pieces of one sample are listed consecutively. */
   starts: Float64Array;
   lengths: Uint32Array;
-  /** The index after each sample's last piece. */
+  /** For each sample, the end index (exclusive) of its pieces in `starts` and `lengths`. */
   sampleEnds: Uint32Array;
 }
 
@@ -72,14 +72,14 @@ export function planPacking(rows: SequenceIndex, request: PackingRequest): Packi
   return plan;
 }
 
-/** Above this `maxDocuments`, the workspace of cuDNN's packed attention costs more than a mask. */
+/** If a sample has more documents than this, cuDNN's packed attention needs more memory than an attention mask. */
 const maxUsefulLimit = 16;
-/** A padding share up to this value is accepted. */
+/** The largest acceptable fraction of padding in the samples. */
 const maxPadding = 0.03;
-/** A sequence length must yield this many samples. Fewer would give too few steps, and their padding costs little. */
+/** A sequence length must yield at least this many samples. Otherwise training would have too few steps. */
 const minSamples = 100;
 
-/** Picks 1 to 4 times the requested length: the shortest that meets `maxPadding`, or else the one that pads least. */
+/** Tries 1 to 4 times the requested length. Returns the first length within `maxPadding`, or else the least padded. */
 export function chooseSequenceLength(rows: SequenceIndex, request: PackingRequest, maxLength: number): number {
   let best = { sequenceLength: request.sequenceLength, padding: 1 };
   for (const factor of [1, 2, 3, 4]) {
@@ -95,8 +95,8 @@ export function chooseSequenceLength(rows: SequenceIndex, request: PackingReques
 }
 
 /**
- * The smallest `maxDocuments` that meets `maxPadding` or adds no padding, or undefined above `maxUsefulLimit`. Smaller
- * is better, because the time and memory of packed attention on a GPU grow with `maxDocuments`.
+ * Returns the smallest `maxDocuments` that keeps the padding within `maxPadding`, or as low as with no limit. Returns
+ * undefined if that value exceeds `maxUsefulLimit`. On a GPU, packed attention costs more as `maxDocuments` grows.
  */
 export function chooseMaxDocuments(rows: SequenceIndex, request: PackingRequest): number | undefined {
   const { counts, lengths } = piecesOf(rows, request);
@@ -108,15 +108,15 @@ export function chooseMaxDocuments(rows: SequenceIndex, request: PackingRequest)
 }
 
 export interface PairPlan extends PackingPlan {
-  /** The positions of each sample's chosen answer, which comes first. */
+  /** The length of each sample's chosen answer. The chosen answer comes before the rejected answer. */
   chosenLengths: Uint32Array;
-  /** The most pieces in a sample. */
+  /** The largest number of pieces in any sample. */
   maxDocuments: number;
 }
 
 /**
- * Like {@link planPacking} for preference pairs. A sample holds the sequences of one row, and the counts refer to rows.
- * If a pair is too long, its longer answer is cut first.
+ * Like {@link planPacking}, but for preference pairs. Each sample holds one pair, and `kept`, `cut` and `dropped` count
+ * pairs instead of sequences. If a pair is too long, its longer answer is truncated first.
  */
 export function planPairs(
   { ends, firstLabels, rows, kinds }: CorpusIndex,
@@ -196,15 +196,15 @@ function forEachPiece(
 const binCount = (binOf: Uint32Array) => binOf.reduce((most, bin) => Math.max(most, bin + 1), 0);
 
 /**
- * Returns the bin of each item. Fills one bin at a time, with the longest item that still fits.
+ * Packs items into bins, and returns the bin of each item. Bins are filled one at a time.
  *
- * That rule alone would leave the shortest items for the last bins, which would reach `maxItems` while nearly empty. A
- * bin therefore takes very short items first, except as its first and its last item.
+ * A bin's first and last item are each the longest item that fits. In between, very short items are preferred.
+ * Otherwise the short items would be left for the last bins, which would reach `maxItems` while nearly empty.
  */
 function fillBins(lengths: Uint32Array, capacity: number, maxItems: number): Uint32Array {
   const binOf = new Uint32Array(lengths.length);
   const order = sortedBy(lengths, capacity + 1);
-  /** For each length, how many items are left, and where those items end in `order`. */
+  /** `left[n]` counts the unassigned items of length n. `ends[n]` is the end index of these items in `order`. */
   const left = new Uint32Array(capacity + 1);
   const ends = new Uint32Array(capacity + 1);
   order.forEach((item, at) => {
@@ -225,7 +225,7 @@ function fillBins(lengths: Uint32Array, capacity: number, maxItems: number): Uin
   return binOf;
 }
 
-/** Indices in the order of their keys, which are below `limit`. A stable counting sort. */
+/** Returns the indices of `keys`, sorted by key with a stable counting sort. All keys must be below `limit`. */
 function sortedBy(keys: Uint32Array, limit: number): Uint32Array {
   const next = new Uint32Array(limit + 1);
   for (const key of keys) next[key + 1]!++;

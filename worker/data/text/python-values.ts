@@ -2,8 +2,8 @@ import { types } from 'node:util';
 import { endOfString, parseBoundedJson } from '../../io/json.ts';
 
 /*
- * Chat templates are written for Python, so they must see, compare and print values as Python does. A value is what
- * `JSON.parse` returns, except where that would lose something. All of these forms survive a structured clone:
+ * Chat templates are written for Python, so they must see, compare and print values as Python does. Most values are
+ * represented as `JSON.parse` returns them. The table lists the exceptions, which all survive a structured clone:
  *
  *   JSON               Python             here
  *   1.0                float              a Number object
@@ -13,13 +13,12 @@ import { endOfString, parseBoundedJson } from '../../io/json.ts';
  */
 
 export class Tuple extends Array<unknown> {}
-/** The result of Jinja's `namespace()`, and the variable `loop`. */
+/** The type of Jinja's `namespace()` objects and of Jinja's `loop` variable. */
 export class Namespace extends Map<unknown, unknown> {}
 export type Dict = Readonly<Record<string, unknown>> | Map<unknown, unknown>;
 
 const isBoxed = (value: unknown) => typeof value === 'object' && types.isNumberObject(value);
 export const float = (value: number): unknown => (Number.isSafeInteger(value) ? Object(value) : value);
-/** Converts a boxed float to an ordinary number, and returns any other value unchanged. */
 export const unboxed = (value: unknown): unknown => (isBoxed(value) ? Number(value) : value);
 
 export function typeOf(value: unknown) {
@@ -44,7 +43,7 @@ export function valueAt(dict: Dict, key: unknown): unknown {
   return typeof key === 'string' && Object.hasOwn(dict, scanned(key)) ? dict[key] : undefined;
 }
 
-/** Templates are untrusted, so the work and the values of a rendering are limited. */
+/** Templates are untrusted. These constants limit the work of one rendering and the size of the values it builds. */
 const maxSteps = 10_000_000;
 const elementsPerStep = 32;
 const maxTextLength = 1 << 25;
@@ -66,7 +65,7 @@ export function countStep(steps = 1): void {
   if (stepsLeft < 0) throw new RangeError(`it takes more than ${maxSteps} steps`);
 }
 
-/** Charges one pass over a text or a list to the step limit, and returns the value. */
+/** Counts the cost of one scan of a string or list against `maxSteps`. Returns `value` unchanged. */
 export function scanned<Value>(value: Value): Value {
   if (typeof value === 'string' || Array.isArray(value)) countStep(value.length / elementsPerStep);
   return value;
@@ -137,7 +136,7 @@ export function contains(container: unknown, item: unknown): boolean {
   throw new TypeError(`cannot search for ${typeOf(item)} in ${typeOf(container)}`);
 }
 
-/** Unlike JavaScript's, Python's white space has U+001C to U+001F and U+0085, and lacks U+FEFF. */
+/** Python's white space characters. Unlike in JavaScript, they include U+001C to U+001F and U+0085, but not U+FEFF. */
 export const whiteSpace =
   '\t\n\v\f\r\x1c\x1d\x1e\x1f \x85\xa0\u1680\u2000\u2001\u2002\u2003\u2004\u2005\u2006\u2007\u2008\u2009\u200a\u2028\u2029\u202f\u205f\u3000';
 
@@ -236,7 +235,7 @@ export function toJson(root: unknown, { ensureAscii, indent, separators, sortKey
   return dump(root, indent === undefined ? '' : '\n');
 }
 
-/** Matches every text in which `JSON.parse` loses something, and some harmless texts too. */
+/** Matches JSON text that `JSON.parse` may not preserve, such as `1.0` or huge integers. False matches are harmless. */
 const mayLose = /\.0+(?!\d)|\d[eE]|\d{16}|"\d+"\s*:|\\u003\d/;
 /** The most digits that Python's `int` parses. */
 const maxDigits = 4300;
@@ -245,7 +244,7 @@ const maxDigits = 4300;
 export function fromJson(text: string, maxValues?: number): unknown {
   const plain = parseBoundedJson(text, maxValues);
   if (!mayLose.test(text)) return plain;
-  // The text is valid, so commas and colons can be skipped like white space.
+  // The JSON was validated above, so the scanner can skip commas and colons like white space.
   const tokens = /["[\]{}]|[\w.+-]+/g;
   const end = Symbol('the end of a list or an object');
   const read = (): unknown => {

@@ -17,7 +17,7 @@ export interface Row {
   /** The row's place in its file, such as `line 12`. */
   position: string;
   value: unknown;
-  /** The stored size. 0 for Parquet, whose row groups are limited as a whole. */
+  /** The row's size in the file. It is 0 for Parquet, where the size limit applies to whole row groups. */
   bytes: number;
 }
 
@@ -25,7 +25,6 @@ export interface RowOptions {
   /** The Parquet columns to read, if the file has them. */
   columns: readonly string[];
   sampleBy: 'line' | 'document';
-  /** Called for each corrupt row. */
   skip: (error: SampleError) => void;
 }
 
@@ -39,7 +38,6 @@ interface RawRow {
 
 const utf8 = new TextDecoder('utf-8', { fatal: true });
 
-/** Streams the rows of a text, JSONL, JSON, CSV or Parquet file. */
 export async function* readRows(file: DataFile, options: RowOptions): AsyncGenerator<Row> {
   const { name } = file;
   const [extension, format, gzip, parquet] = textExtensions.exec(name) ?? [];
@@ -70,7 +68,7 @@ export async function* readRows(file: DataFile, options: RowOptions): AsyncGener
         const text = utf8.decode(bytes).replace(/\r$/, '');
         if (text.trim() === '') continue;
         const value = format === 'txt' ? text : fromJson(text, maxSampleValues);
-        // A row that was parsed as a Map becomes an object, because the order of its columns has no meaning.
+        // Convert a Map to a plain object. A Map preserves key order, but the order of a row's columns is irrelevant.
         yield {
           file: name,
           position,
@@ -94,9 +92,9 @@ async function* parquetRows(file: DataFile, { columns, skip }: RowOptions): Asyn
   const present = footer.allColumns;
   const schema = (await import('hyparquet')).parquetSchema(footer.metadata);
   const selected = columns.filter((column) => present.includes(column));
-  // Columns that are not read still appear in each row, so that the summary can list them as unused.
+  // Give each row the unread columns too, as undefined, so that the data summary can list them as unused.
   const unread = Object.fromEntries(present.map((column) => [column, undefined]));
-  // If the file has none of the columns, this fails with a message that lists the file's own columns.
+  // If the file has none of the requested columns, `readFooter` throws an error that lists the available columns.
   for (const group of rowGroups(file, await readFooter(file, selected.length > 0 ? selected : columns))) {
     const rowAt = await loadBlock(group);
     for (let offset = 0; offset < group.numSamples; offset++) {
@@ -116,7 +114,7 @@ async function* parquetRows(file: DataFile, { columns, skip }: RowOptions): Asyn
 const childOf = (type: SchemaTree | undefined, name: string) =>
   type?.children.find(({ element }) => element.name === name);
 
-/** Converts a cell to JSON values. Null fields are dropped, because a Parquet struct has the fields of all rows. */
+/** Converts a cell to JSON. Null fields are dropped, because Parquet fills in null for fields that a row lacks. */
 function asJson(value: unknown, type: SchemaTree | undefined): unknown {
   if (typeof value === 'number' && /^(FLOAT|DOUBLE)$/.test(type?.element.type ?? '')) return float(value);
   // Parquet nests a list's element type two levels deep, inside a repeated group.
@@ -126,14 +124,14 @@ function asJson(value: unknown, type: SchemaTree | undefined): unknown {
   return Object.fromEntries(present.map(([name, field]) => [name, asJson(field, childOf(type, name))]));
 }
 
-/** The first line names the columns. `info.lines` is the last line of a record. */
+/** Parses CSV with a header line. `info.lines` is the line number where a record ends. */
 async function csvRecords(chunks: Chunks): Promise<AsyncIterable<{ record: unknown; info: Info }>> {
   const { parse } = await import('csv-parse');
   async function* decoded() {
     const decoder = new TextDecoder('utf-8', { fatal: true });
     let lineBytes = 0;
     for await (const chunk of chunks) {
-      // Lines are limited here, because the parser's own limit does not count empty fields.
+      // Limit the line length here, because the parser's own limit does not count empty fields.
       lineBytes = chunk.includes(0x0a) ? 0 : lineBytes + chunk.length;
       if (lineBytes > maxRowBytes) throw new Error(`the document exceeds ${maxRowBytes >> 20} MiB`);
       yield decoder.decode(chunk, { stream: true });
@@ -151,7 +149,7 @@ async function csvRecords(chunks: Chunks): Promise<AsyncIterable<{ record: unkno
   return pipeline(decoded(), parser, () => {});
 }
 
-/** Refuses a repeated column name, of which the parser would keep the last. Unnamed columns may repeat. */
+/** Throws if a column name repeats, because the parser would keep only the last such column. Empty names may repeat. */
 function columnNames(header: string[]): string[] {
   const names = header.map((name) => name.trim());
   const seen = new Set<string>();
@@ -194,7 +192,7 @@ async function* lines(chunks: Chunks, byLine: boolean): AsyncGenerator<RawRow> {
   if (buffer.length > 0) yield { line, bytes: buffer.take() };
 }
 
-/** Both JSON Lines and arrays are commonly named `.json`, so the first character decides. */
+/** Reads a JSON array if the file starts with `[`, and JSON Lines otherwise. Both are commonly named `.json`. */
 async function* jsonRows(chunks: Chunks): AsyncGenerator<RawRow> {
   const iterator = chunks[Symbol.asyncIterator]();
   const first = await iterator.next();
@@ -211,7 +209,7 @@ async function* jsonRows(chunks: Chunks): AsyncGenerator<RawRow> {
   }
 }
 
-/** Finds the elements of an array without parsing it, since the file may be larger than memory. */
+/** Splits a JSON array into elements without parsing the whole file, which may be larger than memory. */
 async function* elements(chunks: Chunks): AsyncGenerator<RawRow> {
   const buffer = new RowBuffer();
   let depth = 0;

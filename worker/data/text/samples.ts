@@ -19,22 +19,22 @@ import {
 import { ignoreIndex, type PackedDataset, packedCount, type SequenceDataset } from './sequence.ts';
 
 export interface SampleOptions {
-  /** Names the rows in messages. */
+  /** The name of the dataset in messages, such as `training data`. */
   name: string;
   tokenizer: Tokenizer;
   sequenceLength: number;
   padId: number;
   /** The most rows in a packed sample. Default: no limit. */
   maxDocuments?: number | undefined;
-  /** Selects rows by index. `name` must identify the selection. Default: all. */
+  /** Selects rows by index. Each selection needs its own `name`, which is part of a cache key. Default: all rows. */
   includes?: (row: number) => boolean;
-  /** Whether the rows are split off for validation. Their summary then omits the sample and the unused columns. */
+  /** Whether the rows are held out for validation. If so, the data summary omits its example and unused columns. */
   isHeldOut?: boolean;
   /** For validation data, how many of the selected rows also occur in the training data. Default: none. */
   trainedRows?: number;
 }
 
-/** Samples of one row each, or of one part of a long text. */
+/** Returns one padded sample per row. A long text is split into several samples. */
 export function paddedSamples(corpus: Corpus, options: SampleOptions): SequenceDataset {
   const { starts, lengths } = plan(corpus, { ...options, maxDocuments: 1 });
   const getItem = async (index: number) =>
@@ -43,8 +43,8 @@ export function paddedSamples(corpus: Corpus, options: SampleOptions): SequenceD
 }
 
 /**
- * Packs as many whole sequences as fit into each sample. Positions restart at 0 with each sequence. Padding continues
- * the positions of the last sequence, so that it does not count as a document. Causal attention hides the padding.
+ * Packs as many whole sequences as fit into each sample. Position ids restart at 0 with each sequence. They keep
+ * counting up through the padding, so the padding does not look like another document. Causal attention hides it.
  */
 export function packedSamples(corpus: Corpus, options: SampleOptions): PackedDataset {
   return packed(corpus, plan(corpus, options), options);
@@ -88,7 +88,7 @@ export function packedShape(corpus: Corpus, options: SampleOptions, maxLength: n
   });
 }
 
-/** Consecutive parts of all tokens, regardless of where rows end. */
+/** Concatenates the tokens of all rows and cuts them into samples of `sequenceLength`, ignoring row boundaries. */
 export function concatenatedSamples(corpus: Corpus, options: SampleOptions): SequenceDataset {
   const { sequenceLength } = options;
   const { ends } = corpus;
@@ -104,7 +104,7 @@ export function concatenatedSamples(corpus: Corpus, options: SampleOptions): Seq
 
 export interface Classes {
   names: readonly string[];
-  /** For each of `corpus.labels`, its index in `names`. With -1, the rows with that label are dropped. */
+  /** Maps each of `corpus.labels` to an index in `names`. If a label maps to -1, its rows are dropped. */
   classOf: readonly number[];
   warning?: string | undefined;
 }
@@ -112,8 +112,8 @@ export interface Classes {
 const maxListedClasses = 10;
 
 /**
- * Samples of one text and its class, with the inputs of BERT. As in transformers, a text that is cut keeps the special
- * tokens at its end.
+ * Returns one sample per row: BERT's inputs for the text, and the class as the target. As in transformers, a truncated
+ * text keeps its trailing special tokens.
  */
 export function classifiedSamples(corpus: Corpus, options: SampleOptions, classes: Classes): IndexedDataset {
   const { tokenizer, sequenceLength, padId, includes = () => true } = options;
@@ -263,7 +263,7 @@ function report(
 
 const maxShownCharacters = 400;
 
-/** Formats a row as a JSON string, with its labelled tokens in ⟦brackets⟧. Long passages are abridged. */
+/** Formats a row as a JSON string. Tokens that count toward the loss are in ⟦brackets⟧. Long passages are abridged. */
 function marked(tokens: Uint32Array, tokenizer: Tokenizer): string {
   const ids = Array.from(tokens, idOf);
   const isLabel = (at: number) => at > 0 && tokens[at]! >= labelBit;

@@ -21,7 +21,7 @@ export interface PackedDataset extends IndexedDataset {
 
 export const ignoreIndex = -100;
 
-/** @param tokens at most `sequenceLength + 1` ids; fewer are padded on the right */
+/** @param tokens at most `sequenceLength + 1` ids. A shorter array is padded on the right. */
 export function toSequence(tokens: Uint8Array | Uint16Array | Uint32Array, sequenceLength: number): TokenSequence {
   const x = new Int32Array(sequenceLength);
   const y = new Int32Array(sequenceLength).fill(ignoreIndex);
@@ -30,7 +30,7 @@ export function toSequence(tokens: Uint8Array | Uint16Array | Uint32Array, seque
   return { x, y };
 }
 
-/** Packed sequences overlap by one token, so that every token but the first is a label exactly once. */
+/** Counts packed sequences. They overlap by one token, so that every token but the first is a label exactly once. */
 export function packedCount(numTokens: number, sequenceLength: number): number {
   return Math.ceil(Math.max(0, numTokens - 1) / sequenceLength);
 }

@@ -17,17 +17,18 @@ export interface TextDatasetOptions extends DocumentOptions, FileOptions {
   /** Tokens per sample. */
   sequenceLength: number;
   /**
-   * `best-fit` fills each sample with whole rows, for a model that was built with `packed: true`. `true` concatenates
-   * plain text, whose documents then attend to each other. `false` pads each row. Default: true for plain text only.
+   * How rows become samples. `best-fit` fills each sample with whole rows, and needs a model built with `packed: true`.
+   * `true` concatenates plain-text rows, so tokens can attend to earlier rows. `false` pads each row. Default: true if
+   * all rows are plain text, and otherwise false.
    */
   packing?: boolean | 'best-fit';
-  /** With `best-fit`, the most rows in a sample. Give the model the same value. Default: no limit. */
+  /** With `best-fit`, the maximum number of rows per sample. Pass the same value to the model. Default: no limit. */
   maxDocuments?: number;
   /** Jinja source that renders `messages`. Default: the pretrained model's template. */
   chatTemplate?: string | undefined;
-  /** Whether only the assistant's turns of a chat have labels. Default: true. */
+  /** Whether the loss covers only the assistant's turns of a chat. Default: true. */
   assistantOnlyLoss?: boolean;
-  /** Appended to each text or completion, such as `<|endoftext|>`. Default: a pretrained model's EOS, or else none. */
+  /** The token to append to each text or completion. Default: the pretrained model's EOS token, if there is one. */
   eosToken?: string;
   /** Pads `x`. Default: the token with id 0. */
   padToken?: string;
@@ -50,9 +51,9 @@ const optionNames = [
 ];
 
 /**
- * Tokenizes text, prompts with completions, or chats for next-token prediction, like TRL's `SFTTrainer` for PyTorch. It
- * reads `.txt`, JSONL, JSON, CSV and Parquet files. `x` is `[sequenceLength]` token ids, and `y` the following token of
- * each, or -100 if that has no label. With `packing: 'best-fit'`, `x` is `{ input_ids, position_ids }`.
+ * Tokenizes text, prompts with completions, or chats for next-token prediction, like TRL's `SFTTrainer` for PyTorch.
+ * Reads `.txt`, JSONL, JSON, CSV and Parquet files. `x` holds `sequenceLength` token ids. `y` holds the next token at
+ * each position, or -100 where the loss ignores it. With `packing: 'best-fit'`, `x` is `{ input_ids, position_ids }`.
  * @throws ProgramError if a file is missing, a row is invalid, the chat template is unusable, or no row is left
  * @example
  * const data = () => textDataset('/data/train.jsonl', { tokenizer: '/data/tokenizer.json', sequenceLength: 256 });
@@ -94,7 +95,7 @@ function checkChoice(option: string, value: unknown, choices: readonly unknown[]
 
 const isLocation = (value: unknown) => typeof value === 'string' || value instanceof URL;
 
-/** Tokenizes the files at most once per rank. The returned `name` stands for the files in messages. */
+/** Tokenizes the files at most once per rank. The returned `name` describes the files, for use in error messages. */
 export async function openCorpus(
   dataFiles: DataFiles,
   options: Omit<TextDatasetOptions, 'sequenceLength' | 'packing' | 'maxDocuments' | 'padToken' | 'format'> & RowFormat,

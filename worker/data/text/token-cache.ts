@@ -9,7 +9,7 @@ import { createByRename, createOnce, removeOlder, staleTemporaryMs, touch } from
 
 const unusedEntryMs = 30 * 24 * 3_600_000;
 
-/** The user's cache directory if it is writable, or else a temporary directory, as is usual in a worker pod. */
+/** Returns the user's cache directory. If it is read-only, as is usual in a pod, returns a temporary directory. */
 export function tokenCacheDirectory(env: Readonly<Record<string, string | undefined>>): string {
   const preferred = env['HAYATE_TOKEN_CACHE'] || join(cacheRoot(env), '../tokens');
   try {
@@ -20,7 +20,7 @@ export function tokenCacheDirectory(env: Readonly<Record<string, string | undefi
     if (env['HAYATE_TOKEN_CACHE']) throw error;
     const fallback = join(env['TMPDIR'] || tmpdir(), `hayate-tokens-${process.getuid?.() ?? 0}`);
     mkdirSync(fallback, { recursive: true, mode: 0o700 });
-    // A directory that another user owns is refused, because that user could have planted tokens there.
+    // Refuse a directory that another user owns, because that user could have put forged token files there.
     if (lstatSync(fallback).uid !== (process.getuid?.() ?? 0)) throw error;
     return fallback;
   }
@@ -29,7 +29,7 @@ export function tokenCacheDirectory(env: Readonly<Record<string, string | undefi
 export const entryFiles = ['tokens.bin', 'rows.bin', 'corpus.json'] as const;
 export const manifestName = 'manifest.json';
 
-/** Lets a pod verify its copy of a cache entry. `id` is the same in all pods, unlike the local cache key. */
+/** A cache entry's file sizes and checksums, to verify a copy. Unlike the cache key, `id` is equal in all pods. */
 export const tokenManifest = z.object({
   id: z.string(),
   files: z
@@ -57,7 +57,7 @@ interface Cache {
 }
 
 /**
- * Returns the folder of an entry. If it is missing, one of the processes that ask for it calls `fill`.
+ * Returns the folder of the cache entry `key`. If the entry is missing, only one process calls `fill` to create it.
  * @param onWait called repeatedly with the folder that another process is filling
  */
 export async function cachedFolder(

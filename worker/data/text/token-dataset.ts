@@ -18,16 +18,16 @@ import { checkCount, packedCount, type SequenceDataset, toSequence } from './seq
 export interface TokenDatasetOptions extends FileOptions {
   /** Tokens per sample. */
   sequenceLength: number;
-  /** Type of the little-endian token ids. It has no default, because a wrong one cannot be detected. */
+  /** Type of the little-endian token ids. It is required, because the type cannot be detected from the files. */
   dtype: 'uint8' | 'uint16' | 'uint32';
 }
 
-/** Limits the number of samples. An epoch's order takes four bytes per sample, and a server can claim any file size. */
+/** Bounds the memory for shuffling, which takes four bytes per sample. A server could report an arbitrary file size. */
 const maxSamples = 2 ** 28;
 
 /**
  * Reads packed sequences on demand from files of raw token ids, like nanoGPT's `np.memmap('train.bin')` for PyTorch.
- * `x` is `[sequenceLength]` token ids, and `y` the following token of each, or -100 after the end of a file.
+ * `x` holds `sequenceLength` token ids. `y` holds the next token at each position, or -100 after the end of a file.
  * @throws ProgramError if a file is missing or ends within a token, or there are no tokens
  * @example
  * const data = () => tokenDataset('/data/train-*.bin', { dtype: 'uint16', sequenceLength: 1024 });

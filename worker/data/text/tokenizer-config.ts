@@ -1,8 +1,9 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
 
 /*
- * transformers 5 does not use tokenizer.json as it is. Most of its tokenizer classes take only the vocabulary and the
- * post-processor from that file, and build the other steps themselves. All add the tokens of tokenizer_config.json.
+ * transformers 5 does not use tokenizer.json unchanged. Most tokenizer classes take only the vocabulary and the
+ * post-processor from that file, and build the other steps themselves. All classes add the tokens in
+ * tokenizer_config.json.
  */
 
 type Json = Readonly<Record<string, unknown>>;
@@ -31,20 +32,19 @@ export interface TokenizerJson {
   decoder?: Json | null;
 }
 
-/** A model's settings for its tokenizer.json. */
 export interface TokenizerConfig {
   /** The class that `AutoTokenizer` chooses, without the suffix `Fast`. */
   className: string;
   /** The contents of tokenizer_config.json. */
   settings: Json;
-  /** The contents of added_tokens.json, which transformers reads only if the settings lack `added_tokens_decoder`. */
+  /** The contents of added_tokens.json. transformers reads it only if `settings` has no `added_tokens_decoder`. */
   legacyTokens: Json;
 }
 
 interface TokenizerClass {
   /** Whether this tokenizer class can use the file's vocabulary. If not, the steps in tokenizer.json are kept. */
   suits: (json: TokenizerJson) => boolean;
-  /** The defaults of the special tokens. */
+  /** The default special tokens, by name, such as `eos_token`. */
   tokens: Readonly<Record<string, string>>;
   steps: (settings: Json) => Omit<TokenizerJson, 'model' | 'added_tokens'>;
 }
@@ -62,7 +62,7 @@ const hasByteFallback = ({ model }: TokenizerJson) => model.byte_fallback === tr
 const pieceDecoders = [replace('▁', ' '), { type: 'ByteFallback' }, { type: 'Fuse' }];
 const endOfText = '<|endoftext|>';
 
-/** @param letters the Unicode classes of which words consist */
+/** @param letters the Unicode character classes that make up a word */
 function qwen(letters: string): TokenizerClass {
   const words = String.raw`(?i:'s|'t|'re|'ve|'m|'ll|'d)|[^\r\n\p{L}\p{N}]?[${letters}]+`;
   const pattern = String.raw`${words}|\p{N}| ?[^\s${letters}\p{N}]+[\r\n]*|\s*[\r\n]+|\s+(?!\S)|\s+`;
@@ -133,10 +133,10 @@ const classes = new Map(
 const classOf = (json: TokenizerJson, { className }: TokenizerConfig) =>
   classes.get(className)?.suits(json) ? classes.get(className) : undefined;
 
-/** The standard special tokens, in the order in which transformers gives them ids if the vocabulary lacks them. */
+/** The standard special tokens. If the vocabulary lacks them, transformers assigns their ids in this order. */
 const standardTokens = ['bos', 'eos', 'unk', 'sep', 'pad', 'cls', 'mask'].map((name) => `${name}_token`);
 
-/** A special token is a text, or an object with its options. */
+/** Parses a special token, which is either a string or an object with `content` and options. */
 function tokenOf(value: unknown): AddedToken | undefined {
   if (typeof value === 'string') return { content: value, special: true };
   if (isObject(value) && typeof value['content'] === 'string') return { special: true, ...value } as AddedToken;
@@ -156,7 +156,7 @@ export function namedTokens(json: TokenizerJson, config: TokenizerConfig): Map<s
   return named;
 }
 
-/** The tokenizer.json that is equivalent to what `AutoTokenizer.from_pretrained` builds. */
+/** Applies `config` to a tokenizer.json. The result matches what `AutoTokenizer.from_pretrained` builds. */
 export function configured(json: TokenizerJson, config: TokenizerConfig): TokenizerJson {
   if (config.settings['split_special_tokens'] === true)
     throw new Error('split_special_tokens is not supported; remove it from tokenizer_config.json');
@@ -166,7 +166,7 @@ export function configured(json: TokenizerJson, config: TokenizerConfig): Tokeni
   return config.settings['fix_mistral_regex'] === true ? withTekkenPattern(result) : result;
 }
 
-/** Turns off `ignore_merges`, with which a word in the vocabulary is one token even if no merges lead to it. */
+/** Turns off `ignore_merges`. That option encodes any word in the vocabulary as one token, bypassing the BPE merges. */
 const withoutIgnoreMerges = (model: TokenizerJson['model']) => ({ ...model, ignore_merges: false });
 
 function withTekkenPattern(json: TokenizerJson): TokenizerJson {
@@ -179,7 +179,7 @@ function withTekkenPattern(json: TokenizerJson): TokenizerJson {
   return { ...json, pre_tokenizer: sequence(split(pattern), ...rest) };
 }
 
-/** As in `add_tokens` of tokenizers, a new token gets the next free id, whichever id its file gives it. */
+/** Lists the added tokens. As in Hugging Face's `add_tokens`, a new token gets the next free id, not its stored id. */
 function addedTokens(json: TokenizerJson, config: TokenizerConfig): TokenizerJson['added_tokens'] {
   const { settings, legacyTokens } = config;
   const listed = [settings['extra_special_tokens'], settings['additional_special_tokens']].find(

@@ -8,7 +8,7 @@ import { sharedAcrossThreads } from '../scope.ts';
 import { type FileOptions, openFile } from '../shards/files.ts';
 import { configured, namedTokens, type TokenizerConfig, type TokenizerJson } from './tokenizer-config.ts';
 
-/** The package's declarations use imports without extensions, which do not resolve under `nodenext`. */
+/** Declared here because the type declarations of `@huggingface/tokenizers` do not resolve under `nodenext`. */
 interface HuggingFaceTokenizer {
   encode(text: string, options: { add_special_tokens: boolean }): { ids: (number | undefined)[] };
   decode(ids: number[]): string;
@@ -26,13 +26,13 @@ interface PreTokenizer {
   pre_tokenize_text(text: string): string[];
 }
 
-/** The limits are twice the size of Gemma 3's tokenizer, which has 262,144 tokens, 32 MiB and two million values. */
+/** These two limits are twice the size of Gemma 3's tokenizer.json, which has 32 MiB and two million JSON values. */
 const maxTokenizerBytes = 64 << 20;
 export const maxTokenizerValues = 4_000_000;
 const maxTokenId = 2 ** 22;
 const maxGrowth = 64;
 
-/** Refuses huge token ids, which become array indices, and chains of replacements that grow a text exponentially. */
+/** Rejects huge token ids, because ids become array indices. Also rejects rules that grow a text exponentially. */
 function checkSizes(json: unknown): void {
   const { model, added_tokens: added, normalizer, pre_tokenizer, decoder } = isObject(json) ? json : {};
   const vocab = isObject(model) ? model['vocab'] : undefined;
@@ -46,7 +46,7 @@ function checkSizes(json: unknown): void {
     throw new RangeError(`its replacements can make a text more than ${maxGrowth} times as long`);
 }
 
-/** An upper bound on the factor by which a step lengthens a text. The byte-level alphabet can double the bytes. */
+/** The maximum growth factor of a text in one tokenizer step, such as a normalizer. ByteLevel can double a text. */
 function growthOf(step: unknown): number {
   if (typeof step !== 'object' || step === null) return 1;
   const { type, content, replacement, str_rep, prepend } = step as Record<string, unknown>;
@@ -72,16 +72,15 @@ export interface TokenizerSource {
   /** The content of tokenizer.json. */
   text: string;
   config: TokenizerConfig | undefined;
-  /** The special tokens that no other text can produce, by id. */
+  /** The text of each special token, by id. Only includes tokens that no other text can be encoded to. */
   specials: ReadonlyMap<number, string>;
-  /** Matches the positions, just before special tokens, at which a text can be split without changing its tokens. */
+  /** Matches just before special tokens. Splitting a text at these positions does not change its tokens. */
   boundary: RegExp;
 }
 
 /** Keyed by the `encode` function, so that a copy such as `{ ...tokenizer }` is found too. */
 const sources = new WeakMap<object, TokenizerSource>();
 
-/** The source of a tokenizer that Hayate has loaded, or undefined for a program's own tokenizer. */
 export const sourceOf = ({ encode }: { encode: object }): TokenizerSource | undefined => sources.get(encode);
 
 const invalid = (name: string, cause: unknown) =>
@@ -89,7 +88,7 @@ const invalid = (name: string, cause: unknown) =>
     ? cause
     : new ProgramError('badBatch', `${name} is not a valid tokenizer.json: ${textOf(cause)}`, { cause });
 
-/** @param config a pretrained model's tokenizer settings. With them, the tokenizer has `specialTokens`. */
+/** @param config the tokenizer settings of a pretrained model. If they are given, the result has `specialTokens`. */
 export async function openTokenizer(
   location: string | URL,
   options: FileOptions,
@@ -105,7 +104,7 @@ export async function openTokenizer(
 const maxCachedWords = 50_000;
 const maxCachedWordLength = 256;
 
-/** Forgets all words when it is full. */
+/** A cache that is cleared completely when it is full. */
 class WordCache<Value> extends Map<string, Value> {
   put(word: string, value: Value): Value {
     if (this.size >= maxCachedWords) this.clear();
@@ -116,8 +115,8 @@ class WordCache<Value> extends Map<string, Value> {
 }
 
 /**
- * Replaces the library's LRU cache, and caches its conversion of words to bytes. Without this patch, SmolLM2's
- * tokenizer took 7.5 CPU seconds instead of 2.6 for 5 MB of English text.
+ * Speeds up `@huggingface/tokenizers` by replacing its LRU cache, and by caching the byte-level encoding of each word.
+ * For 5 MB of English text, this cut the CPU time of SmolLM2's tokenizer from 7.5 s to 2.6 s.
  */
 function cacheWords({ pre_tokenizer: root, model }: HuggingFaceTokenizer): void {
   if (model.cache !== undefined) model.cache = new WordCache();
@@ -172,11 +171,11 @@ export async function parseTokenizer(
   }
   registerInput('tokenizer', () => [...vocabulary].sort(([, a], [, b]) => a - b));
   const encode: Tokenizer['encode'] = (input, { addSpecialTokens = true } = {}) => {
-    // Refuse a `single_word` token inside a word. Python's tokenizers does not match it there, but this library would.
+    // Throw if a `single_word` token occurs inside a word. The JavaScript library would match it, unlike Python's.
     const [embedded] = embeddedWord?.exec(input) ?? [];
     if (embedded !== undefined)
       throw new Error(`the token in ${textOf(embedded)} is part of a word; turn off its single_word in the tokenizer`);
-    // Without an unknown token, Python's tokenizers drops what is not in the vocabulary.
+    // Drop text that is not in the vocabulary, as the Python library does if the tokenizer has no unknown token.
     return tokenizer.encode(input, { add_special_tokens: addSpecialTokens }).ids.filter((id) => id !== undefined);
   };
   const boundary = new RegExp(`(?=${anyOf(markers) || '$'})`);

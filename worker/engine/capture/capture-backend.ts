@@ -12,9 +12,7 @@ import '../tfjs/cpu.ts';
 export interface Recorder {
   /** Called when a tensor is created from data: a weight or a constant. */
   data(dataId: tf.DataId, values: HostData, shape: readonly number[], dtype: tf.DataType): void;
-  /** Called for each kernel. */
   kernel(name: string, inputs: KernelInputs, attrs: KernelAttrs): KernelOutputs;
-  /** Called when the program reads a tensor's values. */
   read(dataId: tf.DataId): HostData;
 }
 
@@ -31,7 +29,7 @@ const shapeKernels: Kernels = {
 /** A TensorFlow.js backend that reports kernel calls to a {@link Recorder} instead of executing them. */
 export class CaptureBackend extends ShapeBackend {
   readonly #device = new WasmDevice(this);
-  /** Values of tensors moved from other backends. Cached because module-level tensors appear in several captures. */
+  /** Caches tensors that were moved from other backends, because a module-level tensor is used by several captures. */
   readonly #moved = new WeakMap<tf.DataId, Parameters<Recorder['data']>>();
   #recorder: Recorder | undefined;
   #inKernel = false;
@@ -45,7 +43,7 @@ export class CaptureBackend extends ShapeBackend {
     }
   }
 
-  /** Infers a kernel's outputs as shape-only tensors. */
+  /** Returns a kernel's output tensors with the correct shapes, but without computing their values. */
   shapesOf(name: string, inputs: KernelInputs, attrs: KernelAttrs): KernelOutputs {
     this.#inKernel = true;
     try {
@@ -56,7 +54,7 @@ export class CaptureBackend extends ShapeBackend {
     }
   }
 
-  /** Moves a tensor from another backend to this one and reports it as data. */
+  /** Moves a tensor from another backend to this backend, and passes its values to {@link Recorder.data}. */
   fetch(dataId: tf.DataId): void {
     const known = this.#moved.get(dataId);
     if (known === undefined) this.dataIdMap.get(dataId);
@@ -89,8 +87,8 @@ export class CaptureBackend extends ShapeBackend {
 let backends: Promise<{ capture: CaptureBackend; stock: ShapeBackend }> | undefined;
 
 /**
- * Returns two shape-only backends, registered once per process. `capture` reports to a recorder. `stock` counts the
- * bytes that stock TensorFlow.js would need to train on its WASM backend.
+ * Returns two backends that compute only shapes, and registers them once per process. `capture` reports kernel calls to
+ * a {@link Recorder}. `stock` counts the memory that unmodified TensorFlow.js would need on its WASM backend.
  */
 export function shapeBackends(): Promise<{ capture: CaptureBackend; stock: ShapeBackend }> {
   backends ??= loadWasmModule().then(() => {
@@ -104,7 +102,7 @@ export function shapeBackends(): Promise<{ capture: CaptureBackend; stock: Shape
   return backends;
 }
 
-/** Registers a TensorFlow.js backend that passes every kernel of the WASM engine, and attention, to `run`. */
+/** Registers a TensorFlow.js backend that has all WASM kernels and the attention kernels. Each kernel calls `run`. */
 export function registerWasmLike(backendName: string, backend: tf.KernelBackend, run: Recorder['kernel']): void {
   tf.registerBackend(backendName, () => backend);
   const stock = tf.getKernelsForBackend('wasm').map(({ kernelName }) => kernelName);
@@ -117,8 +115,8 @@ export function registerWasmLike(backendName: string, backend: tf.KernelBackend,
 }
 
 /**
- * Runs `body` on one of the {@link shapeBackends}. For these, `setBackend` takes effect at once, although it returns a
- * promise. Do not use this for wasm: TensorFlow.js would rebind its kernels without the wrappers from tfjs/wasm.ts.
+ * Runs `body` on one of the {@link shapeBackends}. `setBackend` returns a promise, but switches to these backends
+ * synchronously. Do not switch to `wasm` this way: TensorFlow.js would drop the kernel wrappers of tfjs/wasm.ts.
  */
 export function onBackend<T>(name: 'hayate-capture' | 'hayate-stock', body: () => T): T {
   void tf.setBackend(name);

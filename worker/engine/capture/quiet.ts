@@ -1,9 +1,6 @@
 import { override } from '../override.ts';
 
-/**
- * Warnings that users cannot act on: tf.layers notes about initializers and initial states, and duplicate registrations
- * by a second copy of TensorFlow.js.
- */
+/** Warnings that users cannot act on. They come from tf.layers, or from loading a second copy of TensorFlow.js. */
 const hints =
   /^Orthogonal initializer|was passed non-serializable keyword arguments|already registered|^Platform node has already/;
 

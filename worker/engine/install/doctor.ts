@@ -8,7 +8,7 @@ import { inspectMachine, missingPrerequisites } from './machine.ts';
 import { type Probe, probeInSubprocess } from './probe.ts';
 import { xlaPaths } from './xla/paths.ts';
 
-/** Prints XLA's installation status and missing prerequisites for each device. Returns whether either is usable. */
+/** Prints XLA's installation status and missing prerequisites for CPU and GPU. Returns true if either device works. */
 export async function doctor(env: NodeJS.ProcessEnv, log: (line: string) => void): Promise<boolean> {
   const row = (what: string, found: string) => log(`${what.padEnd(9)} ${found}`);
   const root = cacheRoot(env);
@@ -37,7 +37,6 @@ export async function doctor(env: NodeJS.ProcessEnv, log: (line: string) => void
   return isUsable;
 }
 
-/** Report rows for the GPUs, CUDA, NCCL and whether a GPU will be used. */
 export function gpuRows(machine: Machine, probed: Probe): [string, string][] {
   const { gpus, cudaFiles } = machine;
   const described = gpus.map(({ name, driver, memoryMiB }) => `${name}, driver ${driver}, ${memoryMiB} MiB`);

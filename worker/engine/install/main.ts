@@ -1,4 +1,4 @@
-/** `hayate install` and `hayate doctor` for images, which have no CLI. */
+/** Runs `hayate install` or `hayate doctor` in container images, which do not include the CLI. */
 import { prepareEngine } from './prepare.ts';
 
 const usage = `usage: node worker/engine/install/main.ts cpu | gpu | doctor

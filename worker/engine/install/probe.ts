@@ -3,9 +3,9 @@ import { promisify } from 'node:util';
 import type { NcclProbe } from './cuda/nccl.ts';
 import { type LoadedPlugin, loadPlugin, reinstallAdvice } from './xla/load.ts';
 
-/** The result of trying to load an addon. */
+/** The result of trying to load the native XLA addon. */
 export interface Probe {
-  /** The library and its version, if it was loaded. */
+  /** The PJRT version. Set only if loading succeeded. */
   version?: string;
   problem?: string;
   /** GPU only. */
@@ -29,14 +29,14 @@ function probeNccl({ addon, cuda }: LoadedPlugin): NcclProbe {
   }
 }
 
-/** Loads the addon in a subprocess, which isolates crashes. */
+/** Loads the native XLA addon in a subprocess, so that a crash does not end this process. */
 export async function probeInSubprocess(device: 'cpu' | 'gpu', env: NodeJS.ProcessEnv): Promise<Probe> {
   try {
     const { stdout } = await promisify(execFile)(process.execPath, [import.meta.filename, device], { env });
     return JSON.parse(stdout.trim().split('\n').at(-1) ?? '') as Probe;
   } catch (error) {
     const { signal, code } = error as { signal?: string; code?: string | number };
-    // A truncated library causes SIGBUS instead of an error.
+    // Advise reinstalling, because a truncated library file crashes the subprocess with SIGBUS.
     const problem = `the process that loaded XLA exited with ${signal ?? code ?? 'no output'}`;
     return { problem: `${problem}; ${reinstallAdvice(device, env)}` };
   }

@@ -3,14 +3,14 @@ import { initializers, layers } from '@tensorflow/tfjs-layers';
 
 type LayerFactory = (settings?: object, ...others: unknown[]) => unknown;
 
-/** Settings that are never reported as unknown: all layers have them, read them only sometimes, or can ignore them. */
+/** Settings that are never reported as unknown, because a layer may accept them without reading them. */
 const common = new Set(
   'batchInputShape batchSize dtype implementation inputDType inputDim inputLength inputShape name recurrentActivation trainable unroll updatable weights'.split(
     ' ',
   ),
 );
 
-/** Valid string identifiers, keyed by the category name in TensorFlow.js's errors. */
+/** The names that TensorFlow.js accepts. The keys match the word in its errors, as in "Unknown activation". */
 const named: Readonly<Record<string, readonly string[]>> = {
   activation:
     'elu gelu gelu_new hardSigmoid linear logSoftmax mish relu relu6 selu sigmoid softmax softplus softsign swish tanh'.split(
@@ -21,10 +21,7 @@ const named: Readonly<Record<string, readonly string[]>> = {
   regularizer: ['l1l2', 'tf.regularizers.l1({ l1: … })', 'tf.regularizers.l2({ l2: … })'],
 };
 
-/**
- * Adds the valid names to TensorFlow.js's error for an unknown activation, constraint, initializer or regularizer.
- * Returns other errors unchanged.
- */
+/** If `error` reports an unknown activation, constraint, initializer or regularizer, adds the valid names to it. */
 function withValidNames(kind: string, error: unknown): unknown {
   const [, what = '', name = ''] = /^Unknown (\w+): (\w+)/.exec((error as Error).message) ?? [];
   const known = named[what];
@@ -35,7 +32,7 @@ function withValidNames(kind: string, error: unknown): unknown {
 /** Settings that are dropout rates. TensorFlow.js silently disables dropout for rates of 1 or more. */
 const dropoutRates = ['rate', 'dropout', 'recurrentDropout'];
 
-/** Wraps a layer factory to throw TypeError for unknown or invalid settings, which TensorFlow.js silently ignores. */
+/** Makes a layer factory throw a TypeError for unknown or invalid settings. TensorFlow.js silently ignores them. */
 const checked =
   (kind: string, create: LayerFactory): LayerFactory =>
   (settings, ...others) => {
@@ -53,7 +50,7 @@ const checked =
     } catch (error) {
       throw withValidNames(kind, error);
     }
-    // Wrapper layers ignore the `trainable` setting.
+    // Set `trainable` explicitly, because wrapper layers such as `bidirectional` ignore the setting.
     if ('trainable' in settings && settings.trainable === false) layer.trainable = false;
     const problems = Object.entries(settings).flatMap(([name, value]) => {
       if (value === undefined || value === null) return [];
@@ -70,7 +67,6 @@ const checked =
     return layer;
   };
 
-/** `tf.layers` with validation of layer settings. */
 export const checkedLayers = Object.fromEntries(
   Object.entries(layers).map(([name, create]) => [
     name,

@@ -28,7 +28,7 @@ export class CpuDevice extends Device {
 
   view({ dataId, dtype }: TensorInfo): HostData {
     const data = this.backend.data.get(dataId);
-    // Some kernels store plain arrays.
+    // Some TensorFlow.js kernels store plain arrays, so convert those to typed arrays.
     if (!ArrayBuffer.isView(data.values)) data.values = ofType(data.values as never, dtype as DType);
     return data.values;
   }

@@ -7,30 +7,29 @@ import { type DType, elementsOf, type HostData, hostArrays } from '../tensor.ts'
 export type KernelInputs = Readonly<Record<string, TensorInfo | readonly TensorInfo[] | undefined>>;
 export type KernelOutputs = TensorInfo | TensorInfo[];
 
-/** A kernel's input tensors by name. */
 export type Inputs<Required extends string, Optional extends string = never> = Record<Required, TensorInfo> &
   Partial<Record<Optional, TensorInfo>>;
 
 /**
- * Custom kernels by name. Each declares the types of its own inputs and attributes, and returns new tensors or an
- * alias. It must not modify its inputs, and must release its temporaries.
+ * Custom kernels by name. Each kernel declares the types of its inputs and attributes. It returns new tensors or an
+ * alias of an input. A kernel must not modify its inputs, and must release its temporary tensors.
  */
 export type Kernels<On = Device> = Readonly<Record<string, (device: On, inputs: never, attrs: never) => KernelOutputs>>;
 
-/** The custom kernels' interface to a TensorFlow.js backend, with byte accounting and zero-copy buffer access. */
+/** Gives custom kernels access to a TensorFlow.js backend. It counts allocated bytes and offers zero-copy views. */
 export abstract class Device {
   abstract readonly name: 'wasm' | 'cpu' | 'node';
   abstract readonly backend: KernelBackend;
   abstract readonly meter: ByteMeter;
   /** False in a dry run: kernels allocate as usual, but must not read or write tensor data. */
   readonly computes: boolean = true;
-  /** Invalidates the backend's caches for a buffer, if it has any. Call this after writing to the buffer in place. */
+  /** Invalidates any data that the backend has cached for a buffer. Call this after writing to the buffer in place. */
   invalidate?(info: TensorInfo): void;
 
   /** Returns a zero-copy view, valid until the next allocation. */
   abstract view(info: TensorInfo): HostData;
 
-  /** Runs `body` on a throwaway device with its own byte count. Where possible, that device only allocates. */
+  /** Runs `body` on a temporary device to measure its memory use. The device may skip the actual computation. */
   abstract withScratch<T>(body: (device: Device) => T): T;
 
   /** Allocates a buffer, which may be uninitialized unless `values` is given. */
@@ -39,7 +38,7 @@ export abstract class Device {
     return { dataId: this.backend.write(data, [...shape], dtype), shape: [...shape], dtype };
   }
 
-  /** Allocates a tensor and, unless this is a dry run, calls `write`, which must set every element and not allocate. */
+  /** Allocates a tensor and calls `write`, except in a dry run. `write` must set every element and not allocate. */
   compute(shape: readonly number[], write: (target: HostData) => void, dtype = 'float32'): TensorInfo {
     const out = this.allocate(shape, dtype as DType);
     if (this.computes) write(this.view(out));
@@ -56,12 +55,12 @@ export abstract class Device {
     return reshaped(info, shape);
   }
 
-  /** Drops a reference to each buffer, and frees it if that was the last. */
+  /** Decrements the reference count of each buffer. A buffer is freed when its count reaches zero. */
   release(...infos: TensorInfo[]): void {
     for (const { dataId } of infos) this.backend.disposeData(dataId);
   }
 
-  /** Runs TensorFlow.js's own kernel. Throws EngineError `kernelMissing`. */
+  /** Runs a built-in TensorFlow.js kernel. Throws EngineError `kernelMissing` if the backend lacks the kernel. */
   runStock(name: string, inputs: KernelInputs, attrs: KernelAttrs, backendName: string = this.name): KernelOutputs {
     const stock = getKernel(name, backendName);
     if (stock === undefined)

@@ -130,7 +130,6 @@ function infoOf({ buffer, shape, dtype }: Handle): TensorInfo {
   return { dataId: buffer, shape: shape as number[], dtype };
 }
 
-/** Runs `body` and wraps any error in an {@link EngineError} that names `operation`. */
 function attempt<T>(operation: string, body: () => T): T {
   try {
     return body();

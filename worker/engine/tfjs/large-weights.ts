@@ -9,10 +9,10 @@ import { elementsOf } from '../tensor.ts';
 import { transposeMatrix } from '../transpose.ts';
 import type { Initializer } from './layers/configured-layer.ts';
 
-/** Weights of at least this size use the faster sampler. Smaller weights keep the values of TensorFlow.js. */
+/** Weights with fewer elements are initialized by TensorFlow.js itself, and not by {@link withLargeWeights}. */
 const minElements = 2 ** 17;
 
-/** The data of a `deferred` weight is an empty placeholder. See {@link initializationOf}. */
+/** `sampled` weights are filled at once. `deferred` weights get an empty placeholder: see {@link initializationOf}. */
 export type LargeWeights = 'sampled' | 'deferred';
 
 const placeholders = new WeakMap<Float32Array, Initialization>();
@@ -23,9 +23,8 @@ export function initializationOf(data: Float32Array): Initialization {
 }
 
 /**
- * Returns a placeholder for the NF4 form of a weight matrix. Random weights are sampled directly in NF4's element
- * order, which is valid because their elements are independent and identically distributed. A rank can then sample only
- * the blocks of its own shard.
+ * Returns a placeholder for a weight matrix quantized to NF4. Random weights are sampled directly in NF4's element
+ * order, so that a rank can sample just its own shard. The order is irrelevant, because the elements are i.i.d.
  */
 export function quantizedWeight(data: Float32Array, shape: readonly number[]): Float32Array {
   const placeholder = new Float32Array();
@@ -63,7 +62,7 @@ export async function withLargeWeights<T>(mode: LargeWeights, build: () => Promi
   return await build();
 }
 
-/** A tensor without data. It is filled only if the program reads it while building the model, say to rescale it. */
+/** Creates a tensor without data. The data is generated only if the program reads it while building the model. */
 function deferredTensor(
   cpu: MathBackendCPU,
   shape: number[],
@@ -81,7 +80,7 @@ function deferredTensor(
   return deferred;
 }
 
-/** Describes an initializer's values. Returns undefined for a custom one, which may have side effects. */
+/** Describes an initializer's output. Undefined for a custom initializer, as it may have side effects. */
 function describeInitializer(initializer: Initializer, shape: number[]): Initialization | undefined {
   const kind = (initializer as Partial<Initializer>).getClassName?.();
   if (kind === 'Zeros' || kind === 'Ones') return kind === 'Zeros' ? 0 : 1;

@@ -3,7 +3,7 @@ import type { backend_util, DataId, DataType, TensorInfo } from '@tensorflow/tfj
 import { ByteMeter } from '../byte-meter.ts';
 import { bytesOf, type DType, elementsOf, type HostData, hostArrays } from '../tensor.ts';
 
-/** The parameters of {@link BackendWasm.move}, through which every buffer is allocated. */
+/** The parameters of {@link BackendWasm.move}. That method allocates every buffer. */
 export type Allocation = [
   dataId: DataId,
   values: backend_util.BackendValues | null,
@@ -34,7 +34,7 @@ export class MeteredWasm extends BackendWasm {
     const bytes = bytesOf({ shape, dtype });
     const address = this.getMemoryOffset(dataId);
     if (address === 0 && bytes > 0) {
-      // malloc failed. TensorFlow.js would write to the null pointer.
+      // malloc failed. Throw here, because TensorFlow.js would write to the null pointer.
       super.disposeData(dataId, true);
       throw new RangeError(`allocation failed: ${bytes} bytes beside ${this.meter.live} in WebAssembly's memory`);
     }
@@ -86,7 +86,7 @@ const withoutWrites = {
   },
 };
 
-/** A WASM backend that tracks shapes and bytes but stores no data. A `WasmDevice` runs its kernels as a dry run. */
+/** A WASM backend for dry runs of kernels. It tracks shapes and memory use, but stores no data. */
 export class ShapeBackend extends MeteredWasm {
   readonly #buffers = { zeros: new ArrayBuffer(0), scratch: new ArrayBuffer(0) };
 
@@ -98,7 +98,7 @@ export class ShapeBackend extends MeteredWasm {
     super.move(dataId, null, ...rest);
   }
 
-  /** Returns zeros. Some kernels read indices to check that they are in range. */
+  /** Returns zeros instead of real data. Some kernels read their indices to check the bounds, and 0 is always valid. */
   override readSync(dataId: DataId): HostData {
     return this.#view('zeros', this.dataIdMap.get(dataId));
   }

@@ -22,7 +22,7 @@ export const loadLayersModel: typeof layers.loadLayersModel = (source, options) 
   return layers.loadLayersModel({ load: () => load(source, options?.requestInit) }, options);
 };
 
-/** Reads the manifest, or a file that it names. */
+/** Returns a function that reads a weight file by name. Without a name, the function reads the model.json at `url`. */
 function readerOf(url: URL, init: RequestInit | undefined) {
   return async (name: string | undefined, maxBytes: number): Promise<Buffer> => {
     if (name !== undefined) checkRelative(name);
@@ -30,7 +30,7 @@ function readerOf(url: URL, init: RequestInit | undefined) {
       const folder = dirname(fileURLToPath(url));
       return readConfined(name === undefined ? fileURLToPath(url) : join(folder, name), maxBytes, folder);
     }
-    // As in TensorFlow.js, the URLs of weight files inherit the query string of the manifest's URL.
+    // As in TensorFlow.js, the URL of a weight file inherits the query string from the URL of model.json.
     const file = name === undefined ? url : new URL(name + url.search, url);
     const abort = new AbortController();
     const signal = AbortSignal.any([abort.signal, AbortSignal.timeout(downloadTimeoutMs)]);

@@ -5,10 +5,9 @@ import { engine, findBackend, type KernelBackend, version_core } from '@tensorfl
 import { EngineError } from '../../errors/engine-error.ts';
 import { type EngineSettings } from '../engine.ts';
 
-/** The backend name that tfjs-node registers. */
 export const nodeBackendName = 'tensorflow';
 
-/** The packages that support each device. The last one is recommended if none is installed. */
+/** The packages that support each device. If none is installed, the error message recommends the last package. */
 const packagesFor = {
   cpu: ['@tensorflow/tfjs-node-gpu', '@tensorflow/tfjs-node'],
   gpu: ['@tensorflow/tfjs-node-gpu'],
@@ -16,7 +15,7 @@ const packagesFor = {
 
 /**
  * Returns the tfjs-node backend. The package must be installed next to Hayate or in the working directory.
- * @throws EngineError `engineMissing` if it is missing or fails to load.
+ * @throws EngineError `engineMissing` if the package is missing or fails to load.
  */
 export function nodeBackend(device: EngineSettings['device'] = 'cpu'): KernelBackend {
   const registered = findBackend(nodeBackendName) as KernelBackend | null;
@@ -41,7 +40,7 @@ export function polyfillNodeUtil(): void {
   old['isArray'] ??= Array.isArray;
 }
 
-/** Loads the first package that is installed, which registers its backend. Returns its name. */
+/** Loads the first of `packages` that is installed, and returns its name. Loading it registers the backend. */
 function loadPackage(packages: readonly string[]): string {
   const require = createRequire(import.meta.url);
   for (const name of packages) {
@@ -67,14 +66,14 @@ function loadPackage(packages: readonly string[]): string {
   );
 }
 
-/** Keeps the addon loaded. Node would unload it with its worker thread, and unloading TensorFlow crashes. */
+/** Keeps the native addon loaded. Node would unload it when the worker thread exits, and TensorFlow would crash. */
 function keepLoaded(addon: string): void {
   const rtldLazy = 0x1;
   const rtldNodelete = 0x1000;
   if (platform === 'linux') dlopen({ exports: {} }, addon, rtldLazy | rtldNodelete);
 }
 
-/** Direct access to the active backend. setBackend would iterate over all kernels on every switch. */
+/** Exposes the fields that select the active backend. Setting them avoids `setBackend`, which visits every kernel. */
 export function activeBackend(): { backendName: string; backendInstance: KernelBackend } {
   return engine() as unknown as { backendName: string; backendInstance: KernelBackend };
 }

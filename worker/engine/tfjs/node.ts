@@ -8,7 +8,6 @@ import { bytesOf, type HostData } from '../tensor.ts';
 import { Device, type KernelInputs, type KernelOutputs } from './device.ts';
 import { activeBackend, nodeBackend, nodeBackendName } from './node-package.ts';
 
-/** The subset of the tfjs-node backend used here. */
 interface NodeBackend extends KernelBackend {
   isUsingGpuDevice: boolean;
   tensorMap: unknown;
@@ -26,9 +25,9 @@ interface NodeTensor {
 
 const tfBool = 10;
 
-/** Replaces the backend's tensor map to add byte accounting. */
+/** Replaces the tfjs-node backend's tensor map, in order to count the bytes of live tensors. */
 class NodeTensors extends DataStorage<NodeTensor> {
-  /** Counts the tensors that are created from now on. */
+  /** Counts the bytes of new tensors. If this meter is replaced, existing tensors stay with their old meter. */
   meter = new ByteMeter();
   readonly #meters = new WeakMap<DataId, ByteMeter>();
 
@@ -45,15 +44,15 @@ class NodeTensors extends DataStorage<NodeTensor> {
 }
 
 /**
- * A device on the user's own tfjs-node installation. Custom kernels run in JavaScript here, so `xla` is faster. All
- * devices in a process share one backend and byte counter.
+ * Runs kernels with the user's own installation of tfjs-node. Custom kernels run in JavaScript here, so the `xla`
+ * engine is faster. All instances in a process share one backend and one byte counter.
  */
 export class NodeDevice extends Device {
   readonly name = 'node';
   readonly backend: NodeBackend;
   readonly #tensors: NodeTensors;
 
-  /** @throws EngineError `engineMissing` if the package is not installed, or does not find the requested GPU */
+  /** @throws EngineError `engineMissing` if tfjs-node is not installed, or does not find the requested GPU */
   constructor(requested: EngineSettings['device']) {
     super();
     this.backend = nodeBackend(requested) as NodeBackend;
@@ -72,7 +71,7 @@ export class NodeDevice extends Device {
     return this.#tensors.meter;
   }
 
-  /** Moves a tensor to the host, where it can be written. The next op that needs it copies it back. */
+  /** Moves a tensor to the host and returns its writable values. The next op on the tensor copies the values back. */
   view({ dataId }: TensorInfo): HostData {
     const tensor = this.#tensors.get(dataId);
     if (tensor.values === null) {
@@ -91,8 +90,8 @@ export class NodeDevice extends Device {
   }
 
   /**
-   * Runs a tfjs-node kernel. Its backend must be active, because its kernels call back into TensorFlow.js ops. The
-   * kernels use the shape that TensorFlow stores, so an alias with another shape is reshaped first.
+   * Runs a tfjs-node kernel. The kernels call TensorFlow.js ops, so the tfjs-node backend is activated first. The
+   * kernels also use the shape that TensorFlow stores, so an input that views its data with another shape is reshaped.
    */
   override runStock(name: string, inputs: KernelInputs, attrs: KernelAttrs): KernelOutputs {
     using _backend = override(activeBackend(), { backendName: nodeBackendName, backendInstance: this.backend });

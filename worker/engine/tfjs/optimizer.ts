@@ -8,7 +8,7 @@ export class Norms {
   gradient = 0;
 }
 
-/** A slice of a variable that fits in the CPU cache, with the same slice of its optimizer slots and its gradient. */
+/** Matching slices of a variable, its optimizer state and its gradient. A block is small enough for the CPU cache. */
 interface Block {
   variable: Float32Array;
   slots: readonly Float32Array[];
@@ -39,13 +39,11 @@ export function applyUpdate(
   return true;
 }
 
-/** Sets `variable` to `reduced` × `scale`. Returns false if the result is not finite. */
 export function applyMean(variable: Float32Array, reduced: Float32Array, scale: number): boolean {
   for (let i = 0; i < variable.length; i++) variable[i] = reduced[i]! * scale;
   return allFinite(variable);
 }
 
-/** See `GradientTransforms`. */
 function transform({ variable, gradient }: Block, step: OptimizerStep, norms: Norms): void {
   const { clipNorm = Infinity, clipValue, l2, weightDecay } = step;
   const norm = Math.sqrt(norms.gradient);
@@ -91,8 +89,8 @@ function momentum(
 }
 
 /**
- * Matches TensorFlow.js, except that the centered variant adds epsilon to the variance, like Keras. TensorFlow.js
- * subtracts it, which yields NaN for a weight whose gradient stays 0.
+ * Matches TensorFlow.js, except that centered RMSProp adds epsilon to the variance, like Keras. TensorFlow.js subtracts
+ * epsilon, which yields NaN for a weight whose gradient stays 0.
  */
 function rmsprop({ variable, slots, gradient }: Block, step: StepOf<'rmsprop'>): void {
   const { learningRate, decay, momentum, centered, epsilon } = step;

@@ -2,10 +2,10 @@ import * as core from '@tensorflow/tfjs-core';
 
 type TensorOrLike = core.Tensor | core.TensorLike;
 
-/** `tf.dropout`, but ignores its `seed` argument, with which every step would get the same mask. */
+/** Like `tf.dropout`, but ignores the `seed` argument. With a fixed seed, every step would get the same mask. */
 const dropout: typeof core.dropout = (x, rate, noiseShape) => core.dropout(x, rate, noiseShape);
 
-/** Differentiable, unlike the stock op. The gradient is 0 for elements with b = 0. */
+/** A differentiable version of `tf.divNoNan`. The gradient is 0 for elements with b = 0. */
 function divNoNan(a: TensorOrLike, b: TensorOrLike): core.Tensor {
   const isZero = core.equal(b, 0);
   const quotient = core.div(a, core.where(isZero, core.onesLike(b), b));
@@ -26,8 +26,8 @@ const conv1d: typeof core.conv1d = (x, filter, stride, pad, ...others) => {
 };
 
 /**
- * `tf.randomUniform` for tracing, which infers a random tensor's bounds from its values. That inference fails for
- * integers and for fewer than three values. Such tensors are sampled in [0, 1) and then rescaled with ops.
+ * A version of `tf.randomUniform` that can be traced. The tracer infers a random tensor's bounds from its values, which
+ * fails for integers and for fewer than three values. In these cases, this version samples in [0, 1) and then rescales.
  */
 const randomUniform = ((shape, min = 0, max = 1, dtype = 'float32', seed) => {
   const canInferBounds = dtype === 'float32' && core.util.sizeFromShape(shape) > 2;

@@ -17,7 +17,7 @@ const mode = { computes: true };
 
 /**
  * Loads TensorFlow.js's WASM module once per process, with one heap of at most 4 GiB. Wraps the module's compute
- * functions, so that a dry run can skip them. The kernels still allocate, because they do so in JavaScript.
+ * functions, so that a shape-only run can skip them. Kernels still allocate their outputs, which happens in JavaScript.
  */
 export function loadWasmModule(): Promise<BackendWasm['wasm']> {
   loading ??= load();
@@ -38,7 +38,7 @@ async function load(): Promise<BackendWasm['wasm']> {
   return wasm;
 }
 
-/** TensorFlow.js's WASM backend. On a {@link ShapeBackend} it is a dry run. */
+/** Runs kernels on TensorFlow.js's WASM backend. With a {@link ShapeBackend}, it computes only shapes. */
 export class WasmDevice extends Device {
   readonly name = 'wasm';
   readonly backend: MeteredWasm;
@@ -77,12 +77,11 @@ export class WasmDevice extends Device {
     return super.runStock(name, inputs, attrs);
   }
 
-  /** {@link runStock} for a kernel with one output. */
   call(name: string, inputs: KernelInputs, attrs: KernelAttrs): TensorInfo {
     return this.runStock(name, inputs, attrs) as TensorInfo;
   }
 
-  /** Runs `body` with a zero-copy slice that starts at element `start`, and has a tensor id of its own. */
+  /** Calls `body` with a zero-copy slice of `info`, starting at element `start`. The slice has its own tensor id. */
   withSlice<T>(info: TensorInfo, start: number, shape: readonly number[], body: (part: TensorInfo) => T): T {
     const { backend } = this;
     const part = backend.makeOutput(

@@ -10,8 +10,8 @@ import { attempt } from './pjrt/errors.ts';
 const pollMs = 10;
 
 /**
- * Compiles for a GPU that this machine need not have, to find out how much scratch memory each computation needs.
- * Without the GPU, XLA neither autotunes nor asks cuDNN whether it supports an attention.
+ * Compiles for a given GPU model without using a GPU, to find out how much scratch memory each computation needs.
+ * Without a GPU, XLA does not autotune, and does not check whether cuDNN supports a fused attention op.
  */
 export class DevicelessCompiler implements Pick<Compiler, 'settings' | 'computeCapability' | 'compile' | 'unload'> {
   readonly settings: EngineSettings;
@@ -50,7 +50,6 @@ export class DevicelessCompiler implements Pick<Compiler, 'settings' | 'computeC
 
   unload(): void {}
 
-  /** The scratch memory of a computation that was passed to {@link compile}. */
   scratchBytes(computation: Computation): number {
     return this.#scratchBytes.get(this.#keys.get(computation)!)!;
   }

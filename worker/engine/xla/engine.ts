@@ -57,11 +57,10 @@ export class XlaEngine implements Engine {
   readonly #client: PjrtClient;
   readonly #executables: Executables;
   readonly #meter = new ByteMeter();
-  /** The number of handles of each live buffer. */
   readonly #references = new Map<DeviceBuffer, number>();
-  /** Gradient buffers that belong to {@link allReduce}. */
+  /** Gradient buffers that {@link allReduce} owns. `free` does not destroy them. */
   readonly #borrowed = new WeakSet<DeviceBuffer>();
-  /** Buffers that share the memory of a larger one. */
+  /** Buffers that share the memory of a larger buffer, and so do not count toward the memory use. */
   readonly #unmetered = new WeakSet<DeviceBuffer>();
   readonly #hostRegions: HostRegions;
 

@@ -19,12 +19,10 @@ export class Executables {
   readonly #concurrency: number;
   readonly #byKey = new Map<string, Executable>();
   readonly #byComputation = new WeakMap<Computation, { key: string; executable: Executable }>();
-  /** The number of computations that use each executable. */
   readonly #references = new Map<Executable, number>();
-  /** For each module that cuDNN refused, by key: the notes for the user about its replacement. */
+  /** If cuDNN refuses a module, it is compiled without cuDNN. Maps the module's key to the resulting user warnings. */
   readonly #fallbackNotes = new Map<string, readonly string[]>();
 
-  /** @param concurrency the maximum number of simultaneous compilations */
   constructor(client: PjrtClient, settings: EngineSettings, concurrency: number) {
     this.#client = client;
     this.#settings = settings;
@@ -35,7 +33,7 @@ export class Executables {
   async compile(computations: readonly Computation[], { store, onProgress }: CompileOptions): Promise<string[]> {
     const modules = computations.map((computation) => this.#lower(computation));
     const missing = new Map(modules.flatMap((module) => (this.#byKey.has(module.key) ? [] : [[module.key, module]])));
-    // Compile the longest modules first, by popping from the end, so that none is left to compile alone.
+    // Compile the largest modules first, so that no long compilation runs alone at the end. `pop` takes the largest.
     const queue = [...missing.values()].sort((a, b) => a.text.length - b.text.length);
     const progress = { done: 0, cached: 0, total: queue.length };
     onProgress?.({ ...progress });
@@ -46,7 +44,7 @@ export class Executables {
       progress.cached += isCached ? 1 : 0;
       onProgress?.({ ...progress });
     };
-    // A module that runs out of memory is compiled again later, alone. Concurrent compilations share one GPU memory
+    // If compiling a module runs out of memory, retry it alone at the end. Concurrent compilations share one GPU memory
     // pool for autotuning, and XLA fails instead of waiting for memory.
     const crowdedOut: Module[] = [];
     const work = async () => {
@@ -61,8 +59,8 @@ export class Executables {
     };
     await Promise.all(Array.from({ length: this.#concurrency }, work));
     for (const module of crowdedOut) await add(module);
-    // On a GPU, each segment gets its own copy of the executable. A shared executable would have to update its CUDA
-    // graphs with other addresses in every call.
+    // On a GPU, each computation gets its own copy of the executable. A shared executable would have to update the
+    // buffer addresses in its CUDA graphs on every call.
     const used = new Set<string>();
     for (const { computation, key } of modules) {
       if (this.#byComputation.has(computation)) continue;
@@ -91,7 +89,7 @@ export class Executables {
     }
   }
 
-  /** The executable of a computation. It is compiled on this thread if {@link compile} has not seen it. */
+  /** Returns a computation's executable. If {@link compile} has not built it, compiles it synchronously. */
   of(computation: Computation): Executable {
     const known = this.#byComputation.get(computation);
     if (known !== undefined) return known.executable;
@@ -123,9 +121,9 @@ export class Executables {
   }
 
   /**
-   * Lowers a failed module again without cuDNN's attention. cuDNN's errors have no code of their own, so any failure of
-   * a module that calls cuDNN counts as a refusal. If the cause is something else, the new module fails too.
-   * @throws `error` if it cannot be a refusal
+   * After a failed compilation, lowers the module again without cuDNN's attention. cuDNN errors have no distinct code,
+   * so any `kernelFailed` error of a module that calls cuDNN is retried. An unrelated error will simply occur again.
+   * @throws `error` if cuDNN cannot be its cause
    */
   #withPlainAttention({ computation, key, text }: Module, error: unknown): Module {
     if (!(error instanceof EngineError && error.code === 'kernelFailed' && text.includes('__cudnn$'))) throw error;
@@ -134,7 +132,7 @@ export class Executables {
     return plain;
   }
 
-  /** Deserializes a cached executable. Returns undefined if the plugin rejects it, so that it is compiled again. */
+  /** Deserializes a cached executable. If the PJRT plugin rejects it, returns undefined, and the caller recompiles. */
   #load(bytes: Uint8Array | undefined): Executable | undefined {
     if (bytes === undefined) return undefined;
     try {
@@ -190,9 +188,9 @@ export function lowerModule(
 const cpuOptions: XlaOptions = { xla_cpu_use_xnnpack: false };
 
 /**
- * Options that make weight updates bitwise identical on all CPU models, since each rank updates its own copy of the
- * weights. They allow only instructions that all models have, and no library that selects kernels at run time. With
- * AVX, XLA would use an approximate reciprocal square root, which Intel and AMD round differently.
+ * Options that make weight updates bitwise identical on all CPU types, since each rank updates its own copy of the
+ * weights. The options allow only SSE4.2 instructions, and no library that selects kernels at run time. With AVX, XLA
+ * would use an approximate reciprocal square root, which Intel and AMD round differently.
  */
 const portableCpuOptions: XlaOptions = {
   ...cpuOptions,
@@ -203,16 +201,16 @@ const portableCpuOptions: XlaOptions = {
 function cpuOptionsOf({ isReplicated, calls }: Computation): XlaOptions {
   if (isReplicated) return portableCpuOptions;
   const hasExperts = calls.some(({ kernel }) => kernel.startsWith('GroupedLinear'));
-  // Experts gather rows, and XLA's default fusion emitters make a fused gather three times slower.
+  // Disable XLA's fusion emitters for MoE layers. These layers gather rows, which the emitters make three times slower.
   return hasExperts ? { ...cpuOptions, xla_cpu_use_fusion_emitters: false } : cpuOptions;
 }
 
 function gpuOptions(deterministic: boolean, loopIterations: number): XlaOptions {
   return {
     xla_gpu_exclude_nondeterministic_ops: deterministic,
-    // Otherwise XLA may store bf16 activations in f32 between two kernels.
+    // With excess precision, XLA may store bf16 activations in f32 between two kernels.
     xla_allow_excess_precision: false,
-    // cuBLASLt adds biases and residuals in its epilogue, and needs far less autotuning than Triton.
+    // Use cuBLASLt for matmuls. It fuses bias and residual additions, and needs far less autotuning than Triton.
     xla_gpu_enable_triton_gemm: false,
     ...(loopIterations >= minRecurrentIterations && recurrentOptions),
   };
@@ -221,7 +219,7 @@ function gpuOptions(deterministic: boolean, loopIterations: number): XlaOptions 
 const minRecurrentIterations = 32;
 
 /**
- * A recurrent network is limited by the latency of small kernels. Triton's matmuls have lower latency, and independent
- * kernels are allowed to overlap. For other models, overlapping gains little and costs memory.
+ * Options for recurrent networks, which are limited by the latency of small kernels. They select Triton's low-latency
+ * matmuls, and let independent kernels overlap. For other models, overlapping gains little and costs memory.
  */
 const recurrentOptions = { xla_gpu_enable_triton_gemm: true, xla_gpu_command_buffer_scheduling_mode: 'CONCURRENT' };

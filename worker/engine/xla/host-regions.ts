@@ -2,12 +2,12 @@ import { tensorBytes } from '../computation.ts';
 import { filledBytes } from '../tensor.ts';
 import type { BufferId, DeviceBuffer, PjrtClient } from './pjrt/client.ts';
 
-/** The id of a buffer that currently has no memory, for example because another buffer occupies its region. */
+/** The id of a buffer that currently has no memory, for example because another buffer uses their shared region. */
 export const evicted: BufferId = -1;
 
 /**
- * Lets communication buffers share memory on the CPU plugin, by keeping only the last used buffer of each region.
- * Overlapping views would be unsafe, because the plugin has no stream to order their accesses.
+ * Emulates shared memory regions for communication buffers on the CPU plugin. Only the last used buffer of a region
+ * stays allocated. Real overlap would be unsafe, because the CPU plugin has no stream that orders memory accesses.
  */
 export class HostRegions {
   readonly #client: PjrtClient;
@@ -22,7 +22,7 @@ export class HostRegions {
     for (const buffer of region) this.#regions.set(buffer, region);
   }
 
-  /** Gives the region to `buffer`, before the buffer is written. An evicted buffer comes back filled with NaN. */
+  /** Call before writing to `buffer`. If it is evicted, frees the other buffers of its region and fills it with NaN. */
   occupy(buffer: DeviceBuffer): void {
     if (buffer.id !== evicted) return;
     for (const other of this.#regions.get(buffer)!) {

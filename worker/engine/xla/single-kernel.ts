@@ -3,9 +3,9 @@ import { type KernelCall, mapInputs } from '../kernel-call.ts';
 import { inferOutputs } from './lowering/lower.ts';
 
 /**
- * A computation that runs one kernel.
- * @param buffers the stored types of the inputs, in order
- * @param shapes the shapes that the kernel sees, which differ from the stored ones for views
+ * Returns a computation that runs one kernel.
+ * @param buffers the shape and element type of each input's buffer
+ * @param shapes the shape of each input. If an input is a view, its shape may differ from the shape of its buffer.
  */
 export function singleKernel(
   call: KernelCall,

@@ -3,8 +3,8 @@ import type { FusedAttention } from '../../engine/tfjs/layers/dot-product-attent
 import type { GradientRule } from './rule.ts';
 
 /**
- * Records attention as one kernel. Layers with dropout are added to `unfusedLayers` instead, because cuDNN's dropout
- * cannot be seeded per step and rank.
+ * Records attention as one fused kernel. A layer with dropout uses plain ops instead, and its name is added to
+ * `unfusedLayers`. The reason is that cuDNN's dropout cannot be seeded per step and rank.
  */
 export function attentionKernel(unfusedLayers: Set<string>): FusedAttention {
   return ({ q, k, v, mask, positions, sinks, maxDocuments, causal, window, scale, dropout, layerName }) => {
@@ -28,7 +28,7 @@ export function unfusedAttentionNotes(unfusedLayers: ReadonlySet<string>): strin
   ];
 }
 
-/** One kernel computes all gradients. It runs when the first of them is needed. */
+/** One kernel computes the gradients of all attention inputs. The kernel runs when the first gradient is requested. */
 export const attention: GradientRule = ({ dy, input, inputShape, output, attrs }) => {
   let gradients: Tensor[] | undefined;
   const gradient = (index: number) => () => {

@@ -3,7 +3,6 @@ import { type GradientRule, type RuleContext, run, unbroadcast } from './rule.ts
 
 type Image = [number, number, number, number];
 
-/** Gradient rule for the convolution kernel `name`. */
 const ruleOf =
   (name: 'Conv2D' | 'DepthwiseConv2dNative'): GradientRule =>
   (context) => {
@@ -23,8 +22,8 @@ const ruleOf =
   };
 
 /**
- * Gradients of a dilated convolution, which TensorFlow.js does not implement. Space-to-batch splits the input into
- * subsampled images (even and odd positions for a dilation of 2), on which the convolution is undilated.
+ * Computes the gradients of a dilated convolution, which TensorFlow.js lacks. Space-to-batch splits the input into
+ * subsampled images, such as the even and odd positions for dilation 2. Each image needs only an undilated convolution.
  */
 function dilatedGradients(name: string, { dy, input, inputShape, attrs }: RuleContext) {
   const { sizes, pads, rest } = spaceToBatchParams(name, inputShape('x'), inputShape('filter'), attrs);
@@ -48,7 +47,7 @@ function dilatedGradients(name: string, { dy, input, inputShape, attrs }: RuleCo
   };
 }
 
-/** Space-to-batch parameters. `pads` (for x) and `rest` (for the output) make each side a multiple of the dilation. */
+/** Returns paddings that make each side divisible by the dilation: `pads` for the input, `rest` for the output. */
 function spaceToBatchParams(name: string, x: number[], filter: number[], attrs: RuleContext['attrs']) {
   const { strides, pad, dimRoundingMode, dilations } = attrs as Readonly<
     Record<'strides' | 'pad' | 'dimRoundingMode' | 'dilations', never>

@@ -21,9 +21,9 @@ interface Step {
 }
 
 /**
- * Records the backward pass of `loss` by walking the tape in reverse. Each op's gradients are computed separately,
- * weights before inputs. Gradients of a value with several uses are summed. Returns the gradient of each value in
- * `sources` that the loss depends on. Throws {@link GraphError} `noGradient` for a non-differentiable op.
+ * Records the backward pass of `loss` by walking the tape in reverse. For each op, the weight gradients are recorded
+ * before the input gradients. Returns the gradient of each value in `sources` that the loss depends on.
+ * Throws {@link GraphError} `noGradient` for a non-differentiable op.
  */
 export function differentiate(
   recording: Recording,
@@ -79,7 +79,7 @@ export function differentiate(
   return gradients;
 }
 
-/** Gives each source a gradient of zero. It replaces {@link differentiate} for a training step that never runs. */
+/** Gives each of `sources` a zero gradient. A job that only evaluates uses this instead of {@link differentiate}. */
 export function zeroGradients(recording: Recording, sources: readonly ValueId[]): Map<ValueId, ValueId> {
   recording.isLoss = false;
   recording.role = 'weightGradient';
@@ -92,8 +92,8 @@ export function zeroGradients(recording: Recording, sources: readonly ValueId[])
 }
 
 /**
- * Pairs an op with its differentiable inputs. Non-trainable variables such as moving averages are excluded even if the
- * program has just assigned them, because gradients do not flow through assignments.
+ * Pairs an op with its differentiable inputs. Non-trainable variables, such as moving averages, are always left out.
+ * Even if the program has just assigned such a variable, no gradient flows through the assignment.
  */
 function stepOf(recording: Recording, op: TapeNode, trainable: ReadonlySet<ValueId>): Step {
   return {
@@ -113,8 +113,8 @@ function sameBuffer(inputs: Step['inputs'], outputs: Step['outputs']): boolean {
 }
 
 /**
- * The values that depend on `from`, along paths whose values all satisfy `through`. For example, accepting only float32
- * values stops gradients at comparisons and indices.
+ * Returns the values that depend on `from`. The search does not continue past a value that `through` rejects. For
+ * example, a `through` that accepts only float32 stops the search at comparisons and indices.
  */
 function reach(steps: readonly Step[], from: ReadonlySet<ValueId>, through: (id: ValueId) => boolean): Set<ValueId> {
   const reached = new Set(from);
@@ -124,7 +124,7 @@ function reach(steps: readonly Step[], from: ReadonlySet<ValueId>, through: (id:
   return reached;
 }
 
-/** The per-step inputs of the graph: feeds and random inputs. */
+/** The graph inputs that change at every step: the batch's tensors and the random inputs. */
 function batchValues(recording: Recording): Set<ValueId> {
   const fixed = new Set([...recording.weights, ...recording.constants].map(({ value }) => value));
   return new Set(
@@ -132,7 +132,7 @@ function batchValues(recording: Recording): Set<ValueId> {
   );
 }
 
-/** Ops whose gradients expect a list. If such an op has only one output, TensorFlow.js passes a tensor instead. */
+/** The gradient functions of these ops expect a list. With only one output, TensorFlow.js would pass a bare tensor. */
 const listOutputOps = new Set(['SplitV', 'Unpack']);
 
 function thunksOf(
@@ -174,10 +174,7 @@ function ruleThunks(
   });
 }
 
-/**
- * Assigns roles to the nodes from index `first`. Ancestors of `batchGradients` compute input gradients, and the rest
- * compute weight gradients.
- */
+/** Sets the role `weightGradient` on every node from index `first` on, unless `batchGradients` depend on the node. */
 function assignRoles(nodes: Node[], first: number, batchGradients: readonly ValueId[]): void {
   const ancestors = new Set(batchGradients);
   for (let at = nodes.length - 1; at >= first; at--) {

@@ -4,7 +4,6 @@ import type { Decomposition } from './rule.ts';
 
 type Subscripts = readonly string[];
 
-/** A tensor with one einsum subscript per axis. */
 interface Operand {
   letters: Subscripts;
   tensor: Tensor;
@@ -13,7 +12,7 @@ interface Operand {
 const sizesOf = ({ letters, tensor }: Operand, target: Subscripts) =>
   target.map((letter) => tensor.shape[letters.indexOf(letter)] as number);
 
-/** Sums out all axes that are not in `target` and transposes the rest into that order. */
+/** Sums over the axes that are not in `target`, and transposes the remaining axes into the order of `target`. */
 function arranged({ letters, tensor }: Operand, target: Subscripts): Tensor {
   const others = letters.flatMap((letter, axis) => (target.includes(letter) ? [] : [axis]));
   const sum = others.length === 0 ? tensor : tf.sum(tensor, others);
@@ -42,7 +41,7 @@ function contract(a: Operand, b: Operand, needed: Subscripts): Operand {
   return { letters: [...batch, ...freeA, ...freeB], tensor };
 }
 
-/** Contracts the operands from left to right. TensorFlow.js has `einsum` on few backends, and without gradients. */
+/** Builds einsum from matmuls, left to right. The einsum of TensorFlow.js has no gradient and runs on few backends. */
 export const einsum: Decomposition = (inputs, attrs) => {
   const equation = attrs['equation'] as string;
   const tensors = Object.values(inputs);

@@ -21,14 +21,14 @@ const variants: Readonly<Record<string, Gelu>> = {
     cdf: (x) => tf.add(tf.mul(tf.erf(tf.mul(x, Math.SQRT1_2)), 0.5), 0.5),
     pdf: (x) => tf.mul(tf.exp(tf.mul(tf.mul(x, -0.5), x)), (2 * Math.PI) ** -0.5),
   },
-  // The tanh approximation, with (1 + tanh(u)) / 2 = sigmoid(2u).
+  // The tanh approximation of GELU, rewritten with the identity (1 + tanh(u)) / 2 = sigmoid(2u).
   gelu_new: {
     cdf: (x) => tf.sigmoid(tf.mul(x, tf.add(tf.mul(tf.mul(x, cubic), x), linear))),
     pdf: (x, cdf) => tf.mul(tf.mul(cdf, tf.sub(1, cdf)), tf.add(tf.mul(tf.mul(x, 3 * cubic), x), linear)),
   },
 };
 
-/** Replaces the gradient of GELU with one that saves only the input. The stock one saves three tensors. */
+/** Makes every GELU in `model` save only its input for the backward pass. TensorFlow.js's GELU saves three tensors. */
 export function useGeluGradient(model: LayersModel): void {
   for (const layer of leafLayers(model)) {
     const activated = layer as { activation?: Activation };
@@ -37,7 +37,7 @@ export function useGeluGradient(model: LayersModel): void {
     if (activation === undefined || variant === undefined) continue;
     activation.apply = (x) => gelu(x, variant);
     if (layer.getClassName() !== 'Dense') continue;
-    // Run the dense layer without its activation, or it would not fuse its bias into the matmul.
+    // Apply GELU outside of the dense layer. Otherwise the layer would not fuse its bias into the matmul.
     const call = layer.call.bind(layer);
     layer.call = (inputs, options) => {
       using _linear = override(activated, { activation: { getClassName: () => 'linear', apply: (x) => x } });

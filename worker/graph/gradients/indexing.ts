@@ -6,7 +6,7 @@ type Masks = [number, number, number, number, number];
 
 const intTensor = (numbers: readonly number[]) => tf.tensor1d([...numbers], 'int32');
 
-/** Slices along axes with a stride of 1, and gathers along the others. */
+/** Implements StridedSlice with `tf.slice` for the axes with stride 1, and `tf.gather` for all other axes. */
 const stridedSlice: Decomposition = ({ x }, attrs) => {
   const { begin, end, strides } = attrs as Readonly<Record<'begin' | 'end' | 'strides', number[]>>;
   const masks = ['begin', 'end', 'ellipsis', 'newAxis', 'shrinkAxis'].map((name) => attrs[`${name}Mask`]) as Masks;
@@ -31,7 +31,7 @@ const stridedSlice: Decomposition = ({ x }, attrs) => {
   return tf.reshape(strided, read.finalShape);
 };
 
-/** Converts each row of `indices`, a coordinate in the leading axes of `shape`, to a flat index into those axes. */
+/** Converts each row of `indices` to a flat index. A row holds coordinates in the leading axes of `shape`. */
 function flatIndices(indices: Tensor, shape: readonly number[]): Tensor {
   const depth = indices.shape.at(-1) as number;
   const steps = Array.from({ length: depth }, (_, axis) => elementsOf(shape.slice(axis + 1, depth)));
@@ -65,7 +65,7 @@ const depthToSpace: Decomposition = ({ x }, { blockSize, dataFormat }) => {
   return isFirst ? tf.transpose(larger, [0, 3, 1, 2]) : larger;
 };
 
-/** Decompositions of indexing kernels that have no gradient in TensorFlow.js. */
+/** These indexing kernels have no gradient in TensorFlow.js, so they are rewritten with differentiable ops. */
 export const indexing: Readonly<Record<string, Decomposition>> = {
   DepthToSpace: depthToSpace,
   FlipLeftRight: ({ image }) => tf.reverse(image as Tensor, 2),

@@ -2,13 +2,13 @@ import { override } from '../../engine/override.ts';
 import { type LayersModel, type Tensor, tf } from '../../engine/tf.ts';
 import { type Layer, leafLayers } from '../layers.ts';
 
-/** The subset of the batch and layer normalizations of tf.layers used here. */
+/** The members of tf.layers' BatchNormalization and LayerNormalization that this file uses. */
 interface Normalization {
   axis: number | number[];
   epsilon: number;
   scale: boolean;
   center: boolean;
-  /** Unset if `scale` or `center` is false, until {@link patchNormalizations} provides them. */
+  /** If `scale` or `center` is false, tf.layers leaves `gamma` or `beta` unset. {@link patchNormalizations} sets it. */
   gamma: { read: () => Tensor };
   beta: { read: () => Tensor };
   call: (inputs: Tensor | Tensor[], options: { training?: boolean }) => Tensor | Tensor[];
@@ -84,7 +84,7 @@ export function useFasterNormalizations(model: LayersModel): void {
   }
 }
 
-/** Batch normalization as one kernel instead of thirteen. It applies only in training, and over the last axis. */
+/** Batch normalization as one kernel instead of 13. Returns undefined in evaluation, or if `axis` is not last. */
 function batchNorm(layer: BatchNormalization, x: Tensor, training: boolean): Tensor | undefined {
   const { axis, gamma, beta, movingMean, movingVariance, epsilon, momentum } = layer;
   if (!training || (axis !== -1 && axis !== x.rank - 1)) return undefined;
@@ -98,7 +98,7 @@ function batchNorm(layer: BatchNormalization, x: Tensor, training: boolean): Ten
   return y;
 }
 
-/** Layer normalization with broadcasting. tf.layers uses tiling instead, whose gradient takes one op per tile. */
+/** Layer normalization that broadcasts gamma and beta. tf.layers tiles them, which costs one gradient op per tile. */
 function layerNorm({ axis, epsilon, gamma, beta }: Normalization, x: Tensor): Tensor {
   const axes = [axis].flat();
   const sizes = x.shape.map((size, at) => (axes.includes(at) ? size : 1));
@@ -107,8 +107,8 @@ function layerNorm({ axis, epsilon, gamma, beta }: Normalization, x: Tensor): Te
 }
 
 /**
- * y = (x − mean) / √(variance + ε) and dx = (dy − m(dy) − y · m(dy · y)) / √(variance + ε), with m the mean over
- * `axes`.
+ * Normalizes `x`, with a custom gradient. Let m be the mean over `axes`, and s = √(variance + ε). Then y = (x − m(x)) /
+ * s and dx = (dy − m(dy) − y · m(dy · y)) / s.
  */
 function normalized(x: Tensor, axes: number[], epsilon: number): Tensor {
   const mean = (values: Tensor) => tf.mean(values, axes, true);

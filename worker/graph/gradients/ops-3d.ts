@@ -23,7 +23,7 @@ const convolution: Decomposition = ({ x, filter }, attrs) => {
   return tf.reshape(y, window.outShape);
 };
 
-/** The planes of `x` that each filter plane is applied to, each of shape [n, outDepth, height, width, channels]. */
+/** For each depth index of the filter, the slices of `x` that it multiplies: [n, outDepth, height, width, channels]. */
 function planesOf(x: Tensor, window: Window): Tensor[] {
   const { batchSize, inDepth, inHeight, inWidth, inChannels, outDepth, filterDepth } = window;
   const { strideDepth: stride, dilationDepth: dilation, padInfo } = window;
@@ -46,7 +46,7 @@ function planesOf(x: Tensor, window: Window): Tensor[] {
   });
 }
 
-/** Each filter plane produces a set of output planes, which are shifted along the depth axis and summed. */
+/** Runs a 2D transposed convolution per depth slice of the filter, then shifts the results in depth and sums them. */
 const transposedConvolution: Decomposition = ({ dy, filter }, attrs) => {
   const window = windowOf({ shape: attrs['inputShape'] as number[] }, filter as Tensor, attrs);
   const { batchSize, inDepth, inHeight, inWidth, inChannels, outDepth, outHeight, outWidth, outChannels } = window;
@@ -74,7 +74,7 @@ const transposedConvolution: Decomposition = ({ dy, filter }, attrs) => {
   return tf.reshape(kept, window.inShape);
 };
 
-/** Max and average pooling are separable: pools each plane, then pools along the depth axis. */
+/** Max and average pooling are separable, so this pools over height and width first, and then over depth. */
 const pooling =
   (pool: typeof tf.maxPool | typeof tf.avgPool): Decomposition =>
   ({ x }, attrs) => {
@@ -89,9 +89,7 @@ const pooling =
     return tf.reshape(pool(columns as never, [filterDepth, 1], [strideDepth, 1], pad), window.outShape);
   };
 
-/**
- * Decomposes 3D convolution and pooling of [n, depth, height, width, channels] into 2D ops, which all engines support.
- */
+/** Decomposes 3D ops on [n, depth, height, width, channels] into 2D ops, which all engines support. */
 export const ops3d: Readonly<Record<string, Decomposition>> = {
   AvgPool3D: pooling(tf.avgPool),
   Conv3D: convolution,
@@ -99,7 +97,6 @@ export const ops3d: Readonly<Record<string, Decomposition>> = {
   MaxPool3D: pooling(tf.maxPool),
 };
 
-/** Converts a 3D filter to 2D by folding its depth into the input channels. */
 function to2dFilter(filter: Tensor): Tensor {
   const [depth, height, width, from, to] = filter.shape as Volume;
   return tf.reshape(tf.transpose(filter, [1, 2, 0, 3, 4]), [height, width, depth * from, to]);
@@ -117,6 +114,6 @@ function windowOf({ shape }: Pick<Tensor, 'shape'>, filter: Tensor, attrs: Attrs
   const { strides, dilations = 1 } = attrs as { strides: Size | number; dilations?: Size | number };
   const shapes = [shape as Volume, filter.shape as Volume] as const;
   const window = tf.backend_util.computeConv3DInfo(...shapes, strides, dilations, padOf(attrs));
-  // TensorFlow.js reports negative padding if the last stride does not reach the end of the input.
+  // Clamp the padding, which TensorFlow.js reports as negative if the last stride stops before the end of the input.
   return { ...window, padInfo: { ...window.padInfo, front: Math.max(0, window.padInfo.front) } };
 }

@@ -1,7 +1,7 @@
 import { type Tensor, tf } from '../../engine/tf.ts';
 import { type GradientRule, run } from './rule.ts';
 
-/** Calls `add` with the index and weight of each source element that contributes at the given source coordinate. */
+/** Calls `add` with the index and weight of each input element that is used to interpolate at `coordinate`. */
 type Interpolation = (coordinate: number, add: (from: number, weight: number) => void) => void;
 
 const nearest: Interpolation = (coordinate, add) => add(Math.floor(coordinate), 1);
@@ -25,7 +25,7 @@ function backwards(from: number, to: number, interpolate: Interpolation): Tensor
   return tf.tensor3d(matrix, [1, from, to]);
 }
 
-/** The gradient rule of a resize. With `halfPixelCenters`, which the stock gradient ignores, it uses matmuls. */
+/** The gradient rule of a resize op. TensorFlow.js's gradient ignores `halfPixelCenters`, so that case uses matmuls. */
 const resize =
   (name: string, interpolate: Interpolation): GradientRule =>
   ({ dy, input, inputShape, attrs }) => ({

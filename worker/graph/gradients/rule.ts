@@ -1,23 +1,23 @@
 import { override } from '../../engine/override.ts';
 import { type Tensor, tf } from '../../engine/tf.ts';
 
-/** What a gradient rule can read of its node. Only the tensors that it requests are saved for the backward pass. */
+/** Gives a gradient rule access to its forward op. Only the tensors that the rule reads are saved for backward. */
 export interface RuleContext {
   dy: Tensor;
   input: (name: string) => Tensor;
   inputShape: (name: string) => number[];
-  /** An output of the node, by default the first. */
+  /** Returns an output of the forward op. `index` defaults to 0. */
   output: (index?: number) => Tensor;
   attrs: Readonly<Record<string, unknown>>;
 }
 
-/** Returns a lazy gradient function per input. Only those whose gradients are needed are called. */
+/** Returns one gradient function per input. A function is called only if the gradient of its input is needed. */
 export type GradientRule = (context: RuleContext) => Readonly<Record<string, () => Tensor>>;
 
 export const run = (kernel: string, inputs: Record<string, Tensor>, attrs: Readonly<Record<string, unknown>> = {}) =>
   tf.engine().runKernel<Tensor>(kernel, inputs, attrs as never);
 
-/** Sums the gradient over the axes along which an operand of `shape` was broadcast. */
+/** Undoes broadcasting: sums the gradient `dy` over the broadcast axes, so that the result has `shape`. */
 export function unbroadcast(dy: Tensor, shape: number[]): Tensor {
   const axes = tf.broadcast_util.getReductionAxes(shape, dy.shape);
   return tf.reshape(axes.length > 0 ? tf.sum(dy, axes) : dy, shape);
@@ -40,7 +40,7 @@ const engine = () =>
     customGrad: (custom: Custom) => (...inputs: Tensor[]) => Tensor;
   };
 
-/** Replaces the named TensorFlow.js kernels by their decompositions, until the result is disposed. */
+/** Replaces the named TensorFlow.js kernels by their decompositions. Dispose the returned object to restore them. */
 export function decompose(kernels: Readonly<Record<string, Decomposition>>): Disposable {
   const stock = engine().runKernel.bind(engine());
   return override(engine(), {
@@ -49,9 +49,10 @@ export function decompose(kernels: Readonly<Record<string, Decomposition>>): Dis
 }
 
 /**
- * Applies two fixes to `tf.customGrad` until the result is disposed. First, a function that returns its input gets a
- * distinct output; otherwise both would be one graph value and the custom gradient would be ignored. Second, inputs are
- * protected from disposal, because gradient functions such as that of `tf.logSigmoid` read them later.
+ * Patches `tf.customGrad` in two ways, until the returned object is disposed.
+ * 1. If a function returns its input, the output becomes a copy. Otherwise the graph would treat input and output as
+ *    one value, and ignore the custom gradient.
+ * 2. Inputs are protected from disposal, because some gradient functions read them later, as in `tf.logSigmoid`.
  */
 export function fixCustomGrad(): Disposable {
   const stock = engine().customGrad.bind(engine());

@@ -5,14 +5,12 @@ import { convolution, depthwiseConvolution } from './convolution-rules.ts';
 import { resizeRules } from './resize-rules.ts';
 import { type GradientRule, type RuleContext, run, unbroadcast } from './rule.ts';
 
-/** The axes of a reduction (Max calls them `reductionIndices`), and the shape of its result with `keepDims`. */
 function reducedAxes({ inputShape, attrs }: RuleContext): { axes: number[]; kept: number[] } {
   const shape = inputShape('x');
   const axes = tf.util.parseAxisParam((attrs['reductionIndices'] ?? attrs['axis'] ?? null) as number[], shape);
   return { axes, kept: shape.map((size, axis) => (axes.includes(axis) ? 1 : size)) };
 }
 
-/** Broadcasts the gradient along the reduced axes. */
 const reduction =
   (isMean: boolean): GradientRule =>
   (context) => ({
@@ -30,7 +28,7 @@ const matmul: GradientRule = ({ dy, input, inputShape }) => ({
   bias: () => unbroadcast(dy, inputShape('bias')),
 });
 
-/** One kernel computes all three gradients. It runs when the first of them is needed. */
+/** A single kernel computes the gradients of x, gamma and beta. It runs when the first gradient is requested. */
 const batchNorm: GradientRule = ({ dy, input, output, attrs }) => {
   let gradients: Tensor[] | undefined;
   const gradient = (index: number) => () => {
@@ -40,8 +38,8 @@ const batchNorm: GradientRule = ({ dy, input, output, attrs }) => {
       .runKernel<Tensor[]>('BatchNormTrainingGrad', inputs, { epsilon: attrs['epsilon'] as number });
     return gradients[index]!;
   };
-  // If a layer is used twice, the tape requests gradients for its moving statistics, although y does not depend on
-  // them. Return zeros, which are pruned later.
+  // If a layer is used twice, the gradient tape also requests gradients for the moving statistics. The output does not
+  // depend on those statistics, so return zeros, which are pruned later.
   const none = (name: string) => () => tf.zerosLike(input(name));
   return {
     x: gradient(0),
@@ -52,7 +50,7 @@ const batchNorm: GradientRule = ({ dy, input, output, attrs }) => {
   };
 };
 
-/** Splits the gradient evenly between tied elements. TensorFlow.js gives the full gradient to each. */
+/** The gradient of Max and Min. Tied elements share it evenly, whereas TensorFlow.js gives each the full gradient. */
 const extremum: GradientRule = (context) => ({
   x: () => {
     const { axes, kept } = reducedAxes(context);
@@ -82,13 +80,11 @@ const tile: GradientRule = ({ dy, inputShape, attrs }) => ({
 
 type Scan = { axis: number; exclusive?: boolean; reverse?: boolean };
 
-/** The gradient of a cumulative sum is the cumulative sum in the opposite direction. */
 const reverseCumsum = (dy: Tensor, attrs: Readonly<Record<string, unknown>>) => {
   const { axis, exclusive, reverse } = attrs as unknown as Scan;
   return tf.cumsum(dy, axis, exclusive, !reverse);
 };
 
-/** Scatters the gradient to the top-k positions. All other positions get 0. */
 const topK: GradientRule = ({ dy, inputShape, output }) => ({
   x: () => {
     const shape = inputShape('x');
@@ -104,7 +100,7 @@ const topK: GradientRule = ({ dy, inputShape, output }) => ({
   },
 });
 
-/** The gradient of a gather with `batchDims`. TensorFlow.js supports one batch axis, with several ops per sample. */
+/** The gradient of a gather with `batchDims`. TensorFlow.js handles only one batch axis, and loops over samples. */
 export const batchedGather: GradientRule = ({ dy, input, inputShape, attrs }) => ({
   x: () => {
     const shape = inputShape('x');
@@ -140,7 +136,7 @@ const softmaxCrossEntropy: GradientRule = ({ dy, input, inputShape }) => ({
   },
 });
 
-/** By kernel name: rules for gradients that TensorFlow.js lacks, gets wrong, or computes with more time or memory. */
+/** Gradient rules by kernel name. They apply where the gradient of TensorFlow.js is missing, wrong or inefficient. */
 export const gradientRules: Readonly<Record<string, GradientRule>> = {
   ...resizeRules,
   Attention: attention,
@@ -166,13 +162,13 @@ export const gradientRules: Readonly<Record<string, GradientRule>> = {
   TopK: topK,
 };
 
-/** Rules for fused ops without an activation, by tape name. TensorFlow.js would compute all their gradients at once. */
+/** Gradient rules for fused ops without an activation. TensorFlow.js would compute all input gradients at once. */
 export const fusedRules: ReadonlyMap<string, { rule: GradientRule; inputs: readonly string[] }> = new Map([
   ['fusedConv2d__op', { rule: convolution, inputs: ['x', 'filter', 'bias'] }],
   ['fusedMatMul__op', { rule: matmul, inputs: ['a', 'b', 'bias'] }],
 ]);
 
-/** Ops whose TensorFlow.js gradients are not reduced over broadcast axes. */
+/** For these ops, TensorFlow.js does not sum the gradient over broadcast axes, so the caller must do the sum. */
 export const needsUnbroadcast: ReadonlySet<string> = new Set([
   'BatchMatMul',
   'Maximum',

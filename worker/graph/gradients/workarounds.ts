@@ -1,7 +1,7 @@
 import { type Tensor, tf } from '../../engine/tf.ts';
 import { type Attrs, type Decomposition, run } from './rule.ts';
 
-/** The WASM backend broadcasts alpha only along leading axes, so other cases are broadcast explicitly. */
+/** The WASM backend can broadcast alpha only along leading axes. For any other shape, broadcast alpha explicitly. */
 const prelu: Decomposition = ({ x, alpha }) => {
   const [shape, alphaShape] = [x as Tensor, alpha as Tensor].map((tensor) => tensor.shape) as [number[], number[]];
   const first = alphaShape.findIndex((size) => size !== 1);
@@ -10,13 +10,13 @@ const prelu: Decomposition = ({ x, alpha }) => {
   return tf.prelu(x as Tensor, tf.broadcastTo(alpha as Tensor, shape));
 };
 
-/** The stock gradient fails without a scale. */
+/** Supplies a scale of ones if there is none, because TensorFlow.js's gradient fails without a scale. */
 const batchNorm: Decomposition = (inputs, attrs) => {
   if (inputs['scale']) return undefined;
   return run('FusedBatchNorm', { ...inputs, scale: tf.onesLike(inputs['variance'] as Tensor) }, attrs);
 };
 
-/** The stock gradient fails for negative axes. */
+/** Makes negative axes positive, because TensorFlow.js's gradient fails for negative axes. */
 const product: Decomposition = ({ x }, attrs) => {
   const axis = tf.util.parseAxisParam((attrs['axis'] ?? null) as never, (x as Tensor).shape);
   if (axis.join() === [attrs['axis']].flat().join()) return undefined;
@@ -46,7 +46,7 @@ const onPadded =
     return run(name, { ...inputs, x }, { ...attrs, pad: 'valid' });
   };
 
-/** Average pooling that excludes the padding from the count. */
+/** Average pooling that does not count padded elements, like PyTorch's `count_include_pad=False`. */
 const mean: Decomposition = ({ x }, attrs) => {
   const sides = sidesOf(attrs);
   if (sides === undefined) return undefined;
@@ -56,8 +56,8 @@ const mean: Decomposition = ({ x }, attrs) => {
 
 /** Workarounds for kernels that fail or return wrong results for certain operands. */
 export const workarounds: Readonly<Record<string, Decomposition>> = {
-  // With numeric padding, as in PyTorch, TensorFlow.js confuses the filter's height and width, which makes the engines
-  // read the wrong memory.
+  // These four kernels pad their input explicitly. If `pad` is a number, TensorFlow.js confuses the filter's height and
+  // width, and the engines then read the wrong memory.
   AvgPool: mean,
   Conv2D: onPadded('Conv2D'),
   DepthwiseConv2dNative: onPadded('DepthwiseConv2dNative'),
@@ -66,6 +66,6 @@ export const workarounds: Readonly<Record<string, Decomposition>> = {
   FusedBatchNorm: batchNorm,
   Prelu: prelu,
   Prod: product,
-  // Skip the Round kernel for integers, for which TensorFlow returns zeros.
+  // Skip the Round kernel for integers, because TensorFlow would return zeros.
   Round: ({ x }) => (x?.dtype === 'float32' ? undefined : tf.cast(x as Tensor, 'int32')),
 };

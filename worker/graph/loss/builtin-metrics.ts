@@ -8,13 +8,12 @@ import { type Mean, maskedMean, toRatio } from './mean.ts';
 import { defaultIgnoreIndex, type Term } from './objective.ts';
 import type { Formula } from './statistics.ts';
 
-/** The prediction and target of one output. */
 export interface MetricInput {
-  /** Has the prediction's shape, or that shape without the last axis if it holds class indices. */
+  /** The targets, in the shape of `prediction`. If the targets are class indices, the last axis is omitted. */
   y: Tensor;
   prediction: Tensor;
   mask: Mask;
-  /** The loss for which this output is trained. */
+  /** The loss term that trains this output. */
   term: Term | undefined;
   endsWithSigmoid: boolean;
   endsWithSoftmax: boolean;
@@ -22,7 +21,7 @@ export interface MetricInput {
   scoreFor: (loss: BuiltinLoss) => Tensor;
 }
 
-/** The additive statistics of a metric for one batch. See {@link Formula} for the layout of the matrix `sums`. */
+/** A metric's statistics for one batch, which can be summed over batches. {@link Formula} describes `sums`. */
 export interface Statistics {
   formula: Formula;
   sums: Tensor;
@@ -74,7 +73,7 @@ const classCount = ({ prediction }: MetricInput) => prediction.shape.at(-1) ?? 1
 const labelsOf = (input: MetricInput) => (hasSparseLabels(input) ? input.y : tf.argMax(input.y, -1));
 const float = (x: Tensor) => tf.cast(x, 'float32');
 
-/** Moves ignored labels into the mask, so that all class indices are valid. */
+/** Masks out labels that equal `ignoreIndex`, and replaces them with a valid class index. */
 function withoutIgnoredLabels(input: MetricInput): MetricInput {
   if (!hasSparseLabels(input)) return input;
   const { term, prediction } = input;
@@ -90,17 +89,15 @@ function meanLoss(fn: BuiltinLoss, input: MetricInput): Mean[] {
   return fusedLoss({ fn, output: 0, y: 0 }, { y: target, scores: scoreFor(fn), weight: undefined, mask });
 }
 
-/** Hinge losses have the labels −1 and 1. */
 const isHinge = ({ term }: MetricInput) => term?.fn === 'hinge' || term?.fn === 'squaredHinge';
 
-/** Whether each unit is a separate binary decision, as opposed to one class of several. */
+/** Whether each output value is an independent yes/no prediction, instead of the score of one class among several. */
 function isBinary(input: MetricInput): boolean {
   if (hasSparseLabels(input)) return false;
   const { term, endsWithSigmoid } = input;
   return term?.fn === 'sigmoidCrossEntropy' || endsWithSigmoid || isHinge(input) || classCount(input) === 1;
 }
 
-/** Whether each prediction is correct: by argmax for multiclass outputs, by threshold for binary ones. */
 function isCorrect(input: MetricInput): Tensor {
   if (!isBinary(input)) return tf.equal(tf.argMax(input.prediction, -1), labelsOf(input));
   // As in Keras, a target other than 0 or 1 never matches.
@@ -110,7 +107,7 @@ function isCorrect(input: MetricInput): Tensor {
 const actualPositives = (input: MetricInput) => float(tf.greater(float(input.y), isHinge(input) ? 0 : 0.5));
 const predictedPositives = (input: MetricInput) => float(tf.greater(binaryScores(input), 0));
 
-/** Scores whose decision threshold is 0. */
+/** Returns the scores of a binary output, shifted so that a score above 0 predicts the positive class. */
 function binaryScores(input: MetricInput): Tensor {
   const { prediction, term, endsWithSigmoid, scoreFor } = input;
   if (isHinge(input)) return prediction;
@@ -119,7 +116,7 @@ function binaryScores(input: MetricInput): Tensor {
     : tf.sub(prediction, 0.5);
 }
 
-/** The counts for precision, recall and F1. Binary outputs are summed into one row. With two classes, uses class 1. */
+/** The counts for precision, recall and F1. Binary outputs are pooled. With two classes, only class 1 is scored. */
 function defaultCounts(input: MetricInput): Tensor {
   if (isBinary(input)) return binaryCounts(actualPositives(input), predictedPositives(input), input.mask, 1);
   const counts = multiclassCounts(input);
@@ -136,13 +133,13 @@ function macroCounts(input: MetricInput): Tensor {
   return tf.concat([binaryCounts(tf.sub(1, actual), tf.sub(1, predicted), input.mask, 1), counts]);
 }
 
-/** True, predicted and actual positives, `[labels, 3]`. */
+/** Counts true positives, predicted positives and actual positives. The shape is `[labels, 3]`. */
 function binaryCounts(actual: Tensor, predicted: Tensor, mask: Mask, labels: number): Tensor {
   const count = (positives: Tensor) => tf.sum(tf.reshape(masked(positives, mask), [-1, labels]), 0);
   return tf.stack([tf.mul(actual, predicted), predicted, actual].map(count), 1);
 }
 
-/** True, predicted and actual positives, `[classes, 3]`. */
+/** Counts true positives, predicted positives and actual positives. The shape is `[classes, 3]`. */
 function multiclassCounts(input: MetricInput): Tensor {
   const actual = labelsOf(input);
   const predicted = tf.argMax(input.prediction, -1);
@@ -151,7 +148,7 @@ function multiclassCounts(input: MetricInput): Tensor {
   return tf.stack([count(actual, float(tf.equal(actual, predicted))), count(predicted), count(actual)], 1);
 }
 
-/** The most classes in a confusion matrix, to keep it readable. Further classes share the last row and column. */
+/** Limits the size of a confusion matrix, to keep it readable. All further classes share the last row and column. */
 const maxMatrixClasses = 50;
 
 /** Counts by actual and predicted class. Binary decisions are pooled into a 2 × 2 matrix. */
@@ -168,10 +165,10 @@ function histogram(bins: Tensor, weights: Tensor, size: number): Tensor {
   return tf.unsortedSegmentSum(tf.reshape(weights, [-1]), tf.reshape(bins, [-1]) as never, size);
 }
 
-/** Limits of the histogram bins per class and in total. The total is limited because all ranks send it to rank 0. */
+/** Limits on the histogram bins for AUC. `min` and `max` are per class. `total` bounds what a rank sends to rank 0. */
 const aucBins = { min: 96, max: 4096, total: 24_576 };
 
-/** One-vs-rest histograms of the scores of negatives and positives, `[classes, 2 × bins]`. */
+/** For each class, a histogram of the scores of negative samples, then of positive samples: `[classes, 2 × bins]`. */
 function scoreHistograms(input: MetricInput): Tensor {
   const classes = classCount(input);
   const bins = Math.min(aucBins.max, Math.floor(aucBins.total / classes));
@@ -182,7 +179,7 @@ function scoreHistograms(input: MetricInput): Tensor {
   const [scores, actual] = isBinary(input)
     ? [binaryScores(input), actualPositives(input)]
     : [logOdds(input.scoreFor('softmaxCrossEntropy')), oneHot(labelsOf(input), input.prediction)];
-  // Bin the scores by their softsign. Bins that are even in probability would merge a rare class's tiny probabilities.
+  // Bin by the softsign of the log-odds. Binning by probability would put all scores of a rare class in one bin.
   const finite = tf.clipByValue(scores, -1e5, 1e5);
   const softsign = tf.div(finite, tf.add(tf.abs(finite), 4));
   const bin = tf.floor(tf.mul(tf.add(softsign, 1), bins / 2));
@@ -191,7 +188,7 @@ function scoreHistograms(input: MetricInput): Tensor {
   return tf.reshape(histogram(index, masked(tf.ones(index.shape), input.mask), 2 * bins * classes), [classes, -1]);
 }
 
-/** log(p / (1 − p)) of each class. For the top class, 1 − p is summed from the others to avoid cancellation. */
+/** log(p / (1 − p)) per class. For precision, the top class sums the other probabilities instead of computing 1 − p. */
 function logOdds(logits: Tensor): Tensor {
   const logP = tf.logSoftmax(logits);
   const p = tf.exp(logP);

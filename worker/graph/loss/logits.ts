@@ -9,13 +9,13 @@ type Activation = 'Softmax' | 'Sigmoid';
 
 /** Whether a value holds probabilities, as inferred from the ops that produced it. */
 type Origin =
-  /** Constants, random inputs, masks and indices. They do not affect the origin of other operands. */
+  /** Constants, random inputs, masks and indices. They do not affect whether an op's result counts as probabilities. */
   | 'neutral'
   /** Unconstrained values: weights, batches and the results of most ops. */
   | 'free'
   /** The output of a softmax or sigmoid, possibly rearranged. */
   | Activation
-  /** Computed from probabilities alone. `by` is the last kernel. */
+  /** A value that is computed only from probabilities. `by` names the kernel that produced the value. */
   | { by: string };
 
 /** The activation that each cross-entropy loss applies to its logits. */
@@ -30,7 +30,7 @@ const moving = new Set('Concat Pack Reshape ResizeNearestNeighbor Reverse Slice 
 /** Kernels that turn probabilities into logits. */
 const logarithms = new Set(['Log', 'Log1p']);
 
-/** The loss input for each output: logits for cross-entropy losses, otherwise the prediction. */
+/** Returns what the loss takes for each model output: logits for a cross-entropy loss, and otherwise the prediction. */
 export function scoresOf(recording: Recording, predictions: readonly Tensor[], { terms }: Objective): Tensor[] {
   return predictions.map((prediction, output) => {
     const { fn, fromLogits } = terms.find((term) => term.output === output) ?? {};
@@ -39,10 +39,10 @@ export function scoresOf(recording: Recording, predictions: readonly Tensor[], {
 }
 
 /**
- * Returns the prediction or, for a cross-entropy loss, the logits before the final softmax or sigmoid. Any
- * rearrangement after the activation is replayed on the logits.
- * @throws GraphError if a softmax has only one class, or if the model predicts probabilities whose logits cannot be
- *   recovered, since applying the activation twice would be wrong
+ * For a cross-entropy loss, returns the logits before the model's final softmax or sigmoid. Ops that rearrange the
+ * activation's output, such as reshapes, are applied to the logits too. For other losses, returns the prediction.
+ * @throws GraphError if a softmax has only one class, or if the logits of predicted probabilities cannot be recovered.
+ *   The loss would otherwise apply the activation a second time.
  */
 function scoreOf(recording: Recording, prediction: Tensor, loss: BuiltinLoss, fromLogits: boolean | undefined): Tensor {
   const expected = activationOf[loss];
@@ -115,8 +115,8 @@ function dividesBySum(recording: Recording, { kernel, inputs }: Node): boolean {
 }
 
 /**
- * Replays the ops between the activation and value `id` on the activation's input. Returns undefined if they move or
- * split the class axis of a softmax.
+ * Returns value `id` as it would be without the activation, by applying the later ops to the activation's input.
+ * Returns undefined if one of those ops moves or splits the class axis of a softmax.
  */
 function logitsBehind(recording: Recording, id: ValueId, activation: Activation): Tensor | undefined {
   const node = recording.producerOf(id) as Node;
@@ -130,7 +130,7 @@ function logitsBehind(recording: Recording, id: ValueId, activation: Activation)
   return tf.engine().runKernel<Tensor>(node.kernel, named as never, node.attrs as never);
 }
 
-/** Whether the last axis stays the last and keeps all its elements. */
+/** Whether the op leaves its input's last axis in the last position, with all its elements. */
 function keepsRows({ kernel, attrs }: Node, from: readonly number[], to: readonly number[]): boolean {
   if (kernel === 'Transpose') return (attrs['perm'] as number[]).at(-1) === from.length - 1;
   if (kernel === 'Pack') return ((attrs['axis'] as number) + to.length) % to.length !== from.length;

@@ -17,10 +17,10 @@ interface TermInput {
   mask: Mask;
 }
 
-/** Computes the loss of one output. Only a custom loss can return several means. */
+/** Computes the loss of one output as a list of mean values. Only a custom loss can return more than one value. */
 export type LossOfTerm = (term: Term, input: TermInput) => Mean[];
 
-/** The weighted terms of the loss, without regularization penalties. `fed` holds the objective's targets, in order. */
+/** Returns the weighted terms of the loss, without regularization. `fed` has one tensor for each of `targets`. */
 export function lossTerms(
   { jointLoss, terms, targets }: Objective,
   fed: readonly Tensor[],
@@ -49,7 +49,7 @@ function paddedLoss(loss: LossFunction, given: LossArguments, padding: Padding |
   return padding === undefined ? call(given) : padding.customLoss(call, given);
 }
 
-/** The arguments of a loss or metric function that spans all outputs. */
+/** Builds the arguments `y` and `prediction` for a loss or metric function that receives all outputs at once. */
 export function jointArguments(targets: Objective['targets'], fed: readonly Tensor[], predictions: readonly Tensor[]) {
   const named = targets.flatMap(({ part, name }, at) => (part === 'y' ? [[name, fed[at]] as const] : []));
   const isSingle = named.length === 1 && named[0]?.[0] === 'y';
@@ -88,7 +88,6 @@ export const fusedLoss: LossOfTerm = (term, input) => {
   return [mask === undefined ? mean : { sum: tf.mul(mean, rows), count: unmaskedCount(rows, mask) }];
 };
 
-/** Computes the loss with TensorFlow.js ops only. */
 export const stockLoss: LossOfTerm = (term, { y, scores, weight, mask }) => {
   if (typeof term.fn === 'function') return customLoss(term.fn, y, scores, weight);
   const targets = y as Tensor;
@@ -103,12 +102,12 @@ type Losses = (y: Tensor, prediction: Tensor, term: Term) => Tensor;
 const none = tf.Reduction.NONE;
 const small = 1e-7;
 const positive = (x: Tensor) => tf.clipByValue(x, small, Number.MAX_VALUE);
-/** As in Keras, a label of 0 counts as −1. Otherwise negative samples would have no gradient. */
+/** Maps a label of 0 to −1 for the hinge losses, as in Keras. Otherwise negative samples would have no gradient. */
 const signs = (y: Tensor) => tf.sub(y, tf.cast(tf.equal(y, 0), 'float32'));
 const margins: Losses = (y, p) => tf.relu(tf.sub(1, tf.mul(signs(y), p)));
 const directionOf = (x: Tensor) => tf.div(x, tf.sqrt(tf.maximum(tf.sum(tf.square(x), -1, true), small)));
 
-/** Unreduced losses: one value per element, or per row for those in `rowwiseLosses`. */
+/** The unreduced losses. A loss in `rowwiseLosses` gives one value per row, and any other loss one per element. */
 const lossesByName: Readonly<Record<BuiltinLoss, Losses>> = {
   softmaxCrossEntropy: (y, p, term) => tf.losses.softmaxCrossEntropy(smoothed(term, y), p, undefined, 0, none),
   sparseSoftmaxCrossEntropy: (y, p, term) =>
@@ -183,7 +182,6 @@ function classFactors(given: NonNullable<Term['classWeight']>, fn: Term['fn'], y
   return tf.sum(tf.mul(oneHot(y, scores), tf.tensor1d(factors)), -1);
 }
 
-/** Calls a user-defined loss. Throws {@link GraphError} if it fails or its result is invalid. */
 function customLoss(loss: LossFunction, y: unknown, prediction: unknown, weight: Tensor | undefined): Mean[] {
   if (weight !== undefined && loss.length > 0 && loss.length < 4) {
     throw new GraphError(
@@ -201,8 +199,8 @@ function customLoss(loss: LossFunction, y: unknown, prediction: unknown, weight:
 }
 
 /**
- * Keras and TensorFlow.js losses and metrics take (y, prediction), without tf. Returns a hint for a function that
- * appears to have that signature, and an empty string otherwise.
+ * If a loss or metric function appears to take (y, prediction) as in Keras, returns a hint to add `tf` as the first
+ * parameter. Otherwise returns an empty string.
  */
 export function signatureAdvice(called: { name: string; length: number }): string {
   if (called.length > 2) return '';
@@ -220,8 +218,8 @@ function describeShape(y: unknown): string {
 }
 
 /**
- * Adds each layer's regularization penalties once. TensorFlow.js omits those of recurrent layers and counts those of a
- * shared layer repeatedly.
+ * Adds each layer's regularization penalties to `loss` exactly once. TensorFlow.js omits the penalties of recurrent
+ * layers, and counts the penalties of a shared layer repeatedly.
  */
 export function regularized(model: LayersModel, loss: Tensor): Tensor {
   const all = new Set<Layer>([model]);

@@ -10,7 +10,7 @@ export function withOutputMasks(outputs: Tensor | Tensor[]): { predictions: Tens
   return { predictions, masks: predictions.map(kerasMaskOf).map((mask) => mask && tf.cast(mask, 'float32')) };
 }
 
-/** Also masks the positions whose label is `ignoreIndex`. */
+/** Returns a mask that excludes the positions whose label is `ignoreIndex`, in addition to those `mask` excludes. */
 export function maskIgnored(mask: Mask, labels: Tensor, ignoreIndex: number | undefined): Mask {
   if (ignoreIndex === undefined) return mask;
   return masked(tf.cast(tf.notEqual(tf.cast(labels, 'float32'), ignoreIndex), 'float32'), mask);
@@ -28,7 +28,7 @@ export function masked(values: Tensor, mask: Mask): Tensor {
   );
 }
 
-/** Replaces masked class indices, which may be out of range, with class 0. */
+/** Replaces the labels at masked positions with class 0, because those labels may be out of range. */
 export function maskedLabels(labels: Tensor, mask: Mask): Tensor {
   return tf.cast(mask === undefined ? labels : masked(tf.cast(labels, 'float32'), mask), 'int32');
 }

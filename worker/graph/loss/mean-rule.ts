@@ -1,6 +1,6 @@
 /**
- * Decides from its graph whether a custom loss is a mean over samples. The loss is traced for two batches, one twice as
- * large as the other. An axis or a constant that doubles between the traces stands for the number of samples.
+ * Decides whether a custom loss is a mean over samples, by analyzing its graph. The loss is traced at batch sizes n and
+ * 2n. If an axis or a constant doubles between the two traces, it stands for the number of samples.
  */
 import { elementsOf } from '../../engine/tensor.ts';
 import { dependentsOf, type Graph, inputsOf, type Node, type ValueId } from '../graph.ts';
@@ -8,7 +8,7 @@ import { dependentsOf, type Graph, inputsOf, type Node, type ValueId } from '../
 export interface LossTrace extends Pick<Graph, 'values' | 'nodes' | 'constants'> {
   /** The arguments of the loss. */
   feeds: readonly { value: ValueId }[];
-  /** The sum and the count of each term. */
+  /** Each term of the loss is a sum divided by a count. These are the sums and the counts of all terms. */
   totals: readonly ValueId[];
 }
 
@@ -17,7 +17,7 @@ type Degree = number;
 
 const linearKernels = new Set('Add AddN Cast Concat Identity Mean Neg Pack Reshape Sub Sum Transpose'.split(' '));
 
-/** Whether the loss can be split over samples: the sums and counts of a batch's parts add up to those of the batch. */
+/** Whether the loss can be computed on parts of a batch, by adding up the parts' sums and the parts' counts. */
 export function isMeanOverSamples(single: LossTrace, double: LossTrace): boolean {
   const kernelsOf = ({ nodes }: LossTrace) => nodes.map(({ kernel }) => kernel).join();
   if (kernelsOf(single) !== kernelsOf(double)) return false;
@@ -57,7 +57,7 @@ interface Operand {
 
 function degreeOfResult({ kernel, attrs }: Node, inputs: readonly Operand[], hasBatchAxis: boolean): Degree {
   const [a, b] = inputs;
-  // A node without inputs that has a batch axis, such as a range, depends on the position of each sample.
+  // If a node has no inputs but has a batch axis, as a range does, its values depend on each sample's position.
   if (a === undefined) return hasBatchAxis ? NaN : 0;
   const aggregates = inputs.filter(({ isAggregate }) => isAggregate).length;
   if (aggregates > 0 && hasBatchAxis) return NaN;
@@ -79,7 +79,7 @@ function dataOf({ constants }: LossTrace, id: ValueId): ArrayLike<number> {
   return constants.find(({ value }) => value === id)?.data ?? [];
 }
 
-/** The degree of a constant, from its values in both traces. `===` is safe because doubling a float is exact. */
+/** Finds a constant's degree by comparing its values in the two traces. `===` is safe, as doubling a float is exact. */
 function degreeOfConstant(single: ArrayLike<number>, double: ArrayLike<number>): Degree {
   const scalesBy = (factor: number) =>
     single.length === double.length && Array.from(single).every((value, at) => factor * value === double[at]);

@@ -5,7 +5,7 @@ import { dependentsOf, type Graph, type LossScaleFeed } from '../graph.ts';
 import type { Recording } from '../recording.ts';
 import { type Mask, masked, unmaskedCount } from './masks.ts';
 
-/** Two float32 scalars. Each is summed over the global batch before they are divided. */
+/** A mean as two float32 scalars. Both are summed over the global batch, and then `sum` is divided by `count`. */
 export interface Ratio {
   sum: Tensor;
   count: Tensor;
@@ -24,7 +24,7 @@ export function toRatio(mean: Mean, samples: number): Ratio {
   return { sum: tf.mul(tf.cast(mean, 'float32'), samples), count: tf.scalar(samples) };
 }
 
-/** Divides by the count of this batch alone. A count of 0 gives 0. */
+/** Returns `sum / count` for this rank's batch alone. If `count` is 0, returns 0. */
 export function divideLocally({ sum, count }: Ratio): Tensor {
   const isEmpty = tf.cast(tf.equal(count, 0), 'float32');
   return tf.div(tf.mul(sum, tf.sub(1, isEmpty)), tf.add(count, isEmpty));
@@ -39,14 +39,15 @@ export function sumOfMeans(means: readonly Mean[], normalize: (ratio: Ratio) => 
 export interface NormalizedLoss {
   loss: Tensor;
   scales: LossScaleFeed[];
-  /** This batch's count for each of `scales`. Undefined if there are none. */
+  /** The denominators of the scaled loss terms in this batch, one per entry of `scales`. Undefined without scales. */
   counts: Tensor | undefined;
 }
 
 /**
- * Adds up the terms of the training loss. If a term's count varies with the batch, its sum is multiplied by a scale
- * that the trainer derives from the count over all ranks; see step/loss-scales.ts. A term is divided by its local count
- * instead if that count is constant, or if it depends on weights or randomness and so is not known in advance.
+ * Adds up the terms of the training loss. If a term's count varies with the batch, its sum is multiplied by a scale.
+ * The trainer derives that scale from the count over all ranks; see step/loss-scales.ts. Two kinds of term are divided
+ * by their local count instead: terms with a constant count, and terms whose count depends on weights or randomness. A
+ * count of the second kind is not known before the step runs.
  */
 export function normalizeLoss(recording: Recording, terms: readonly Mean[], feeds: Graph['feeds']): NormalizedLoss {
   const scales: LossScaleFeed[] = [];
@@ -66,7 +67,7 @@ export function normalizeLoss(recording: Recording, terms: readonly Mean[], feed
 
 /**
  * Checks the result of a custom loss or metric and returns its terms.
- * @throws GraphError unless it is a scalar, `{ sum, count }` or a list of these
+ * @throws GraphError unless the result is a term or a list of terms. A term is a scalar or `{ sum, count }`.
  */
 export function parseMeans(what: string, returned: unknown): Mean[] {
   const terms: unknown[] = Array.isArray(returned) && returned.length > 0 ? returned : [returned];

@@ -13,20 +13,20 @@ interface MetricTensors extends Statistics {
 
 /** The predictions and targets of a validation batch. */
 export interface MetricInputs {
-  /** `y` is undefined if batches have none for the output. */
+  /** The model's outputs. `y` is an output's target, or undefined if the batch has no target for that output. */
   outputs: readonly (Omit<MetricInput, 'y'> & { name: string; y: Tensor | undefined })[];
   objective: Objective;
-  /** In the order of the objective's targets. */
+  /** The batch's tensor for each entry of `objective.targets`. */
   fed: readonly Tensor[];
 }
 
-/** The y of an output. Undefined if batches have none. */
+/** Returns the target tensor `y` of a model output, or undefined if the batch has no target for that output. */
 export function yOf({ jointLoss, terms, targets }: Objective, fed: readonly Tensor[], output: number, name: string) {
   if (jointLoss === undefined) return fed[terms.find((term) => term.output === output)?.y ?? -1];
   return fed[targets.findIndex((target) => target.part === 'y' && target.name === name)];
 }
 
-/** The program's metrics, excluding the loss. Throws {@link GraphError} if one does not apply to the model. */
+/** Computes the validation metrics, except the loss. Throws {@link GraphError} if a metric does not fit the model. */
 export function computeMetrics(metrics: ValidationOptions['metrics'], inputs: MetricInputs): MetricTensors[] {
   if (metrics === undefined) return [];
   const { outputs, objective, fed } = inputs;
@@ -55,7 +55,7 @@ export function computeMetrics(metrics: ValidationOptions['metrics'], inputs: Me
   });
 }
 
-/** The most statistics of all metrics together. They must fit, as doubles, in one control message of 1 MiB. */
+/** The maximum number of counters across all metrics. They are sent as doubles in one message of at most 1 MiB. */
 const maxStatistics = 128_000;
 
 /** Concatenates the statistics of all metrics. Throws {@link GraphError} if there are too many to report. */
@@ -85,7 +85,6 @@ function builtinMetrics(metrics: Metrics, output: MetricInputs['outputs'][number
   });
 }
 
-/** Computes the user-defined metrics. */
 function customMetrics(
   metrics: Metrics,
   { y, prediction }: Record<'y' | 'prediction', unknown>,

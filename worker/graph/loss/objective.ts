@@ -8,7 +8,6 @@ import type { Feed } from '../graph.ts';
 /** As in PyTorch's `CrossEntropyLoss`. */
 export const defaultIgnoreIndex = -100;
 
-/** An output of a model for one batch. */
 export interface Output {
   /** The name of the output layer. */
   name: string;
@@ -26,7 +25,7 @@ export interface Term extends LossOptions {
   fn: BuiltinLoss | LossFunction;
   /** Index in the model's outputs. */
   output: number;
-  /** Index of its y in the targets. Undefined if a loss function needs none. */
+  /** The index of this output's target in `Objective.targets`. Undefined if a custom loss has no target. */
   y: number | undefined;
 }
 
@@ -40,9 +39,9 @@ export interface Objective {
 }
 
 /**
- * Resolves the loss of each output and the targets that batches must supply. `example` determines whether there are
- * sample weights, and the dtype and shape of y for custom losses. Without it, y is assumed to match the prediction.
- * Throws {@link GraphError} if the losses do not match the outputs.
+ * Resolves the loss of each output, and the targets that batches must supply. The `example` batch shows whether there
+ * are sample weights. For a custom loss, it also gives the dtype and shape of y. If `example` is omitted, y is assumed
+ * to match the prediction. Throws {@link GraphError} if the losses do not match the outputs.
  */
 export function objectiveOf(loss: Loss, outputs: readonly Output[], example?: Batch): Objective {
   const samples = outputs[0]?.shape[0] ?? 0;
@@ -75,8 +74,8 @@ export function objectiveOf(loss: Loss, outputs: readonly Output[], example?: Ba
         output,
         y: targets.push({ ...feed, ...like, ...(isProbability && { isProbability }) }) - 1,
       };
-    // An output with one label per sample has no padding, so it gets no default `ignoreIndex`. That saves an all-reduce
-    // of the label count.
+    // Set the default `ignoreIndex` only if a sample has several labels. A single label is never padding, and without
+    // `ignoreIndex` the ranks need not all-reduce the label count.
     const ignoreIndex = settings.ignoreIndex ?? (shape.length > 2 ? defaultIgnoreIndex : undefined);
     const y = targets.push({ ...feed, ...like, labels: { classes: shape.at(-1) as number, ignoreIndex } }) - 1;
     return { ...settings, ...(ignoreIndex !== undefined && { ignoreIndex }), output, y };
@@ -99,7 +98,7 @@ export function targetForLoss(loss: BuiltinLoss, prediction: readonly number[]):
     : { shape: [...prediction], dtype: 'float32' };
 }
 
-/** The data of a batch for a feed. Undefined if it is missing. */
+/** Returns the array in `batch` that supplies a graph input, or undefined if the batch has no such array. */
 export function dataOf(
   batch: Batch,
   { part, name, index }: Pick<Feed, 'part' | 'name' | 'index'>,
@@ -108,7 +107,7 @@ export function dataOf(
   return isRecord(data) ? (data[name] ?? (index === undefined ? undefined : data[index])) : data;
 }
 
-/** A list is read like a record whose keys are its indices. */
+/** Also true for a list of arrays, which is treated as a record keyed by index. */
 const isRecord = (data: unknown): data is Readonly<Record<string, BatchData>> =>
   data !== undefined && !ArrayBuffer.isView(data);
 
@@ -122,7 +121,7 @@ function targetsOfAll(outputs: readonly Output[], example: Batch | undefined): T
   return given.map(([name, data]) => ({ part: 'y', name, ...targetForData(name, data, samples, shapes) }));
 }
 
-/** Infers the shape of y from its length: the shape of an equally long prediction, or else one row per sample. */
+/** Infers the shape of y. If a prediction has as many elements, y gets its shape. Otherwise y has a row per sample. */
 function targetForData(
   name: string,
   data: BatchData | undefined,
@@ -142,7 +141,7 @@ function targetForData(
 type Each = { output: number; settings: Omit<Term, 'output' | 'y'> };
 type OutputLoss = LossName | LossFunction | LossOptions;
 
-/** Resolves a Keras name. Keras's cross entropies take probabilities unless `fromLogits` is true. */
+/** Resolves a loss name. If a cross entropy is given by its Keras name, `fromLogits` defaults to false, as in Keras. */
 function resolve(loss: OutputLoss): Each['settings'] {
   const { fn, ...rest } = typeof loss === 'object' ? loss : { fn: loss };
   if (typeof fn === 'function') return { ...rest, fn };

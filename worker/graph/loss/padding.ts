@@ -1,6 +1,7 @@
 /**
- * Masks the padding of a global batch that does not divide evenly among the ranks. Each loss term becomes a sum and a
- * count over the real samples, and `normalizeLoss` divides by the global count. See docs/design/data-and-models.md.
+ * If a global batch does not divide evenly among the ranks, it is padded. This module masks the padding out of the
+ * loss. Each loss term becomes a sum and a count over the real samples, and `normalizeLoss` divides by the global
+ * count. See docs/design/data-and-models.md.
  */
 import type { CaptureBackend } from '../../engine/capture/capture-backend.ts';
 import type { DType } from '../../engine/tensor.ts';
@@ -20,19 +21,18 @@ export interface LossArguments {
 
 type CustomLoss = (given: LossArguments) => Mean[];
 
-/** Consecutive samples of a batch. */
 interface Run {
   start: number;
   size: number;
 }
 
-/** The batch size for tracing. It exceeds 16, because tracing turns only larger uniform constants into Fill nodes. */
+/** The batch size for tracing a loss. The tracer turns a uniform constant into a Fill node only above 16 elements. */
 const tracedSamples = 17;
 
 export class Padding {
   readonly feed: SampleMaskFeed;
   readonly #mask: Tensor;
-  /** Splits the batch into at most two ranges, such that on every rank each range is all samples or all padding. */
+  /** At most two ranges that cover the batch. On every rank, a range holds either only real samples or only padding. */
   readonly #runs: Run[];
   readonly #customLosses: { loss: CustomLoss; given: LossArguments }[] = [];
 
@@ -47,12 +47,12 @@ export class Padding {
     this.#runs = runs.filter(({ size }) => size > 0);
   }
 
-  /** Adds the padding to the mask of a built-in loss. */
+  /** Combines the mask of a built-in loss with the padding mask. */
   extend(mask: Mask): Tensor {
     return mask === undefined ? this.#mask : masked(mask, this.#mask);
   }
 
-  /** Evaluates a custom loss without the padding. Calls it on each range of `#runs`, and zeroes ranges of padding. */
+  /** Evaluates a custom loss on each range in `#runs` and sums the results. Ranges of padding contribute zero. */
   customLoss(loss: CustomLoss, given: LossArguments): Ratio[] {
     this.#customLosses.push({ loss, given });
     const termsByRun = this.#runs.map((run) => {
@@ -68,7 +68,7 @@ export class Padding {
     );
   }
 
-  /** The reason why a custom loss cannot be masked, if any. It traces the loss again, so call it after recording. */
+  /** Returns why a custom loss cannot be masked, or undefined. Call it after the step is traced, as it traces again. */
   lossObstacle(backend: CaptureBackend): string | undefined {
     const areMeans = this.#customLosses.every(({ loss, given }) =>
       isMeanOverSamples(trace(backend, loss, given, tracedSamples), trace(backend, loss, given, 2 * tracedSamples)),
@@ -77,7 +77,7 @@ export class Padding {
   }
 }
 
-/** @param like arguments with the real shapes and dtypes */
+/** Traces `loss` for a batch of `samples` samples. `like` provides the dtypes and the other dimensions. */
 function trace(backend: CaptureBackend, loss: CustomLoss, like: LossArguments, samples: number): LossTrace {
   const recording = new Recording(backend, new Map());
   const feeds: { value: number }[] = [];
@@ -95,13 +95,11 @@ function trace(backend: CaptureBackend, loss: CustomLoss, like: LossArguments, s
   return { values, nodes, constants, feeds, totals };
 }
 
-/** Takes the same samples from each tensor. */
 function samplesOf(batch: LossArguments, { start, size }: Run): LossArguments {
   const slice = (tensor: Tensor) => (tensor.shape[0] === size ? tensor : tf.slice(tensor, start, size));
   return mapTensors(batch, slice) as LossArguments;
 }
 
-/** Applies `map` to each tensor in nested lists and records, and keeps their structure. */
 function mapTensors(value: unknown, map: (tensor: Tensor) => Tensor): unknown {
   if (value === undefined) return undefined;
   if (value instanceof tf.Tensor) return map(value);

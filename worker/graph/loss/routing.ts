@@ -17,7 +17,7 @@ export interface RecordedRouting {
   loadBalancingWeight: number;
 }
 
-/** Runs a forward pass, and also returns the decisions of all routers that are not part of a reference model. */
+/** Runs `forward`, and records the output of each mixture-of-experts router. Ignores a frozen reference model. */
 export function recordRouting<T>(recording: Recording, model: LayersModel, forward: () => T) {
   const { referenceLayers } = pretrainedParts(model);
   const routings: RecordedRouting[] = [];
@@ -36,10 +36,10 @@ interface Targets {
 }
 
 /**
- * The load-balancing loss of the Switch Transformer (Fedus et al., 2021, equation 4): E · Σₑ fₑ · Pₑ, which is `topK`
- * for a uniform routing. As in transformers, f and P are averaged over all layers. The loss is computed per sample and
- * weighted by the sample's tokens, so it does not depend on how a batch is split over ranks and steps.
- * @returns one term for each kind of router whose `loadBalancingWeight` is positive
+ * The load-balancing loss of the Switch Transformer (Fedus et al., 2021, equation 4): E · Σₑ fₑ · Pₑ. Uniform routing
+ * gives `topK`. As in transformers, f and P are averaged over all layers. The loss is computed per sample and weighted
+ * by the sample's token count, so it does not depend on how a batch is split over ranks and steps.
+ * @returns one term per group of routers with the same shape and the same positive `loadBalancingWeight`
  */
 export function loadBalancingTerms(routings: readonly RecordedRouting[], targets: Targets, padding?: Padding): Ratio[] {
   const weighted = routings.filter(({ loadBalancingWeight }) => loadBalancingWeight > 0);
@@ -58,13 +58,13 @@ export function loadBalancingTerms(routings: readonly RecordedRouting[], targets
   });
 }
 
-/** The metric `expertImbalance`, from each expert's token count in each layer. A dense model gets an empty list. */
+/** Counts the tokens per layer and expert for the `expertImbalance` metric. Returns an empty list for a dense model. */
 export function expertImbalance(routings: readonly RecordedRouting[], targets: Targets) {
   if (routings.length === 0) return [];
   const width = Math.max(...routings.map(numExpertsOf));
   const rows = routings.map((routing) => {
     const counts = tf.sum(sumOverTokens(assignments(routing), tokenMask(routing, targets)), 0);
-    // A layer with fewer experts than the widest one pads its row with −1.
+    // Layers may differ in their number of experts, so pad the shorter rows with −1.
     return counts.size === width ? counts : tf.pad(counts, [[0, width - counts.size]], -1);
   });
   const statistics: Statistics = { formula: 'imbalance', sums: tf.stack(rows) };
@@ -73,19 +73,18 @@ export function expertImbalance(routings: readonly RecordedRouting[], targets: T
 
 const numExpertsOf = ({ probabilities }: RecordedRouting) => probabilities.shape[1] as number;
 
-/** `[tokens, numExperts]`: 1 for the experts of each token. */
+/** A `[tokens, numExperts]` matrix that is 1 where a token is routed to an expert, and 0 elsewhere. */
 function assignments(routing: RecordedRouting): Tensor {
   return tf.sum(tf.oneHot(routing.experts, numExpertsOf(routing), 1, 0, 'float32'), 1);
 }
 
-/** Reduces `[tokens, numExperts]` to `[batchSize, numExperts]`. */
 function sumOverTokens(values: Tensor, isToken: Tensor): Tensor {
   return tf.sum(tf.mul(tf.reshape(values, isToken.shape.with(2, -1)), isToken), 1);
 }
 
 /**
- * A mask of `[batchSize, length, 1]` that is 0 for padding, meaning all positions after a sample's last label. If the
- * batch has no label per position, the mask is 1 everywhere.
+ * A `[batchSize, length, 1]` mask that is 0 for padding. All positions after a sample's last label count as padding. If
+ * the batch has no per-token labels, the mask is 1 everywhere.
  */
 function tokenMask({ experts }: RecordedRouting, { objective, fed, batchSize }: Targets): Tensor {
   const shape = [batchSize, experts.shape[0] / batchSize];

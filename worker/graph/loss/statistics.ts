@@ -20,7 +20,6 @@ export type Formula =
 
 type Row = readonly number[];
 
-/** Describes a metric's matrix of `size` statistics. */
 export interface MetricLayout {
   name: string;
   formula: Formula;
@@ -28,7 +27,6 @@ export interface MetricLayout {
   size: number;
 }
 
-/** Splits the concatenated statistics of several metrics. */
 export function splitStatistics(metrics: readonly MetricLayout[], numbers: Iterable<number>) {
   const remaining = [...numbers];
   return metrics.map(({ size, ...metric }) => ({ ...metric, sums: remaining.splice(0, size) }));
@@ -64,8 +62,8 @@ function macroAverage(rows: readonly Row[], score: (row: Row) => number): number
 }
 
 /**
- * The probability that a positive outscores a negative, with ties counting half (the Mann–Whitney statistic). It is
- * undefined unless there are both positives and negatives.
+ * Computes the AUC as the probability that a positive sample scores higher than a negative sample. Ties count half (the
+ * Mann–Whitney statistic). Returns undefined unless there are both positive and negative samples.
  */
 function areaUnderRoc(histograms: Row): number | undefined {
   const positives = histograms.slice(histograms.length / 2);

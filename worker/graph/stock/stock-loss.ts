@@ -10,7 +10,7 @@ import { outputsOf } from '../model.ts';
 export interface StockLoss {
   /** The batch's targets, on the current backend. */
   fed: readonly Tensor[];
-  /** Takes the model's outputs (logits for cross-entropy losses). Excludes regularization penalties. */
+  /** Computes the loss from the model's outputs (logits for cross-entropy losses), without regularization penalties. */
   fn: (outputs: Tensor | Tensor[], masks?: readonly Mask[]) => Tensor;
 }
 

@@ -2,8 +2,8 @@ import { tf } from '../../engine/tf.ts';
 import type { LearningRate, OptimizerOptions } from '../../program/optimizer.ts';
 
 /**
- * The closest TensorFlow.js optimizer. It has a constant learning rate and no weight decay or clipping, and Adam stands
- * in for AdamW.
+ * Returns the built-in TensorFlow.js optimizer that is closest to `settings`. It has a constant learning rate and no
+ * weight decay or clipping. AdamW is replaced by Adam.
  */
 export function stockOptimizer(settings: OptimizerOptions): InstanceType<typeof tf.Optimizer> {
   const rate = firstRate(settings.learningRate);

@@ -8,9 +8,9 @@ import { stockLossOf } from './stock-loss.ts';
 import { stockOptimizer } from './stock-optimizer.ts';
 
 /**
- * Peak memory of a stock TensorFlow.js step (`optimizer.minimize`): weights, optimizer state, the batch and everything
- * on the tape. It is computed by running the step with the WASM engine's kernels on a shape-only backend. Returns 0 if
- * TensorFlow.js cannot train the program.
+ * Returns the peak memory of a step in plain TensorFlow.js (`optimizer.minimize`), or 0 if it cannot train the program.
+ * The peak covers weights, optimizer state, the batch and the gradient tape. To measure it, the step runs with the WASM
+ * engine's kernels on a backend that tracks only shapes.
  */
 export async function stockPeakBytes<P>(request: CaptureRequest<P>): Promise<number> {
   const { stock } = await shapeBackends();
@@ -52,8 +52,8 @@ export async function stockPeakBytes<P>(request: CaptureRequest<P>): Promise<num
 }
 
 /**
- * Replaces some gradients with fakes that allocate the same memory but trace faster. Their values are wrong. A call to
- * `tf.neg` only allocates a temporary of the right size.
+ * Replaces some gradient functions with fakes that allocate the same memory but trace faster. The fakes compute wrong
+ * values. They call `tf.neg` only to allocate a temporary tensor of the right size.
  */
 function cheapGradients(): Disposable {
   const overrides = new DisposableStack();
@@ -63,12 +63,12 @@ function cheapGradients(): Disposable {
         gradFunc: (dy, [x], attrs) => ({ x: () => gradient(dy as Tensor, x!, attrs['axis'] as number[]) }),
       }),
     );
-  // The stock gradient fills an input-sized array of ones in JavaScript.
+  // The original gradient of Mean is slow, because it fills an input-sized array with ones in JavaScript.
   replace('Mean', (dy, x, axis) => {
     const kept = x.shape.map((size, at) => (tf.util.parseAxisParam(axis, x.shape).includes(at) ? 1 : size));
     return tf.div(tf.mul(tf.reshape(dy, kept), tf.neg(x)), x.size / dy.size);
   });
-  // The stock gradient adds one slice per tile to zeros: thousands of ops for each layer normalization.
+  // The original gradient of Tile is slow, because it adds up one slice per tile: thousands of ops per layer norm.
   replace('Tile', (dy, x) => {
     tf.neg(tf.neg(dy));
     return tf.neg(x);

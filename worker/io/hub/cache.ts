@@ -16,20 +16,20 @@ export function huggingFaceHome(env: Env): string {
 export interface HubFile {
   name: string;
   bytes: number;
-  /** The SHA-256 of a Git LFS file, or the Git object id of any other. */
+  /** The SHA-256 of the file if it is stored in Git LFS, and otherwise its Git object id. */
   oid: string;
 }
 
-/** Hayate's own folder in a cached repository. huggingface_hub ignores the folder, but deletes it with the rest. */
+/** Hayate's folder in a cached repository. huggingface_hub ignores it, but deletes it along with the repository. */
 const notesFolder = '.hayate';
 
 /**
  * One model in the cache of huggingface_hub (https://huggingface.co/docs/huggingface_hub/guides/manage-cache). If the
- * cache is read-only, as in a worker pod, new files go to the temporary directory. Every entry appears by a rename, so
- * concurrent and interrupted downloads are safe.
+ * cache is read-only, as in a worker pod, new files go to the temporary directory. Every file is created by an atomic
+ * rename, so concurrent and interrupted downloads are safe.
  */
 export class HubCache {
-  /** The model's folder in each cache. The last folder is writable. */
+  /** The model's folder in the cache and, if the cache is read-only, a writable folder in the temporary directory. */
   readonly #folders: readonly string[];
 
   constructor(model: string, env: Env) {
@@ -83,12 +83,11 @@ export class HubCache {
     return await this.#create(join('snapshots', commit, file.name), (path) => symlink(join('../..', blob), path));
   }
 
-  /** The path of a note that {@link addNote} has written. */
   findNote(name: string): string | undefined {
     return this.#existing(notesFolder, name)[0];
   }
 
-  /** Keeps a fact about a commit, so that the fact is known while the Hub is unavailable. */
+  /** Saves metadata, such as a list of tensors, in the cache, so that it can be read while the Hub is unavailable. */
   async addNote(name: string, text: string): Promise<void> {
     await this.#create(join(notesFolder, name), (path) => writeFile(path, text, { flush: true }));
   }
@@ -129,15 +128,15 @@ async function verify({ name, bytes, oid }: HubFile, path: string, onProgress: (
     throw new DataUnavailableError(`the download of ${name} has a wrong checksum; check HF_ENDPOINT and any proxy`, {});
 }
 
-/** A string that changes if the file is written or replaced. It uses ctime, which unlike mtime cannot be set. */
+/** Returns a string that changes if the file is written or replaced. It uses ctime, because mtime can be forged. */
 function versionOf(path: string): string {
   const { size, ino, ctimeNs } = statSync(path, { bigint: true });
   return [size, ino, ctimeNs].join();
 }
 
 /**
- * The SHA-256 of a file in a cache, if it is unchanged since its download was verified.
- * @param path with its symbolic links resolved
+ * Returns the SHA-256 of a cached file, or undefined unless the file is unchanged since its download was verified.
+ * @param path the file's real path, with symbolic links resolved
  */
 export function verifiedDigestOf(path: string): string | undefined {
   const note = join(path, '../..', notesFolder, `${basename(path)}.verified`);

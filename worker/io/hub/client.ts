@@ -18,7 +18,7 @@ const apiTimeoutMs = 15_000;
 const rateLimitRetries = 4;
 /** How long a worker waits between requests during an outage. Restarting the worker would cost more than waiting. */
 const outageWaitsMs = [1000, 2000, 4000, 8000, 15_000, 30_000];
-/** Enough for the Hub's recommended limit of 100,000 files. */
+/** The size limit of an API response. It fits a listing of 100,000 files, the Hub's recommended maximum. */
 const maxResponseBytes = 32 << 20;
 /** Object ids are validated because they become file names in the cache. */
 const objectId = z.string().regex(/^[\w*]{40,64}$/);
@@ -31,15 +31,14 @@ const datasetInfo = z.object({
   siblings: z.array(z.object({ rfilename: z.string() })),
 });
 
-/** What differs between the kinds of repository. */
 const kinds = {
   model: { urlPrefix: '', errorCode: 'badWeights' },
   dataset: { urlPrefix: 'datasets/', errorCode: 'badBatch' },
 } as const;
 
 /**
- * Reads one model or dataset through the Hub's HTTP API, with the environment variables of huggingface_hub. Throws
- * DataUnavailableError if a retry may help or `HF_HUB_OFFLINE` is set, and otherwise ProgramError.
+ * Reads one model or dataset through the Hugging Face Hub's HTTP API. Uses huggingface_hub's environment variables.
+ * Throws DataUnavailableError if a retry may help or `HF_HUB_OFFLINE` is set, and otherwise ProgramError.
  */
 export class HubClient {
   readonly #kind: keyof typeof kinds;
@@ -69,13 +68,13 @@ export class HubClient {
     this.#isWorker = configVariable in env;
   }
 
-  /** A file of the repository. Reading it resumes after network errors. */
+  /** Opens a file of the repository. After a network error, a read resumes where it stopped. */
   file(revision: string, path: string, warn: (message: string) => void): HttpFile {
     const encoded = [revision, ...path.split('/')].map(encodeURIComponent).join('/');
     return this.#open(`${kinds[this.#kind].urlPrefix}${this.#name}/resolve/${encoded}`, warn);
   }
 
-  /** Resolves a revision of a dataset, and lists all its files. It retries, because datasets have no local cache. */
+  /** Resolves a dataset's revision and lists its files. Retries on failure, because datasets have no local cache. */
   async listDataset(revision: string, warn: (message: string) => void): Promise<{ commit: string; names: string[] }> {
     const file = this.#open(this.#apiPath('revision', revision), warn);
     try {
@@ -89,9 +88,9 @@ export class HubClient {
   }
 
   /**
-   * Resolves a revision of a model, and lists the files in its root.
-   * @param waits whether to wait out a rate limit and, in a worker, a short outage. Otherwise the call fails quickly,
-   *   so that the caller can use the cache.
+   * Resolves a revision of a model, and lists the files in the repository's root.
+   * @param waits whether to retry after a rate limit. A worker then also retries after a short outage. If false, the
+   *   call fails quickly, so that the caller can use the cache.
    */
   async listModel(revision: string, waits: boolean): Promise<{ commit: string; files: HubFile[] }> {
     const retries = waits ? rateLimitRetries : 0;
@@ -116,7 +115,7 @@ export class HubClient {
   }
 
   /**
-   * Writes a file of a model to `path`, which the caller must verify. Each connection fetches one long range, because
+   * Downloads a model file to `path`. The caller must verify the file. Each connection fetches one long range, because
    * the Hub may count each range request against its rate limit.
    * @param onBytes may throw to cancel the download
    */
@@ -126,7 +125,7 @@ export class HubClient {
     path: string,
     { connections, onBytes }: { connections: number; onBytes: (bytes: number) => void },
   ): Promise<void> {
-    // A retry counts as progress, or waiting for the rate limit could exceed the startup timeout. Retries are limited.
+    // Report each retry as progress. Otherwise, waiting for the rate limit could trigger the startup timeout.
     const file = this.file(commit, name, (message) => {
       console.error(message);
       onBytes(0);
@@ -142,7 +141,7 @@ export class HubClient {
         await output.write(chunk, 0, chunk.length, offset);
         offset += chunk.length;
         onBytes(chunk.length);
-        // Stop early if the file is too long: it will fail its verification, and the rest might fill the disk.
+        // If the file is longer than expected, stop. The file would fail verification anyway, and might fill the disk.
         if (hasFailed || offset > bytes) return;
       }
     };
@@ -219,13 +218,13 @@ export class HubClient {
       const why = `${this.#endpoint} is unavailable: ${textOf(cause)}`;
       const first = status === 429 ? this.#limitAdvice : 'allow egress to it or set HTTPS_PROXY';
       const advice = `${first}, set HF_ENDPOINT to a mirror, or use a model folder on a volume`;
-      // These failures persist until the user changes a setting, so they are not outages.
+      // A misconfiguration does not count as an outage, because it persists until the user changes a setting.
       const isMisconfigured = this.#isOffline || status === 200 || status === 407 || cause instanceof RequestError;
       const isOutage = !isMisconfigured && settingsAdvice(cause) === undefined;
       throw new DataUnavailableError(`${this.#name} is not in the cache, and ${why}; ${advice}`, { cause, isOutage });
     }
     if (waitMs > 0) {
-      // Log to the console and not to the data scope, because a model can also be opened outside of `data`.
+      // Log to the console. The data loader's logger is unavailable if a model is opened outside the `data` function.
       console.error(`waiting ${waitMs / 1000} s for the rate limit of ${this.#endpoint}; ${this.#limitAdvice}`);
       await sleep(waitMs);
       return await this.#get(route, revision, schema, retries - 1);

@@ -7,7 +7,7 @@ import { isCommit, openPinned, type PinRevision } from './revisions.ts';
 
 type Warn = (message: string) => void;
 
-/** `hf://datasets/OWNER/NAME[@REVISION]/PATH` is the syntax of huggingface_hub's `HfFileSystem`. */
+/** Parses `hf://datasets/OWNER/NAME[@REVISION]/PATH`, the syntax of huggingface_hub's `HfFileSystem`. */
 function parseLocation(location: string) {
   const pattern = /^hf:\/\/datasets\/(\w[\w.-]*\/\w[\w.-]*)(?:@(refs\/\w+\/\w+|\w[\w.-]*))?\/(.+)$/;
   const [, repository, revision = 'main', path = ''] = pattern.exec(location) ?? [];
@@ -19,7 +19,7 @@ function parseLocation(location: string) {
 }
 
 /**
- * Opens one file of a dataset. Its `version` is known without a request if the location names a commit.
+ * Opens one file of a Hub dataset. If `location` names a commit, the file cannot change, so its `version` is constant.
  * @throws DataUnavailableError if `HF_HUB_OFFLINE` is set
  */
 export function openDatasetFile(location: string, env: Env, warn: Warn): HttpFile {
@@ -29,8 +29,8 @@ export function openDatasetFile(location: string, env: Env, warn: Warn): HttpFil
 }
 
 /**
- * Returns a function that expands the glob of an `hf://` location, and pins its branch or tag to the job's commit. The
- * function queries the Hub once per dataset and revision.
+ * Returns a function that expands the glob in an `hf://` location. The function also replaces the branch or tag with a
+ * commit that stays fixed for the whole job. It queries the Hub once per dataset and revision.
  */
 export function datasetResolver(env: Env, pin: PinRevision, warn: Warn) {
   const listPinned = (repository: string, revision: string) => {

@@ -3,30 +3,29 @@ import { BroadcastChannel, getEnvironmentData, setEnvironmentData, type Worker }
 
 /*
  * Lets any thread ask rank 0 which files to use, so that all threads, ranks and attempts see the same models and
- * datasets. A request goes to the process's main thread, which answers through rank/start/rank0.ts. The channel is
- * global to the thread, because a program calls `fromPretrained` without a context.
+ * datasets. A request goes over a BroadcastChannel to the main thread, which answers through rank/start/rank0.ts. The
+ * channel's name is global to the thread, because a program calls `fromPretrained` without passing any context.
  */
 
-/** What rank 0 decides for a job. */
 export interface Rank0Questions {
   /**
-   * Returns the commit that the job has pinned a revision to. If there is none yet, pins and returns `proposed`.
+   * Returns the commit that this job uses for `revision`. If no commit is pinned yet, pins and returns `proposed`.
    * @param revision `owner/name@branch`, or `datasets/owner/name@branch`
    */
   pinRevision: (revision: string, proposed: string | undefined) => Promise<string | undefined>;
-  /** Returns the JSON of `describeFolder` in hugging-face/folder-description.ts. */
+  /** Runs `describeFolder` from hugging-face/folder-description.ts on rank 0, and returns the result as JSON. */
   describeFolder: (name: string) => Promise<string>;
-  /** Takes and returns the JSON of `answerListWeights` in hugging-face/weight-files.ts. */
+  /** Runs `answerListWeights` from hugging-face/weight-files.ts on rank 0. The request and the result are JSON. */
   listWeights: (request: string) => Promise<string>;
 }
 
-/** How a thread shares the entries of its token cache with the job. See rank/start/tokens.ts. */
+/** Lets ranks share tokenized datasets, which are the entries of the token cache. See rank/start/tokens.ts. */
 export interface TokenQuestions {
   /** Resolves once rank 0 has the cache entry `id`, or has finished opening its data without that entry. */
   awaitTokens: (id: string) => Promise<undefined>;
-  /** Copies the cache entry into `folder`, and says where it came from. Undefined if the caller must tokenize. */
+  /** Copies the cache entry `id` into `folder`, and returns its origin. If undefined, the caller must tokenize. */
   fetchTokens: (id: string, folder: string) => Promise<string | undefined>;
-  /** Lets rank 0 serve and store the complete entry in the folder. */
+  /** Announces that `folder` holds the complete cache entry `id`. Rank 0 stores the entry and serves it to peers. */
   offerTokens: (id: string, folder: string) => Promise<undefined>;
 }
 
@@ -45,7 +44,7 @@ function answeringChannel(answers: Partial<Questions>): BroadcastChannel {
   channel.unref();
   channel.addEventListener('message', (event) => {
     const { replyTo, question, parameters } = (event as MessageEvent).data as Request;
-    // Ignore a rejection. It also fails the attempt, which ends the thread that is waiting for the reply.
+    // If answering fails, send no reply. The same error fails the attempt, which ends the waiting thread.
     Promise.resolve(answers[question]?.(...parameters)).then(
       (answer) => {
         const reply = new BroadcastChannel(replyTo);
@@ -63,10 +62,10 @@ export function answerOwnQuestions(answers: Partial<Questions>): void {
   setEnvironmentData(channelKey, answeringChannel(answers).name);
 }
 
-/** Starts a thread. Until it exits, answers the `askRank0` calls of that thread and of its child threads. */
+/** Starts a thread. Answers the `askRank0` calls of that thread and of its child threads, until the thread exits. */
 export function answeringQuestions(answers: Partial<Questions>, start: () => Worker): Worker {
   const channel = answeringChannel(answers);
-  // A thread inherits a copy of the environment data.
+  // The new thread gets a copy of the environment data, so the value can be cleared right after the thread starts.
   setEnvironmentData(channelKey, channel.name);
   try {
     return start().once('exit', () => channel.close());
@@ -75,7 +74,7 @@ export function answeringQuestions(answers: Partial<Questions>, start: () => Wor
   }
 }
 
-/** Returns rank 0's answer, or undefined if nobody answers this question, as happens outside of a job. */
+/** Returns rank 0's answer. Returns undefined if no handler answers the question, for example outside of a job. */
 export async function askRank0<Question extends keyof Questions>(
   question: Question,
   ...parameters: Parameters<Questions[Question]>

@@ -10,9 +10,9 @@ export type PinRevision = Rank0Questions['pinRevision'];
 export const isCommit = (revision: string) => /^[0-9a-f]{40}$/.test(revision);
 
 /**
- * Opens the commit that the job has pinned a revision to, even if the revision has since moved or was deleted.
+ * Opens `revision` at the commit that the job has pinned, even if the revision has since moved or been deleted.
  * @param repository `owner/name`, or `datasets/owner/name`
- * @param open gets as `movedTo` the revision's current commit, if that differs from the pinned commit
+ * @param open opens a revision. If the revision has moved since it was pinned, `movedTo` is its current commit.
  */
 export async function openPinned<T>(
   repository: string,
@@ -28,6 +28,6 @@ export async function openPinned<T>(
   return await (pinned === undefined || pinned === current ? opening : open(pinned, current));
 }
 
-/** Asks rank 0 for the job's commit. Outside a job, as in `hayate validate`, returns the proposed commit. */
+/** Asks rank 0 which commit `revision` is pinned to. Outside a job, as in `hayate validate`, returns `proposed`. */
 export const pinRevision: PinRevision = async (revision, proposed) =>
   (await askRank0('pinRevision', revision, proposed)) ?? proposed;

@@ -6,7 +6,7 @@ import { enforceDeadline, withRetries } from './retry.ts';
 import { type Content, chunksOf, type Entry, type Storage, type StorageOptions } from './storage.ts';
 import { codeOf } from './storage-error.ts';
 
-/** The storage takes its system calls as an argument, so that tests can inject faults. */
+/** The system calls that {@link FileSystemStorage} uses. Tests replace them to inject faults. */
 export interface SystemCalls {
   open: (path: string, flags: number, mode?: number) => Promise<FileHandle>;
   lstat: (path: string) => Promise<Stats>;
@@ -21,14 +21,14 @@ export interface SystemCalls {
 export const systemCalls: SystemCalls = { open, lstat, mkdir, readdir, rename, unlink, rmdir, statfs };
 
 const writeFlags = constants.O_WRONLY | constants.O_CREAT | constants.O_NOFOLLOW | constants.O_NONBLOCK;
-/** O_NONBLOCK: opening a pipe must not wait for a writer. */
+/** With O_NONBLOCK, opening a named pipe does not wait for a writer. */
 const readFlags = constants.O_RDONLY | constants.O_NONBLOCK;
 
-/** These limits bound the work of one system call, so that its deadline holds for files of any size. */
+/** Limits on the bytes per read, write or fsync, so that each call can meet its timeout however large the file is. */
 const maxCallBytes = 8 << 20;
 const maxUnsyncedBytes = 256 << 20;
 
-/** The errors that are retried. A timeout is not: the hung call keeps its libuv thread, and so would each retry. */
+/** The error codes that are retried. Timeouts are not retried, because each hung call occupies a libuv thread. */
 const transientCodes = new Set(['EIO', 'ESTALE', 'EAGAIN', 'EBUSY', 'EINTR', 'EMFILE', 'ENFILE', 'ENOTCONN']);
 const maxTries = 5;
 
@@ -64,7 +64,7 @@ export class FileSystemStorage implements Storage {
     return this.#retry(file, () => this.#withHandle(file, readFlags, fill));
   }
 
-  /** A retry starts a new temporary file, because Linux may drop dirty pages after a failed fsync. */
+  /** Writes via a temporary file. Each retry uses a new file, since Linux may drop dirty pages after a failed fsync. */
   write(file: string, content: Content): Promise<void> {
     return this.#retry(file, async () => {
       await this.#makeDirectory(path.dirname(file));
@@ -72,7 +72,7 @@ export class FileSystemStorage implements Storage {
       const temporary = `${file}.${id}.new`;
       try {
         await this.#withHandle(temporary, writeFlags | constants.O_EXCL, (handle) => this.#fill(handle, content));
-        // A directory at the target path is moved aside rather than deleted, because it may contain user data.
+        // If `file` is an existing directory, rename it instead of deleting it, because it may contain user data.
         const isDirectory = (await this.stat(file))?.kind === 'directory';
         if (isDirectory) await this.#timed(this.#calls.rename(file, `${file}.${id}.moved`));
         await this.#timed(this.#calls.rename(temporary, file));
@@ -87,7 +87,7 @@ export class FileSystemStorage implements Storage {
   extend(file: string, content: Uint8Array, writtenBytes: number): Promise<void> {
     return this.#retry(file, async () => {
       if (writtenBytes === 0) await this.#makeDirectory(path.dirname(file));
-      // An explicit offset overwrites any partial write left by a full disk.
+      // Write at an explicit offset instead of appending, to overwrite any partial write from when the disk was full.
       const tail = content.subarray(writtenBytes);
       await this.#withHandle(file, writeFlags, (handle) => this.#writeAt(handle, tail, writtenBytes));
     });
@@ -121,7 +121,7 @@ export class FileSystemStorage implements Storage {
 
   async freeBytes(directory: string): Promise<number> {
     const { blocks, bavail, bsize } = await this.#call(this.#calls.statfs, directory);
-    // Some network file systems do not report their size.
+    // Some network file systems report a size of 0. Treat them as unlimited.
     return blocks === 0 ? Infinity : bavail * bsize;
   }
 
@@ -147,8 +147,8 @@ export class FileSystemStorage implements Storage {
   }
 
   /**
-   * Creates a directory and its parents. Node's recursive mkdir loops forever if every mkdir fails with ENOENT, as in
-   * /proc, and it hides the real error on a read-only disk.
+   * Creates a directory and its parents. Node's recursive mkdir is avoided for two reasons. It loops forever if every
+   * mkdir fails with ENOENT, as in /proc. It also hides the real error on a read-only disk.
    */
   async #makeDirectory(directory: string, createsParents = true): Promise<void> {
     const parent = path.dirname(directory);
@@ -171,11 +171,11 @@ export class FileSystemStorage implements Storage {
   async #withHandle<T>(file: string, flags: number, use: (handle: FileHandle) => Promise<T>): Promise<T> {
     const handle = await this.#timed(this.#calls.open(file, flags, 0o644));
     const result = await use(handle).catch((error: unknown) => {
-      // Do not await the close. If the error was a timeout, the close would wait for the hung call.
+      // Do not await `close()`. After a timeout, it would wait for the system call that is still hanging.
       handle.close().catch(() => {});
       throw error;
     });
-    // Network volumes may report a full disk only on close.
+    // Await `close()`, because a network volume may report a full disk only when the file is closed.
     await this.#timed(handle.close());
     return result;
   }

@@ -8,7 +8,7 @@ import { enforceDeadline } from './retry.ts';
 export interface RetryPolicy {
   /** How many consecutive requests may fail without progress. */
   attempts: number;
-  /** Delay before the first retry; it doubles with each one. */
+  /** Delay before the first retry. The delay doubles with each further retry. */
   backoffMs: number;
   /** Longest wait for the response headers or for the next bytes. */
   timeoutMs: number;
@@ -25,7 +25,7 @@ interface HttpOptions {
   headers?: Headers | undefined;
   warn: (message: string) => void;
   retry?: RetryPolicy;
-  /** The `redirect` of an earlier response for this file. */
+  /** Where an earlier request for this file was redirected to. */
   redirect?: Redirect | undefined;
 }
 
@@ -36,14 +36,14 @@ export function isTransientStatus(status: number): boolean {
 /** The Hugging Face Hub counts requests in windows of five minutes. */
 const maxRateLimitSeconds = 300;
 
-/** How long a response with status 429 asks to wait (draft-ietf-httpapi-ratelimit-headers), or else 0. */
+/** For a 429 response, how long the server asks to wait (draft-ietf-httpapi-ratelimit-headers). Otherwise 0. */
 export function rateLimitMs({ status, headers }: HttpResponse): number {
   if (status !== 429) return 0;
   const seconds = /\br=0;\s*t=(\d+)/.exec(String(headers['ratelimit']))?.[1] ?? headers['retry-after'];
   return 1000 * Math.min(maxRateLimitSeconds, Math.max(1, Number(seconds)) || 0);
 }
 
-/** HTTP requests that fail with ETIMEDOUT if their server sends nothing for `timeoutMs`. Disposal aborts them. */
+/** Sends HTTP requests, which fail with ETIMEDOUT after `timeoutMs` of silence. Disposing it aborts all requests. */
 export class TimedRequests implements Disposable {
   readonly #abort = new AbortController();
   readonly #timeoutMs: () => number;
@@ -52,7 +52,6 @@ export class TimedRequests implements Disposable {
     this.#timeoutMs = () => timeoutMs;
   }
 
-  /** See {@link httpGet}. */
   async get(url: URL, headers: Headers, known?: Redirect): Promise<HttpResponse> {
     const response = await enforceDeadline(httpGet(url, headers, this.#abort.signal, known), this.#timeoutMs);
     const chunks = response.body[Symbol.asyncIterator]();
@@ -97,15 +96,15 @@ export class HttpFile {
   }
 
   /**
-   * Identifies the file's content, or is undefined without a strong ETag. The query is included, because an ETag
-   * promises the same bytes only for one exact URL (RFC 9110, section 8.8.3).
+   * Returns a string that identifies the file's content, or undefined if the server sends no strong ETag. The string
+   * includes the URL's query, because an ETag is valid for only one exact URL (RFC 9110, section 8.8.3).
    */
   async version(): Promise<string | undefined> {
     if (this.#sizeBytes === undefined) await Array.fromAsync(this.stream(0, 1));
     return this.#etag?.startsWith('"') ? [this.#url.search, this.#sizeBytes, this.#etag].join() : undefined;
   }
 
-  /** After a network error, continues at the first byte that was not received. */
+  /** Streams the bytes from `start` to `end`. After a network error, resumes at the first missing byte. */
   async *stream(start = 0, end = Infinity): AsyncGenerator<Uint8Array> {
     const { attempts, backoffMs, timeoutMs, random } = this.#options.retry ?? defaultRetry;
     let offset = start;
@@ -120,7 +119,7 @@ export class HttpFile {
         retryAfterMs = Math.max(retryAfterMs, rateLimitMs(response));
         let position = this.#accept(response, offset);
         if (response.status === 416) return;
-        // Reading a range to its end keeps the connection reusable.
+        // Read the response to its end, so that the connection can be reused.
         for await (const value of response.body) {
           if (position + value.length > (this.#sizeBytes ?? Infinity))
             throw this.#invalid('the server sends more bytes than the file has');
@@ -153,8 +152,8 @@ export class HttpFile {
   }
 
   /**
-   * Sends the request directly to the last redirect target, because the Hub rate-limits redirects to its CDN. If that
-   * signed URL fails, for example because it has expired, requests the file's own URL again.
+   * Sends a request straight to the last redirect target, because the Hugging Face Hub rate-limits redirects to its
+   * CDN. If that request fails, for example because the signed URL has expired, falls back to the original URL.
    */
   async #get(requests: TimedRequests, headers: Headers): Promise<HttpResponse> {
     let response = this.#redirect && (await requests.get(this.#url, headers, this.#redirect));
@@ -188,7 +187,7 @@ export class HttpFile {
   }
 }
 
-/** The server has refused a file for good. */
+/** An HTTP error status that a retry cannot fix, such as 404. */
 export class HttpStatusError extends ProgramError {
   readonly status: number;
   constructor(file: string, status: number) {

@@ -3,7 +3,7 @@ import { isS3 } from './location.ts';
 import { S3Storage } from './s3.ts';
 import type { Storage, StorageOptions } from './storage.ts';
 
-/** A storage for both paths and `s3://` URLs. The AWS SDK is loaded when the first URL is used. */
+/** Returns a Storage that accepts both file paths and `s3://` URLs. The AWS SDK is loaded on the first use of a URL. */
 export function openStorage(options: StorageOptions): Storage {
   const fileSystem = new FileSystemStorage(options);
   const s3 = new S3Storage(options);
@@ -22,5 +22,5 @@ export function openStorage(options: StorageOptions): Storage {
   };
 }
 
-/** For callers without a job's configuration. Usable on any thread. */
+/** A Storage for callers that have no access to a job's configuration. It can be used on any thread. */
 export const defaultStorage = openStorage({ timeoutMs: () => 30_000 });

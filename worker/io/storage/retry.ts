@@ -1,12 +1,12 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 
-/** Rejects with `ETIMEDOUT` if `operation` takes too long. `timeoutMs` is read again when it expires. */
+/** Rejects with `ETIMEDOUT` if `operation` takes longer than `timeoutMs()`. The timeout may change during the wait. */
 export async function enforceDeadline<T>(operation: Promise<T>, timeoutMs: () => number): Promise<T> {
   const expired = Promise.withResolvers<never>();
   let waitedMs = 0;
   let timer: NodeJS.Timeout | undefined;
   // Count the time in ticks of at most a second, so that a pause of the process (SIGSTOP) counts as only one tick. A
-  // single long timer would fire right after the pause, and blame the storage.
+  // single long timer would fire right after the pause, and report a false storage timeout.
   const tick = () => {
     const intervalMs = Math.min(timeoutMs() - waitedMs, 1000);
     if (intervalMs <= 0) {
@@ -25,7 +25,7 @@ export async function enforceDeadline<T>(operation: Promise<T>, timeoutMs: () =>
 }
 
 interface RetryPolicy {
-  /** @param failures so far, including `error` */
+  /** @param failures the number of failures so far, including `error` */
   shouldRetry: (error: unknown, failures: number, elapsedMs: number) => boolean;
   onFirstRetry: (error: Error) => void;
 }

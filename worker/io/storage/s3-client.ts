@@ -6,11 +6,10 @@ import { enforceDeadline, withRetries } from './retry.ts';
 import type { StorageOptions } from './storage.ts';
 import { codeOf } from './storage-error.ts';
 
-/** One attempt of a request. */
 interface RequestAttempt {
   s3: S3;
   options: { abortSignal: AbortSignal };
-  /** Applies the deadline to a response, or to one chunk of its body. */
+  /** Adds a timeout to a promise. Use it for the response, and for each chunk of the response body. */
   timed: <T>(step: Promise<T>) => Promise<T>;
 }
 
@@ -21,18 +20,18 @@ export class S3Requests {
   #client: Promise<S3> | undefined;
   #hadCredentials = false;
 
-  /** @param config overrides the SDK's standard variables and configuration files */
+  /** @param config overrides the AWS SDK's environment variables and configuration files */
   constructor(options: StorageOptions, config: S3ClientConfig) {
     this.#options = options;
     this.#config = config;
   }
 
-  /** `request` must be idempotent. */
+  /** Sends `request` with a timeout, and retries it on transient errors. `request` must be idempotent. */
   send<T>(location: string, request: (s3: S3, options: RequestAttempt['options']) => Promise<T>): Promise<T> {
     return this.retry(location, ({ s3, options, timed }) => timed(request(s3, options)));
   }
 
-  /** Like {@link send}, for an operation that applies the deadline to each of its steps. */
+  /** Like {@link send}, but `operation` applies the timeout itself, by wrapping each of its steps in `timed`. */
   async retry<T>(location: string, operation: (current: RequestAttempt) => Promise<T>): Promise<T> {
     const { timeoutMs, onRetry, outlastsOutage, onOutcome } = this.#options;
     const timed: RequestAttempt['timed'] = (step) => enforceDeadline(step, timeoutMs);
@@ -43,7 +42,7 @@ export class S3Requests {
       const result = await operation({ s3, options: { abortSignal: abort.signal }, timed }).catch((error: unknown) => {
         abort.abort();
         const failure = new S3Error(error, this.#hadCredentials);
-        // Drop the client: it never rereads the credentials file, which a sidecar or the kubelet may have renewed.
+        // Force a new client. An existing client never rereads the credentials file, which may have been renewed.
         if (failure.mayHaveExpired) this.#client = undefined;
         onOutcome?.(failure.isTransient ? `${location} is unavailable (${failure.message})` : undefined);
         throw failure;
@@ -60,18 +59,19 @@ export class S3Requests {
   }
 }
 
-/** The SDK is imported here, so that jobs without S3 do not pay for loading it. */
+/** Creates an S3 client. The AWS SDK is imported lazily, so that jobs without S3 do not spend time loading it. */
 async function createClient(overrides: S3ClientConfig): Promise<S3> {
   const sdk = await import('@aws-sdk/client-s3');
   const endpoint = overrides.endpoint ?? (process.env['AWS_ENDPOINT_URL_S3'] || process.env['AWS_ENDPOINT_URL']);
   const config: S3ClientConfig & { ignoreCache: true } = {
-    // Without this option, all clients of a process share the first content that was read from the credentials file.
+    // Make each new client reread the credentials file. By default, the SDK caches that file for the whole process.
     ignoreCache: true,
-    // The SDK's own retries are off, because they end after a few seconds and do not cover a response body.
+    // Disable the SDK's own retries. They give up after a few seconds, and do not cover errors in a response body.
     maxAttempts: 1,
     requestHandler: await createHandler(),
     followRegionRedirects: true,
-    // Self-hosted servers rarely have a DNS name for each bucket, and many reject the optional CRC headers.
+    // Support self-hosted servers. Put the bucket in the URL path, because they rarely have a DNS name for each bucket.
+    // Omit the optional CRC headers, because many of these servers reject them.
     forcePathStyle: Boolean(endpoint),
     requestChecksumCalculation: 'WHEN_REQUIRED',
     responseChecksumValidation: 'WHEN_REQUIRED',
@@ -81,7 +81,7 @@ async function createClient(overrides: S3ClientConfig): Promise<S3> {
   return new sdk.S3({ ...config, region });
 }
 
-/** Chooses the proxy for each request, because the SDK also calls STS and the endpoints of other regions. */
+/** Creates an HTTP handler that picks a proxy per request, because the SDK also calls STS and other regions. */
 async function createHandler(): Promise<Pick<NodeHttpHandler, 'handle'>> {
   const library = await import('@smithy/node-http-handler');
   const handlers = new Map<Agent, NodeHttpHandler>();
@@ -118,11 +118,11 @@ export class S3Error extends Error {
   readonly isTransient: boolean;
   readonly mayHaveExpired: boolean;
 
-  /** @param hadCredentials an earlier request succeeded, so missing credentials mean that a refresh failed */
+  /** @param hadCredentials whether an earlier request succeeded. If so, a credentials error is treated as transient. */
   constructor(cause: unknown, hadCredentials: boolean) {
     const { name = '', message, $metadata, $fault } = cause as Partial<S3ServiceException>;
     const status = $metadata?.httpStatusCode ?? 0;
-    // A missing credentials file must not look like a missing object.
+    // Drop the code ENOENT, so that a missing credentials file is not mistaken for a missing S3 object.
     const errno = codeOf(cause) === 'ENOENT' ? undefined : codeOf(cause);
     const advice = settingsAdvice(cause);
     const problem = status >= 300 ? `${name} (HTTP ${status})` : message || errno;
@@ -131,7 +131,7 @@ export class S3Error extends Error {
     const isNetworkError =
       !isMisconfigured && $fault === undefined && (name === 'TimeoutError' || /^E(?!RR_INVALID)/.test(errno ?? ''));
     const isServerError = [408, 429, 500, 502, 503, 504].includes(status) || transientNames.has(name);
-    // A response to HEAD has no body that names the error, so an expired token appears as an unknown 400.
+    // A HEAD response has no body to name the error. The SDK then reports an expired token as an unknown 400 error.
     this.mayHaveExpired = name === 'ExpiredToken' || (hadCredentials && status === 400 && name.startsWith('Unknown'));
     const isRefreshError = this.mayHaveExpired || (hadCredentials && name === 'CredentialsProviderError');
     this.isTransient = isNetworkError || isServerError || isRefreshError;

@@ -7,14 +7,14 @@ import { codeOf } from './storage-error.ts';
 
 export const maxConcurrentRequests = 4;
 
-/** S3 allows 10,000 parts. They start at 8 MiB and double every 1,000 parts, which covers 7.8 TiB. */
+/** S3 allows 10,000 parts per upload. The part size starts at 8 MiB and doubles every 1,000 parts, to fit 7.8 TiB. */
 export function partBytes(index: number): number {
   return 2 ** (23 + Math.floor(index / 1000));
 }
 
 /**
- * Uploads an object, in parts if it is large. Each part is retried on its own, so `content` is read once.
- * `@aws-sdk/lib-storage` would start again from the first part after an outage.
+ * Uploads an object, with a multipart upload if it is large. Each part is retried separately, so `content` is read only
+ * once. `@aws-sdk/lib-storage` is not used, because it would start again from the first part after an outage.
  */
 export async function upload(requests: S3Requests, file: string, content: Content): Promise<void> {
   const object = parseS3(file);
@@ -41,7 +41,7 @@ async function uploadParts(requests: S3Requests, file: string, first: Uint8Array
     const part = requests
       .send(file, (s3, options) => s3.uploadPart({ ...target, PartNumber, Body }, options))
       .then(({ ETag }) => ({ PartNumber, ETag }));
-    // The part may fail before it is awaited.
+    // Avoid an unhandled rejection if the part fails before it is awaited.
     part.catch(() => {});
     uploads.push(part);
   };
@@ -55,12 +55,12 @@ async function uploadParts(requests: S3Requests, file: string, first: Uint8Array
     await requests.send(file, (s3, options) => s3.completeMultipartUpload({ ...target, MultipartUpload }, options));
   } catch (error) {
     if (codeOf(error) === 'NoSuchUpload') {
-      // An earlier try may have completed the upload and lost the response.
+      // An earlier request may have completed the upload but lost its response. Check whether the object was written.
       const head = await requests.send(file, (s3, options) => s3.headObject(object, options)).catch(() => undefined);
       if (head?.Metadata?.['write'] === Metadata.write) return;
     }
     await Promise.allSettled(uploads);
-    // The abort is tried only once. During an outage, Storage.abortWrites cleans up the upload later.
+    // Try to abort the upload only once. If S3 is unreachable, Storage.abortWrites cleans up later.
     await requests
       .send(file, (s3, options) => s3.abortMultipartUpload(target, options).catch(() => {}))
       .catch(() => {});
@@ -68,7 +68,7 @@ async function uploadParts(requests: S3Requests, file: string, first: Uint8Array
   }
 }
 
-/** Copies the chunks, since their memory may be reused. Only the last part is smaller than {@link partBytes}. */
+/** Splits `content` into parts of {@link partBytes}. The bytes are copied, because `content` may reuse its buffers. */
 async function* partsOf(content: Content): AsyncGenerator<Uint8Array, undefined> {
   let index = 0;
   let part = Buffer.allocUnsafe(partBytes(index));

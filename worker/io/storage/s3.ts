@@ -5,11 +5,14 @@ import { maxConcurrentRequests, upload } from './s3-upload.ts';
 import type { Content, Entry, Storage, StorageOptions } from './storage.ts';
 import { codeOf, isAbsent } from './storage-error.ts';
 
-/** An empty object that makes a directory exist. Servers disagree on keys that end with a slash. */
+/** The name of an empty object that marks a directory. A key that ends with a slash does not work on all servers. */
 const directoryMarker = '.directory';
 const rangeBytes = 8 << 20;
 
-/** Storage in S3 or a compatible server. Fencing relies on strongly consistent listings. */
+/**
+ * Storage in S3 or a compatible server. Listings must be strongly consistent, because a checkpoint writer lists the
+ * job's directory to detect that a newer attempt of the job has taken over.
+ */
 export class S3Storage implements Storage {
   readonly #requests: S3Requests;
 
@@ -45,7 +48,7 @@ export class S3Storage implements Storage {
         if (count < rangeBytes) return;
       }
     };
-    // No request may write to `target` after this method has returned.
+    // Wait for all requests, even after a failure, so that none writes to `target` after this method has returned.
     const results = await Promise.allSettled(Array.from({ length: maxConcurrentRequests }, readRanges));
     for (const result of results) if (result.status === 'rejected') throw result.reason;
     return total;
@@ -74,7 +77,7 @@ export class S3Storage implements Storage {
   async removeDirectory(directory: string, { recursive = false } = {}): Promise<void> {
     const keys = await this.#keys(directory);
     if (!recursive && keys.some((key) => key !== directoryMarker)) return;
-    // The credentials may lack s3:ListBucketMultipartUploads.
+    // Ignore errors, because the credentials may lack the permission s3:ListBucketMultipartUploads.
     if (recursive) await this.#abortUploads(directory, true).catch(() => {});
     for (const key of keys) await this.remove(joinLocation(directory, '/') + key);
   }
@@ -117,7 +120,7 @@ export class S3Storage implements Storage {
     return keys.map((key) => key.slice(Prefix.length));
   }
 
-  /** Aborts unfinished multipart uploads. It lists only the first 1,000, since cleanup runs at every checkpoint. */
+  /** Aborts up to 1,000 unfinished multipart uploads. That is enough, because cleanup runs at every checkpoint. */
   async #abortUploads(directory: string, recursive: boolean): Promise<void> {
     const { Bucket, Key: Prefix } = parseS3(joinLocation(directory, '/'));
     const page = await this.#requests.send(directory, (s3, options) =>

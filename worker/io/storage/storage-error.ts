@@ -7,9 +7,9 @@ export function codeOf(error: unknown): string | undefined {
 
 /**
  * - `full`, `failed`: the directory worked before, but can no longer be read or written
- * - `noSpace`: the attempt cannot start until space is freed
- * - `unusable`: the job has never written to the directory, and cannot until the volume or manifest is fixed
- * - `fenced`: a later attempt has taken over
+ * - `noSpace`: the job's attempt cannot start until disk space is freed
+ * - `unusable`: the job has never been able to write to the directory; the volume or the manifest must be fixed
+ * - `fenced`: a later attempt of the job has taken over the directory, so this attempt must not write
  */
 export type StorageErrorCode = 'full' | 'failed' | 'noSpace' | 'unusable' | 'fenced';
 
@@ -25,7 +25,7 @@ export class StorageError extends Error {
   }
 }
 
-/** Wraps an error in a StorageError with advice. `setting` is the option that the user set the directory with. */
+/** Wraps an error in a StorageError with advice. `setting` names the job option that configures `directory`. */
 export function storageError(
   directory: string,
   action: string,
@@ -81,7 +81,6 @@ function s3Advice(code: string | undefined): string {
   }
 }
 
-/** Whether an error, or the cause of a StorageError, says that a file does not exist. */
 export function isAbsent(error: unknown): boolean {
   return codeOf(error instanceof StorageError ? error.cause : error) === 'ENOENT';
 }

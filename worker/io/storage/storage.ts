@@ -1,6 +1,6 @@
 /**
- * The content of a file. A function is called again if the write is retried. A chunk's memory may be reused as soon as
- * the next chunk is requested.
+ * The content of a file: a list of chunks, or a function that produces chunks. If a write is retried, the function is
+ * called again. The function may reuse a chunk's memory as soon as the next chunk is requested.
  */
 export type Content = readonly Uint8Array[] | (() => Iterable<Uint8Array> | AsyncIterable<Uint8Array>);
 
@@ -9,32 +9,32 @@ export interface Entry {
   bytes: number;
   /** The time of the last modification, by the storage's own clock. */
   modifiedMs: number;
-  /** Set by an object store. It changes with the content. */
+  /** Set only by object stores. It changes whenever the content changes. */
   etag?: string | undefined;
 }
 
 /**
  * A file system or an object store. Locations are paths or `s3://` URLs; build them with `joinLocation`.
  *
- * Operations retry transient errors, and fail with `ETIMEDOUT` if they make no progress within the timeout. Errors
- * have a `code`, and only `ENOENT` means that a file is absent. Wrap them with `storageError`.
+ * Operations retry transient errors, and fail with `ETIMEDOUT` if they make no progress within the timeout. Errors have
+ * a `code`, and only `ENOENT` means that a file is absent. Callers should wrap errors with `storageError`.
  */
 export interface Storage {
   /** Undefined if absent. Object stores have no entries for directories. */
   stat(location: string): Promise<Entry | undefined>;
   /** Names of the files and subdirectories. Empty if the directory is absent. */
   list(directory: string): Promise<string[]>;
-  /** Fills `target` from `offset`. Returns the bytes read, which are fewer only at the end of the file. */
+  /** Reads from `offset` into `target`. Returns the byte count, which is short only at the end of the file. */
   read(file: string, offset: number, target: Uint8Array): Promise<number>;
   /** Creates or replaces a file of any size atomically and durably, with bounded memory. Creates its directory. */
   write(file: string, content: Content): Promise<void>;
-  /** Updates a log file to `content`, whose first `writtenBytes` are already stored. Neither atomic nor durable. */
+  /** Makes `content` the content of a log file. Its first `writtenBytes` are already stored. Not atomic or durable. */
   extend(file: string, content: Uint8Array, writtenBytes: number): Promise<void>;
   /** Does nothing if the file is absent. */
   remove(file: string): Promise<void>;
-  /** Removes the temporary files or multipart uploads of unfinished writes to the files of a directory. */
+  /** Cleans up after unfinished writes in a directory, by removing their temporary files or multipart uploads. */
   abortWrites(directory: string): Promise<void>;
-  /** Durably creates a directory, which its parent lists even while it is empty. */
+  /** Durably creates a directory. The directory appears in `list` even while it is empty. */
   createDirectory(directory: string): Promise<void>;
   /** Without `recursive`, does nothing unless the directory is empty. */
   removeDirectory(directory: string, options?: { recursive?: boolean }): Promise<void>;
@@ -42,17 +42,17 @@ export interface Storage {
   freeBytes(directory: string): Promise<number>;
 }
 
-/** The file operations for a rank's checkpoint shards. Rank 0 can serve them to ranks that lack its volume. */
+/** The operations needed for checkpoint shards. A rank without the checkpoint volume can run them through rank 0. */
 export type FileAccess = Pick<Storage, 'stat' | 'read' | 'write'>;
 
 export interface StorageOptions {
-  /** How long an operation may make no progress, retries included. Read again when it expires, so it may grow. */
+  /** How long an operation may make no progress, retries included. Called again on expiry, so the limit can grow. */
   timeoutMs: () => number;
   /** Called before the first retry of an operation. */
   onRetry?: (message: string) => void;
-  /** Whether S3 requests are retried beyond `timeoutMs`, while their errors are transient. */
+  /** While this returns true, S3 requests with transient errors are retried even after `timeoutMs`. */
   outlastsOutage?: () => boolean;
-  /** Called after each S3 request, with a message if the request failed transiently and otherwise with undefined. */
+  /** Called after each S3 request. `problem` describes a transient failure, and is undefined for any other outcome. */
   onOutcome?: (problem: string | undefined) => void;
 }
 

@@ -1,7 +1,7 @@
 import { EventEmitter, once } from 'node:events';
 import type { Announcement } from '../generated/control.ts';
 
-/** The newest attempt that a rank knows of, and the address of its rank 0. */
+/** Tracks the job's newest attempt that this rank knows of, and the address of rank 0 in that attempt. */
 export class Announcements extends EventEmitter<{ change: [Announcement] }> {
   #latest: Announcement;
 
@@ -15,8 +15,9 @@ export class Announcements extends EventEmitter<{ change: [Announcement] }> {
   }
 
   /**
-   * Accepts a later attempt, or rank 0's address for the current attempt. Announcements for another group are ignored:
-   * after all pods were recreated, a stale DNS record can still route one to an old pod.
+   * Records an announcement if it names a later attempt, or adds rank 0's address to the current attempt. Ignores an
+   * announcement with a different `groupAttempt`, which means that all pods were recreated. A stale DNS record can
+   * still route such an announcement to an old pod.
    */
   accept(announced: Announcement): void {
     const { jobUid, groupAttempt, attempt, rank0 } = this.#latest;

@@ -36,7 +36,7 @@ export function serveRecovery(server: grpc.Server, { announcements, executables,
   } satisfies RecoveryServer);
 }
 
-/** Short timeouts, because the address may belong to a lost node, and TCP's own timeouts are minutes. */
+/** These timeouts are short because the peer may be on a lost node, and TCP would take minutes to time out. */
 const announceTimeoutMs = 5000;
 const executableTimeoutMs = 30_000;
 

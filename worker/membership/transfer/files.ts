@@ -16,14 +16,14 @@ import {
   FilesService,
 } from '../generated/control.ts';
 
-/** The largest read, which is enough for the header of a checkpoint. */
+/** The size limit of one read request. It is large enough for the header of a checkpoint. */
 const maxReadBytes = 128 << 20;
 
 interface ServedFiles {
   directory: string;
   attempt: number;
   storage: FileAccess;
-  /** Called for each range that has been sent. */
+  /** Called after each read request has been answered. */
   onRead?: (bytes: number) => void;
 }
 
@@ -52,7 +52,8 @@ export function serveFiles(server: grpc.Server, { directory, attempt, storage, o
   const write = async (call: AsyncIterable<FileRequest>): Promise<FileSize> => {
     const messages = call[Symbol.asyncIterator]();
     const first = (await messages.next()).value as FileRequest;
-    // Check the length, so that no truncated file is committed if the stream breaks or a retry finds it already read.
+    // Check the length, so that a truncated file is never committed. Bytes are missing if the stream breaks, or if
+    // `storage` retries the write after part of the stream was consumed.
     await storage.write(pathOf(first), async function* content() {
       let bytes = 0;
       for (let next = await messages.next(); !next.done; next = await messages.next()) {
@@ -82,9 +83,7 @@ export function serveFiles(server: grpc.Server, { directory, attempt, storage, o
   return () => server.removeService(FilesService);
 }
 
-/**
- * Converts an error to a gRPC status. Its code is kept, so that the client can recognize a full disk or missing file.
- */
+/** Converts an error to a gRPC status. `details` starts with the error's code, such as ENOSPC, for the client. */
 function statusOf(error: unknown): Partial<grpc.StatusObject> {
   return { code: grpc.status.ABORTED, details: `${codeOf(error) ?? 'EIO'} ${(error as Error).message}` };
 }
@@ -98,7 +97,7 @@ export class RemoteFiles implements FileAccess {
 
   /**
    * @param address `ip:port` of rank 0
-   * @param onLost called before an operation rejects because of the connection, and not because of the storage
+   * @param onLost called if an operation fails because the connection is lost, before the operation rejects
    */
   constructor(address: string, credentials: Credentials, attempt: number, onLost: (message: string) => void) {
     this.#client = new FilesClient(address, ...tlsChannel(credentials, channelOptions));
@@ -125,7 +124,7 @@ export class RemoteFiles implements FileAccess {
     return this.#run(call, fill());
   };
 
-  /** All chunks of `content` must stay valid until it resolves. */
+  /** Writes a file on rank 0. Do not modify or reuse the chunks of `content` until the returned promise resolves. */
   readonly write: FileAccess['write'] = async (file, content) => {
     const chunks = await Array.fromAsync(chunksOf(content));
     const { promise, callback } = response();
@@ -138,7 +137,7 @@ export class RemoteFiles implements FileAccess {
       }
       call.end();
     };
-    // The response reports any failure.
+    // Ignore errors from sending, because `promise` also rejects if the call fails.
     send().catch(() => {});
     await this.#run(call, promise);
   };

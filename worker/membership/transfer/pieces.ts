@@ -9,13 +9,12 @@ import type { ControlPort } from '../control-port.ts';
 import { parseAddress } from '../hosts.ts';
 
 /*
- * Carries the pieces of checkpoint/pieces.ts over plain TLS connections to the control port. gRPC would copy each byte
- * into several new buffers, and keeps HTTP/2's window of 64 KiB.
+ * Sends runs of tensor values ("pieces", see checkpoint/pieces.ts) between ranks, over plain TLS connections to the
+ * control port. gRPC is not used, because it copies each byte several times and keeps HTTP/2's window of 64 KiB.
  *
- * A frame is the length of a JSON header, the header, and the values. The receiver handles the frames of a connection
- * in order, and acknowledges each one once its piece has reached all its destinations. This bounds the receiver's
- * memory. Ranks cannot deadlock, because each connection carries the pieces of one level of the tree, and a piece is
- * forwarded only to a deeper level.
+ * A frame consists of two lengths, a JSON header and the values. The receiver handles a connection's frames in order.
+ * It acknowledges a frame once the values have reached all their destinations, which bounds the receiver's memory.
+ * Ranks cannot deadlock: each connection serves one level of the routing tree, and pieces only move to deeper levels.
  */
 
 const count = z.int().min(0);
@@ -32,14 +31,14 @@ const pieceHeader = z.object({
 });
 type Piece = Omit<z.output<typeof pieceHeader>, 'attempt' | 'isBfloat16'> & { data: Floats };
 
-/** The answer to a frame, empty on success. `lostRank` is a rank to which the piece could not be forwarded. */
+/** The receiver's answer to a frame. It is empty on success. `lostRank` is set if forwarding to that rank failed. */
 const answerHeader = z.object({ error: z.string().optional(), lostRank: count.optional() });
 type Answer = z.output<typeof answerHeader>;
 
-/** Small enough that encrypting or placing a frame does not delay a heartbeat. */
+/** Frames are small, so that encrypting or copying a frame does not delay a heartbeat. */
 const maxFrameBytes = 1 << 20;
 const maxHeaderBytes = 4096;
-/** Two 32-bit lengths: of the header and of the values. */
+/** A frame starts with two 32-bit integers: the length of its header and the length of its values. */
 const prefixBytes = 8;
 
 function writeFrame(socket: Socket, header: object, values: Uint8Array = new Uint8Array()): void {
@@ -48,7 +47,7 @@ function writeFrame(socket: Socket, header: object, values: Uint8Array = new Uin
   if (values.length > 0) socket.write(values);
 }
 
-/** Yields the frames of a connection until it ends. The `values` of a frame are valid until the next is requested. */
+/** Yields the frames of a connection until it ends. Reading the next frame overwrites the previous frame's `values`. */
 async function* readFrames(socket: Socket): AsyncGenerator<{ header: unknown; values: Uint8Array }> {
   const chunks = socket[Symbol.asyncIterator]() as AsyncIterator<Buffer>;
   let unread: Uint8Array = new Uint8Array();
@@ -79,10 +78,10 @@ async function* readFrames(socket: Socket): AsyncGenerator<{ header: unknown; va
   }
 }
 
-/** How a rank reaches the others. It can be posted to another thread. */
+/** What a rank needs to connect to the other ranks. It is plain data, so it can be posted to another thread. */
 export interface PieceReceivers {
   rank: number;
-  /** By rank, as `ip:port`. */
+  /** The `ip:port` of each rank, indexed by rank. */
   addresses: readonly string[];
   credentials: Credentials;
   attempt: number;
@@ -91,8 +90,8 @@ export interface PieceReceivers {
 }
 
 /**
- * Passes the pieces of this attempt to `receive`, and answers when it has resolved.
- * @returns a function that closes the connections, and accepts no more
+ * Passes each incoming piece of this attempt to `receive`, and acknowledges the piece once `receive` has resolved.
+ * @returns a function that closes the open connections and stops accepting new connections
  */
 export function servePieces(
   control: Pick<ControlPort, 'acceptStreams'>,
@@ -118,12 +117,11 @@ export function servePieces(
 
 const reconnectMs = 100;
 
-/** A connection on which frames are sent without waiting for the answers to earlier ones. */
+/** A pipelined connection: a frame can be sent before the previous frames have been answered. */
 class Connection {
   readonly #socket: Socket;
   readonly #timeoutMs: number;
   readonly #unanswered: PromiseWithResolvers<Answer>[] = [];
-  /** Set once the connection has ended. */
   failure: Error | undefined;
 
   constructor(socket: Socket, timeoutMs: number) {
@@ -162,10 +160,10 @@ class Connection {
   }
 }
 
-/** The most unanswered frames of one piece. Further frames would only wait in the socket's buffer. */
+/** The maximum number of unanswered frames per piece. Further frames would only wait in the socket's buffer. */
 const framesInFlight = 4;
 
-/** Sends pieces to other ranks, and connects to each when it first has a piece for it. */
+/** Sends pieces of tensors to other ranks. Each connection is opened on first use. */
 export class PieceSender implements Disposable {
   readonly rank: number;
   readonly worldSize: number;
@@ -180,8 +178,8 @@ export class PieceSender implements Disposable {
   }
 
   /**
-   * Resolves once `rank` has placed and forwarded the piece.
-   * @throws AllReduceError `peerLost`, which blames the rank at which the piece was lost
+   * Sends a piece to `rank`. Resolves once that rank has stored its part and forwarded the other ranks' parts.
+   * @throws AllReduceError `peerLost`, which names the rank that failed to receive the piece
    */
   readonly send = async (rank: number, { offset, data, ...place }: Piece): Promise<void> => {
     const { addresses, attempt } = this.#receivers;
@@ -193,7 +191,7 @@ export class PieceSender implements Disposable {
     const connection = await this.#connectionTo(rank, place.depth).catch(onError);
     const elementsPerFrame = maxFrameBytes / data.BYTES_PER_ELEMENT;
     let next = 0;
-    // A frame is never sent again: a late duplicate could overwrite values that the receiver has loaded since.
+    // Never resend a frame. A late duplicate could overwrite newer values that the receiver has loaded in the meantime.
     const sendFrames = async () => {
       while (next < data.length) {
         const { buffer, byteOffset, byteLength } = data.subarray(next, next + elementsPerFrame);
@@ -209,7 +207,7 @@ export class PieceSender implements Disposable {
     await Promise.all(Array.from({ length: framesInFlight }, sendFrames));
   };
 
-  /** Returns the connection to `rank` for one level of the tree, and reconnects if it has ended. */
+  /** Returns the connection to `rank` for level `depth` of the routing tree. Reconnects if the connection has ended. */
   async #connectionTo(rank: number, depth: number): Promise<Connection> {
     const key = `${rank} ${depth}`;
     const known = this.#connections.get(key);

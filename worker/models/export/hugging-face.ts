@@ -54,14 +54,14 @@ import {
   shardPattern,
 } from './safetensors-format.ts';
 
-/** Whether an export replaces or removes this old file. If an old adapter stayed, transformers might load it. */
+/** Whether an export must replace or delete an existing file. For example, transformers might load a stale adapter. */
 export function isReplaced(name: string): boolean {
   return (
     /^(adapter_|base_)?(config\.json|model\.safetensors)$/.test(name) || name === indexName || shardPattern.test(name)
   );
 }
 
-/** Whether `folder` holds the base model that `model` depends on, as an adapter or for weights that it lacks. */
+/** Whether `folder` holds the base model that `model` needs. Adapters and partial checkpoints need a base model. */
 export function holdsBaseModel(folder: string, { layers: { pretrained }, base: referenced }: TrainedModel): boolean {
   const isPartial = pretrained !== undefined && (pretrained.adapterConfig !== undefined || copiesTensors(pretrained));
   const base = referenced?.location ?? (isPartial ? pretrained?.source?.name : undefined);
@@ -76,14 +76,14 @@ export function holdsBaseModel(folder: string, { layers: { pretrained }, base: r
 }
 
 export interface HuggingFaceOptions extends SafetensorsOptions {
-  /** Adds a LoRA adapter to the weights of its base model. `dtype` then defaults to that of the base model. */
+  /** Merges the LoRA adapter into the base model's weights. `dtype` then defaults to the base model's dtype. */
   merge?: boolean | undefined;
-  /** Called while the base of a multimodal model is downloaded. */
+  /** Reports progress while the base model is downloaded, which an export of a multimodal model may need. */
   onDownload?: (progress: DownloadProgress) => void;
 }
 
 /**
- * The files that `save_pretrained` of transformers writes, or with LoRA those of PEFT.
+ * Returns the files that `save_pretrained` would write: a transformers model, or a PEFT adapter if LoRA is not merged.
  * @throws StorageError if the model is not a Hugging Face model
  */
 export async function huggingFaceFormat(model: TrainedModel, given: HuggingFaceOptions = {}): Promise<ModelFile[]> {
@@ -116,35 +116,35 @@ interface ResolvedOptions extends HuggingFaceOptions {
   dtype: Dtype;
   /** Whether `dtype` is the base model's dtype. Each tensor then keeps the dtype that it has in the base model. */
   keepsDtypes: boolean;
-  /** Whether the user has asked for another dtype, which also applies to the tensors that are copied. */
+  /** Whether to convert the tensors copied from the base model. True if the user has chosen a different dtype. */
   convertsCopies: boolean;
 }
 
-/** JavaScript writes 30.0 as 30, and transformers refuses an integer for these settings. */
+/** Matches config keys whose values must be floats. JavaScript would write 30.0 as 30, which transformers rejects. */
 const floatSetting =
   /_(dropout|softcapping|logit_cap|logits_value|clipping|eps|epsilon|coef|noise)$|^((initializer|time_step)_(?!rank)\w+|residual_weight|(routed_scaling|qk_scale)_factor|output_multiplier|swiglu_\w+)$/;
 
 function jsonFile(name: string, value: unknown): ModelFile {
   const withFloats = (setting: string, key: string) =>
     floatSetting.test(key) ? setting.replaceAll(/ -?\d+(?=,?$)/gm, '$&.0') : setting;
-  // The pattern matches a key with the rest of its line, or with the leading numbers of a list.
+  // Match each JSON key together with the rest of its line. If the value is a list, match its leading numbers instead.
   const text = JSON.stringify(value, null, 2).replaceAll(/^ +"(\w+)": (\[[^\]{"]*|.*)/gm, withFloats);
   return { name, content: [Buffer.from(`${text}\n`)] };
 }
 
-/** The base model's main dtype. A checkpoint of Hayate 0.5 lists no dtypes, so the config is the fallback. */
+/** Returns the base model's main dtype. Checkpoints from Hayate 0.5 list no dtypes, so the config is the fallback. */
 function baseDtypeOf({ dtypes: listed, config }: PretrainedInfo): Dtype | undefined {
   const text = textConfig(config);
   const named = lineageOf(config).dtype ?? config['dtype'] ?? text['dtype'] ?? text['torch_dtype'];
   return listed?.usual ?? dtypes.find((dtype) => dtype === named);
 }
 
-/** Returns a function that tells where a weight's current values come from. This decides how the weight is exported. */
+/** Returns a function that tells whether a weight was trained, or else where its values came from. */
 function originIn({ frozen, base }: TrainedModel): (mapping: WeightMapping) => Origin | 'trained' {
   const referenced = new Set(namesOf(base?.tensors ?? []));
   return (mapping) => {
     if (!frozen?.has(mapping.name)) return 'trained';
-    // If the checkpoint refers to its base model but stores a frozen weight itself, an adapter has changed that weight.
+    // A frozen weight is normally read from the base model. If the checkpoint stores it instead, an adapter changed it.
     const isStored = referenced.size > 0 && !referenced.has(mapping.name);
     return isStored && originOf(mapping) === 'base' ? 'adapter' : originOf(mapping);
   };
@@ -155,7 +155,7 @@ function withLineage(config: PretrainedInfo['config'], lineage: Lineage) {
   return { ...config, [lineageKey]: isEmpty ? undefined : lineage };
 }
 
-/** An adapter has every weight that differs from its base model, whether this job has trained the weight or not. */
+/** Returns the files of a PEFT adapter. They hold every weight that differs from the base model, even if frozen. */
 async function adapterFiles(model: TrainedModel, pretrained: PretrainedInfo, options: ResolvedOptions) {
   const { tensors } = model;
   const { source, config, adapterConfig } = pretrained;
@@ -186,7 +186,7 @@ async function adapterFiles(model: TrainedModel, pretrained: PretrainedInfo, opt
   ];
 }
 
-/** Converts the name of a parameter to its key in PEFT's model, which wraps each module that has an adapter. */
+/** Returns a function that maps a parameter name to its key in PEFT, which wraps adapted modules (`base_layer`). */
 function peftKeys(weights: readonly WeightMapping[]): (parameter: string) => string {
   const wrappers = new Map<string, string>();
   for (const { role, keys, tokenIds } of weights) {
@@ -196,7 +196,7 @@ function peftKeys(weights: readonly WeightMapping[]): (parameter: string) => str
   return (parameter) => {
     let module = moduleOfParameter(parameter);
     const name = parameter.slice(module.length);
-    // This is a loop, because PEFT wraps a module of experts twice: once for each of its two parameters.
+    // Loop, because PEFT wraps the module of MoE experts twice: once for each of the module's two parameters.
     while (wrappers.has(module)) module += `.${wrappers.get(module)}`;
     return module + name;
   };
@@ -209,8 +209,8 @@ function carriedTensors({ layers, tensors }: TrainedModel): ModelTensor[] {
 async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, options: ResolvedOptions) {
   const { dtype, keepsDtypes } = options;
   const weights = pretrained.weights.filter(({ isReference }) => !isReference);
-  // Open the base model now, so that a failure comes before any file is replaced. Skip it if only DPO's reference model
-  // needs it, since that model is not exported.
+  // Open the base model now, so that any failure comes before files are replaced. Skip this if only DPO's reference
+  // model needs the base model, because the reference model is not exported.
   const referenced = new Set(namesOf(model.base?.tensors ?? []));
   const baseFiles = weights.some(({ name }) => referenced.has(name)) ? await model.base!.open() : [];
   const adapters = Map.groupBy(weights, ({ adapts }) => adapts);
@@ -237,7 +237,7 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
   const otherDtypes = Object.keys(others).length > 0 ? others : undefined;
   const lineage = { base: hubBaseOf(pretrained), ...(!keepsDtypes && { dtype: baseDtypeOf(pretrained), otherDtypes }) };
   const settings = packed === undefined ? withoutQuantization(pretrained.config) : pretrained.config;
-  // transformers 4 reads the dtype from torch_dtype.
+  // Also write torch_dtype, which is the key that transformers 4 reads.
   const config = { ...withOverrides(settings, untied), dtype, torch_dtype: dtype };
   return [
     ...shardedSafetensors(stateDict, { format: 'pt' }, options),
@@ -246,8 +246,9 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
 }
 
 /**
- * The base model's MXFP4 codes and scales, by weight name. Undefined if there are none, or if any MXFP4 weight changed.
- * Readers expect one format for all experts, and quantizing a changed weight would erase most of its update.
+ * Returns the base model's MXFP4 codes and scales by weight name, so that the export can copy them. If there are none,
+ * or if any MXFP4 weight has changed, returns undefined. All experts must have one format, and quantizing a changed
+ * weight again would erase most of its update.
  */
 function packedExperts(info: PretrainedInfo, base: readonly FileTensor[], unchanged: readonly WeightMapping[]) {
   const { files } = new StateDict(info, base, new TensorTable(base));
@@ -257,10 +258,10 @@ function packedExperts(info: PretrainedInfo, base: readonly FileTensor[], unchan
   return new Map(packed.map(({ name, quantized }) => [names.get(name)!, [quantized!.codes, quantized!.scales]]));
 }
 
-/** The dtype of a weight in the base model's files, if it differs from the usual dtype there. */
+/** Returns a weight's dtype in the base model's files. Returns undefined if that is the base model's main dtype. */
 async function unusualDtypeOf(info: PretrainedInfo, weight: ModelTensor, isTrained: boolean) {
   if (info.dtypes !== undefined) return info.dtypes.others[weight.name];
-  // A checkpoint of Hayate 0.5 records no dtypes. Only vectors can be float32, and their values show whether they are.
+  // Checkpoints from Hayate 0.5 record no dtypes. Infer float32 for a 1-D weight if rounding would change its values.
   const dtype = baseDtypeOf(info)!;
   if (isTrained || weight.shape.length > 1 || dtype === 'float32') return undefined;
   const values = await loadTensor(weight);
@@ -270,8 +271,8 @@ async function unusualDtypeOf(info: PretrainedInfo, weight: ModelTensor, isTrain
 }
 
 /**
- * The entries of a weight, with their low-rank updates or the rows of trainable tokens.
- * @param adapters keyed by the weight that they adapt
+ * Attaches adapters to a weight's state dict entries. An adapter is a LoRA update or PEFT's trainable token rows.
+ * @param adapters the adapter weights, keyed by the name of the weight that they adapt
  */
 function withAdapters(
   mapping: WeightMapping,
@@ -291,7 +292,7 @@ function withAdapters(
   };
   const ofWholeWeight = adapters.get(mapping.name);
   if (ofWholeWeight !== undefined) {
-    // A file may have a stack of experts as one entry, or an entry for each projection of each expert.
+    // A file may store all experts in one stacked tensor, or have one tensor for each projection of each expert.
     const ofMatrices = lowRanksOf(lowRankOf(ofWholeWeight), mapping.keys.length);
     const updates = mapping.layout === 'transposedStack' ? ofMatrices.map(transposedUpdate) : ofMatrices;
     const count = updates.length / entries.length;
@@ -312,10 +313,10 @@ function transposedUpdate({ left, right, scale }: LowRank): LowRank {
 }
 
 /**
- * The tensors that training does not use, such as a vision tower. They are in no checkpoint, and are read from the base
- * model's files. A tensor is copied byte for byte, unless it is quantized, the adapter changes it, or the user has
- * asked for another dtype.
- * @returns the tensors, and the original dtypes of the changed tensors, so that a later job's export can restore them
+ * Copies the tensors that training does not use, such as a vision tower. Checkpoints omit them, so they are read from
+ * the base model's files. A tensor is copied byte for byte, unless it is quantized, the adapter changes it, or the user
+ * has asked for another dtype.
+ * @returns the tensors, and the original dtypes of the changed tensors, so that a later export can restore those dtypes
  */
 async function copiedTensors(model: TrainedModel, { keepsDtypes, convertsCopies, onDownload }: ResolvedOptions) {
   const pretrained = model.layers.pretrained!;
@@ -349,7 +350,7 @@ export function exportProblem({ pretrained, weights }: SavedModel): string | und
   return changed.length > 0 ? `the program added or removed ${listNames(changed)}` : undefined;
 }
 
-/** The values of a weight in the order of its entries in the state dict. */
+/** Reorders a weight's values from Hayate's layout to the layout of its PyTorch state dict entries. */
 async function inStateDictOrder({ layout, quantized }: WeightMapping, tensor: ModelTensor, entryCount: number) {
   const [experts = 1, ...matrix] = tensor.shape;
   if (layout === 'transposedStack') return transposedStack(tensor);
@@ -361,7 +362,7 @@ async function inStateDictOrder({ layout, quantized }: WeightMapping, tensor: Mo
   return entryCount > 1 ? buffered(tensor) : tensor;
 }
 
-/** Converts a weight to its state dict entries. Only a weight that must be transposed is held in memory for this. */
+/** Converts a weight to its state dict entries. The weight is loaded into memory only if it must be transposed. */
 async function toStateDict(mapping: WeightMapping, tensor: ModelTensor): Promise<ModelTensor[]> {
   const entries = stateDictEntries(mapping, tensor.shape);
   const ordered = await inStateDictOrder(mapping, tensor, entries.length);
@@ -371,7 +372,7 @@ async function toStateDict(mapping: WeightMapping, tensor: ModelTensor): Promise
     end += elementsOf(entry.shape);
     return { ...partOf(ordered, first, entry.shape), ...entry };
   });
-  // PyTorch expects this counter, but reads it only if the momentum is None.
+  // Add BatchNorm's num_batches_tracked as 0. PyTorch expects the key, but reads it only if the momentum is None.
   const counters = mapping.keys
     .filter((key) => key.endsWith('.running_var'))
     .map((key) => ({ name: key.replace(/\w+$/, 'num_batches_tracked'), shape: [], data: Float32Array.of(0) }));

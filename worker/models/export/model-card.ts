@@ -7,13 +7,12 @@ import { exportsAdapter, hubBaseOf, type PretrainedInfo, type PretrainedSource }
 import { isCausal } from '../hugging-face/config.ts';
 
 /*
- * An export is published as it is, so its card and its report name files without their folders, buckets or hosts.
- * The card's metadata follows https://huggingface.co/docs/hub/model-cards.
+ * Users may publish an exported model unchanged. So the model card and the training report show only base names of
+ * files, without folders, buckets or hosts. The card's metadata follows https://huggingface.co/docs/hub/model-cards.
  */
 
 export const modelCardName = 'README.md';
 
-/** The last part of a path or URL. */
 function fileName(location: string): string {
   const path = location.replace(/^(\w+:\/\/[^/]*)([^?#]*).*/s, '$2');
   return path.split('/').findLast((part) => part !== '') ?? '';
@@ -52,7 +51,7 @@ function describeSource({ name, commit, job }: PretrainedSource): string {
   return commit === undefined ? fileName(name) : `${name} at commit ${commit}`;
 }
 
-/** The models and the settings of a run by name, without secrets and locations. */
+/** Returns a run's base model, adapter and settings as a name-value record. Secrets and file locations are removed. */
 export function publicRecipe(pretrained: PretrainedInfo | undefined, history: History | undefined) {
   const { source, adapterConfig: adapter } = pretrained ?? {};
   const rank = String(adapter?.['r']);
@@ -73,7 +72,7 @@ export function publicRecipe(pretrained: PretrainedInfo | undefined, history: Hi
 export function modelCard(pretrained: PretrainedInfo, history: History | undefined, { merge = false } = {}): string {
   const isAdapter = exportsAdapter(pretrained) && !merge;
   const recipe = publicRecipe(pretrained, history);
-  // An adapter that was trained on an earlier job's export must not name the Hub model as its base.
+  // Name the Hub model as an adapter's base only if the adapter was trained on that model, not on another job's export.
   const fitsHubModel = !isAdapter || pretrained.source?.commit !== undefined;
   const base = fitsHubModel ? hubBaseOf(pretrained)?.name : undefined;
   const metadata = {
@@ -84,7 +83,7 @@ export function modelCard(pretrained: PretrainedInfo, history: History | undefin
     datasets: hubDatasets(history?.recipe?.['data'] ?? ''),
     tags: ['hayate', ...(pretrained.adapterConfig === undefined ? [] : ['lora'])],
   };
-  // JSON values are valid YAML.
+  // Write the YAML front matter with JSON.stringify, since JSON values are valid YAML.
   const frontMatter = Object.entries(metadata).flatMap(([key, value]) =>
     value === undefined ? [] : [`${key}: ${JSON.stringify(value)}`],
   );

@@ -13,7 +13,6 @@ import { type LowRank, loadUpdate, shapeOfUpdate } from '../files/weight-edits.t
 const storedTypes = { float32: 'F32', bfloat16: 'BF16', float16: 'F16' } as const;
 
 export interface SafetensorsOptions {
-  /** Defaults to float32. */
   dtype?: Dtype | undefined;
   /** The size limit of a shard. A larger tensor gets a shard of its own. Default: 5 GB, as in huggingface_hub. */
   maxShardBytes?: number;
@@ -21,17 +20,17 @@ export interface SafetensorsOptions {
 
 export type ExportedTensor = ModelTensor & {
   /**
-   * Trained weights are rounded stochastically, and other weights to nearest. Most updates of a fine-tuning are smaller
-   * than half the spacing of bfloat16, so rounding to nearest would restore the pretrained value and lose the update.
+   * If set, the tensor is rounded stochastically instead of to the nearest value. Fine-tuning changes most weights by
+   * less than half a bfloat16 step, so rounding to nearest would restore the pretrained value.
    */
   isTrained?: boolean;
-  /** Low-rank updates that are added to the values. The tensor is a sequence of matrices, with one update for each. */
+  /** LoRA updates to merge into the tensor. The tensor is a stack of matrices, and update i is added to matrix i. */
   updates?: readonly LowRank[];
   /** Takes precedence over the dtype of the file. */
   exportDtype?: Dtype | undefined;
   /** If set, the file gets exactly the bytes and the dtype of `copyOf`, without any conversion. */
   copyOf?: FileTensor | undefined;
-  /** Set if the tensor may hold infinite values, which then do not count as an overflow of float16. */
+  /** Set if the tensor may hold infinite values. Otherwise an infinite value is reported as a float16 overflow. */
   mayBeInfinite?: boolean;
 };
 
@@ -46,14 +45,13 @@ function bytesOf(tensors: readonly ExportedTensor[], fileDtype: Dtype): number {
 export const indexName = 'model.safetensors.index.json';
 export const shardPattern = /^model-\d{5}-of-\d{5}\.safetensors$/;
 
-/** One safetensors file, which is streamed tensor by tensor. */
 export function safetensorsFile(
   name: string,
   tensors: readonly ExportedTensor[],
   metadata: Readonly<Record<string, string>>,
   { dtype = 'float32' }: SafetensorsOptions = {},
 ): ModelFile {
-  // Wider elements come first, so that all tensors are aligned to the size of their elements.
+  // Store the tensors with the widest dtype first, so that every tensor is aligned to its element size.
   const elementBytes = (tensor: ExportedTensor) => storedBytes(tensor, dtype) / elementsOf(tensor.shape) || 0;
   const typed = tensors
     .map((tensor) => ({ ...tensor, exportDtype: tensor.exportDtype ?? dtype }))
@@ -73,7 +71,7 @@ export function safetensorsFile(
   return { name, content, bytes: header.length + bytesOf(tensors, dtype) };
 }
 
-/** `model.safetensors` if the tensors fit one shard. Otherwise the shards of `save_pretrained`, then their index. */
+/** Returns `model.safetensors` or, if the tensors exceed one shard, shard files and an index like `save_pretrained`. */
 export function shardedSafetensors(
   tensors: readonly ExportedTensor[],
   metadata: Readonly<Record<string, string>>,
@@ -106,8 +104,8 @@ export function shardedSafetensors(
 type TypedTensor = ExportedTensor & { exportDtype: Dtype };
 
 /**
- * A range of a tensor, about the size of one chunk. If `update` is set, the range covers whole rows of one matrix,
- * which starts at `offset`. If the tensor has `copyOf`, the range counts bytes instead of elements.
+ * A range of a tensor that is encoded in one piece. If `update` is set, the range covers whole rows of one matrix, and
+ * that matrix starts at `offset`. If the tensor has `copyOf`, the range counts bytes instead of elements.
  */
 interface Part extends ElementRange {
   tensor: TypedTensor;
@@ -126,7 +124,7 @@ function partsOf(tensor: TypedTensor): Part[] {
   });
 }
 
-/** Reads, merges and rounds several parts at once, also of different tensors, while earlier ones are written. */
+/** Yields the encoded bytes of all tensors in order. While the caller writes one part, the next parts are encoded. */
 async function* storedValues(tensors: readonly TypedTensor[]): AsyncIterable<Uint8Array> {
   const parts = tensors.flatMap(partsOf);
   const bufferBytes = 4 * parts.reduce((most, { first, end }) => Math.max(most, end - first), 0);
@@ -138,7 +136,6 @@ async function* storedValues(tensors: readonly TypedTensor[]): AsyncIterable<Uin
   yield* mapInOrder(parts, slots, (part, slot) => encode(part, bufferOf(slot)));
 }
 
-/** Encodes a part into `buffer`, and returns its bytes. */
 async function encode(part: Part, buffer: SharedArrayBuffer): Promise<Uint8Array> {
   const { tensor, offset, first, end } = part;
   const { name, exportDtype: dtype, isTrained, copyOf, mayBeInfinite } = tensor;

@@ -20,12 +20,11 @@ import { indexName, type SafetensorsOptions, safetensorsFile } from './safetenso
 /** `tfjs` is for `tf.loadLayersModel`, and `page` is the HTML report. */
 export type ModelFormat = 'tfjs' | 'safetensors' | 'huggingface' | 'page';
 
-/** A Hugging Face model is exported only in Hugging Face format. With LoRA, that format omits the frozen weights. */
+/** Returns the Hugging Face format if the model supports it, and otherwise TensorFlow.js and safetensors. */
 export function defaultFormats({ layers }: TrainedModel): ModelFormat[] {
   return exportProblem(layers) === undefined ? ['huggingface'] : ['tfjs', 'safetensors'];
 }
 
-/** Combines the topology with the trained and frozen weights of `state`. */
 export function trainedModel(layers: SavedModel, state: TrainingState, history?: History): TrainedModel {
   return {
     layers,
@@ -41,7 +40,7 @@ export async function filesOf(
   options: HuggingFaceOptions = {},
 ): Promise<ModelFile[]> {
   const model = dequantized(trained);
-  // The base model is opened now, so that a failure comes before any file is replaced.
+  // Open the base model now, so that an unreadable base model fails the export before any file is replaced.
   if ((format === 'tfjs' || format === 'safetensors') && model.base?.tensors.length) await model.base.open();
   switch (format) {
     case 'tfjs':
@@ -63,15 +62,14 @@ export async function filesOf(
 }
 
 export interface WriteOptions extends HuggingFaceOptions {
-  /** Also removes the files of the other formats, which would hold an earlier model. */
+  /** Whether to also delete the folder's files in formats that are not exported, since they hold an older model. */
   removesOtherFormats?: boolean;
-  /** Receives the existing files that are about to be overwritten or removed. If it throws, nothing is changed. */
+  /** Called with the names of the files to be overwritten or removed. If the callback throws, no file is changed. */
   beforeReplacing?: (names: readonly string[]) => void;
-  /** Called before each file is written. */
   onFile?: (name: string) => void;
   /** Called while the weights are written, with the bytes written so far and the total of all weight files. */
   onProgress?: (bytes: number, totalBytes: number) => void;
-  /** The setting that selects the folder, for errors. */
+  /** The name of the setting that specifies the output folder. Error messages mention it. */
   setting?: string;
 }
 
@@ -103,7 +101,7 @@ export async function writeModel(
   if (replaced.length > 0) beforeReplacing?.(replaced.toSorted());
   try {
     await storage.abortWrites(folder).catch(() => {});
-    // The old index goes first. Shards are replaced one by one, so after an interruption it would combine two models.
+    // Delete the old shard index first. Otherwise an interrupted export would load as a mix of old and new shards.
     if (replaced.includes(indexName)) await storage.remove(joinLocation(folder, indexName));
     const totalBytes = files.reduce((sum, { bytes = 0 }) => sum + bytes, 0);
     let doneBytes = 0;

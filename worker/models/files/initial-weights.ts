@@ -6,20 +6,19 @@ import type { SavedModel } from '../../graph/saved-model.ts';
 import { pytorchWeight, withRecurrentKernels } from './pytorch-weights.ts';
 import { type SourceTensor } from './source-tensor.ts';
 
-/** The result of matching a file's weights to a model by name. */
 export interface WeightMatch {
   /** The file's tensor for each matched weight. */
   sources: ReadonlyMap<string, SourceTensor>;
   matched: readonly string[];
-  /** Model weights that keep their random initialization. For a shape mismatch, both shapes follow the name. */
+  /** Weights that keep their random initialization. If a weight's shape differs, its entry also lists both shapes. */
   missing: readonly string[];
   /** The subset of `missing` that is frozen (`trainable: false`) and therefore stays random. */
   missingFrozen: readonly string[];
   /** Weights in the file that the model does not have. */
   unused: readonly string[];
-  /** The subset of `matched` that comes from a Hugging Face base model, unchanged by any adapter. */
+  /** The subset of `matched` that comes from a Hugging Face base model, and that no adapter changes. */
   ofBaseModel?: readonly string[];
-  /** Names the source in messages, if it has a better name than its location. */
+  /** The name of the weights' source in messages. Defaults to the source's location. */
   origin?: string;
   /** Further messages for the user about the tensors of a Hugging Face model. */
   notes?: readonly string[];
@@ -71,16 +70,15 @@ export function matchWeights(
 export interface MatchSummary {
   messages: readonly string[];
   isPoor: boolean;
-  /** The frozen weights that were not read here, since they go from the base model's files straight to the device. */
+  /** Frozen weights that are not read yet. They are later copied from the base model's files straight to the device. */
   referenced: readonly string[];
 }
 
-/** Whether the match is probably a mistake: most weights are missing, or a frozen weight is. */
+/** Whether the match is probably a mistake, because most weights are missing or a frozen weight is missing. */
 export function isPoorMatch({ matched, missing, missingFrozen }: WeightMatch): boolean {
   return matched.length < missing.length || missingFrozen.length > 0;
 }
 
-/** User-facing messages about the match. The first states how many weights were loaded from `source`. */
 export function matchMessages(fit: WeightMatch, source: string): string[] {
   const { matched, missing, missingFrozen, unused, notes = [], origin = source } = fit;
   const total = matched.length + missing.length;

@@ -15,26 +15,26 @@ export interface TrainedModel {
   /** The names of the weights that training has not changed. */
   frozen?: ReadonlySet<string>;
   history?: History | undefined;
-  /** Set if some frozen weights are read from the base model's files, or if an export copies tensors from them. */
+  /** The base model's files. Set if frozen weights are read from them, or if an export copies tensors from them. */
   base?: BaseWeights | undefined;
   /** The digests of the base model's files, if the job has hashed them. */
   baseFiles?: readonly BaseFile[] | undefined;
 }
 
-/** The weights that a checkpoint does not store, because they are in the files of its base model. */
+/** The weights that are read from the base model's files because the checkpoint does not store them. */
 export interface BaseWeights {
   /** A folder, an `s3://` URL or a name on the Hub. */
   location: string;
-  /** The frozen weights. Reading any of them first calls `open`. */
+  /** The frozen weights. Reading a weight calls `open` automatically. */
   tensors: readonly StreamedTensor[];
-  /** Finds and verifies the files, once, and returns their state dict. Throws StorageError. */
+  /** Finds and verifies the base model's files on the first call, and returns their state dict. Throws StorageError. */
   open: () => Promise<FileTensor[]>;
 }
 
 export interface ModelFile {
   name: string;
   content: Content;
-  /** The size of a file of weights. */
+  /** The file's size. Set only for files that contain weights. */
   bytes?: number;
 }
 
@@ -45,8 +45,8 @@ function tensorContent(tensors: readonly ModelTensor[]): Content {
 }
 
 /**
- * Serializes a model in the TensorFlow.js Layers format. The weights file has its digest in its name, so a model.json
- * is never paired with another model's weights. `model.json` is listed last so that it is written last.
+ * Serializes a model in the TensorFlow.js Layers format. The name of the weights file contains its digest, so a
+ * model.json is never paired with another model's weights. `model.json` is listed last so that it is written last.
  */
 export async function layersFormat({ layers, tensors }: TrainedModel): Promise<ModelFile[]> {
   const weights = layers.weights.flatMap(({ name, layersName }) => {

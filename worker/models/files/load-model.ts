@@ -9,32 +9,33 @@ import { textOf } from '../../errors/program-error.ts';
 import type { ModelMetadata } from '../../graph/saved-model.ts';
 import type { Preprocessing } from '../../program/pixels.ts';
 
-/** A row's cells by column. `Record` is avoided, because a row that is typed as an interface would not match it. */
+/** A row's cells, keyed by column. `Record` is not used, because an interface type is not assignable to it. */
 type RowOf<Row> = object & { [Column in keyof Row]: string | number | boolean | null | undefined };
 
 /** The result of {@link loadModel}. */
 export interface LoadedModel {
   /**
-   * Returns the flattened output for each sample: logits, unless the model ends with an activation. A sample is the
-   * values of `x` in row-major order or, if `csvDataset` read the data, the cells of a row by column. A standardized
-   * target is scaled back. Throws TypeError for an invalid sample, or for several inputs or outputs.
+   * Returns the flattened output for each sample. Outputs are logits, unless the model ends with an activation. A
+   * sample is the values of `x` in row-major order. If the model was trained with `csvDataset`, a sample is instead a
+   * row, keyed by column name. If the target was standardized, the outputs are scaled back to its original units.
+   * @throws TypeError if a sample is invalid, or if the model has several inputs or outputs
    */
   predict: <Row extends RowOf<Row>>(samples: readonly (ArrayLike<number> | Row)[]) => number[][];
   /** Class names by label. Empty if the training data has none. */
   classes: readonly string[];
   /** The `metadata` of the training data. */
   metadata: Readonly<Record<string, unknown>>;
-  /** The normalization that each image input expects, by its name; `x` if there is only one. */
+  /** The normalization that each image input expects, keyed by input name. A model's only input is named `x`. */
   preprocessing: Readonly<Record<string, Preprocessing>>;
   /** The model itself, for anything that `predict` does not cover. */
   model: LayersModel;
-  /** The TensorFlow.js that `model` belongs to. */
+  /** The TensorFlow.js instance that `model` belongs to. */
   tf: Tf;
 }
 
 /**
- * Loads a trained or exported model with what was saved of its training data, like Keras's `load_model`. It runs in
- * plain JavaScript on the CPU, unless the process has registered a faster TensorFlow.js backend.
+ * Loads a trained or exported model, like Keras's `load_model`, along with its class names and dataset metadata. The
+ * model runs in plain JavaScript on the CPU, unless the process has registered a faster TensorFlow.js backend.
  * @param directory the folder with `model.json`
  * @throws Error if the folder has no `model.json`
  * @example
@@ -46,7 +47,7 @@ export async function loadModel(directory: string | URL): Promise<LoadedModel> {
   const file = path.join(folder, 'model.json');
   if (!existsSync(file))
     throw new Error(`${folder} has no model.json; name a directory that hayate export --format tfjs has written`);
-  // These modules load lazily, as each data loader thread imports this package. data-tf.ts registers the CPU backend.
+  // Import TensorFlow.js lazily, since every data loader thread imports this package. data-tf.ts adds the CPU backend.
   await import('../../engine/data-tf.ts');
   const { tf } = await import('../../engine/tf.ts');
   await tf.ready();
@@ -77,7 +78,7 @@ function valuesOf(sample: unknown, index: number, size: number, csv: CsvEncoding
   try {
     const isList = Array.isArray(sample) || ArrayBuffer.isView(sample);
     if (csv === undefined && !isList) throw new TypeError('it is not a list of numbers');
-    // For CSV data, refuse a list of numbers. It could be a row's raw values, which would then not be scaled.
+    // For CSV data, reject a list of numbers. The list could hold a row's raw values, which would then not be scaled.
     if (csv !== undefined && (isList || !isObject(sample)))
       throw new TypeError(`it must be a row with the columns ${csv.features.map(({ name }) => name).join(', ')}`);
     const values = csv ? encodeFeatures(sample as Cells, csv) : Array.from(sample as ArrayLike<number>);

@@ -26,7 +26,7 @@ export function pytorchWeight(
   const layer = name.slice(0, slash);
   const weightName = name.slice(slash + 1);
   const weight = file.get(`${layer}.${pytorchNames[weightName]}`);
-  // Early BERT checkpoints use the names gamma and beta. Flax files use `kernel`, already in the model's axis order.
+  // Fall back to the tf.layers name. Early BERT files use `gamma` and `beta`. Flax's `kernel` needs no transpose.
   if (weight === undefined) return file.get(`${layer}.${weightName}`);
   return weightName.endsWith('kernel') && !isConv1D(layer, file) ? transposeKernel(weightName, shape, weight) : weight;
 }
@@ -50,7 +50,7 @@ export function withRecurrentKernels(file: readonly SourceTensor[]): SourceTenso
       (tensor, at) =>
         tensor && { ...transposeKernel('kernel', [], tensor), name: as(at === 0 ? 'kernel' : 'recurrent_kernel') },
     );
-    // PyTorch's two biases are equivalent to their sum.
+    // PyTorch has two bias vectors where tf.layers has one, so add the two vectors.
     const one = found('bias_ih');
     const other = found('bias_hh');
     const sum = one && { ...one, name: as('bias'), addend: other };
@@ -64,8 +64,8 @@ export function withRecurrentKernels(file: readonly SourceTensor[]): SourceTenso
 }
 
 /**
- * Whether a linear layer is a GPT-2 Conv1D, whose weight is already [inputs, outputs]. This is inferred from the bias
- * length. A square weight is ambiguous and counts only if another layer in the file is clearly a Conv1D.
+ * Whether a linear layer is a GPT-2 Conv1D, whose weight is already [inputs, outputs]. The bias length shows which axis
+ * holds the outputs. A square weight is ambiguous, and is treated as a Conv1D only if the file has a non-square Conv1D.
  */
 function isConv1D(layer: string, file: ReadonlyMap<string, SourceTensor>): boolean {
   const sizes = (name: string) => {
@@ -82,7 +82,7 @@ function transposeKernel(weightName: string, shape: readonly number[], found: So
   const [outputs = 1, inputs = 1, ...window] = found.shape;
   const transposed = { outputs, inputs };
   if (weightName === 'kernel') return { ...found, transposed, shape: [...window, inputs, outputs] };
-  // Both frameworks store the outputs of each depthwise channel contiguously, so a reshape suffices.
+  // For a depthwise kernel, both frameworks keep each input channel's outputs together, so only the shape differs.
   const multiplier = shape.at(-1) ?? 1;
   return { ...found, transposed, shape: [...window, (inputs * outputs) / multiplier, multiplier] };
 }

@@ -9,12 +9,12 @@ import { type ModelTensor, readTensor, type SourceTensor, type StreamedTensor } 
 import { inParts, transposed } from './weight-edits.ts';
 
 /*
- * The state holds the frozen matrices of QLoRA in NF4, and model files hold them as floats. They are converted while
- * they are read.
+ * With QLoRA, the training state holds frozen matrices in NF4, but model files hold them as floats. These functions
+ * convert the matrices while reading them.
  */
 
 /**
- * Matches quantized weights by their unquantized shapes, and marks the matched tensors for quantization.
+ * Runs `match` with the unquantized shapes of NF4 weights, and marks the matched file tensors to be quantized on load.
  * @param shapes see {@link quantizedShapes}
  */
 export function matchQuantized(
@@ -47,7 +47,7 @@ function asFloats(source: ModelTensor, shape: readonly number[]): StreamedTensor
   return { ...transposed(ordered), inPyTorchOrder: async () => ordered, ranges: () => [rangeOf({ shape })] };
 }
 
-/** Converts an NF4 tensor in chunks, since the stacked weights of experts can take gigabytes. */
+/** Dequantizes an NF4 tensor in chunks, because a tensor that holds all experts of a layer can take gigabytes. */
 function inNf4Order(source: ModelTensor, shape: readonly number[]): StreamedTensor {
   return inParts({ name: source.name, shape }, nf4BlockSize, async (values, first) => {
     const packed = new Float32Array(elementsOf(nf4Shape([values.length])));

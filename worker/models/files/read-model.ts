@@ -24,15 +24,15 @@ export interface CheckpointModel {
   model: TrainedModel;
 }
 
-/** Opens a checkpoint's base model; see ../hugging-face/base-model.ts. `storage` is where the checkpoint is. */
+/** Opens the pretrained model that a checkpoint is based on. `storage` is the storage that holds the checkpoint. */
 export type OpenBase = (
   layout: Pick<Layout, 'identity' | 'referenced'> & { model?: SavedModel | undefined },
   storage: FileAccess,
 ) => BaseWeights | undefined;
 
 /**
- * Opens a checkpoint's base model, or returns undefined if no export needs it. Throws StorageError if some weights are
- * in the base model and `openBase` is missing.
+ * Opens the pretrained model that a checkpoint is based on, if any. Throws StorageError if the checkpoint needs weights
+ * from that model, but `openBase` is undefined.
  */
 export function baseOf(file: string, layout: Layout, storage: FileAccess, openBase: OpenBase | undefined) {
   if (openBase !== undefined && layout.model?.pretrained?.source !== undefined) return openBase(layout, storage);
@@ -41,8 +41,8 @@ export function baseOf(file: string, layout: Layout, storage: FileAccess, openBa
 }
 
 /**
- * Opens the model in a checkpoint. A small model is loaded, so that the report can embed it. The weights of a larger
- * one are read and verified when they are used.
+ * Opens the model in a checkpoint. A small model is loaded at once, so that the HTML report can embed it. A larger
+ * model's weights are read and verified on demand.
  * @throws StorageError if the file is unusable
  */
 export async function readModel(file: string, storage: FileAccess, openBase?: OpenBase): Promise<CheckpointModel> {
@@ -75,7 +75,7 @@ async function weightsOf(file: string, stored: readonly StoredTensor[]): Promise
   return loaded;
 }
 
-/** Streams a tensor of a checkpoint. Its chunks throw StorageError if it is corrupt. */
+/** Streams a tensor from a checkpoint. If the tensor is corrupt, reading its chunks throws StorageError. */
 export function streamed(checkpoint: string, tensor: StoredTensor): StreamedTensor {
   const { name, shape, sha256, ranges } = tensor;
   async function* chunks(range = rangeOf(tensor)) {
@@ -88,7 +88,7 @@ export function streamed(checkpoint: string, tensor: StoredTensor): StreamedTens
   return { name, shape, sha256, chunks, ranges };
 }
 
-/** The checkpoint itself is damaged or incomplete, so an earlier one may still be usable. */
+/** Thrown if a checkpoint is damaged or incomplete. An earlier checkpoint may still be usable. */
 export class UnusableCheckpointError extends StorageError {}
 
 function unusable(file: string, reason: string): StorageError {

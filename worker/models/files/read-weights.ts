@@ -32,7 +32,7 @@ const manifestEntry = z.object({
     .optional(),
 });
 
-/** For tensors that are not float32, only the size of an element matters. */
+/** Maps the dtypes of a model.json to stored types. int32, bool and complex64 are skipped, so only size matters. */
 const manifestTypes = {
   float32: 'F32',
   int32: 'F32',
@@ -43,7 +43,6 @@ const manifestTypes = {
   float16: 'F16',
 } as const;
 
-/** The parts of a TensorFlow.js model.json needed to read its weights. */
 const modelJson = z.object({
   modelTopology: z.unknown(),
   weightsManifest: z.array(
@@ -57,7 +56,7 @@ const modelJson = z.object({
 /** The index of a sharded safetensors model, which maps each weight to its file. */
 const shardIndex = z.object({ weight_map: z.record(z.string(), z.string()) });
 
-/** The names of the files in a safetensors index, sorted as in transformers. Undefined if `json` is no index. */
+/** Returns the file names in a safetensors index, sorted as in transformers. Undefined if `json` is not an index. */
 export function shardNamesOf(json: unknown): string[] | undefined {
   const index = shardIndex.safeParse(json).data;
   return index && [...new Set(Object.values(index.weight_map))].sort();
@@ -75,19 +74,19 @@ type FloatType = (typeof floatTypes)[number];
 /** Whether the values of a tensor with this safetensors `dtype` can be read as weights. */
 export const isFloatType = (dtype: string): dtype is FloatType => floatTypes.includes(dtype as FloatType);
 
-/** The limit of the safetensors format. */
+/** The safetensors format limits its header to this size. */
 const maxHeaderBytes = 100_000_000;
 const maxManifestBytes = 32 << 20;
-/** Limits the number of tensors, because all shards of an index could be links to one file with a huge header. */
+/** Bounds memory use. A malicious index could list many shards that all link to one file with a huge header. */
 const maxTensors = 200_000;
 /** Headers are read concurrently, because each takes two round trips on the Hub or in S3. */
 const concurrentHeaders = 4;
 
 /**
- * Opens all float weights from a model.json, a safetensors file or a model.safetensors.index.json. Generated layer
- * names, which differ between processes, are replaced by Hayate's names such as `dense2/kernel`.
+ * Opens all float weights from a model.json, a safetensors file or a model.safetensors.index.json. Layer names that
+ * TensorFlow.js has generated differ between processes, so they are replaced by stable names such as `dense2/kernel`.
  * @param source a URL, or a path relative to `directory`
- * @param openBase for a checkpoint that refers to its base model
+ * @param openBase opens the base model, if a checkpoint refers to one instead of storing its frozen weights
  * @throws ProgramError if the source cannot be read or parsed
  */
 export async function readWeights(source: string, directory: string, openBase?: OpenBase): Promise<StreamedTensor[]> {
@@ -110,7 +109,7 @@ export async function readWeights(source: string, directory: string, openBase?: 
   }
 }
 
-/** Concatenates the tensors of the shards. Throws ProgramError if there are too many. */
+/** Opens the shards and returns all their tensors in one list. Throws ProgramError above `maxTensors` tensors. */
 export async function readShards<Tensor>(
   shards: Iterable<string>,
   open: (shard: string) => Promise<Tensor[]>,
@@ -127,7 +126,7 @@ export async function readShards<Tensor>(
 /** A file has a weight that is NaN or infinite. The message names the file and the weight. */
 export class NonFiniteWeightError extends ProgramError {}
 
-/** Wraps an error of reading weights. Unavailable storage stays a StorageError, because a restart may succeed. */
+/** Wraps a read error in a ProgramError. A storage outage stays a StorageError, because a restart may succeed. */
 export function weightsError(source: string, cause: unknown): Error {
   if (cause instanceof StorageError && cause.code !== 'unusable') return cause;
   if (cause instanceof NonFiniteWeightError) return cause;
@@ -193,14 +192,14 @@ async function openSafetensors(files: ModelFiles, location: string, openBase?: O
   const file = await files.open(location);
   const { header, tensors } = await parseSafetensors(file, basename(location));
   const checkpoint = decodeLayout(header);
-  // The integers of a state dict are counters and indices, which no layer has as a weight.
+  // Skip integer tensors. In a PyTorch state dict they are counters and indices, and not weights.
   if (!checkpoint.ok) return tensors.filter(({ dtype }) => isFloatType(dtype));
   if (isHttp(location) && (checkpoint.value.frozen.length > 0 || checkpoint.value.shards))
     throw new Error('its frozen weights or shards are in another file; use the output of hayate export');
   const frozen = await openFrozen(location, checkpoint.value, defaultStorage);
   if (!frozen.ok) throw new Error(`${frozen.reason}; use the output of hayate export`);
   const stored = [...openTensors({ ...file, path: location }, checkpoint.value, defaultStorage), ...frozen.value];
-  // A checkpoint from a URL gets no base model: its server must not choose a folder or repository for the job to read.
+  // Open no base model for a checkpoint from a URL. The server could otherwise make the job read any folder.
   const base = baseOf(location, checkpoint.value, defaultStorage, isHttp(location) ? undefined : openBase);
   return [...stored.map((tensor) => streamed(location, tensor)), ...(base?.tensors ?? [])];
 }
@@ -221,14 +220,14 @@ async function readExactly(file: ReadableFile, start: number, target: Uint8Array
   }
 }
 
-/** The `chunks` of a tensor whose values cannot be read as floats. */
+/** Returns a `chunks` function that throws `reason`, for a tensor whose values cannot be read as floats. */
 export function unreadableChunks(reason: string): StreamedTensor['chunks'] {
   return () => {
     throw new Error(reason);
   };
 }
 
-/** Wraps a tensor as a FileTensor although no file has its bytes. Its `readBytes` rejects. */
+/** Presents a tensor that is not stored in any file as a FileTensor. The result's `readBytes` always rejects. */
 export function withoutFile(tensor: StreamedTensor, file = '', dtype = 'F32'): FileTensor {
   const readStored = () => Promise.reject(new Error(`the bytes of ${tensor.name} are not at hand`));
   return { ...tensor, file, dtype, bytes: 0, readBytes: readStored };
@@ -248,7 +247,6 @@ const storedArrays = {
   U16: Uint16Array,
 };
 
-/** The safetensors name of an element type. */
 type StoredType = keyof typeof storedArrays;
 
 interface StoredValues {
@@ -266,7 +264,7 @@ function storedBytes({ type, elements }: StoredValues): number {
 
 /** A chunk of 256 KiB stays in the CPU's cache between its conversion and its use. */
 const floatsPerChunk = 2 ** 16;
-/** Buffers are reused, because large allocations make V8 collect the whole heap, which takes as long as the reading. */
+/** Read buffers are reused. Large allocations trigger full garbage collections, which take as long as the reads. */
 const spareBuffers: WeakRef<ArrayBuffer>[] = [];
 
 /** Reads values and converts them to float32. All chunks share one buffer. Throws if the file ends early. */

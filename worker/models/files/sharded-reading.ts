@@ -8,22 +8,22 @@ import type { HostTensor, Shard } from '../../graph/saved-model.ts';
 import { bfloat16ReaderOf, readTensor, type SourceTensor } from './source-tensor.ts';
 
 /**
- * Loads sharded initial weights. The ranks divide the reading by position in the files, and not by which rank holds a
- * value. Each rank thus reads its share of the bytes in a few large requests, whatever the layout of the files.
+ * Loads initial weights that are sharded across ranks. Each rank reads a contiguous share of the files, and sends the
+ * values to the ranks that own them. A rank thus needs only a few large requests, whatever the layout of the files.
  *
- * A rank runs several reads at once, and a thread pool converts the values and copies them to their targets. bfloat16
- * values are widened only in that copy, unless they are to be quantized.
+ * A rank runs several reads at once. A thread pool converts the values and copies them into the target tensors. To save
+ * work, bfloat16 values stay in bfloat16 until they are copied or quantized.
  */
 
-/** A range of a tensor's stored values. For a transposed tensor, the range covers whole stored rows and NF4 blocks. */
+/** A range of a stored tensor to read at once. If the tensor is transposed, the range has whole rows and NF4 blocks. */
 export interface Read extends ElementRange {
-  /** The weights that start from these values. */
+  /** The model weights that are initialized from this range. Several weights can share one stored tensor. */
   sources: readonly SourceTensor[];
-  /** The ranks that the values are read for. Default: all. */
+  /** The ranks that receive the values. Default: all ranks. */
   ranks?: RankRange | undefined;
 }
 
-/** Plans the reads of one of `shard.count` readers. Together, all readers cover each stored value once. */
+/** Divides the stored values evenly among `shard.count` readers, and returns the reads of reader `shard.index`. */
 export function planReads(sources: readonly SourceTensor[], shard: Shard, maxElements = chunkBytes / 4): Read[] {
   const groups = [...Map.groupBy(sources, (source) => source.storedAs ?? source).values()];
   const total = groups.reduce((sum, [source]) => sum + elementsOf(source!.shape), 0);
@@ -42,11 +42,11 @@ function rangesOf(group: readonly SourceTensor[], maxElements: number): readonly
   const { shape, transposed, ranges } = group.find((source) => source.transposed) ?? group[0]!;
   const elements = elementsOf(shape);
   if (elements === 0) return [];
-  // NF4 blocks follow PyTorch's rows. A matrix that is stored in the other order must therefore be read whole.
+  // NF4 blocks run along the rows of PyTorch's layout. To quantize a matrix in the transposed layout, read it whole.
   const quantized = group.filter(({ isQuantized }) => isQuantized);
   if (!quantized.every(hasNf4Order)) return [{ first: 0, end: elements }];
   if (transposed === undefined && ranges !== undefined && quantized.length === 0) {
-    // Group several blocks into one read, because a checkpoint fetches the blocks of a read concurrently.
+    // The tensor is stored in blocks. Put several blocks in one read, so that they are fetched concurrently.
     const groups = Map.groupBy(ranges(), ({ first }) => Math.floor(first / (4 * maxElements)));
     return [...groups.values()].map((group) => ({ first: group[0]!.first, end: group[group.length - 1]!.end }));
   }
@@ -59,21 +59,21 @@ function rangesOf(group: readonly SourceTensor[], maxElements: number): readonly
   }));
 }
 
-/** Limits the buffers of the reads in progress, unless a single read needs more. */
+/** The limit on the total buffer size of concurrent reads. A single read may exceed the limit. */
 const maxBufferBytes = 512 << 20;
 
 export interface LoadOptions {
-  /** The tensors of this rank. */
+  /** This rank's tensors, which receive the values. */
   targets: readonly HostTensor[];
   peers?: Peers | undefined;
   /**
-   * State that the calls of one load share. `totalBytes` is the load's size in float32, and sets the number of threads.
-   * `buffers` are reused, because V8 does not count shared memory and would let new buffers pile up.
+   * State to share if one model is loaded in several calls. `totalBytes` is the total size in float32, and sets the
+   * number of threads. `buffers` are reused, because V8 does not count shared memory and would let new buffers pile up.
    */
   series?: { totalBytes: number; buffers: SharedArrayBuffer[] };
 }
 
-/** Reads, converts and {@link distribute}s the values of `reads`. */
+/** Performs `reads`, converts the values, and sends them to the ranks that own them. */
 export async function loadReads(
   reads: readonly Read[],
   { targets, peers, series }: LoadOptions,
@@ -117,14 +117,14 @@ const noop = () => {};
 
 const isBfloat16 = ({ data }: HostTensor) => data instanceof Uint16Array;
 
-/** The slice of `target` to read a range into. Undefined if the range is converted, or is partly on another rank. */
+/** Returns the slice of `target` to read into directly, if the range needs no conversion and is all on this rank. */
 function directTargetOf(source: SourceTensor, target: HostTensor, { first, end }: ElementRange): Floats | undefined {
   const held = rangeOf(target);
   if (source.transposed || source.isQuantized || first < held.first || end > held.end) return undefined;
   return target.data.subarray(first - held.first, end - held.first);
 }
 
-/** Transposes or quantizes `values`, which start at element `first`. The results are views of `values` or `data`. */
+/** Transposes or quantizes `values`, which start at element `first` of the tensor. `data` is the output buffer. */
 async function convert(
   source: SourceTensor,
   values: Floats,

@@ -2,23 +2,23 @@ import type { ElementRange } from '../../checkpoint/shards.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import type { StateTensor, TensorSpec } from '../../graph/saved-model.ts';
 
-/** Copies the bits of bfloat16 values from element `first` on. */
+/** Fills `target` with the raw bits of bfloat16 values, starting at element `first` of the tensor. */
 type ReadBfloat16 = (target: Uint16Array, first: number) => Promise<void>;
 
 /** A tensor that stays in its file until it is read. */
 export interface StreamedTensor extends TensorSpec {
-  /** The values in row-major order, or a range of them. Each chunk is valid until the next one is requested. */
+  /** Yields the values in row-major order, or only `range`. Each chunk is valid until the next chunk is requested. */
   chunks: ((range?: ElementRange) => AsyncIterable<Float32Array>) & {
-    /** A fast path for bfloat16 files. It is attached to `chunks`, so that replacing `chunks` also drops it. */
+    /** A fast path for bfloat16 files. It is a property of `chunks`, so that replacing `chunks` also removes it. */
     readBfloat16?: ReadBfloat16;
-    /** Set if these values are a transposed stack of matrices: the original stack, which saves transposing back. */
+    /** If this tensor was made by transposing a stack of matrices, the original stack. Avoids transposing twice. */
     transposeOf?: ModelTensor;
   };
-  /** Set if the tensor is stored in blocks: returns their ranges. A read always fetches whole blocks. */
+  /** If the tensor is stored in blocks, returns the range of each block. A read always fetches whole blocks. */
   ranges?: (() => ElementRange[]) | undefined;
-  /** Known for the tensors of a checkpoint. */
+  /** Set only for the tensors of a checkpoint. */
   sha256?: string;
-  /** Set if the tensor is converted from PyTorch's axis order: returns the unconverted tensor, which reads faster. */
+  /** If the tensor is converted from PyTorch's axis order, returns the original tensor, which is faster to read. */
   inPyTorchOrder?: () => Promise<ModelTensor>;
   /** Set if reading the tensor may download the base model. One rank should then read the tensor for all ranks. */
   isOfBaseModel?: true;
@@ -31,9 +31,9 @@ export interface FileTensor extends StreamedTensor {
   /** The dtype's name in safetensors, such as `BF16`. */
   dtype: string;
   bytes: number;
-  /** Fills `target` with the stored bytes of the tensor from `offset` on. */
+  /** Fills `target` with the tensor's stored bytes, starting at byte `offset`. */
   readBytes: (target: Uint8Array, offset: number) => Promise<void>;
-  /** Set if the files store this tensor as codes and scales. The tensor then has values, but no bytes of its own. */
+  /** Set if the tensor is stored as quantized codes and scales. `chunks` then works, but `readBytes` does not. */
   quantized?: { format: 'fp8' | 'mxfp4'; codes: FileTensor; scales: FileTensor };
 }
 
@@ -43,9 +43,9 @@ export type ModelTensor = StateTensor | StreamedTensor;
 export type SourceTensor = ModelTensor & {
   /** The values are stored as [outputs, inputs, window], but `shape` is in the order [window, inputs, outputs]. */
   transposed?: { outputs: number; inputs: number };
-  /** The state holds this matrix in NF4. */
+  /** Whether the training state stores this matrix quantized to NF4. */
   isQuantized?: boolean;
-  /** Identifies the stored values. Weights with the same id, as in DPO's policy and reference, are read only once. */
+  /** Identifies the stored values, so that shared values are read once. DPO's policy and reference share values. */
   storedAs?: string;
   addend?: ModelTensor | undefined;
   ranges?: StreamedTensor['ranges'];
@@ -59,12 +59,11 @@ export function valuesOf(
   return 'data' in tensor ? [range ? tensor.data.subarray(range.first, range.end) : tensor.data] : tensor.chunks(range);
 }
 
-/** The fast path that reads a tensor as bfloat16. Undefined if the tensor is not stored in bfloat16. */
 export function bfloat16ReaderOf(source: SourceTensor): ReadBfloat16 | undefined {
   return 'data' in source || source.addend !== undefined ? undefined : source.chunks.readBfloat16;
 }
 
-/** Reads the stored values of a tensor from `first` on into `target`, with one chunk of temporary memory. */
+/** Fills `target` with the tensor's values, starting at element `first`. Needs temporary memory for one chunk. */
 export async function readTensor(source: SourceTensor, target: Float32Array, first = 0): Promise<void> {
   if (target.length === 0) return;
   const { addend } = source;

@@ -17,14 +17,14 @@ import {
 } from './source-tensor.ts';
 
 /*
- * Changes to a weight that are applied while it is read, both to load a model and to export one. The weight itself is
- * streamed, and any range of the result can be read alone. The arithmetic runs on the thread pool, so a reader uses
- * several cores by reading several ranges at once.
+ * Transformations that are applied to a weight while it is streamed, during loading or export. Any range of a
+ * transformed weight can be read independently. The arithmetic runs on the thread pool, so reading several ranges at
+ * once uses several cores. A "stack" is a tensor of several matrices, such as one matrix per expert.
  */
 
 const wholeRange = ({ shape }: Pick<TensorSpec, 'shape'>): ElementRange => ({ first: 0, end: elementsOf(shape) });
 
-/** `scale · left · right`, for `[rows, rank]` and `[rank, columns]`. */
+/** The low-rank update `scale · left · right`. `left` is `[rows, rank]`, and `right` is `[rank, columns]`. */
 export interface LowRank {
   left: ModelTensor;
   right: ModelTensor;
@@ -32,8 +32,8 @@ export interface LowRank {
 }
 
 /**
- * Splits the update of a weight into one update per matrix. For a stack, `left` and `right` have an extra first axis.
- * @param splits the number of parts into which each matrix is further divided, by rows
+ * Splits a low-rank update into one update per matrix. If `left` and `right` are 3D, axis 0 indexes the matrices.
+ * @param splits each matrix is further split by rows into this many parts
  */
 export function lowRanksOf({ left, right, scale }: LowRank, splits = 1): LowRank[] {
   const leftShape = [left.shape.at(-2)! / splits, left.shape.at(-1)!];
@@ -49,7 +49,7 @@ export function lowRanksOf({ left, right, scale }: LowRank, splits = 1): LowRank
 
 export const shapeOfUpdate = ({ left, right }: LowRank) => [left.shape[0]!, right.shape[1]!] as const;
 
-/** Reads the factors that update a range of whole rows: the matching rows of `left`, and all of `right`. */
+/** Loads what is needed to update a range of whole rows of a weight: the same rows of `left`, and all of `right`. */
 export async function loadUpdate(
   { left, right, scale }: LowRank,
   { first, end }: ElementRange,
@@ -59,7 +59,7 @@ export async function loadUpdate(
   return { left: await loadTensor(leftRows), right: await loadTensor(right), rank, scale };
 }
 
-/** `weight + scale · left · right`, for a matrix or a stack of them. */
+/** Computes `weight + scale · left · right`. `weight` is a matrix, or a 3D stack of matrices. */
 export function withLowRankUpdate(
   weight: ModelTensor,
   left: ModelTensor,
@@ -78,7 +78,7 @@ export function withLowRankUpdate(
   return concatenated(weight.name, weight.shape, matrices);
 }
 
-/** A view of a tensor that has `shape` and begins at the element `start`. */
+/** Returns a view into `tensor`. The view starts at the flat index `start` and has the given `shape`. */
 export function partOf(tensor: ModelTensor, start: number, shape: readonly number[]): StreamedTensor {
   const chunks: StreamedTensor['chunks'] = async function* ({ first, end } = wholeRange({ shape })) {
     yield* valuesOf(tensor, { first: start + first, end: start + end });
@@ -88,7 +88,7 @@ export function partOf(tensor: ModelTensor, start: number, shape: readonly numbe
   return { name: tensor.name, shape, chunks };
 }
 
-/** Concatenates the values of `parts`. The result has the bfloat16 fast path if all parts have it. */
+/** Concatenates the values of `parts`. The result supports `readBfloat16` only if every part does. */
 export function concatenated(name: string, shape: readonly number[], parts: readonly StreamedTensor[]): StreamedTensor {
   /** Yields each part that overlaps `range`. `first` and `end` are relative to the part. */
   function* partsIn(range: ElementRange) {
@@ -110,7 +110,7 @@ export function concatenated(name: string, shape: readonly number[], parts: read
   return { name, shape, chunks };
 }
 
-/** Converts `[…window, rows, columns]` to `[columns, rows, …window]`, which is held in memory. */
+/** Transposes `[…kernelSize, rows, columns]` to `[columns, rows, …kernelSize]`. The result is held in memory. */
 export function transposed(tensor: ModelTensor): StreamedTensor {
   const [rows, columns] = tensor.shape.slice(-2) as [number, number];
   const window = tensor.shape.slice(0, -2);
@@ -126,7 +126,7 @@ export function transposedStack(stack: ModelTensor): StreamedTensor {
   const shape = [count, columns, rows];
   if ('chunks' in stack && stack.chunks.transposeOf) return partOf(stack.chunks.transposeOf, 0, shape);
   const size = rows * columns;
-  // Cache matrices weakly. A rank's range may end inside a matrix, so no read marks the time to free the matrix.
+  // Cache transposed matrices by weak reference. A rank may read only part of a matrix, so the last read is unknown.
   const recent = new Map<number, WeakRef<Promise<Float32Array>>>();
   const transpose = (at: number) => {
     const matrix = { name: stack.name, shape: [columns, rows] };
@@ -146,7 +146,6 @@ export function transposedStack(stack: ModelTensor): StreamedTensor {
   return { name: stack.name, shape, chunks };
 }
 
-/** A weight that is transposed or quantized as its `SourceTensor` specifies. The result is held in memory. */
 export function converted({ name, shape }: TensorSpec, open: () => Promise<SourceTensor>): StreamedTensor {
   return computed(name, shape, async () => await loadConverted({ name, shape }, await open()));
 }
@@ -189,7 +188,7 @@ export function withRows(table: ModelTensor, ids: readonly number[], rows: Model
   return { name: table.name, shape: table.shape, chunks };
 }
 
-/** Grows a table to `count` rows. New rows are the mean of the old ones, as in `resize_token_embeddings`. */
+/** Grows an embedding to `count` rows. Each new row is the mean of the old rows, as in `resize_token_embeddings`. */
 export function withMeanRows(table: ModelTensor, count: number): StreamedTensor {
   const shape = table.shape.with(0, count);
   const width = elementsOf(shape.slice(1));
@@ -214,7 +213,7 @@ async function meanRow(table: ModelTensor, width: number): Promise<Float32Array>
   return Float32Array.from(sums, (sum) => sum / table.shape[0]!);
 }
 
-/** The values that QLoRA computes with, for a weight in PyTorch's order, `[outputs, inputs]`. */
+/** Quantizes a weight to NF4 and back, as QLoRA does. The weight must be in PyTorch's order, `[outputs, inputs]`. */
 export function roundedToNf4(weight: ModelTensor): StreamedTensor {
   return inParts(weight, nf4BlockSize, async (values, first) => {
     await readTensor(weight, values, first);
@@ -223,9 +222,9 @@ export function roundedToNf4(weight: ModelTensor): StreamedTensor {
 }
 
 /**
- * A tensor that is computed in parts of at most a chunk, in shared memory.
- * @param unit parts are aligned to multiples of this many elements
- * @param fill computes the values from `first` on
+ * Returns a tensor whose values are computed on demand, about `chunkBytes` at a time, in shared memory.
+ * @param unit each computed part is aligned to a multiple of this many elements
+ * @param fill writes one part into `values`. `first` is the flat index of the part's first element.
  */
 export function inParts(
   { name, shape }: TensorSpec,
@@ -261,7 +260,7 @@ function computed(name: string, shape: readonly number[], compute: () => Promise
   const start = () => {
     kept = compute();
     recent = new WeakRef(kept);
-    // A failure is forgotten, so that a retried write computes the values again.
+    // Do not cache a failure, so that a retry computes the values again.
     kept.catch(() => (kept = recent = undefined));
     return kept;
   };

@@ -14,10 +14,10 @@ export function isHttp(location: string): boolean {
   return /^https?:/i.test(location);
 }
 
-/** Files are held in memory only if their server ignores range requests. */
+/** If a server ignores range requests, a model's files are downloaded into memory, up to this total size. */
 const maxBufferedBytes = 1 << 30;
 
-/** The files of one model: a manifest, an index or a weights file, and the files that it names. */
+/** The files of one model. `location` is a weights file, or a manifest or index that lists more files. */
 export class ModelFiles {
   readonly location: string;
   readonly #timeoutMs: number;
@@ -32,13 +32,13 @@ export class ModelFiles {
     this.#timeoutMs = timeoutMs;
   }
 
-  /** Resolves a name in the manifest or index. Throws OutsideFolderError unless it is below the same folder. */
+  /** Resolves a file name relative to the manifest or index. Throws OutsideFolderError if it leaves that folder. */
   sibling(name: string): string {
     checkRelative(name);
     return isHttp(this.location) ? new URL(name, this.location).href : joinLocation(this.location, '..', name);
   }
 
-  /** Opens `location` or a sibling for ranged reads. */
+  /** Opens `location`, or a location returned by {@link sibling}, for ranged reads. */
   async open(location = this.location): Promise<ReadableFile> {
     if (isHttp(location)) return await openHttp(location, this.#timeoutMs, this.#buffered);
     // A missing file throws ENOENT here. `hayate validate` then assumes that the file may exist only on the workers.
@@ -60,7 +60,7 @@ async function openHttp(url: string, timeoutMs: number, buffered: { bytes: numbe
     );
   };
   using requests = new TimedRequests(timeoutMs);
-  // This request is not retried, so that `hayate validate` does not wait for a server that only the workers can reach.
+  // Do not retry this request. The server may be reachable only from the workers, and `hayate validate` must not wait.
   const { status, headers, body, redirect } = await requests
     .get(new URL(url), { range: 'bytes=0-0' })
     .catch(unavailable);
@@ -87,7 +87,7 @@ async function openHttp(url: string, timeoutMs: number, buffered: { bytes: numbe
   }
   const retry = { ...defaultRetry, timeoutMs };
   const file = new HttpFile(new URL(url), { warn() {}, retry, redirect });
-  // Status 429 shows that the server is reachable, so this waits for its rate limit to end.
+  // Status 429 shows that the server is reachable, so ask for the size again and wait for the rate limit to end.
   const bytes = status === 429 ? await file.size().catch(unavailable) : Number(headers['content-range']?.split('/')[1]);
   if (!Number.isSafeInteger(bytes)) throw new Error('the server does not report its size');
   const read = async (offset: number, target: Uint8Array) => {

@@ -39,11 +39,11 @@ function isRegularExpression(source: string): boolean {
   }
 }
 
-/** Settings that do not change the logits, or do so only together with another setting. */
+/** Settings that can be ignored. On their own, they do not change the model's output. */
 const ignored =
   /^(task_type|inference_mode|auto_mapping|peft_version|fan_in_fan_out|megatron_core|qalora_group_size|layers_pattern|eva_config|runtime_config)$/;
 
-/** PEFT saves every option that it has. An option that is turned off is null, false or empty. */
+/** Whether a PEFT option is turned off. PEFT saves unused options too, as null, false or an empty value. */
 const isOff = (value: unknown) => !value || (typeof value === 'object' && Object.keys(value).length === 0);
 
 export interface AdapterConfig {
@@ -89,7 +89,7 @@ export function parseAdapterConfig(name: string, json: Json): AdapterConfig {
 
 const layerOf = ({ name }: WeightMapping) => name.split('/')[0]!;
 
-/** Builds adapter_config.json for the trained adapter. A continued adapter keeps its rank, alpha and scaling. */
+/** Builds adapter_config.json. If training started from an existing adapter, its rank, alpha and scaling are kept. */
 export function adapterConfigOf(
   { source, weights, config }: Omit<PretrainedInfo, 'adapterConfig'>,
   lora: LoraTargets,
@@ -122,8 +122,8 @@ export function adapterConfigOf(
 }
 
 /**
- * Carries over `exclude_modules` and `layers_to_transform` from a continued adapter, so that a later job can repeat the
- * same `lora.targetModules`. A setting is left out if it could make PEFT skip one of `modules`.
+ * Copies `exclude_modules` and `layers_to_transform` from the adapter that training started from. A later job can then
+ * use the same `lora.targetModules`. If a setting could make PEFT skip one of `modules`, that setting is left out.
  */
 function limitsOf(adapter: InitialAdapter, modules: readonly string[]) {
   const { excludeModules, layers } = adapter;
@@ -137,7 +137,7 @@ function limitsOf(adapter: InitialAdapter, modules: readonly string[]) {
   };
 }
 
-/** `rank_pattern` and `alpha_pattern`, with the full name of each module whose setting is not the default. */
+/** Builds `rank_pattern` and `alpha_pattern`. They list each module whose rank or alpha differs from the default. */
 function patternsOf(adapter: InitialAdapter, modules: readonly string[], rename: (name: string) => string = String) {
   const patternOf = (setting: keyof LoraSize) => {
     const values = modules.map((module) => [rename(module), settingsIn(adapter, module)[setting]] as const);
@@ -147,7 +147,7 @@ function patternsOf(adapter: InitialAdapter, modules: readonly string[], rename:
   return { rank_pattern: patternOf('rank'), alpha_pattern: patternOf('alpha') };
 }
 
-/** The adapter_config.json of an export. It also names the modules in `carried`, which training has not used. */
+/** Builds adapter_config.json for an export, adding the source adapter's untrained modules, such as a vision tower. */
 export function exportedAdapterConfig({ adapterConfig, source, carried = [] }: PretrainedInfo): Json {
   if (carried.length === 0) return adapterConfig!;
   const own = supported.partial().parse({ ...adapterConfig, base_model_name_or_path: undefined });

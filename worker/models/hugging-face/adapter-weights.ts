@@ -10,9 +10,10 @@ import { isCopied, isOfRouter } from './state-dict.ts';
 import type { Fate, TensorTable } from './tensor-table.ts';
 
 /**
- * The kinds of tensor that an adapter can hold for one parameter of its base model. PEFT loads `original` into the
- * parameter itself, and so into any tied parameter. `saved` is the trained copy of a module in `modules_to_save`. For
- * an embedding, PEFT writes that copy twice, and ignores the `duplicate` when it loads.
+ * The kinds of tensor that an adapter can hold for one parameter of its base model.
+ * - `original`: PEFT loads it into the parameter itself, which also changes any tied parameter.
+ * - `saved`: the trained copy of a module in `modules_to_save`.
+ * - `duplicate`: a second copy that PEFT writes for a saved embedding, and ignores when loading.
  */
 type Part = 'A' | 'B' | 'tokenRows' | 'original' | 'saved' | 'duplicate';
 
@@ -22,13 +23,12 @@ const suffixes: readonly [RegExp, Part][] = [
   [/\.token_adapter\.trainable_tokens_delta$/, 'tokenRows'],
 ];
 
-/** The modules that PEFT puts between a module and its parameters. */
+/** Matches the names of PEFT's wrapper modules in a key, such as `.base_layer` in `q_proj.base_layer.weight`. */
 const wrappers = /\.(base_layer|token_adapter|original_module|modules_to_save)(?=\.)/g;
 
-/** The prefix of all keys in an adapter's file. */
 export const peftPrefix = 'base_model.model.';
 
-/** Splits a key of an adapter into the parameter that it changes, and how. */
+/** Parses an adapter's key. Returns the base model's parameter that the tensor changes, and the kind of tensor. */
 export function parseAdapterKey(key: string, modulesToSave: readonly string[] = []): { parameter: string; part: Part } {
   const name = key.startsWith(peftPrefix) ? key.slice(peftPrefix.length) : key;
   const [suffix, part] = suffixes.find(([pattern]) => pattern.test(name)) ?? [];
@@ -40,7 +40,7 @@ export function parseAdapterKey(key: string, modulesToSave: readonly string[] = 
 
 export const moduleOfParameter = (parameter: string) => parameter.replace(/\.\w+$/, '');
 
-/** The number of rows that the embedding had when the adapter was saved, if one of the adapter's tensors shows it. */
+/** Infers the vocabulary size from the shapes of an adapter's tensors. Undefined if no tensor reveals the size. */
 export function vocabularyOf(tensors: readonly FileTensor[]): number | undefined {
   for (const { name, shape } of tensors) {
     const { parameter, part } = parseAdapterKey(name);
@@ -53,14 +53,14 @@ export function vocabularyOf(tensors: readonly FileTensor[]): number | undefined
   return undefined;
 }
 
-/** Normalizes a module name. Only some versions of transformers put `model.` and `vision_model.` in these names. */
+/** Strips `model.` and `vision_model.` from a module name, because only some versions of transformers include them. */
 export const nameInEveryVersion = (name: string) => name.replace(/^model\./, '').replace('.vision_model.', '.');
 
 type AdapterInfo = Pick<PretrainedInfo, 'config' | 'unusedModules' | 'adapterModules'>;
 
 /**
- * The tensors of a PEFT adapter. Each is looked up by the base model's key for the weight that it changes. The methods
- * record in the {@link TensorTable} how each tensor is used.
+ * The tensors of a PEFT adapter, indexed by the key of the base model weight that they change. The methods record in
+ * the {@link TensorTable} how each tensor is used.
  */
 export class AdapterWeights {
   readonly #source: AdapterSource;
@@ -71,7 +71,7 @@ export class AdapterWeights {
   readonly #parts = new Map<string, FileTensor>();
   readonly #lacking: string[] = [];
   readonly #mismatches: string[] = [];
-  /** With transformers 4, each expert was a module with an adapter of its own. */
+  /** Whether each expert has its own LoRA matrices, as in adapters saved with transformers 4. */
   readonly #hasExpertModules: boolean;
 
   constructor(source: AdapterSource, info: AdapterInfo, tensors: readonly FileTensor[], table: TensorTable) {
@@ -85,7 +85,7 @@ export class AdapterWeights {
     const adaptedModules = new Set(adapted);
     for (const tensor of tensors) {
       const { parameter, part } = parseAdapterKey(tensor.name, modulesToSave);
-      // Skip an adapted module's weight that is not stored under `base_layer`, because PEFT would not load it.
+      // If a module has LoRA matrices, PEFT loads its weight only from `base_layer`. Skip a weight stored elsewhere.
       if (tensor.name.endsWith(parameter) && adaptedModules.has(moduleOfParameter(parameter))) continue;
       const key = this.#savedKey(parameter);
       if (part === 'duplicate') table.assign(tensor, 'replaced');
@@ -94,7 +94,7 @@ export class AdapterWeights {
     this.#requireModules(adapted, saved);
   }
 
-  /** The stored LoRA matrix, A or B, from which a weight of the continued adapter starts. */
+  /** Returns the stored LoRA matrix, A or B, that initializes a weight when the adapter is trained further. */
   matrix({ adapts, keys, layout }: WeightMapping): FileTensor | undefined {
     if (layout !== 'transposed') return this.#takeOfExperts(keys[0]!);
     return this.#take(adapts!, parseAdapterKey(keys[0]!).part);
@@ -111,7 +111,7 @@ export class AdapterWeights {
     return saved ?? original;
   }
 
-  /** Replaces the rows of an embedding or head by the adapter's trained token rows, if the adapter has any. */
+  /** If the adapter has trained single tokens, replaces their rows in an embedding or output head. */
   withTokenRows(key: string, table: StreamedTensor): StreamedTensor {
     const rows = this.#take(key, 'tokenRows');
     const { embedding, head } = this.#source.tokenIds;
@@ -150,7 +150,7 @@ export class AdapterWeights {
     return withLowRankUpdate(stack, stackOfB, stackOfA, alpha / rank);
   }
 
-  /** Applies the adapter to a tensor that the export copies. Returns `stored` itself if nothing changes. */
+  /** Merges the adapter into a tensor that is not trained but only copied on export. Returns `stored` if unaffected. */
   mergedCopy(stored: FileTensor): StreamedTensor {
     const key = nameInEveryVersion(this.#savedKey(stored.name));
     const replacement = this.replacement(key, [key], 'copied');
@@ -161,14 +161,14 @@ export class AdapterWeights {
     return { name: stored.name, shape: stored.shape, chunks: (updated ?? weight).chunks };
   }
 
-  /** Marks as tied the duplicate tensors that PEFT saves for an output head that is tied to the embedding. */
+  /** If the output head is tied to the embedding, PEFT saves their tensors twice. Marks the head's copies as tied. */
   tieHead(embeddingKey: string, headKey: string): void {
     for (const part of ['saved', 'tokenRows', 'A', 'B'] as const) {
       const copy = this.#parts.get(`${headKey} ${part}`);
       const original = this.#parts.get(`${embeddingKey} ${part}`);
       if (copy === undefined || original === undefined || this.#table.fateOf(copy) !== undefined) continue;
       if (part === 'saved' || part === 'tokenRows') this.#table.tie([original, copy]);
-      // The low-rank matrices of the head are those of the embedding, transposed and swapped.
+      // The head's LoRA matrices equal the embedding's LoRA matrices, transposed and with A and B swapped.
       else if (this.#source.lora.ensuresWeightTying) this.#table.assign(copy, 'tied');
     }
   }
@@ -191,7 +191,7 @@ export class AdapterWeights {
     return [`the adapter has weights that the model lacks: ${listNames(unknown)}; ${advice}`];
   }
 
-  /** The file must have each module that the adapter's config selects. */
+  /** Records a problem for each module that the adapter's config selects but its weights file lacks. */
   #requireModules(adapted: readonly string[], saved: readonly string[]): void {
     const keyOf = (module: string) => this.#savedKey(`${module}.weight`);
     for (const module of adapted) {
@@ -205,7 +205,7 @@ export class AdapterWeights {
 
   #mergedByExpert({ keys, otherKeys = [] }: WeightMapping, stack: StreamedTensor): StreamedTensor {
     const [experts, outputs, inputs] = stack.shape as [number, number, number];
-    // The adapter may name an expert either as the base model's files do or as transformers 5 does, so try each.
+    // An expert's keys may follow the base model's files or the naming of transformers 5, so try both.
     const layouts = [keys, ...otherKeys].filter(([first]) => first!.includes('*'));
     const matricesPerExpert = layouts[0]!.length;
     const shape = [outputs / matricesPerExpert, inputs] as const;
@@ -222,7 +222,7 @@ export class AdapterWeights {
     return concatenated(stack.name, stack.shape, matrices);
   }
 
-  /** Adds the low-rank update to a weight whose possible names are `keys`. Undefined if there is no such update. */
+  /** Adds the LoRA update to a weight whose possible names are `keys`. Undefined if the adapter has no update. */
   #withUpdate(
     weight: StreamedTensor,
     keys: readonly string[],
@@ -250,13 +250,12 @@ export class AdapterWeights {
     return tensor;
   }
 
-  /** Takes a LoRA matrix of experts. Its key names the module of the experts, and not the adapted parameter. */
+  /** Looks up a LoRA matrix of stacked experts. PEFT names it after the experts' module, not after the parameter. */
   #takeOfExperts(adapterKey: string): FileTensor | undefined {
     const { parameter, part } = parseAdapterKey(adapterKey);
     return this.#take(this.#savedKey(parameter), part);
   }
 
-  /** Records a problem unless the tensor has the shape. */
   #hasShape({ name, shape }: StreamedTensor, expected: readonly number[]): boolean {
     if (shape.join() === expected.join()) return true;
     this.#mismatches.push(`${name} ([${expected.join(', ')}] here, [${shape.join(', ')}] in the file)`);
@@ -267,7 +266,7 @@ export class AdapterWeights {
 function savedKeyOf({ config }: AdapterInfo): (parameter: string) => string {
   const multimodal = multimodalModels.get(config['model_type']);
   if (multimodal === undefined) return architectures.get(config['model_type'])?.savedKey ?? String;
-  // The adapter may have been trained on the text model alone.
+  // An adapter that was trained on the text model alone lacks the multimodal model's prefix, so add the prefix.
   return (name) => multimodal.savedKey(name.replace(/^model\.(?=layers|embed_tokens|norm)/, `${textBackbone}.`));
 }
 

@@ -26,22 +26,21 @@ import { copiesTensors } from './state-dict.ts';
 import { fetchFiles, fetchWeights } from './weight-files.ts';
 
 /**
- * A checkpoint omits the frozen weights of its base model and the tensors that an export only copies. Instead, it
- * records the SHA-256 of each file of the base model. These digests depend on neither sharding nor location.
+ * A checkpoint omits the weights that can be read from the base model's files, such as the frozen weights. Instead, it
+ * records the SHA-256 digest of each file. The digests do not depend on the sharding or on where the files are.
  */
 
 type OnProgress = ((progress: Transfer) => void) | undefined;
 
-/** Below this frozen share of the model, storing the frozen weights costs less than fetching them for each resume. */
+/** If less than this fraction of a model is frozen, storing those weights is cheaper than fetching them to resume. */
 const minFrozenShare = 0.1;
 
-/** The frozen weights that are unchanged from the files of the base model. */
 export function frozenBaseWeights({ weights }: PretrainedInfo, { frozen = [] }: StateLayout): TensorSpec[] {
   const ofBase = new Set(weights.filter((mapping) => originOf(mapping) === 'base').map(({ name }) => name));
   return frozen.filter(({ name }) => ofBase.has(name));
 }
 
-/** Whether enough weights are frozen that checkpoints should refer to the base model instead of storing them. */
+/** Whether checkpoints should refer to the base model's files instead of storing the frozen weights. */
 export function isWorthReferring(info: PretrainedInfo, layout: StateLayout): boolean {
   const ofModel = new Map(info.weights.flatMap((each) => (each.role === 'adapter' ? [] : [[each.name, each]])));
   const elements = (tensors: readonly TensorSpec[]) =>
@@ -64,16 +63,15 @@ export async function digestBaseFiles(paths: readonly string[], onProgress: OnPr
 
 interface OpenedFile extends ReadableFile {
   path: string;
-  /** Changes if the file is written. Undefined if the storage reports no modification time. */
+  /** Changes whenever the file is written. Undefined if the storage reports no modification time. */
   version: string | undefined;
-  /** Known if the file is unchanged since its download from the Hub was verified. */
+  /** Set only if the file was verified when it was downloaded from the Hub, and has not changed since. */
   sha256: string | undefined;
 }
 
-/** Opens a file in the first storage that has it. */
 async function openIn(storages: readonly FileAccess[], path: string): Promise<OpenedFile | undefined> {
   for (const storage of storages) {
-    // The Hub's cache consists of links, which the storage does not follow.
+    // Resolve symbolic links first. The Hugging Face cache consists of links, and `Storage` does not follow them.
     const target = storage === defaultStorage ? await realpath(path).catch(() => path) : path;
     const file = await openFile(target, storage);
     if (!file.ok) continue;
@@ -87,7 +85,7 @@ async function openIn(storages: readonly FileAccess[], path: string): Promise<Op
 
 /** Caches digests by file version, so that no file is hashed again after a restart or for the export. */
 const knownDigests = new Map<string | undefined, string>();
-/** Several files are read at once, because even one core hashes faster than one request to S3 delivers. */
+/** Several files are hashed at once, because a single S3 request delivers data more slowly than one core hashes it. */
 const minConcurrentFiles = 4;
 
 async function digestFiles(files: readonly OpenedFile[], onProgress: OnProgress): Promise<BaseFile[]> {
@@ -109,9 +107,8 @@ async function digestFiles(files: readonly OpenedFile[], onProgress: OnProgress)
 }
 
 export interface BaseOptions {
-  /** Where the base model is now. Default: where the checkpoint says. */
+  /** The current location of the base model. Default: the location that the checkpoint has recorded. */
   location?: ModelLocation | undefined;
-  /** Called while its files are downloaded and verified. */
   onProgress?: OnProgress;
 }
 
@@ -122,7 +119,7 @@ export function baseOpener({ location, onProgress }: BaseOptions = {}): OpenBase
     if (referenced.length === 0 && !copiesTensors(pretrained)) return undefined;
     const { name: place } = location ?? pretrained.source!;
     const files = identity?.baseFiles ?? identity?.copiedFiles;
-    // A folder may be on the volume of the checkpoint, which hayate export reaches only through a pod.
+    // The base model may be on the same volume as the checkpoint, so look for it in the checkpoint's storage first.
     const storages = location === undefined && !isS3(place) ? [storage, defaultStorage] : [defaultStorage];
     const needed = referenced.length > 0 ? "the checkpoint's frozen weights" : 'the weights that the export copies';
     const open = once(() => openVerified(location ?? pretrained.source!, files, { storages, onProgress, needed }));
@@ -150,14 +147,14 @@ export function baseOpener({ location, onProgress }: BaseOptions = {}): OpenBase
 interface Opening {
   storages: readonly FileAccess[];
   onProgress: OnProgress;
-  /** Says in an error what the files are needed for. */
+  /** What the files are needed for, as a phrase for error messages. */
   needed: string;
 }
 
 /**
- * Finds the base model's files and verifies their digests. Throws StorageError, but never UnusableCheckpointError,
- * because an older checkpoint would not help.
- * @param expected undefined for a full fine-tuning by Hayate 0.5, which recorded no digests
+ * Finds the base model's files and verifies their digests. Throws StorageError. It never throws
+ * UnusableCheckpointError, because falling back to an older checkpoint would not help.
+ * @param expected undefined for a checkpoint of a full fine-tuning from Hayate 0.5, which recorded no digests
  */
 async function openVerified(
   location: ModelLocation,

@@ -24,28 +24,29 @@ export interface BuildOptions {
   /** Tokens per sample. Required for text models. */
   sequenceLength?: number;
   /**
-   * Gives a causal language model the second input `position_ids`, which restart at 0 with each document of a sample.
-   * A token then attends only to its own document. Default: false.
+   * Gives a causal language model a second input, `position_ids`. The ids restart at 0 with each document of a sample,
+   * and a token attends only to its own document. Default: false.
    */
   packed?: boolean;
-  /** With `packed`, the most documents in a sample, as for `multiHeadAttention`. Default: no limit. */
+  /** If `packed` is set, the maximum number of documents per sample. See `multiHeadAttention`. Default: no limit. */
   maxDocuments?: number | undefined;
   /**
-   * Class names by label. Builds a classifier, whose head is newly initialized unless it already has these labels.
-   * Default: the head of config.json.
+   * Builds a classifier with these class names, in the order of their label ids. If the pretrained head has other class
+   * names, a new head is initialized. Default: the head that config.json describes.
    */
   labels?: readonly string[];
   /**
-   * Freezes the model, except for a classification head, and adds LoRA adapters. If the model is an adapter, this
-   * continues it, and omitted settings are the adapter's. Default: none, so that such an adapter is merged.
+   * Freezes the model, except for a classification head, and adds LoRA adapters. If the pretrained model is a PEFT
+   * adapter, that adapter is trained further, and omitted settings come from its config. Default: no LoRA, and a
+   * pretrained adapter is merged into its base model.
    */
   lora?: LoraConfig | undefined;
   /**
-   * Keeps the frozen linear layers, except the output head, in 4-bit NormalFloat, as for QLoRA. Needs the XLA engine.
-   * Default: none, or that of the adapter that is continued.
+   * Stores the frozen linear layers in 4-bit NormalFloat, as in QLoRA. The output head is not quantized. Needs the XLA
+   * engine. Default: none, unless `lora` continues an adapter that was trained with quantization.
    */
   quantization?: 'nf4' | undefined;
-  /** Dropout rate of the attention weights. Fused attention needs 0. Default: that of config.json. */
+  /** Dropout rate of the attention weights. Fused attention needs 0. Default: the rate in config.json. */
   attentionDropout?: number;
   /**
    * The factor of the load-balancing loss of a mixture of experts. Default: 0, or `router_aux_loss_coef` if config.json
@@ -85,13 +86,13 @@ export function fromConfig(config: Json): ModelBuilder {
 
 /** Where a model's weights and files come from. */
 export interface ModelOrigin extends Pick<PretrainedInfo, 'source' | 'weightsBytes' | 'growsEmbeddings' | 'files'> {
-  /** The added tokens, and those that the adapter has trained. */
+  /** The tokens whose embeddings are trained: added tokens, and tokens that a loaded adapter has trained. */
   trainableTokens?: TrainableTokens;
-  /** Undefined if the files were not listed. */
+  /** The tensors in the model's weight files. Undefined if the files were not inspected. */
   tensors?: ModelTensors | undefined;
 }
 
-/** Builds the layers without reading weights, which rank 0 later loads into its state buffer. */
+/** Builds the model's layers without reading any weights. Rank 0 loads the weights later. */
 export function buildModel(
   tf: Tf,
   config: ParsedConfig,
@@ -154,7 +155,7 @@ export function buildModel(
   const shapes = new Map(model.weights.map(({ originalName, shape }) => [originalName, shape as number[]]));
   const isMatrix = (mapping: WeightMapping) => isQuantizable(mapping, shapes.get(mapping.name));
   const weights = nn.weights.map((each): WeightMapping => {
-    // For experts and routers, `adapts` is a weight name with a slash and not a state dict key, so it is not converted.
+    // Convert `adapts` only if it is a state dict key. For experts and routers, it is a weight name with a slash.
     if (each.adapts !== undefined) return each.adapts.includes('/') ? each : { ...each, adapts: savedKey(each.adapts) };
     const isNew = isRelabeled && classifier !== undefined && moduleOf(each) === moduleOf(classifier);
     return {
@@ -175,7 +176,7 @@ export function buildModel(
   return model;
 }
 
-/** Whether the trained or merged adapter changes an embedding, through low-rank matrices or single token rows. */
+/** Whether the adapter changes the embedding `module`, either with LoRA matrices or by training single tokens. */
 function adaptsEmbedding(
   module: string,
   weights: readonly WeightMapping[],
@@ -186,7 +187,7 @@ function adaptsEmbedding(
   return merged.modulesThatAre('adapted').includes(module) || source!.adapter!.tokenIds.embedding.length > 0;
 }
 
-/** Converts a mapping's keys to those of the model's files. The parameter names stay in `adapterKeys` for adapters. */
+/** Renames a mapping's keys as the model's files name them. Keeps the original keys in `adapterKeys`, for adapters. */
 function withSavedKeys(mapping: WeightMapping, savedKey: (name: string) => string): WeightMapping {
   const { keys, otherKeys, tiedTo, tiedKey } = mapping;
   const isRenamed = otherKeys !== undefined || keys.some((key) => savedKey(key) !== key);
@@ -206,7 +207,7 @@ function modulesOf(targets: LoraTargets): PretrainedInfo['adapterModules'] {
   return { adapted: [...modules, ...routers], saved: targets.modulesThatAre('saved') };
 }
 
-/** The reasons, if any, why an adapter cannot be continued and can only be merged. */
+/** Lists the reasons why a pretrained adapter cannot be trained further. It can still be merged. */
 function obstaclesToContinuing(mappings: readonly WeightMapping[], adapter: InitialAdapter, lora: LoraTargets) {
   const frozenKeys = mappings.flatMap(({ role, keys }) => (role === 'backbone' ? keys : []));
   // PEFT can train any module in full, but some modules are always frozen here.
@@ -219,7 +220,7 @@ function obstaclesToContinuing(mappings: readonly WeightMapping[], adapter: Init
   return obstacles.map((obstacle) => `the adapter ${obstacle}, which LoRA cannot continue; ${advice}`);
 }
 
-/** QLoRA quantizes the weights that bitsandbytes quantizes in transformers, and the experts. */
+/** Whether QLoRA quantizes a weight. As with bitsandbytes, linear layers except lm_head qualify, as do experts. */
 function isQuantizable(mapping: WeightMapping, shape: readonly number[] | undefined): boolean {
   const { name, role } = mapping;
   const isLinear = name.endsWith('kernel') && shape?.length === 2;
@@ -228,7 +229,7 @@ function isQuantizable(mapping: WeightMapping, shape: readonly number[] | undefi
 
 const moduleOf = ({ name }: WeightMapping) => name.split('/')[0]!;
 
-/** The class names of a pretrained head by label. Undefined if it has only placeholders such as `LABEL_0`. */
+/** Returns the class names in `id2label`, or undefined if they are all placeholders such as `LABEL_0`. */
 export function pretrainedLabels({ id2label }: Json): string[] | undefined {
   const labels = Object.values(id2label ?? {}).map(String);
   return labels.every((label) => /^LABEL_\d+$/.test(label)) ? undefined : labels;
@@ -263,7 +264,7 @@ function exportedConfig(json: Json, className: string, labels?: readonly string[
     architectures: [className],
     dtype: json['dtype'] ?? json['torch_dtype'],
     torch_dtype: undefined,
-    // auto_map names Python files, which an export does not have.
+    // Drop auto_map, because it refers to Python files that are not exported.
     auto_map: undefined,
   };
 }

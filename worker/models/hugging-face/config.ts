@@ -53,7 +53,6 @@ const ignoredSettings = new Set([
 ]);
 
 export interface ParsedConfig {
-  /** Names the model in errors. */
   name: string;
   architecture: Architecture;
   multimodal: Multimodal | undefined;
@@ -63,8 +62,8 @@ export interface ParsedConfig {
 }
 
 /**
- * Throws ProgramError that names every unknown or unsupported setting. A setting of null is unset, unless null has a
- * meaning of its own, as for `sliding_window`.
+ * Parses config.json. Throws a ProgramError that names every unknown or unsupported setting. A null setting counts as
+ * unset, unless null has a special meaning, as it does for `sliding_window`.
  */
 export function parseConfig(name: string, json: Json): ParsedConfig {
   const text = textConfig(json);
@@ -92,15 +91,15 @@ export function parseConfig(name: string, json: Json): ParsedConfig {
 function unsupportedType(json: Json, type: unknown): string {
   const guide = 'docs/guides/hugging-face.md';
   const problem = `model_type ${JSON.stringify(type)} is not supported; choose a model from ${guide}#supported-models`;
-  // Do not suggest defineArchitecture for a multimodal model, since it can add only text models.
+  // defineArchitecture can add only text models, so do not suggest it for a multimodal model.
   if ('vision_config' in json && type === json['model_type']) return problem;
   return `${problem}, or add the type with defineArchitecture (${guide}#add-an-architecture)`;
 }
 
-/** transformers 4 writes a bare `Infinity`, which is not JSON. At the end of a line, it cannot be within a string. */
+/** Matches the invalid JSON `Infinity` that transformers 4 writes. Matching only at line ends leaves strings intact. */
 const bareInfinity = /-?Infinity(?=\]?,?\r?\n)/g;
 
-/** An infinite number becomes `{ __float__: 'Infinity' }`, as transformers 5 writes it. */
+/** Parses a model's JSON file. `Infinity` becomes `{ __float__: 'Infinity' }`, as in files of transformers 5. */
 export function parseJson(model: string, file: string, content: Buffer): Json {
   try {
     const json = parseBoundedJson(content.toString('utf8').replaceAll(bareInfinity, '{"__float__":"$&"}'));

@@ -10,9 +10,9 @@ import { copiedFiles } from '../../program/pretrained.ts';
 import { checkSize, isWeights, openRepository, type Repository } from './repository.ts';
 
 /*
- * A model is on the Hub, in a folder, in S3, or the export of an earlier job. Every rank needs its config and
- * tokenizer, but often only rank 0 mounts the volume. So rank 0 describes a folder to the ranks: it sends all files
- * except the weights, which are read in place by the ranks that can reach them.
+ * Every rank needs a model's config and tokenizer, but often only rank 0 mounts the volume with the model's folder. So
+ * rank 0 reads the small files and sends them to all ranks as a folder description. The weights are not included. A
+ * folder can be a local path, an S3 prefix, or the export of an earlier job.
  */
 
 const describedFiles = [
@@ -32,7 +32,7 @@ export const folderDescription = z.union([
     /** The content of each small file, in base64. */
     files: z.partialRecord(z.enum(describedFiles), z.string()),
   }),
-  /** `missing` and `unavailable` describe only this machine. The model may still exist where the job runs. */
+  /** `missing` and `unavailable` apply only to this machine. The job's workers may still be able to read the model. */
   z.object({ problem: z.string(), kind: z.enum(['invalid', 'missing', 'unavailable']) }),
 ]);
 export type FolderDescription = z.output<typeof folderDescription>;

@@ -30,13 +30,19 @@ import { hasWeights, type ListedWeights, listWeights, type WeightsKind } from '.
 export interface PretrainedOptions {
   /** A branch, tag or commit on the Hub. Default: `main`. */
   revision?: string | undefined;
-  /** Overrides settings of config.json, or of a multimodal model's `text_config`. Null removes one. Default: none. */
+  /**
+   * Overrides settings of config.json, or of a multimodal model's `text_config`.
+   * A null value removes the setting. Default: none.
+   */
   config?: Json | undefined;
-  /** Replaces the chat template, also in exports: a `.jinja` file's path or URL, or another model. Default: none. */
+  /**
+   * Replaces the chat template, for training and in the exported model. The value is the path or URL of a `.jinja`
+   * file, or another model to take the template from. Default: none.
+   */
   chatTemplate?: string | undefined;
   /**
-   * Tokens to add to the tokenizer. The embeddings grow if they have no spare rows, and LoRA also trains the rows of
-   * these tokens. Default: none.
+   * Tokens to add to the tokenizer. If the embedding has no spare rows for them, it is resized. With LoRA, the
+   * embedding rows of these tokens are trained too. Default: none.
    */
   addedTokens?: readonly string[] | undefined;
 }
@@ -44,11 +50,14 @@ export interface PretrainedOptions {
 export interface PretrainedModel extends ModelBuilder {
   /** The settings of config.json that define the model, with defaults. */
   config: Json;
-  /** Whether the model is a LoRA adapter with its base model. */
+  /** Whether the model was loaded from a LoRA adapter. */
   isAdapter: boolean;
   /** Throws ProgramError if the model has no tokenizer.json. */
   readonly tokenizer: Tokenizer;
-  /** The steps of preprocessor_config.json. `augment` crops and flips at random. Throws ProgramError without one. */
+  /**
+   * Returns the image transforms of preprocessor_config.json. `augment` selects random crops and flips. Throws
+   * ProgramError if the model has no preprocessor_config.json.
+   */
   imageTransforms: (options?: { augment?: boolean }) => Transform[];
 }
 
@@ -57,21 +66,21 @@ const sentencePieceTag = 0x0a;
 
 const cardFile = 'README.md';
 
-/** Opened models are cached, because a program's functions are called several times and must see the same commit. */
+/** Caches opened models. A training program's functions run several times, and every run must see the same commit. */
 const opened = new Map<string, Promise<PretrainedModel>>();
 
 let needsWeights = true;
 
-/** Lets this thread open a folder that has only a config.json, which is enough to plan a step. */
+/** Lets `fromPretrained` in this thread open a model without weight files. Planning needs only config.json. */
 export function allowMissingWeights(isAllowed = true): void {
   needsWeights = !isAllowed;
 }
 
 /**
- * Opens a Llama, Qwen, Mistral, Gemma, Phi, Granite, GLM, GPT-2, BERT, ViT or ResNet model, or one of
- * {@link defineArchitecture}, like `from_pretrained` of transformers for PyTorch. This reads only its config, its
- * tokenizer and the headers of its weights. The result of `build` gets the weights when training starts. For a
- * multimodal model, `build` returns only the text model.
+ * Opens a Hugging Face model, like `from_pretrained` of transformers for PyTorch. It supports Llama, Qwen, Mistral,
+ * Gemma, Phi, Granite, GLM, GPT-2, BERT, ViT, ResNet and architectures added with {@link defineArchitecture}.
+ * It reads only the config, the tokenizer and the headers of the weight files. The weights are loaded when training
+ * starts. For a multimodal model, `build` returns only the text model.
  * @param model a whole model or a LoRA adapter of PEFT: `owner/name` on the Hugging Face Hub, the absolute path or file
  * URL of a folder, an `s3://` folder, or `job:NAME` for the model of a job that has finished
  * @throws ProgramError if the model is unavailable, has no safetensors weights, or has an unsupported setting
@@ -160,7 +169,7 @@ async function requireReadableFormat(repository: Repository, config: Json): Prom
   const format = unreadableFormat(config, repository.names);
   if (format === undefined) return;
   const readCard = async () => String(readConfined((await repository.fetch([cardFile]))[0]!, maxBytesOf(cardFile)));
-  // The card only improves the advice, so a model without a readable one gets the same refusal.
+  // The model card only adds advice to the error below, so ignore a failure to read it.
   const card = await readCard().catch(() => undefined);
   throw modelError(repository.source.name, unreadableFormatProblem(format, config, card));
 }
@@ -172,9 +181,9 @@ async function list(repository: Repository, kind: WeightsKind): Promise<ListedWe
 const isTied = ({ settings }: ParsedConfig) => settings['tie_word_embeddings'] === true;
 
 /**
- * Takes `tie_word_embeddings` and `vocab_size` from the weight files, unless the user overrides them. As in
- * transformers, a stored head that differs from the embedding is not tied. As in PEFT, the base model is resized to the
- * vocabulary of its adapter.
+ * Adjusts `tie_word_embeddings` and `vocab_size` to the weight files, unless the user overrides these settings. As in
+ * transformers, the output head is untied if its stored weight differs from the embedding. As in PEFT, the base model
+ * is resized to the vocabulary of its adapter.
  */
 function withTablesOfFiles(
   config: ParsedConfig,
@@ -193,7 +202,10 @@ function withTablesOfFiles(
   return parseConfig(config.name, withOverrides(config.json, Object.fromEntries(changes)));
 }
 
-/** The token rows to train. As in PEFT, a tied head trains the embedding's tokens unless the adapter lists its own. */
+/**
+ * Returns the tokens whose rows are trained in the embedding and in the output head. If the head is tied and the
+ * adapter lists no tokens for it, the head uses the embedding's tokens, as in PEFT.
+ */
 function trainableTokensOf(
   config: ParsedConfig,
   ofAdapter: TrainableTokens = { embedding: [], head: [] },
@@ -204,9 +216,9 @@ function trainableTokensOf(
   return { embedding: [...new Set([...embedding, ...added])], head: [...new Set([...head, ...added])] };
 }
 
-/** The small files of a whole model, or of an adapter together with its base model. */
+/** The config and tokenizer files of a full model, or of an adapter together with its base model. */
 interface ModelFiles {
-  /** The repository with the weights of the whole model. */
+  /** The repository that holds the full weights. For an adapter, this is the base model's repository. */
   base: Repository;
   source: PretrainedSource;
   adapter?: AdapterConfig & { repository: Repository };
@@ -222,13 +234,13 @@ async function openFiles(name: string, revision: string | undefined): Promise<Mo
   if (!names.includes('adapter_config.json')) return await wholeModelFiles(name, repository);
 
   const adapter = parseAdapterConfig(name, (await readJson(name, repository, 'adapter_config.json'))!);
-  // As in transformers, a whole model in the adapter's folder is its base model. This does not apply on the Hub.
+  // As in transformers, if an adapter's folder also holds a full model, use it as the base model, except on the Hub.
   const holdsBase = source.commit === undefined && names.includes('config.json') && hasWeights(repository, 'model');
   const base = holdsBase ? await wholeModelFiles(name, repository) : await openBase(name, adapter.base);
   const ownPaths = await fetchAll(repository, copiedFiles);
-  // The files of two tokenizers must not be mixed.
+  // If the adapter has a tokenizer, drop the base model's tokenizer files, so that two tokenizers are never mixed.
   const isReplaced = (file: string) => ownPaths.has('tokenizer.json') && !/(generation|processor)_config/.test(file);
-  // Hayate's adapters have the config that they were trained with, including its overrides and labels.
+  // An adapter exported by Hayate stores its training config, including overrides and labels, in base_config.json.
   const trainedWith = await readJson(name, repository, 'base_config.json');
   const { baseFiles } = lineageOf(trainedWith ?? {});
   return {
@@ -255,7 +267,6 @@ async function wholeModelFiles(name: string, base: Repository): Promise<ModelFil
   return { base, source: base.source, json, paths: await fetchAll(base, copiedFiles) };
 }
 
-/** Fetches the `wanted` files that exist, and returns their paths. */
 async function fetchAll({ names, fetch }: Repository, wanted: readonly string[]): Promise<Paths> {
   const present = wanted.filter((file) => names.includes(file));
   return new Map((await fetch(present)).map((path, at) => [present[at]!, path]));
@@ -273,7 +284,7 @@ function overriddenConfig(name: string, json: Json, overrides: Json = {}): Parse
   return config;
 }
 
-/** Raises `vocab_size` unless the embeddings have a row for each token. Many models have spare rows. */
+/** Raises `vocab_size` if a token id has no row in the embedding. Many models have spare rows and need no change. */
 function withRowsFor(tokenIds: readonly number[], config: ParsedConfig): ParsedConfig {
   const rows = tokenIds.reduce((count, id) => Math.max(count, id + 1), 0);
   if (!(rows > Number(config.settings['vocab_size']))) return config;

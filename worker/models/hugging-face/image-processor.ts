@@ -17,7 +17,7 @@ const schema = z.object({
   rescale_factor: only(1 / 255),
 });
 
-/** The steps of `ViTImageProcessor` or `ConvNextImageProcessor`, with bilinear resizing. */
+/** Returns the transforms that `ViTImageProcessor` or `ConvNextImageProcessor` applies. Resizing is always bilinear. */
 export function imageTransforms(model: string, json: Json, imageSize: number, augment: boolean): Transform[] {
   const { data: config, error } = schema.safeParse(json);
   if (config === undefined) throw modelError(model, ...unsupportedValues('preprocessor_config.json', json, error));

@@ -19,12 +19,12 @@ import { hasWeights, haveEqualValues, listWeights, openStateDict, type WeightsKi
 
 const isPretrained = (role: WeightMapping['role']) => role === 'backbone' || role === 'saved';
 
-/** Smaller models skip {@link checkDeclaredSize}. They allocate little, and the later shape check is more precise. */
+/** Smaller models skip {@link checkDeclaredSize}. They use little memory, and their shapes are checked later. */
 const minCheckedParameters = 2 ** 24;
 
 /**
- * Throws ProgramError if config.json declares more parameters than the weight files can hold. The state buffer is
- * allocated from the config alone, before the weights are downloaded.
+ * Throws ProgramError if config.json declares more parameters than the weight files can hold. Without this check, a
+ * wrong config.json could exhaust memory, because the weights are allocated before they are downloaded.
  */
 export function checkDeclaredSize(
   { source, config, weights, weightsBytes = Infinity }: PretrainedInfo,
@@ -44,9 +44,9 @@ export function checkDeclaredSize(
 }
 
 /**
- * Opens the files that a model starts from, and matches them with all its weights.
- * @throws ProgramError if a tensor is unaccounted for, or if a weight other than a classification head is missing.
- * Reading a source throws ProgramError for a value that is not finite.
+ * Opens a pretrained model's files, and matches the tensors in the files to the model's weights.
+ * @throws ProgramError if a tensor matches no weight, or if a weight is missing. Only a classification head may be
+ * missing. Reading a returned tensor also throws ProgramError if a value is not finite.
  */
 export async function matchInitialWeights(info: PretrainedInfo, layout: StateLayout): Promise<WeightMatch> {
   const source = info.source!;
@@ -71,7 +71,7 @@ export async function matchInitialWeights(info: PretrainedInfo, layout: StateLay
   };
 }
 
-/** Throws the errors of {@link matchInitialWeights} that the headers of the files show. It downloads no weights. */
+/** Runs the checks of {@link matchInitialWeights} that need only the file headers, without downloading weights. */
 export async function checkListedWeights(info: PretrainedInfo, layout: StateLayout): Promise<void> {
   const list = async ({ name, commit }: ModelLocation, kind: WeightsKind) => {
     const repository = await openModelFiles(name, commit);
@@ -85,9 +85,9 @@ export async function checkListedWeights(info: PretrainedInfo, layout: StateLayo
 }
 
 /**
- * Finds in the base model the frozen weights in `layout`, which a checkpoint has omitted. The initial adapter is not
- * needed, since it changes none of these weights.
- * @throws ProgramError if the files lack one of the weights
+ * Finds the frozen weights of `layout` among the base model's tensors, for a checkpoint that omits these weights. If
+ * the job started from a LoRA adapter, that adapter is not needed, since it changes none of these weights.
+ * @throws ProgramError if the base model lacks one of the weights
  */
 export function matchBaseWeights(
   info: PretrainedInfo,
@@ -100,7 +100,7 @@ export function matchBaseWeights(
   throw modelError(info.source!.name, `it lacks the frozen weights ${listNames(missing)}`);
 }
 
-/** The state holds a quantized matrix as a vector, and the files hold it in its own shape. */
+/** Returns each weight's shape by name. For a quantized matrix, this is the original shape, not the packed shape. */
 function shapesOf(info: PretrainedInfo, layout: StateLayout): Map<string, readonly number[]> {
   const quantized = quantizedShapes(info);
   return new Map(allTensors(layout).map(({ name, shape }) => [name, quantized.get(name) ?? shape]));
@@ -131,7 +131,7 @@ async function requireEqualTies({ source }: PretrainedInfo, { table }: TensorMat
   }
 }
 
-/** Tells the user of the tensors that are not trained. */
+/** Returns notes for the user about tensors in the files that will not be trained. */
 async function notesOn(info: PretrainedInfo, match: TensorMatch, carried: readonly FileTensor[]): Promise<string[]> {
   const { name, commit, adapter } = info.source!;
   const notes: string[] = [];
@@ -147,7 +147,7 @@ async function notesOn(info: PretrainedInfo, match: TensorMatch, carried: readon
   return notes;
 }
 
-/** A router never chooses an expert whose selection bias is -∞. */
+/** An MoE router's selection bias may be -∞, which disables an expert. */
 const mayBeMinusInfinity = /\.e_score_correction_bias$/;
 
 /** Like `openStateDict`, but reading a value that is NaN or infinite throws ProgramError with its file and tensor. */

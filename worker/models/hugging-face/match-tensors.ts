@@ -31,7 +31,7 @@ import { TensorTable } from './tensor-table.ts';
  * model all use this match, so they cannot disagree about a tensor.
  */
 
-/** The tensors in the files of a model, and in those of its adapter. */
+/** The tensors in a base model's weight files, and in the weight file of its LoRA adapter. */
 export interface ModelTensors {
   base: readonly FileTensor[];
   adapter?: readonly FileTensor[] | undefined;
@@ -39,26 +39,26 @@ export interface ModelTensors {
 
 /** Where a weight of the model gets its initial values. */
 interface MatchedWeight {
-  /** The weight's mapping, with the keys that the files use. */
+  /** Maps the weight to its state dict keys, as the files spell them. */
   mapping: WeightMapping;
   origin: Origin;
   /** Undefined if the weight is initialized randomly. */
   source: SourceTensor | undefined;
-  /** The first tensor that the base model has for the weight, even if the adapter replaces it. */
+  /** The weight's first tensor in the base model's files. It is set even if the adapter replaces the tensor. */
   stored: FileTensor | undefined;
 }
 
 export interface TensorMatch {
   table: TensorTable;
-  /** The matched weights by name. Weights that are not in `shapes` are left out. */
+  /** The matched weights by name. A weight is omitted if `matchTensors` was given no shape for it. */
   weights: ReadonlyMap<string, MatchedWeight>;
-  /** The tensors that an export copies: as `stored` in the file, and as `values` with the adapter applied. */
+  /** Tensors that an export copies from the files. `stored` is the original, and `values` has the adapter merged in. */
   copies: readonly { stored: FileTensor; values: StreamedTensor }[];
-  /** The entries of a head that the files do not provide. For a shape mismatch, both shapes follow the key. */
+  /** Keys of the task head that are missing from the files or have the wrong shape. A wrong shape is appended. */
   missing: readonly string[];
   /** The tensors that belong to the head of another task, or to layers that the program has removed. */
   unusedModules: readonly string[];
-  /** Why the model cannot start from the base model's files, and why it cannot start from the adapter's file. */
+  /** The problems that prevent loading the base model's files and the adapter's file. */
   problems: { base: readonly string[]; adapter: readonly string[] };
 }
 
@@ -73,8 +73,8 @@ interface Entry {
 }
 
 /**
- * Matches the tensors of the files with the weights of a model.
- * @param shapes by name. A weight without a shape is not matched.
+ * Matches the tensors in a model's files with the weights of the built model.
+ * @param shapes the shape of each weight, by name. A weight without a shape is not matched.
  */
 export function matchTensors(
   info: MatchedInfo,
@@ -122,11 +122,11 @@ class Matcher {
   readonly stateDict: StateDict;
   readonly adapter: AdapterWeights | undefined;
   readonly mappings: readonly WeightMapping[];
-  /** The entries that are absent or have a wrong shape. `missing` lists those of heads, and `lacking` all others. */
+  /** State dict keys that are absent or have a wrong shape. Task heads go in `missing`, other keys in `lacking`. */
   readonly missing: string[] = [];
   readonly lacking: string[] = [];
   readonly #info: MatchedInfo;
-  /** The keys of the embeddings and heads that have trainable token rows, which are separate weights. */
+  /** Keys of the embeddings and heads in which single token rows are trained. Those rows form a separate weight. */
   readonly #tablesWithTokenRows: ReadonlySet<string | undefined>;
 
   constructor(info: MatchedInfo, { base, adapter }: ModelTensors) {
@@ -165,7 +165,7 @@ class Matcher {
     const mergesExperts = mapping.isMerged && isOfExperts(mapping);
     const values = (mergesExperts ? this.adapter?.mergedExperts(mapping, whole) : undefined) ?? whole;
     const isChanged = values !== whole || entries.some((entry) => entry.isChanged);
-    // A head and its tied embedding get the same id, and so are read once, unless the adapter changes one of them.
+    // Tied weights get the same `storedAs`, so that they are read only once, unless the adapter changes either weight.
     const storedAs = JSON.stringify([parts.map(({ name }) => name), isChanged && [mapping.keys, mapping.isMerged]]);
     const unchangedOrigin = mapping.role === 'adapter' ? 'new' : 'base';
     return {
@@ -176,10 +176,10 @@ class Matcher {
     };
   }
 
-  /** Follows the order of transformers and PEFT: load the base model, resize it, and then apply the adapter. */
+  /** Computes a key's initial values as transformers and PEFT do: load the base, resize, then apply the adapter. */
   #entry(mapping: WeightMapping, key: string, rows: number | undefined): Entry {
     const { stateDict, table } = this;
-    // Do not apply the adapter to single experts here. It is merged into the whole stack of experts later.
+    // Skip the adapter for a single expert's tensor. `match` merges the adapter after it has stacked all experts.
     const adapter = isOfExperts(mapping) ? undefined : this.adapter;
     const tiedKeys = [mapping.tiedTo, key, mapping.tiedKey].filter((each) => each !== undefined);
     const stored = table.tie(tiedKeys.map((each) => stateDict.find(each)));
@@ -196,7 +196,7 @@ class Matcher {
     return { values, stored, isChanged: provider !== stored || values !== resized };
   }
 
-  /** Trainable tokens start from their rows in the table, or from the rows that the adapter has trained. */
+  /** Returns the initial rows of the trainable tokens, from the adapter if it has them and else from the base model. */
   #tokenRows({ adapts, tokenIds }: WeightMapping): Entry {
     const ofTable = this.mappings.find(({ keys }) => keys[0] === adapts)!;
     const { values: table, isChanged } = this.#entry(ofTable, adapts!, this.#vocabSize);
@@ -217,9 +217,9 @@ class Matcher {
     return Number(textConfig(this.#info.config)['vocab_size']);
   }
 
-  /** Rounds an entry to NF4 as QLoRA did. Fused projections are rounded as one matrix, since a block may span two. */
+  /** Rounds a tensor to NF4, as QLoRA did. Fused projections are rounded together, since an NF4 block may span them. */
   #roundedToNf4({ layout, keys }: WeightMapping, entry: StreamedTensor): StreamedTensor {
-    // GPT-2's Conv1D is stored as [inputs, outputs], in a single entry.
+    // A weight in GPT-2's Conv1D layout is a single [inputs, outputs] tensor, so transpose it for rounding.
     if (layout !== 'transposed') return transposed(roundedToNf4(transposed(entry)));
     const fused: StreamedTensor[] = keys.flatMap((key) => this.stateDict.find(key) ?? []);
     const sizeOf = (entries: StreamedTensor[]) => entries.reduce((sum, { shape }) => sum + elementsOf(shape), 0);
@@ -228,7 +228,7 @@ class Matcher {
   }
 }
 
-/** Describes how the entry `key` is missing or has another shape. Empty if it matches. */
+/** Returns a message if the tensor for `key` is missing or has the wrong shape. Otherwise returns an empty list. */
 function mismatchOf(key: string, shape: readonly number[], { values, stored }: Entry): string[] {
   if (values === undefined) return [stored === undefined ? key : `${key} (${stored.dtype} in the file, and no float)`];
   if (values.shape.join() === shape.join()) return [];
@@ -243,8 +243,8 @@ function transpositionOf({ layout }: WeightMapping, shape: readonly number[]): P
 }
 
 /**
- * Adds to `info` the origin and the dtype of each weight, and the tensors that an export copies. Mismatches are
- * reported only by loading, because a program's `initialWeights` may replace these files.
+ * Adds to `info` the origin and dtype of each weight, and the tensors that an export copies. Mismatches are not
+ * reported until the weights are loaded, because the program's `initialWeights` may replace the model's files.
  */
 export function withOrigins(
   info: PretrainedInfo,
@@ -272,7 +272,7 @@ const dtypeNames: Readonly<Record<string, Dtype>> = { BF16: 'bfloat16', F16: 'fl
 /** The dtype in which an export stores the values of a float tensor. */
 export const dtypeOf = ({ dtype }: FileTensor): Dtype => dtypeNames[dtype] ?? 'float32';
 
-/** The original dtypes of the weights. An earlier job's export is float32, and records them in its `Lineage`. */
+/** Returns the weights' original dtypes. A float32 export of an earlier job records the originals in its config. */
 function dtypesOf(
   { config }: PretrainedInfo,
   weights: readonly MatchedWeight[],

@@ -12,11 +12,11 @@ import { modelError } from './config.ts';
 import { describeFolder, digestWeights, folderDescription } from './folder-description.ts';
 import { openRepository, type Repository } from './repository.ts';
 
-/** Caches folders by name, because a thread opens a model several times and must always see the same files. */
+/** Caches model folders by name, so that a thread sees the same files each time it opens a model. */
 const described = new Map<string, Repository>();
 
 /**
- * Opens the files of a model. The paths that `fetch` returns for weights may be `s3://` URLs.
+ * Opens the files of a model. The result's `fetch` method may return `s3://` URLs for weight files.
  * @param name `owner/name` on the Hub, an absolute path, an `s3://` URL or `job:NAME`
  * @throws ProgramError if there is no such model
  */
@@ -56,8 +56,9 @@ export async function storeFiles(contents: ReadonlyMap<string, Uint8Array | stri
 }
 
 /**
- * Identifies the weights of a pretrained model: by their commit on the Hub, or by the sizes and some blocks of their
- * files in a folder, which may therefore be moved. Returns '' for unreadable weights, which loading reports later.
+ * Returns an identifier for a pretrained model's weights. A Hub model is identified by its commit. A folder is
+ * identified by file sizes and sampled contents, so the folder can be moved. If the weights are unreadable, returns ''
+ * and leaves the error to the loader.
  */
 export async function identifySource({ name, commit }: PretrainedSource): Promise<string> {
   if (commit !== undefined) return `${name}@${commit}`;

@@ -2,7 +2,7 @@ import { isObject } from '@hayate/crds/object-meta.ts';
 
 type Json = Readonly<Record<string, unknown>>;
 
-/** A model for images and text, of which only the text model is built. */
+/** Describes a vision-language model. Hayate builds only its text model. */
 export interface Multimodal {
   className: string;
   /** The default `model_type` of `text_config`. */
@@ -16,17 +16,17 @@ export interface Multimodal {
 /** The module that holds the embedding and the layers of the text model. */
 export const textBackbone = 'model.language_model';
 
-/** transformers 4.52 renamed the modules of these models, but still reads and writes the old keys. */
+/** Maps a parameter name to its key in LLaVA-style weight files, which keep the names from before transformers 4.52. */
 const llavaKey = (name: string) =>
   name.replace(/^model\.language_model\./, 'language_model.model.').replace(/^lm_head\./, 'language_model.lm_head.');
 
-/** transformers renames the modules for images of Gemma 4 12B when it loads them. */
+/** Maps a parameter name of Gemma 4 12B to its saved key. transformers renames the vision modules on loading. */
 const unifiedKey = (name: string) =>
   name
     .replace(/\bembed_vision\.(?=patch_|pos_)/, 'vision_embedder.')
     .replace('embed_vision.multimodal_embedder.', 'embed_vision.');
 
-/** The inverse of `savedKey`, for the text model of any multimodal model. */
+/** Converts a key in model.safetensors to a parameter name. Covers only the text model of a multimodal model. */
 export const parameterOfSavedKey = (key: string) =>
   key.replace(/^language_model\.model\./, 'model.language_model.').replace(/^language_model\.lm_head\./, 'lm_head.');
 
@@ -66,7 +66,7 @@ export const isTextWeight = (key: string) => /^((model\.)?language_model|lm_head
 
 const textOf = ({ text_config: text }: Json): Json => (isObject(text) ? text : {});
 
-/** The config.json that the text model would have on its own. A config that is not multimodal is returned unchanged. */
+/** Extracts the text model's config from a multimodal config.json. Any other config is returned unchanged. */
 export function textConfig(json: Json): Json {
   const multimodal = multimodalModels.get(json['model_type']);
   if (multimodal === undefined) return json;

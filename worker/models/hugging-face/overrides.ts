@@ -4,8 +4,8 @@ import { multimodalModels } from './multimodal.ts';
 type Json = Readonly<Record<string, unknown>>;
 
 /**
- * An override of config.json either takes effect or is refused. The result is also the config.json of the export, so it
- * must mean the same to transformers.
+ * Applies the user's overrides to config.json. An override that would have no effect is refused. The resulting config
+ * is also exported with the model, so transformers must interpret it in the same way as Hayate.
  */
 
 const objectAt = (json: Json, key: string): Json => (isObject(json[key]) ? json[key] : {});
@@ -13,7 +13,7 @@ const objectAt = (json: Json, key: string): Json => (isObject(json[key]) ? json[
 const pick = (json: Json, isPicked: (key: string) => boolean): Json =>
   Object.fromEntries(Object.entries(json).filter(([key]) => isPicked(key)));
 
-/** Applies overrides to config.json. In a multimodal model, they change `text_config` and its top-level duplicates. */
+/** Applies overrides to config.json. For a multimodal model, changes `text_config` and any top-level copy of a key. */
 export function withOverrides(json: Json, overrides: Json = {}): Json {
   if (!multimodalModels.has({ ...json, ...overrides }['model_type'])) return withTextOverrides(json, overrides);
   const isOuter = (key: string) => key in json || /^(architectures|tie_word_embeddings)$/.test(key);
@@ -22,13 +22,13 @@ export function withOverrides(json: Json, overrides: Json = {}): Json {
   return { ...json, ...pick(overrides, isOuter), text_config: withTextOverrides(objectAt(json, 'text_config'), inner) };
 }
 
-/** Before transformers 5, these parameters of rotary embeddings were settings of their own. */
+/** Before transformers 5, these RoPE parameters were top-level settings of config.json. */
 const formerRopeSettings = ['rope_theta', 'partial_rotary_factor', 'original_max_position_embeddings'];
 
-/** These parameters describe the pretrained model, so they stay if the type of scaling is replaced. */
+/** These RoPE parameters describe the pretrained model, so they are kept if an override replaces the RoPE scaling. */
 const unscaledRopeParameters = /^(rope_theta|partial_rotary_factor|mrope_\w+)$/;
 
-/** Applies overrides to a text model. A rotary override, in old or new form, is written to the form that is read. */
+/** Applies overrides to a text model. RoPE overrides go to `rope_parameters` or `rope_scaling`, whichever is in use. */
 function withTextOverrides(json: Json, overrides: Json): Json {
   const merged = { ...json, ...overrides };
   const ropeKeys = [...formerRopeSettings, 'rope_scaling', 'rope_parameters', 'rope_local_base_freq'];
@@ -64,28 +64,28 @@ function withTextOverrides(json: Json, overrides: Json): Json {
   return { ...withoutScaling, rope_parameters: byLayerType };
 }
 
-/** @param parameters the override of `rope_parameters`. Like `rope_scaling`, it replaces the type of scaling. */
+/** Applies overrides to the RoPE parameters `current`. `parameters` is the user's override of `rope_parameters`. */
 function overriddenRope(current: Json, parameters: unknown, overrides: Json): Json {
   const replacements = [parameters, overrides['rope_scaling']].filter((each) => each !== undefined);
   const kept = replacements.length === 0 ? current : pick(current, (key) => unscaledRopeParameters.test(key));
   const former = pick(overrides, (key) => formerRopeSettings.includes(key));
-  // A scaling that is not an object is kept as `rope_type`, so that parsing refuses it.
+  // If a scaling override is not an object, store it as `rope_type`, so that parsing rejects it later.
   const given = replacements.map((each) => (each === null || isObject(each) ? each : { rope_type: each }));
   const rope: Json = Object.assign({}, kept, ...given, former);
   return { rope_type: rope['type'] ?? 'default', ...pick(rope, (key) => rope[key] !== null) };
 }
 
-/** Updates the top-level copies of rotary parameters. Phi reads `original_max_position_embeddings` from there. */
+/** Updates the top-level copies of RoPE parameters. Phi reads `original_max_position_embeddings` at the top level. */
 function withFormerSettings(json: Json, rope: Json): Json {
   return { ...json, ...pick(rope, (key) => key in json && formerRopeSettings.includes(key)) };
 }
 
-/** The settings from which `layer_types` is computed if it is absent. */
+/** If config.json has no `layer_types`, the layer types are computed from these settings. */
 const layerPatterns = /^(sliding_window_pattern|max_window_layers|full_attention_interval)$/;
 
 /**
- * One message per override without effect: another setting takes precedence, or the architecture does not read it.
- * @param settings the parsed settings of the text model, with the overrides
+ * Returns a message for each override that has no effect, for example because another setting takes precedence.
+ * @param settings the parsed settings of the text model, after the overrides were applied
  */
 export function ineffectiveOverrides(overrides: Json, settings: Json, unusedSettings: RegExp | undefined): string[] {
   const layerTypes = settings['layer_types'] as string[] | undefined;

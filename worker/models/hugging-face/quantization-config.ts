@@ -4,7 +4,7 @@ import { textConfig } from './multimodal.ts';
 
 type Json = Readonly<Record<string, unknown>>;
 
-/** The rows and the columns that share a scale. Infinity stands for all of them. */
+/** The size of a block of weights that share one scale. Infinity means all rows or all columns. */
 export type BlockShape = readonly [rows: number, columns: number];
 
 const wholeMatrix: BlockShape = [Infinity, Infinity];
@@ -17,7 +17,7 @@ const fp8 = z
     expert_dtype: z.literal('fp8').nullish(),
   })
   .transform(({ weight_block_size: block }): BlockShape[] => {
-    // Without this setting, transformers assumes 128 × 128 blocks, while AutoFP8's files have one scale per matrix.
+    // Without `weight_block_size`, allow both the default of transformers (128 × 128) and AutoFP8's per-matrix scales.
     if (block === undefined) return [[128, 128], wholeMatrix];
     return [block ?? wholeMatrix];
   });
@@ -36,7 +36,7 @@ const compressedTensors = z
     quant_method: z.literal('compressed-tensors'),
     format: z.enum(['float-quantized', 'naive-quantized', 'mixed-precision']),
     config_groups: z.record(z.string(), z.object({ weights: compressedWeights.nullish() })),
-    // Transforms are refused: they rotate the weights, so the activations would have to be rotated too.
+    // Reject a `transform_config`. Transforms rotate the weights, so the activations would have to be rotated too.
     transform_config: z.strictObject({}).nullish(),
   })
   .transform(({ config_groups }) => Object.values(config_groups).flatMap(({ weights }) => (weights ? [weights] : [])));
@@ -47,13 +47,12 @@ const readableFormats = z.union([fp8, compressedTensors, mxfp4]);
 
 const quantizationOf = (config: Json) => config['quantization_config'] ?? textConfig(config)['quantization_config'];
 
-/** Whether config.json says that some weights are stored in a format that can be read. */
+/** Whether config.json declares a quantization format that Hayate can read: FP8 or MXFP4. */
 export const isQuantized = (config: Json) => readableFormats.safeParse(quantizationOf(config)).success;
 
-/** The blocks that the matrices in FP8 may have. */
+/** Returns the block shapes that config.json allows for FP8 weights. */
 export const fp8BlocksOf = (config: Json): BlockShape[] => readableFormats.safeParse(quantizationOf(config)).data ?? [];
 
-/** The config of the same model with dequantized weights. */
 export function withoutQuantization(given: Json): Json {
   const { quantization_config: _, ...config } = given;
   const text = config['text_config'];
@@ -61,7 +60,7 @@ export function withoutQuantization(given: Json): Json {
 }
 
 /**
- * The name of a model's format, if it is quantized and cannot be read.
+ * If a model is quantized in a format that Hayate cannot read, returns the name of the format.
  * @param files the model's file names, which reveal formats that config.json does not declare
  */
 export function unreadableFormat(config: Json, files: readonly string[] = []): string | undefined {
@@ -83,12 +82,12 @@ export function unreadableFormat(config: Json, files: readonly string[] = []): s
   );
 }
 
-/** The settings that tell the variants of a method apart. */
+/** The settings that distinguish the variants of a quantization method in error messages. */
 const formatSettings = 'format quant_algo bits load_in_4bit load_in_8bit expert_dtype weight_block_size'.split(' ');
 
 /**
- * Says that a format cannot be read, and what to use instead.
- * @param card the model's README.md, whose metadata may name the model that was quantized
+ * Returns the error message for an unsupported quantization format, which suggests the unquantized model.
+ * @param card the model's README.md, whose metadata may name the unquantized model
  */
 export function unreadableFormatProblem(format: string, config: Json, card = ''): string {
   const metadata = /^---\r?\n([^]*?)\n---/.exec(card)?.[1] ?? '';

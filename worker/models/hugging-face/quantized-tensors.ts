@@ -11,19 +11,19 @@ import { type BlockShape, fp8BlocksOf, isQuantized, unreadableFormatProblem } fr
 import type { TensorTable } from './tensor-table.ts';
 
 /*
- * A quantized weight is two tensors of the files: its codes and its scales. Here each pair becomes the one tensor that
- * unquantized files would have, so that no other code depends on the format. The dtypes and names of the tensors tell
- * which weights are quantized. The lists of modules in config.json are often incomplete, and are not read.
+ * Model files store a quantized weight as two tensors: the quantized values (codes) and their scales. This module
+ * presents each pair as one dequantized tensor, so that no other code depends on the format. Quantized weights are
+ * detected by dtype and tensor name, because the module lists in config.json are often incomplete.
  */
 
 /** Despite its name, `weight_scale_inv` multiplies the codes, as `weight_scale` does. */
 const fp8Scales = ['_scale_inv', '_scale'];
 const weightScale = /(\.weight|_proj)_(scale(_inv)?|scales)$/;
-/** Only kernels that compute in FP8 need the scales of activations and of the cache. */
+/** Matches the scales of activations and of the KV cache. They are ignored, because only FP8 kernels need them. */
 const activationScale = /[._]activation_scale$|\.(input|output|[qkv]|kv|prob)_scale$/;
 const mxfp4BlockColumns = 32;
 
-/** Unsupported formats, with the names of the tensors that reveal them if config.json does not. */
+/** Tensor names that identify an unsupported quantization format, even if config.json does not mention the format. */
 const otherFormats: readonly [RegExp, string][] = [
   [/\.(qweight|qzeros)$/, 'GPTQ or AWQ'],
   [/\.(absmax|quant_map|SCB)$/, 'bitsandbytes'],
@@ -32,7 +32,7 @@ const otherFormats: readonly [RegExp, string][] = [
   [/\.scales$/, 'MLX'],
 ];
 
-/** The tensors of a model's files, with a dequantized tensor in place of the codes and the scales of each weight. */
+/** The tensors in a model's files. The values and scales of a quantized weight appear as one dequantized tensor. */
 export class DequantizedFiles {
   readonly tensors: FileTensor[];
   /** Why the files cannot be read. A tensor that has a problem is not among `tensors`. */
@@ -82,7 +82,7 @@ export class DequantizedFiles {
     return isMxfp4 ? this.#mxfp4(tensor, scales) : this.#fp8(tensor, scales);
   }
 
-  /** The codes are `[experts, outputs, inputs / 32, 16]`, and an unquantized tensor is `[experts, inputs, outputs]`. */
+  /** Dequantizes MXFP4 `codes` of shape `[experts, outputs, inputs / 32, 16]` to `[experts, inputs, outputs]`. */
   #mxfp4(codes: FileTensor, scales: FileTensor): FileTensor | undefined {
     const [experts = 0, outputs = 0, blocks = 0] = codes.shape;
     const grid = [experts, outputs, blocks];
@@ -101,7 +101,7 @@ export class DequantizedFiles {
     if (this.#blocks.length === 0) return this.#fault(`${name} is in FP8, but config.json does not say so`);
     const stack = shape.slice(0, -2);
     const [rows, columns] = shape.slice(-2) as [number, number];
-    // The blocks come from config.json. Dividing the shapes would give wrong blocks if the last ones are partial.
+    // Take the block size from config.json. It cannot be derived from the shapes, since the last block may be partial.
     const blocks = this.#blocks.map((block): BlockShape => [Math.min(rows, block[0]), Math.min(columns, block[1])]);
     const gridOf = (block: BlockShape) => [...stack, Math.ceil(rows / block[0]), Math.ceil(columns / block[1])];
     // If a matrix has a single scale, the file may store it as a scalar instead of `[1, 1]`.
@@ -123,12 +123,12 @@ export class DequantizedFiles {
 const hasShape = ({ shape }: TensorSpec, expected: readonly number[]) => shape.join() === expected.join();
 const described = ({ name, dtype, shape }: FileTensor) => `${name} (${dtype} [${shape.join(', ')}])`;
 
-/** The weights were in bfloat16 before they were quantized, and a merged export restores that dtype. */
+/** Reports the dtype as BF16, which the weights had before quantization. An export with merged LoRA uses that dtype. */
 function asFileTensor(values: StreamedTensor, quantized: NonNullable<FileTensor['quantized']>): FileTensor {
   return { ...withoutFile(values, quantized.codes.file, 'BF16'), quantized };
 }
 
-/** Reads only the codes and the scales of the rows that are asked for. */
+/** Returns a tensor that is dequantized on demand. Each read fetches only the data of the requested rows. */
 function dequantized(
   spec: TensorSpec,
   type: CodeType,
@@ -138,7 +138,7 @@ function dequantized(
   const [rows, columns] = spec.shape.slice(-2) as [number, number];
   const gridRows = Math.ceil(rows / blockRows);
   const gridColumns = Math.ceil(columns / blockColumns);
-  // The rows of all matrices of a stack are numbered in sequence.
+  // If the tensor holds several matrices, `row` counts through the rows of all matrices.
   const firstScaleOf = (row: number) =>
     (Math.floor(row / rows) * gridRows + Math.floor((row % rows) / blockRows)) * gridColumns;
   return inParts(spec, columns, async (values, first) => {

@@ -24,12 +24,12 @@ export interface Repository {
   names: readonly string[];
   /** The total size of the safetensors files. Unknown if the Hub is unavailable. */
   weightsBytes?: number;
-  /** Set if another thread has listed the folder, because this thread may be unable to read and hash the weights. */
+  /** The weights' digest, if another thread has listed the folder. This thread may be unable to read the weights. */
   weightsDigest?: string;
-  /** Set if the Hub is unavailable or refuses the commit, so that `names` has only the cached files. */
+  /** The error if the Hub is unavailable or refuses the commit. In that case, `names` lists only the cached files. */
   unavailable?: Error;
   /**
-   * Downloads the files that are not cached, and returns the paths of all. Throws ProgramError if one is unsafe.
+   * Returns the local path of each named file, and downloads it if needed. Throws ProgramError for an unsafe file.
    * @param share this process's index among the processes that fill the same cache. Default: a single process
    */
   fetch: (
@@ -37,7 +37,7 @@ export interface Repository {
     onProgress?: (progress: DownloadProgress) => void,
     share?: Shard,
   ) => Promise<string[]>;
-  /** Opens a file that `fetch` would have to download, for reading ranges of it. Undefined for any other file. */
+  /** Opens a file on the Hub for range reads, without downloading it. Undefined if the file is cached or missing. */
   openRemote?: (name: string) => ReadableFile | undefined;
 }
 
@@ -45,15 +45,15 @@ const invalid = (message: string, cause?: unknown) => new ProgramError('badWeigh
 
 export const isWeights = (name: string) => name.endsWith('.safetensors');
 
-/** One connection to a CDN carries about 0.09 GB/s, so this many fill a link of 25 Gbit/s. */
+/** One connection to a CDN carries about 0.09 GB/s, so 32 connections fill a link of 25 Gbit/s. */
 const connectionsPerPod = 32;
-/** One thread can decrypt and write about as much as this many connections carry. */
+/** One thread can decrypt and write the data of about eight connections. */
 const maxConnectionsPerProcess = 8;
 const minBytesPerConnection = 32 << 20;
 
 /**
- * Plans the downloads of one of a pod's processes. Each process begins with different files, and then waits for the
- * files that the others are downloading.
+ * Plans the downloads of one process in a pod. Each process begins with different files. It then waits for the files
+ * that the pod's other processes are downloading.
  */
 export function planDownloads<File extends { bytes: number }>(files: readonly File[], { index, count }: Shard) {
   const first = Math.floor((index * files.length) / count);
@@ -65,7 +65,7 @@ export function planDownloads<File extends { bytes: number }>(files: readonly Fi
   return { filesAtOnce, downloads: ordered.map((file) => ({ file, connections: connectionsFor(file) })) };
 }
 
-/** The size limit of a file. All files but the weights are read into memory, and most go into every checkpoint. */
+/** The size limit of a model file. All files except weights are read into memory, and most go into every checkpoint. */
 export function maxBytesOf(name: string): number {
   if (isWeights(name)) return Infinity;
   // Gemma's tokenizer.model has 4.5 MiB.
@@ -90,7 +90,7 @@ function checked(file: string): string {
   return file;
 }
 
-/** @param name an absolute path, or `owner/name` */
+/** Opens a model's files. `name` is the absolute path of a folder, or `owner/name` on the Hugging Face Hub. */
 export async function openRepository(name: string, revision: string | undefined, env: Env): Promise<Repository> {
   if (isAbsolute(name)) {
     if (revision !== undefined) throw invalid(`${name} is a folder, which has no revisions; remove revision`);
@@ -126,11 +126,11 @@ function openFolder(folder: string): Repository {
 async function openHub(model: string, revision: string, env: Env): Promise<Repository> {
   const cache = new HubCache(model, env);
   const client = new HubClient('model', model, env);
-  // The cache can replace the Hub only if it has weights. If it has none, another rank may still be filling it.
+  // The cache can stand in for the Hub only if it has weights. Without weights, another rank may still be filling it.
   const cached = cache.commitOf(revision);
   const isCached = cached !== undefined && cache.list(cached).some(isWeights);
   const listing = await client.listModel(revision, !isCached).catch((error: unknown) => {
-    // As in transformers, the cache also answers for a repository that has turned private or has lost the commit.
+    // Fall back to the cache, as transformers does, even if the repository is now private or the commit is gone.
     if (error instanceof DataUnavailableError || error instanceof ProgramError) return error;
     throw error;
   });

@@ -4,9 +4,7 @@ import { isTextWeight, multimodalModels, textBackbone } from './multimodal.ts';
 import { DequantizedFiles } from './quantized-tensors.ts';
 import type { TensorTable } from './tensor-table.ts';
 
-/*
- * Which entries of a PyTorch state dict belong to which weight, both for loading and for the export.
- */
+/* Maps the entries of a PyTorch state dict to a model's weights. Loading and exporting both use this mapping. */
 
 /** The entries of the state dict that make up a weight, with their PyTorch shapes. */
 export function stateDictEntries({ keys, units, layout }: WeightMapping, shape: readonly number[]) {
@@ -26,13 +24,13 @@ export function stateDictEntries({ keys, units, layout }: WeightMapping, shape: 
   });
 }
 
-/** Whether a weight is `[experts, outputs, inputs]`. */
+/** Whether a weight stacks the matrices of all experts, as `[experts, outputs, inputs]`. */
 export const isOfExperts = ({ name }: Pick<WeightMapping, 'name'>) => /\/(gate_up|up|down)_kernel$/.test(name);
 
-/** Whether a weight is `[experts, features]`. */
+/** Whether a weight is an MoE router, `[experts, features]`. */
 export const isOfRouter = ({ name }: Pick<WeightMapping, 'name'>) => name.endsWith('/router');
 
-/** Chooses the naming scheme, `keys` or one of `otherKeys`, that the files use. One missing expert is tolerated. */
+/** Detects whether the model's files use `keys` or an entry of `otherKeys`. This works even if expert 0 is missing. */
 export function inLayoutOf(mapping: WeightMapping, hasKey: (key: string) => boolean): WeightMapping {
   if (mapping.otherKeys === undefined) return mapping;
   const layouts = [mapping.keys, ...mapping.otherKeys];
@@ -45,10 +43,10 @@ export function inLayoutOf(mapping: WeightMapping, hasKey: (key: string) => bool
 
 type UnusedWeights = Pick<PretrainedInfo, 'config' | 'unusedModules'>;
 
-/** Qwen's multi-token prediction and vision layers. The files of its text models contain these unused layers. */
+/** Matches Qwen's multi-token prediction and vision layers. Its text models have them in their files, but unused. */
 const ignoredByTextModels = /^(mtp|model\.visual)\./;
 
-/** Whether training does not use the tensor `key`, such as a weight for images. An export copies such tensors. */
+/** Whether an export copies the tensor `key` unchanged because training never uses it, as with vision weights. */
 export function isCopied({ config, unusedModules = [] }: UnusedWeights, key: string): boolean {
   const isOfOtherModality = multimodalModels.has(config['model_type']) && !isTextWeight(key);
   const isOfUnusedModule = unusedModules.some((module) => key.startsWith(`${module}.`));
@@ -58,25 +56,25 @@ export function isCopied({ config, unusedModules = [] }: UnusedWeights, key: str
 /** Whether an export of the whole model copies tensors from the files of the base model. */
 export function copiesTensors({ source, copiedFrom, config, unusedModules = [] }: PretrainedInfo): boolean {
   if (copiedFrom !== undefined) return copiedFrom.length > 0;
-  // Without a listing of the files, only the config can tell.
+  // The tensors in the files are not known here, so infer the answer from the config.
   return source !== undefined && (multimodalModels.has(config['model_type']) || unusedModules.length > 0);
 }
 
 /** Constants that older versions of transformers saved with the weights. */
 const buffers = /\.(attn\.(masked_)?bias|inv_freq|position_ids|num_batches_tracked)$/;
 
-/** The tensors of a model's files, under the keys that transformers finds them by. */
+/** The tensors in a model's files, indexed by the keys that transformers uses. */
 export class StateDict {
-  /** The tensors that an export copies. */
+  /** The tensors that training never uses. An export copies them unchanged. */
   readonly copied: FileTensor[] = [];
-  /** The tensors of the files, dequantized and without those that a later shard replaces. */
+  /** The dequantized tensors of the files. If several shards have a tensor of the same name, only the last is kept. */
   readonly files: DequantizedFiles;
   readonly #byKey = new Map<string, FileTensor>();
 
-  /** Indexes the tensors, and marks in `table` those whose use does not depend on the model's weights. */
+  /** Indexes the tensors. Records in `table` which tensors are replaced, dequantized, copied or ignored as buffers. */
   constructor(info: UnusedWeights, tensors: readonly FileTensor[], table: TensorTable) {
     const { savedKey = String } = multimodalModels.get(info.config['model_type']) ?? {};
-    // transformers reads the shards in order and ignores the index, so the last tensor of a name wins.
+    // If several shards have a tensor of the same name, the last shard wins. transformers also ignores the index file.
     const lastOfName = new Map(tensors.map((tensor) => [tensor.name, tensor]));
     for (const tensor of tensors) if (lastOfName.get(tensor.name) !== tensor) table.assign(tensor, 'replaced');
     const latest = tensors.filter((tensor) => lastOfName.get(tensor.name) === tensor);
@@ -94,8 +92,8 @@ export class StateDict {
   }
 
   /**
-   * Finds a tensor under any spelling of its key. A headless model such as GPT2Model omits the first component. Qwen3.5
-   * may insert `language_model`, and transformers 5 may save Nemotron-H's `backbone` as `model`.
+   * Finds a tensor under any spelling of its key. A headless model such as GPT2Model omits the first part of the key.
+   * Qwen3.5 may insert `language_model`, and transformers 5 may save Nemotron-H's `backbone` as `model`.
    */
   find(key: string): FileTensor | undefined {
     const withoutPrefix = key.slice(key.indexOf('.') + 1);

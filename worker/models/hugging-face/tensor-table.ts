@@ -1,19 +1,19 @@
 import type { FileTensor } from '../files/source-tensor.ts';
 
 /**
- * What becomes of a tensor in the files of a model or an adapter:
+ * How a tensor in the files of a model or an adapter is used:
  *
- * - `loaded`: a weight of the model starts from it.
- * - `tied`: it repeats another tensor, as a stored output head repeats the embedding.
- * - `copied`: training does not use it, and the export has it. An example is a vision tower.
- * - `dequantized`: it has the codes or the scales of a quantized tensor, which takes its place and has its own fate.
- * - `buffer`: it is a constant that transformers computes instead of loading it, or the scale of an activation.
- * - `replaced`: transformers or PEFT also uses another tensor in its place: that of a later shard, one that the adapter
- *   has saved, or a new head.
+ * - `loaded`: it initializes a weight of the model.
+ * - `tied`: it duplicates another tensor. For example, an output head may duplicate the embedding.
+ * - `copied`: training does not use it, but it is copied into the exported model. An example is a vision tower.
+ * - `dequantized`: it holds the codes or scales of a quantized tensor. The dequantized tensor has its own fate.
+ * - `buffer`: it is an activation scale, or a constant that transformers computes instead of loading.
+ * - `replaced`: another tensor is used instead, as in transformers and PEFT. The replacement comes from a later shard
+ *   or from the adapter, or is a new head.
  */
 export type Fate = 'loaded' | 'tied' | 'copied' | 'dequantized' | 'buffer' | 'replaced';
 
-/** Records how each tensor in the files is used. A model is loaded only if every tensor is accounted for. */
+/** Records how each tensor in a model's files is used. The model is loaded only if every tensor is accounted for. */
 export class TensorTable {
   readonly #fates: Map<FileTensor, Fate | undefined>;
   readonly #originals = new Map<FileTensor, FileTensor>();
@@ -26,12 +26,12 @@ export class TensorTable {
     return this.#fates.get(tensor);
   }
 
-  /** Records a tensor's use. `loaded` is never overwritten, for example when an embedding also provides a tied head. */
+  /** Records how a tensor is used. A `loaded` tensor stays `loaded`, even if it also serves as a tied output head. */
   assign(tensor: FileTensor | undefined, fate: Fate): void {
     if (tensor !== undefined && this.#fates.get(tensor) !== 'loaded') this.#fates.set(tensor, fate);
   }
 
-  /** Returns the first tensor that is defined, and marks the remaining tensors as tied to it. */
+  /** Returns the first tensor in `names` that is defined, and marks all later tensors as tied copies of that tensor. */
   tie(names: readonly (FileTensor | undefined)[]): FileTensor | undefined {
     const [original, ...copies] = new Set(names.filter((tensor) => tensor !== undefined));
     for (const copy of copies) {
@@ -41,12 +41,12 @@ export class TensorTable {
     return original;
   }
 
-  /** The tensors with this use, in file order. With undefined, returns the tensors that are unaccounted for. */
+  /** Lists the tensors that have `fate`, in file order. Pass undefined to list the tensors that are unaccounted for. */
   withFate(fate: Fate | undefined): FileTensor[] {
     return [...this.#fates].flatMap(([tensor, own]) => (own === fate ? [tensor] : []));
   }
 
-  /** The tensors that must be equal, because the model uses one in place of the other. */
+  /** Pairs of tensors that must have equal values, because the model uses `original` in place of `copy`. */
   get tiedPairs(): { original: FileTensor; copy: FileTensor }[] {
     const pairs = Array.from(this.#originals, ([copy, original]) => ({ original, copy }));
     return pairs.filter(({ original }) => this.fateOf(original) === 'loaded');

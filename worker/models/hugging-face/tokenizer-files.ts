@@ -11,12 +11,11 @@ import { type Json, modelError, type ParsedConfig, parseJson } from './config.ts
 import { openModelFiles, storeFiles } from './model-source.ts';
 import { maxBytesOf } from './repository.ts';
 
-/** The paths of a model's files, by name. */
 export type Paths = ReadonlyMap<string, string>;
 
 const templateFile = 'chat_template.jinja';
 const configFile = 'tokenizer_config.json';
-/** Older processors of multimodal models have their own copy of the template. */
+/** Older multimodal models keep a second copy of the chat template in this file, for their processor. */
 const processorTemplateFile = 'chat_template.json';
 const generationFile = 'generation_config.json';
 
@@ -25,9 +24,9 @@ const readJson = (model: string, paths: Paths, file: string) =>
   paths.has(file) ? parseJson(model, file, read(paths, file)) : {};
 
 /**
- * Adds tokens like `add_tokens` of transformers. A token that the tokenizer already has keeps its id. A token that
- * occurs in the chat template is marked as special, so that it can end a turn.
- * @returns the files with the tokens, and the ids of the tokens
+ * Adds tokens like `add_tokens` of transformers. A token that the tokenizer already has keeps its id. If a new token
+ * occurs in the chat template, it is marked as special, so that it can end a turn.
+ * @returns the paths of the updated tokenizer files, and the ids of the tokens
  */
 export async function withAddedTokens(
   paths: Paths,
@@ -70,7 +69,7 @@ export async function pretrainedTokenizer(paths: Paths, model: ParsedConfig): Pr
   const config = readJson(name, paths, configFile);
   const tokenizer = await openTokenizer(paths.get('tokenizer.json')!, {}, tokenizerConfigOf(paths, model));
   const rows = Number(settings['vocab_size']);
-  // Allow trailing special tokens without an embedding row, as Gemma 3 1B has. They fail only if the data uses them.
+  // The last special tokens may lack an embedding row, as in Gemma 3 1B. That is an error only if the data uses them.
   let needed = tokenizer.vocabSize;
   while (needed > rows && sourceOf(tokenizer)!.specials.has(needed - 1)) needed--;
   if (needed > rows) {
@@ -94,8 +93,8 @@ export async function pretrainedTokenizer(paths: Paths, model: ParsedConfig): Pr
 }
 
 /**
- * Returns the tokenizer with the `given` chat template, if any, and the files that an export must change. It adds the
- * tokens that end a text or a turn to the generation config, because a base model's config often lacks them.
+ * Returns the tokenizer with the chat template `given`, if set, and the files that an export must change. The exported
+ * generation config lists the end-of-text and end-of-turn tokens, which a base model's config often lacks.
  */
 export function withChatTemplate(
   { name, json }: ParsedConfig,
@@ -110,7 +109,7 @@ export function withChatTemplate(
   const changed = (file: string, settings: Json) =>
     `${JSON.stringify({ ...readJson(name, paths, file), ...settings }, null, 2)}\n`;
   const changedFiles: Record<string, string> = {
-    // The template also goes into the config, the only place where transformers looks before 4.47.
+    // Also write the template to tokenizer_config.json, because transformers before 4.47 looks only there.
     ...(given !== undefined && { [templateFile]: given, [configFile]: changed(configFile, { chat_template: given }) }),
     ...(given !== undefined &&
       paths.has(processorTemplateFile) && {
@@ -125,7 +124,7 @@ function endsOfTurns(tokenizer: Tokenizer, chatTemplate: string | undefined): nu
   try {
     return chatTemplate === undefined ? [] : new ChatTemplate(chatTemplate, tokenizer).endsOfTurns();
   } catch {
-    // The template's errors are reported later, with the row, when the data is rendered.
+    // Ignore the error here. It is reported later, when the template is applied to a row of the data.
     return [];
   }
 }
@@ -134,7 +133,7 @@ function tokenizerConfigOf(paths: Paths, { name, json }: ParsedConfig): Tokenize
   const { chat_template: _, fix_mistral_regex, ...own } = readJson(name, paths, configFile);
   const readLegacy = (file: string) => ('added_tokens_decoder' in own ? {} : readJson(name, paths, file));
   const modelType = String(json['model_type']);
-  // Files that transformers 5 wrote need no correction.
+  // `fix_mistral_regex` applies only to Mistral models that were saved before transformers 5.
   const mayNeedFix =
     /^(mistral3?|ministral)$/.test(modelType) && !/^[5-9]\./.test(String(json['transformers_version']));
   return {
@@ -169,15 +168,15 @@ function templateOf(paths: Paths, { chat_template: given }: Json): string | unde
     return typeof template === 'string' ? template : undefined;
   });
   if (plain === undefined || withTools === undefined) return plain;
-  // Combine the two templates, and choose by `tools` as transformers does. The added line breaks and empty strings keep
-  // Jinja from trimming the templates' white space.
+  // Combine both templates into one that branches on `tools`, as transformers does. The added line breaks and empty
+  // strings keep Jinja from trimming the templates' white space.
   const branch = (template: string) => `\n${template.replace(/\r?\n$/, '')}{{ '' }}`;
   return `{% if tools is none %}${branch(plain)}{% else %}${branch(withTools)}{% endif %}`;
 }
 
 /**
  * Reads a chat template, like `chat_template_path` of TRL.
- * @param location the path or URL of a `.jinja` file, or another model
+ * @param location the path or URL of a `.jinja` file, or a model whose template is used
  */
 export async function loadChatTemplate(location: string): Promise<string> {
   if (/\.(jinja2?|j2)($|\?)/.test(location))

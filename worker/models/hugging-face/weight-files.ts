@@ -25,8 +25,8 @@ import { openModelFiles } from './model-source.ts';
 import { type DownloadProgress, maxBytesOf, type Repository } from './repository.ts';
 
 /*
- * The safetensors files of a model or an adapter. Their headers are listed before the model is built, because they
- * decide parts of it, such as the rows of the embedding. The values are read later, by the ranks that load them.
+ * Reads the safetensors files of a model or an adapter. The headers are read before the model is built, because they
+ * determine parts of the model, such as the embedding's size. The values are read later, when the ranks load weights.
  */
 
 /** The names of weight files, in the order in which transformers looks for them. */
@@ -39,7 +39,7 @@ export type WeightsKind = keyof typeof weightsFiles;
 export const hasWeights = ({ names }: Repository, kind: WeightsKind) =>
   weightsFiles[kind].some((name) => names.includes(name));
 
-/** The name of the weights or of their index. Throws ProgramError unless they are safetensors. */
+/** Returns the name of the safetensors file or shard index. Throws ProgramError if the model has neither. */
 function weightsFileOf({ source, names, unavailable }: Repository, kind: WeightsKind): string {
   const found = weightsFiles[kind].find((name) => names.includes(name));
   if (found !== undefined) return found;
@@ -66,7 +66,7 @@ async function shardsOf(repository: Repository, kind: WeightsKind): Promise<stri
   return shards;
 }
 
-/** Downloads the files of the weights unless they are cached, and returns their paths. See `Repository.fetch`. */
+/** Downloads the weight files unless they are cached, and returns their paths. See `Repository.fetch`. */
 export async function fetchWeights(
   { name, commit }: ModelLocation,
   onProgress?: (progress: DownloadProgress) => void,
@@ -77,7 +77,6 @@ export async function fetchWeights(
   return await repository.fetch(await shardsOf(repository, kind), onProgress, share);
 }
 
-/** Like {@link fetchWeights}, for some of the files. */
 export async function fetchFiles(
   { name, commit }: ModelLocation,
   files: readonly string[],
@@ -86,7 +85,7 @@ export async function fetchFiles(
   return await (await openModelFiles(name, commit)).fetch(files, onProgress);
 }
 
-/** Opens the tensors without reading values. Downloads their files unless they are cached. */
+/** Opens a model's tensors without reading their values. Downloads the weight files unless they are cached. */
 export async function openStateDict(location: ModelLocation, kind: WeightsKind = 'model'): Promise<FileTensor[]> {
   const paths = await fetchWeights(location, undefined, kind);
   return await readShards(paths, (path) => openShard(location, basename(path), () => new ModelFiles(path).open()));
@@ -96,7 +95,7 @@ async function openShard(location: ModelLocation, name: string, open: ModelFiles
   try {
     return (await parseSafetensors(await open(), name)).tensors;
   } catch (cause) {
-    // These errors already say whether a restart may succeed.
+    // Rethrow these errors unchanged, because they already say whether a restart may succeed.
     if (cause instanceof ProgramError || isRetryableStorageError(cause)) throw cause;
     const why = cause instanceof z.ZodError ? 'it is not a safetensors file' : (cause as Error).message;
     throw new ProgramError('badWeights', `${location.name}: ${name} cannot be read: ${why}`, { cause });
@@ -114,7 +113,6 @@ type Listing = z.output<typeof listingSchema>;
 
 const answerSchema = z.union([listingSchema, z.object({ problem: z.string(), isRetryable: z.boolean() })]);
 
-/** What the files of a model or an adapter hold. */
 export interface ListedWeights {
   /** The tensors' names, shapes and dtypes. Their values cannot be read. */
   tensors: FileTensor[];
@@ -123,8 +121,8 @@ export interface ListedWeights {
 }
 
 /**
- * Reads the headers of the weights, without downloading the files. In a job, rank 0 does so for all ranks.
- * @returns undefined outside of a job, if the Hub is unavailable and the headers are not cached
+ * Reads the headers of the weight files, without downloading the files. In a job, rank 0 reads them for all ranks.
+ * @returns undefined if the Hub is unavailable and the headers are not cached. This happens only outside of a job.
  * @throws ProgramError if the files are missing or malformed
  */
 export async function listWeights(repository: Repository, kind: WeightsKind): Promise<ListedWeights | undefined> {
@@ -145,10 +143,9 @@ export async function listWeights(repository: Repository, kind: WeightsKind): Pr
   }
 }
 
-/** What {@link listWeights} asks rank 0 about. */
 export const parseListRequest = (request: string) => JSON.parse(request) as ModelLocation & { kind: WeightsKind };
 
-/** Rank 0's part of {@link listWeights}. Returns errors instead of throwing them, so that all ranks can report them. */
+/** Answers {@link listWeights} on rank 0. Errors are returned as part of the answer, so every rank can report them. */
 export async function answerListWeights(request: string): Promise<string> {
   try {
     const { kind, ...location } = parseListRequest(request);
@@ -169,7 +166,7 @@ function listedWeights({ tensors, hasOwnHead }: Listing): ListedWeights {
 
 const maxListingBytes = 64 << 20;
 
-/** Lists the tensors. For a Hub commit the list is cached, since a resumed job may not download the weights at all. */
+/** Lists a model's tensors. The list of a Hub model is cached, since a resumed job may never download the weights. */
 async function readListing(location: ModelLocation, kind: WeightsKind, open: () => Promise<Repository>) {
   const cache = location.commit === undefined ? undefined : new HubCache(location.name, process.env);
   const note = `${location.commit}.${kind}.json`;
@@ -192,8 +189,8 @@ async function readListing(location: ModelLocation, kind: WeightsKind, open: () 
 }
 
 /**
- * On the Hub, only this many last rows of the embedding and the head are compared, to avoid an early download. These
- * rows include new tokens, and a difference proves that the head is untied. Loading compares the other rows.
+ * To detect a tied output head without a full download, only this many final rows are compared with the embedding. The
+ * final rows hold newly added tokens. The remaining rows are compared when the weights are loaded.
  */
 const rowsComparedOnHub = 512;
 
@@ -206,7 +203,7 @@ async function hasOwnHead(tensors: readonly FileTensor[], lastRows: number): Pro
 
 const comparedElements = 2 ** 20;
 
-/** Compares all values of two tensors, or those of their `lastRows`, and stops at the first difference. */
+/** Whether two tensors have equal values. If `lastRows` is given, only that many final rows are compared. */
 export async function haveEqualValues(a: FileTensor, b: FileTensor, lastRows = Infinity): Promise<boolean> {
   if (a.shape.join() !== b.shape.join()) return false;
   const end = elementsOf(a.shape);

@@ -5,14 +5,13 @@ const observation = z.object({ step: z.int(), value: z.number() });
 
 /** Early-stopping state. It is stored in checkpoints, so that a resumed run stops at the same step. */
 export const earlyStopping = z.object({
-  /** The monitored metric. */
   metric: z.string(),
   /** Step of the latest validation. */
   step: z.int(),
   best: observation,
   /** The last improvement by more than `minDelta`. */
   lastImprovement: observation,
-  /** Validations since that improvement. */
+  /** The number of validations since `lastImprovement`. */
   waited: z.int(),
 });
 export type EarlyStoppingState = z.output<typeof earlyStopping>;
@@ -24,7 +23,7 @@ export interface EarlyStoppingUpdate {
   stopReason: string | undefined;
 }
 
-/** Applies a validation result. A step that a resumed run validates again leaves the state unchanged. */
+/** Updates the state with a validation result. If a resumed run validates a step again, the state stays unchanged. */
 export function updateEarlyStopping(
   before: EarlyStoppingState | undefined,
   found: z.output<typeof observation>,
@@ -66,7 +65,6 @@ function stopReasonOf(
   return `${metric} on validation samples has not improved since step ${lastImprovement.step}, when it was ${value}`;
 }
 
-/** The group's decision after a validation. */
 export interface ValidationOutcome {
   isBest: boolean;
   stopReason?: string | undefined;

@@ -14,7 +14,7 @@ const higherIsBetter = /(^|_)(accuracy|top\d+Accuracy|precision|recall|f1Score|m
 
 /**
  * @param names the available metrics
- * @throws ProgramError if `monitor` is not among them, or if it is a custom metric without a `mode`
+ * @throws ProgramError if the monitored metric is not in `names`, or is a custom metric without a `mode`
  */
 export function monitorOf(
   { monitor: metric = 'loss', mode, patience, minDelta = 0, metrics = [] }: ValidationOptions,

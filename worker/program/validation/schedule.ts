@@ -6,9 +6,9 @@ export interface ScheduleInputs {
   globalBatchSize: number;
   /** Samples per epoch, or undefined if the program does not declare it. */
   samples: number | undefined;
-  /** The state that training resumes from, which may have been trained with another batch size. */
+  /** The step and sample count that training resumes from. The earlier steps may have used a different batch size. */
   start?: { step: number; samples?: number | undefined };
-  /** Validation runs only after an optimizer update, which happens once in this many steps. */
+  /** The number of steps per optimizer update. Validation runs only directly after an update. */
   gradientAccumulationSteps: number;
 }
 
@@ -22,7 +22,7 @@ export function checkEpochs(
   throw new ProgramError('notAProgram', `${why}; return { numSamples, x, y } from data, or give everySteps instead`);
 }
 
-/** Returns a predicate for whether validation is due after a step. It is always due after the last step. */
+/** Returns a function that tells whether to validate after a given step. Validation always runs after the last step. */
 export function validationSchedule(
   { everySteps, everyEpochs }: Pick<ValidationOptions, 'everySteps' | 'everyEpochs'>,
   { steps, globalBatchSize, samples, start, gradientAccumulationSteps }: ScheduleInputs,

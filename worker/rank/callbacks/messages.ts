@@ -6,16 +6,16 @@ export interface CallbackRequest {
   /** Base directory for the program's path. */
   directory: string;
   seed: number;
-  /** The parameters in this context are as the manifest gives them, and not yet parsed. */
+  /** Holds the program's parameters as written in the job's manifest. They have not been parsed yet. */
   context: CallbackContext<Readonly<Record<string, unknown>>>;
 }
 
 export type Outcome = 'finished' | 'interrupted';
 
-/** A message to the callback thread. The next one is sent only after the thread has answered. */
+/** A message to the callback thread. The next message is sent only after the thread has answered. */
 export type Call = { reports: readonly MetricsReport[] } | { outcome: Outcome };
 
-/** Sent when the callbacks have been created, and after each call. */
+/** The callback thread's answer. It is sent once the callbacks have been created, and after each {@link Call}. */
 export interface Returned {
   problem?: string;
 }

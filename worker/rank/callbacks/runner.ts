@@ -9,8 +9,8 @@ const maxWaitingReports = 10_000;
 const maxLoggedProblems = 10;
 
 /**
- * Runs a program's callbacks on their own thread, because the main thread sends the heartbeats, and a callback may
- * block, exit or throw from a timer. No method throws, and only `end` waits.
+ * Runs a program's callbacks on their own thread. A callback that blocks, exits or throws then cannot disturb the main
+ * thread, which sends the heartbeats. No method throws, and only `end` waits.
  */
 export class CallbackRunner {
   readonly #thread: Worker;
@@ -21,7 +21,7 @@ export class CallbackRunner {
   #state: 'busy' | 'idle' | 'lastCall' | 'ended' = 'busy';
   #outcome: Outcome | undefined;
 
-  /** @param onProblem called with a user-facing message, once per distinct problem, and only for the first few */
+  /** @param onProblem called with a message for the user, once for each of the first ten distinct problems */
   constructor(request: CallbackRequest, onProblem: (message: string) => void, answers: Partial<Rank0Questions> = {}) {
     this.#onProblem = onProblem;
     const start = () => new Worker(new URL('./thread.ts', import.meta.url), { name: 'callbacks', workerData: request });
@@ -49,7 +49,7 @@ export class CallbackRunner {
     this.#callNext();
   }
 
-  /** Delivers the remaining reports and how training ended, then ends the thread. A second `outcome` is ignored. */
+  /** Passes the remaining reports and `outcome` to the callbacks, then ends the thread. The first `outcome` wins. */
   async end(outcome: Outcome, timeoutMs: number): Promise<void> {
     this.#outcome ??= outcome;
     this.#callNext();

@@ -23,7 +23,7 @@ async function run(call: Call): Promise<Returned> {
     await ('reports' in call ? callbacks.onMetrics?.(call.reports) : callbacks.onEnd?.(call.outcome));
     return {};
   } catch (error) {
-    // An error from fetch says only "fetch failed". The reason is in its cause.
+    // Include the error's cause, because an error from `fetch` says only "fetch failed".
     const cause = error instanceof Error && error.cause !== undefined ? ` (${textOf(error.cause)})` : '';
     return {
       problem: withLocation(`${'reports' in call ? 'onMetrics' : 'onEnd'} threw ${textOf(error)}${cause}`, error),

@@ -13,19 +13,18 @@ import { matchBaseWeights, openChecked } from '../../models/hugging-face/load-we
 import { padded } from '../../step/state-transfer.ts';
 
 export interface ReadBaseRequest {
-  /** The weights to read now. The base model is loaded in rounds, each of which fills the staging buffer once. */
+  /** The weights to read now. The base model is loaded in rounds, and each round fills one reused host buffer. */
   state: StateLayout<HostTensor>;
   /** The names of all weights to load from the base model, in this and all other rounds. */
   names: readonly string[];
-  /** If set, this rank reads only its share of the weights, and sends each other rank the pieces that it needs. */
+  /** If set, this rank reads only its share of the files' weights, and sends the other ranks the pieces they need. */
   sharing?: (ReadingShare & { receivers: PieceReceivers }) | undefined;
 }
 
-/** The compute thread's part in loading the weights of the base model. See rank/state/base-model.ts. */
+/** Loads the frozen weights of the base model on the compute thread. See rank/state/base-model.ts. */
 export class BaseWeights {
-  /** The device tensors of the uploaded weights, by name. */
   readonly uploaded = new Map<string, Handle>();
-  /** The weights that the training step does not use. Validation may upload them. */
+  /** Host copies of the weights that the training step does not use. Validation may upload them to the device later. */
   readonly unused: StateTensor[] = [];
   readonly #training: CompiledTraining;
   readonly #buffers: SharedArrayBuffer[] = [];
@@ -41,7 +40,7 @@ export class BaseWeights {
     const { model, initializers } = this.#training;
     const all = (this.#sources ??= await this.#match(new Set(names)));
     const sources = targets.map(({ name }) => all.get(name)!);
-    // Imported lazily, so that compute threads that send no pieces do not load gRPC.
+    // Import lazily, so that gRPC is loaded only if this thread sends weights to other ranks.
     if (sharing)
       this.#peers ??= new (await import('../../membership/transfer/pieces.ts')).PieceSender(sharing.receivers);
     const series = { totalBytes: totalBytes(initializers.frozen!), buffers: this.#buffers };
@@ -54,7 +53,7 @@ export class BaseWeights {
     }
   }
 
-  /** Copies the tensors to the device, after which the caller may overwrite them. Throws EngineError. */
+  /** Copies the tensors to the device. The caller may overwrite the tensors afterwards. Throws EngineError. */
   upload(tensors: readonly HostTensor[]): void {
     const { graph, request } = this.#training;
     for (const tensor of tensors) {
@@ -68,7 +67,7 @@ export class BaseWeights {
     }
   }
 
-  /** Call after the last round. */
+  /** Call this method after the last {@link read}. */
   close(): void {
     this.#peers?.[Symbol.dispose]();
     this.#buffers.length = 0;
@@ -83,8 +82,8 @@ export class BaseWeights {
 }
 
 /**
- * Plans which values `reader` reads. A large, untransposed weight, such as stacked MoE experts, is split among the
- * readers separately from the other weights, so that each rank reads exactly its own shard.
+ * Plans which parts of the weights this rank reads. Each large, untransposed weight, such as stacked MoE experts, is
+ * divided among the ranks separately. Each rank then reads exactly its own shard of that weight.
  */
 function readsOf(sources: readonly SourceTensor[], reader: Shard): Read[] {
   const { large = [], others = [] } = Object.groupBy(sources, ({ shape, transposed }) =>

@@ -9,7 +9,7 @@ import { slotNamesOf } from '../../engine/updates.ts';
 import { identifySource } from '../../models/hugging-face/model-source.ts';
 import type { LearningRate, OptimizerOptions } from '../../program/optimizer.ts';
 
-/** Collects the job's {@link JobIdentity}. The main thread adds the program's files and the number of updates. */
+/** Collects the job's {@link JobIdentity}. The main thread later fills in `program` and `schedule.totalUpdates`. */
 export async function identify(
   { training: spec }: WorkerConfig,
   { model, optimizer, initializers, validation: validated, request }: CompiledTraining,

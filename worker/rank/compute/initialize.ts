@@ -16,31 +16,30 @@ import type { SourceTensor } from '../../models/files/source-tensor.ts';
 import { describeLora, matchPretrainedWeights, type WeightSourceContext } from '../../models/pretrained-weights.ts';
 
 export interface InitializeRequest {
-  /** The state buffer. */
   state: TrainingState;
-  /** Set if the job only evaluates. A weight that `initialWeights` lacks is then an error, instead of being random. */
+  /** Set if the job only evaluates. A weight that is missing from `initialWeights` is then an error. */
   onlyEvaluates?: boolean;
-  /** The names of the weights that come from other ranks. */
+  /** The names of the weights that this rank has received from other ranks, and so does not initialize. */
   received?: readonly string[];
   initialWeights?: ({ source: string; context: WeightSourceContext } & Sharing) | undefined;
-  /** If set, frozen weights that come unchanged from the base model's files are not read into `state`. */
+  /** If set, skips reading frozen weights that are stored unchanged in the base model's files. */
   refersToBase?: boolean;
 }
 
 interface Sharing {
-  /** Set if weights are sharded. This rank then forwards the values that it reads to the ranks that own them. */
+  /** Set if weights are sharded. This rank then sends each value that it reads to the rank that owns the value. */
   receivers?: PieceReceivers | undefined;
-  /** This rank's part in reading the sharded weights. By default, it reads all weights for all ranks. */
+  /** Which part of the sharded weights this rank reads. By default, this rank reads all weights for all ranks. */
   share?: ReadingShare | undefined;
 }
 
 export interface Initialized {
   kind: 'initialized';
-  /** How the program's `initialWeights` match the model. */
+  /** Summarizes which of the model's weights were found in the program's `initialWeights`. */
   match?: MatchSummary & { names: readonly string[] };
 }
 
-/** Fills the state buffer with the state of step 0. Throws ProgramError if the initial weights are unusable. */
+/** Fills `state` with the training state of step 0. Throws ProgramError if the initial weights are unusable. */
 export async function initialize(
   { initializers, model }: TracedTraining,
   { state, received, initialWeights, onlyEvaluates, refersToBase }: InitializeRequest,
@@ -77,14 +76,14 @@ async function readShare(
   { receivers, share }: Sharing,
   onProgress: (fraction: number) => void,
 ): Promise<void> {
-  // Imported lazily, so that compute threads that send no pieces do not load gRPC.
+  // Import lazily, so that gRPC is loaded only if this rank sends weights to other ranks.
   using peers = receivers && new (await import('../../membership/transfer/pieces.ts')).PieceSender(receivers);
   const targets = allTensors(state);
   const names = new Set(replicated(targets).map(({ name }) => name));
   const { whole = [], shared = [] } = Object.groupBy(sources, ({ name }) =>
     !peers || names.has(name) ? 'whole' : 'shared',
   );
-  // Only rank 0 reads the base model's tensors, because reading them may download that model.
+  // Only rank 0 reads the base model's tensors, because reading a tensor may download the whole base model.
   const { ofRank0 = [], divided = [] } = Object.groupBy(shared, (each) => (each.isOfBaseModel ? 'ofRank0' : 'divided'));
   const reads = planReads(divided, share?.reader ?? wholeTensor).map((read) => ({ ...read, ranks: share?.ranks }));
   const isRank0 = (receivers?.rank ?? 0) === 0;

@@ -24,15 +24,15 @@ type Response = Extract<
 const noticeKinds = ['progress', 'phase', 'dataOpened', 'reserved', 'warning'] as const;
 const isNotice = (message: FromCompute): message is Notice => noticeKinds.some((kind) => kind === message.kind);
 
-/** What the compute thread may emit at any time. */
+/** A message that the compute thread may send at any time. */
 export type Notice = Extract<FromCompute, { kind: (typeof noticeKinds)[number] }>;
 
-/** What the compute thread emits only while it trains. */
+/** A message that the compute thread sends only during training. */
 export type StepEvent = Exclude<FromCompute, Response | Notice | { kind: 'failed' | 'storeRequest' }>;
 
-/** The main thread's handlers for the compute thread. Without a handler, the thread answers a question itself. */
+/** Handlers for the compute thread's messages. If a `Questions` method is omitted, the thread does that work itself. */
 export interface ComputeHandlers extends Partial<Questions> {
-  /** If omitted, the thread compiles every executable. */
+  /** A cache of compiled executables. If omitted, the compute thread compiles every executable. */
   executables?: ExecutableStore;
   onNotice: (notice: Notice) => void;
   /** Called if the thread fails or exits unexpectedly. */
@@ -41,7 +41,7 @@ export interface ComputeHandlers extends Partial<Questions> {
 
 interface TrainingHandlers {
   onEvent: (event: StepEvent) => void;
-  /** Resolves when the states reported so far are no longer in use, so that the thread may overwrite them. */
+  /** Resolves when the main thread is done with the reported checkpoints, so the compute thread may overwrite them. */
   flush?: () => Promise<void> | undefined;
 }
 
@@ -49,19 +49,17 @@ interface TrainingHandlers {
 export class ComputeLink {
   readonly #thread: Worker;
   readonly #handlers: ComputeHandlers;
-  /** The callers that wait for a response, by its kind. */
   readonly #awaited = new Map<string, (response: never) => void>();
-  /** See AllReduceWatchdog. */
+  /** Set to 1 to cancel pending GPU collectives. See AllReduceWatchdog. */
   readonly #cancelled = new Int32Array(new SharedArrayBuffer(4));
   #over = false;
   #training: TrainingHandlers | undefined;
   #stopAfter: number | undefined;
   /** Resolves during {@link build}, if the model starts from pretrained weights. */
   readonly pretrained = this.#next('pretrained');
-  /** The state layout of the first plan that the compute thread tries to compile. Resolves during {@link build}. */
+  /** The names, shapes and shards of the training state in the first plan tried. Resolves during {@link build}. */
   readonly firstLayout = this.#next('layout');
 
-  /** @param entry module of the compute thread */
   constructor(entry: URL, handlers: ComputeHandlers) {
     this.#handlers = handlers;
     this.#thread = answeringQuestions(handlers, () => new Worker(entry, { name: 'compute' }));
@@ -83,22 +81,21 @@ export class ComputeLink {
     return this.#request({ kind: 'connect', uniqueId, watch: { cancelled: this.#cancelled, timeoutMs } }, 'connected');
   }
 
-  /** Fills the state buffer with the state of step 0. Calls must not overlap. */
+  /** Fills `request.state` with the initial training state, as of step 0. Calls must not overlap. */
   initialize(request: InitializeRequest): Promise<Initialized> {
     return this.#request({ kind: 'initialize', ...request }, 'initialized');
   }
 
-  /** Overwrites the tensors with rank 0's, through the GPUs. All ranks must call it concurrently. */
+  /** Overwrites `tensors` with rank 0's values, using a GPU broadcast. All ranks must call it concurrently. */
   async broadcast(tensors: readonly HostTensor[]): Promise<void> {
     await this.#request({ kind: 'broadcast', state: { tensors } }, 'broadcastDone');
   }
 
-  /** Reads frozen weights from the files of the base model. */
   async readBase(request: ReadBaseRequest): Promise<void> {
     await this.#request({ kind: 'readBase', ...request }, 'baseDone');
   }
 
-  /** Copies base model weights to the device. The state passed to {@link train} must not contain them. */
+  /** Copies base model weights to the device. The state passed to {@link train} must not contain these weights. */
   async uploadBase(tensors: readonly HostTensor[]): Promise<void> {
     await this.#request({ kind: 'uploadBase', state: { tensors } }, 'baseDone');
   }
@@ -108,7 +105,7 @@ export class ComputeLink {
     this.#post({ kind: 'keepSnapshots', state: { step: 0, tensors }, step });
   }
 
-  /** Trains from `state` until the end or a stop. Each checkpoint is copied back into `state`. */
+  /** Trains from `state` until training ends or is stopped. For each checkpoint, the thread overwrites `state`. */
   train(state: TrainingState, allReduce: GradientAllReduce, handlers: TrainingHandlers): Promise<Finished> {
     const finished = this.#request({ kind: 'start', state, allReduce }, 'finished');
     this.#training = handlers;
@@ -127,7 +124,7 @@ export class ComputeLink {
     this.#post({ kind: 'validationDecision', decision });
   }
 
-  /** Tells the thread whether all ranks can take the checkpoint that it has proposed. */
+  /** Answers a `checkpointProposal` of the compute thread. `isAgreed` is true if all ranks are ready to checkpoint. */
   answerProposal(isAgreed: boolean): void {
     this.#post({ kind: 'checkpointDecision', isAgreed });
   }
@@ -143,7 +140,6 @@ export class ComputeLink {
     Atomics.store(this.#cancelled, 0, 1);
   };
 
-  /** Answers the compute thread's request to the executable store. Without a store, every `get` misses. */
   async #serveStore({ id, body: { key, executable } }: Extract<FromCompute, { kind: 'storeRequest' }>): Promise<void> {
     const store = this.#handlers.executables;
     if (executable !== undefined) await store?.put(key, executable);
@@ -186,7 +182,7 @@ export class ComputeLink {
       return;
     }
     const placed = withLocation(textOf(cause), cause);
-    // If the error has no location in the program, it may be a bug in Hayate, so keep the stack trace.
+    // If the error was not thrown in the user's program, it may be a bug in Hayate, so keep the stack trace.
     const thrown = placed === textOf(cause) ? (error?.stack ?? placed) : placed;
     const message = `the training program threw ${thrown} as an uncaught exception, e.g. in a timer or a promise`;
     this.#fail(new WorkerError({ class: 'program', reason: 'Uncaught', message }, { cause }));

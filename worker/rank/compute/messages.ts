@@ -23,29 +23,29 @@ export type GradientAllReduce = { kind: 'host'; shared: SharedAllReduce } | ({ k
 export type JobToBuild = Pick<Context, 'config' | 'engine' | 'settings' | 'engineWarnings'>;
 
 /**
- * Main thread → compute thread. Order: build, connect (GPUs), initialize, the rounds of readBase and uploadBase, start,
- * and stop.
+ * Messages from the main thread to the compute thread. The order is `build`, `connect` (GPUs only), `initialize`,
+ * rounds of `readBase` and `uploadBase` for the base model, `start`, and `stop`.
  */
 export type ToCompute =
   | ({ kind: 'build' } & JobToBuild)
   /** Connect this rank's GPU to its peers, concurrently on all ranks. The response is `connected`. */
   | { kind: 'connect'; uniqueId: Uint8Array; watch: AllReduceWatchdog }
-  /** Not sent if the state comes from a checkpoint. The response is `initialized`. */
+  /** Fill the state with initial weights, unless a checkpoint is restored. The response is `initialized`. */
   | ({ kind: 'initialize' } & InitializeRequest)
-  /** Overwrite the tensors of `state` with rank 0's, concurrently on all GPU ranks. The response is `broadcastDone`. */
+  /** Copy `state` from rank 0 to all GPU ranks, which all get this message. The response is `broadcastDone`. */
   | { kind: 'broadcast'; state: StateLayout<HostTensor> }
   /** The response to `readBase` and to `uploadBase` is `baseDone`. */
   | ({ kind: 'readBase' } & ReadBaseRequest)
   | { kind: 'uploadBase'; state: StateLayout<HostTensor> }
-  /** The checkpoint writer is done with a state. Sent once for `start`, and once for each `checkpoint` and `best`. */
+  /** The checkpoint writer no longer reads the state. Sent once after each `start`, `checkpoint` and `best` message. */
   | { kind: 'release' }
   /** Sent before `start` to a rank that takes in-memory snapshots. See SnapshotBuffer. */
   | { kind: 'keepSnapshots'; state: TrainingState; step: Int32Array }
-  /** Train from `state`, whose replicated tensors are bitwise identical on all ranks. */
+  /** Start training from `state`. Its replicated tensors are bitwise identical on all ranks. */
   | { kind: 'start'; state: TrainingState; allReduce: GradientAllReduce }
   /**
-   * Stop after `afterStep` steps. The response is `finished`. All ranks get the same step, so that none waits for a
-   * rank that has exited.
+   * Stop after `afterStep` steps. The response is `finished`. All ranks get the same `afterStep`, so that no rank waits
+   * for a peer that has exited.
    */
   | { kind: 'stop'; afterStep: number }
   | { kind: 'validationDecision'; decision: ValidationOutcome }
@@ -55,17 +55,16 @@ export type ToCompute =
 /** This rank's GPU is connected to all peers. */
 export interface Connected {
   kind: 'connected';
-  /** This rank's calibration result. */
+  /** The latency and bandwidth that this rank has measured. */
   constants: LinkConstants;
 }
 
-/** A request to the main thread's executable store: a `put` if `executable` is set, otherwise a `get`. */
+/** A request to the main thread's cache of compiled executables: a write if `executable` is set, otherwise a read. */
 export interface StoreRequest {
   key: string;
   executable?: Uint8Array;
 }
 
-/** How far one activity of the startup has come. */
 export interface StartupProgress {
   compilation?: CompileProgress;
   tokenizedRows?: number;
@@ -79,11 +78,11 @@ export interface StartupProgress {
 export interface PretrainedWeights {
   kind: 'pretrained';
   source: PretrainedSource;
-  /** The names of the model's weights that may be in the source's files. */
+  /** The names of the model's weights to look for in the files of `source`. */
   names: ReadonlySet<string>;
   /** Whether a new job's checkpoints should refer to the source's files instead of storing the frozen weights. */
   isReferenced?: boolean;
-  /** See `PretrainedInfo.copiedFrom`. */
+  /** An export copies unused tensors, such as a vision tower, from these files. */
   copiedFrom?: readonly string[] | undefined;
 }
 
@@ -96,9 +95,9 @@ export type FromCompute =
   /** The program has opened its training and validation data. */
   | { kind: 'dataOpened' }
   | PretrainedWeights
-  /** The sizes of the GPU memory pool. Sent before a plan compiles, even if the pool is too small for the plan. */
+  /** The sizes of the GPU memory pool. Sent before the training step is compiled, even if the pool is too small. */
   | ({ kind: 'reserved' } & PoolSizes)
-  /** Sent before a plan compiles. If that plan does not fit in memory, another layout may follow. */
+  /** Sent before the training step is compiled. If the step does not fit in memory, another layout may follow. */
   | { kind: 'layout'; layout: StateLayout }
   | IdentifiedBuild
   | Connected

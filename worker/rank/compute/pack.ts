@@ -7,7 +7,7 @@ import {
 } from '../../checkpoint/state-buffer.ts';
 import type { HostTensor } from '../../graph/saved-model.ts';
 
-/** Prepares a message between the main thread and the compute thread for postMessage. See {@link PackedTensor}. */
+/** Converts the tensors of a message to {@link PackedTensor}s, since postMessage truncates lengths to 32 bits. */
 export function packMessage(message: { kind: string; state?: StateLayout<HostTensor> }): object {
   const { state, ...rest } = message;
   return state === undefined ? message : { ...rest, packedState: { ...state, ...mapTensors(state, packTensor) } };

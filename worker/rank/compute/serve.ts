@@ -91,7 +91,7 @@ class Compute {
   readonly #storeCalls = new Caller<StoreRequest, Uint8Array | undefined>((call) =>
     this.#post({ kind: 'storeRequest', ...call }),
   );
-  /** A proxy for the main thread's store. */
+  /** Forwards calls to the cache of compiled executables, which lives on the main thread. */
   readonly #store: ExecutableStore = {
     get: (key) => this.#storeCalls.call({ key }),
     put: async (key, executable) => void (await this.#storeCalls.call({ key, executable })),
@@ -101,13 +101,12 @@ class Compute {
   #traced: TracedTraining | undefined;
   #base: BaseWeights | undefined;
   #onlyEvaluates = false;
-  /** Path of the program's module. */
   #module: string | undefined;
   #snapshotBuffer: SnapshotBuffer | undefined;
   #stepsDone: number | undefined;
   #stopAfter: number | undefined;
   #checkpointDecision = Promise.withResolvers<boolean>();
-  /** Set while training waits for a validation decision. */
+  /** Set while training waits for the result of a validation across all ranks. */
   #pendingValidation: { isLast: boolean; resolve: (decision: ValidationOutcome | undefined) => void } | undefined;
 
   constructor(port: MessagePort, change: (opened: ProgramAndEngine) => ProgramAndEngine) {
@@ -158,8 +157,8 @@ class Compute {
         return this.#storeCalls.receive(message);
       case 'stop':
         this.#stopAfter = Math.min(message.afterStep, this.#stopAfter ?? Infinity);
-        // Stop waiting for the validation decision, since other ranks may stop without validating. The final validation
-        // is the exception: every rank runs it.
+        // Stop waiting for the validation result, because other ranks may stop without validating. After the last step,
+        // keep waiting, because every rank runs the final validation.
         if (this.#pendingValidation?.isLast === false) this.#pendingValidation.resolve(undefined);
         return;
       case 'checkpointDecision':
@@ -179,12 +178,12 @@ class Compute {
     this.#onlyEvaluates = onlyEvaluates(config);
     const loaded = this.#onlyEvaluates ? forEvaluation(scheduled) : scheduled;
     const reading = readData(config, directory, (message) => this.#post(message));
-    // The data thread takes the fingerprint while this thread traces and compiles.
+    // The data thread computes the data's fingerprint while this thread traces and compiles.
     const fingerprinting = reading.then((data) => data.fingerprint());
     fingerprinting.then(() => this.#post({ kind: 'dataOpened' })).catch(() => {});
     const opened = this.#change({ program: loaded, engine: await open(name, settings) });
     this.#post({ kind: 'phase', phase: 'data' });
-    // A benchmark may have replaced the program's data.
+    // If a benchmark has replaced the program's `data`, do not use the data thread, which reads the original data.
     const data = opened.program.data === loaded.data ? await reading : undefined;
     this.#post({ kind: 'phase', phase: 'planning' });
     const report = this.#throttledProgress();
@@ -228,7 +227,7 @@ class Compute {
     const ignored = [...engineWarnings, ...compiled.ignoredSettings].join('. ');
     if (config.rank === 0 && ignored !== '')
       this.#post({ kind: 'warning', reason: 'SettingIgnored', message: ignored });
-    // Report unfused attention as a fallback only in bfloat16, since no other precision has fused attention.
+    // Warn about unfused attention only in bfloat16, because no other precision has fused attention.
     const fallbacks =
       settings.precision === 'bfloat16' ? compiled.notes.filter((note) => note.startsWith(attentionFallback)) : [];
     if (fallbacks.length > 0) this.#post({ kind: 'warning', reason: 'AttentionFallback', message: fallbacks[0]! });
@@ -307,7 +306,7 @@ class Compute {
     base.close();
     const finished = await runTraining({
       training,
-      // Always lock a sharded state. Otherwise one rank could skip a queued checkpoint that the other ranks write.
+      // Always lock sharded state, however small. Otherwise one rank could skip a checkpoint that its peers write.
       stateLock: isLarge || isSharded ? this.#stateLock : undefined,
       agreeOnCheckpoint: isSharded ? (isReady) => this.#proposeCheckpoint(isReady) : undefined,
       reducer: openReducer(training, allReduce, state.step),
@@ -328,13 +327,13 @@ class Compute {
     this.#post(finished);
   }
 
-  /** Page-locks the part of the state buffer that checkpoints overwrite. */
+  /** Pins the host memory that each checkpoint is copied to, for faster copies from the device. */
   #pin({ tensors }: Start['state']): void {
     const memory = new Uint8Array((tensors[0] as StateTensor).data.buffer, 0, totalBytes(tensors));
     try {
       this.#requireBuilt().training.request.engine.compiler?.pin(memory);
     } catch (error) {
-      // Takes the page faults now, instead of during the first checkpoint.
+      // Pinning failed. Touch every page, so that page faults happen now and not during the first checkpoint.
       for (let at = 0; at < memory.length; at += 4096) Atomics.or(memory, at, 0);
       this.#post({
         kind: 'warning',
@@ -392,7 +391,6 @@ function readData(
   return reading;
 }
 
-/** Build info that only rank 0 needs, for checkpoints and reports. */
 function rank0Info(
   { model, plan, graph, optimizer }: CompiledTraining,
   { stockPeakBytes }: BuildSummary,

@@ -10,10 +10,10 @@ import type { NcclSettings } from './nccl-log.ts';
 /** What a rank knows about its network after NCCL has connected, or has failed to connect. */
 export interface Evidence {
   rank: number;
-  /** The number of pods. It serves as the number of nodes if NCCL's log does not give one. */
+  /** The number of worker pods. If NCCL's log does not state the number of nodes, this number is used instead. */
   workers: number;
   requireRdma: boolean;
-  /** Lines of NCCL's log, oldest first. The patterns here are from NCCL 2.32. */
+  /** Lines of NCCL's log, oldest first. The regular expressions in this file match the messages of NCCL 2.32. */
   log: readonly string[];
   settings: NcclSettings;
   /** The IP addresses of NCCL's socket interfaces. */
@@ -30,7 +30,7 @@ export interface Diagnosis {
   failure?: Termination;
 }
 
-/** NCCL pins several MiB for each connection. The usual defaults of container runtimes are 64 KiB and 8 MiB. */
+/** The memlock limit that RDMA needs. NCCL pins several MiB per connection, but containers often get 8 MiB or less. */
 const minMemlockBytes = 2 ** 30;
 
 /** Checks which network NCCL uses on a connected rank, and returns any warnings or a failure. */
@@ -61,7 +61,7 @@ export function diagnose(evidence: Evidence): Diagnosis {
   return { ...healthy, warnings: [{ reason: 'SocketFallback', message }] };
 }
 
-/** The active RDMA adapters that NCCL's log lists, or all active ones if it has no list, as with a plugin. */
+/** Lists the active RDMA adapters that NCCL's log names. If the log names none, lists all active adapters. */
 export function activeAdapters(evidence: Evidence): string[] {
   const { name: network, nodes } = diagnose(evidence).network;
   if (nodes === 1 || network === 'Socket') return [];
@@ -71,8 +71,8 @@ export function activeAdapters(evidence: Evidence): string[] {
 }
 
 /**
- * Replaces a failure of NCCL with its cause on this rank, if the log shows one. NCCL's own error has only its last
- * warning, which is often a consequence.
+ * If NCCL's log shows the root cause of `failure` on this rank, returns that cause. Otherwise returns `failure`. NCCL's
+ * own error message has only the last warning, which is often just a symptom.
  */
 export function explainFailure(failure: Termination, evidence: Evidence): Termination {
   const mayBeOfNccl = failure.blamedRank === undefined && ncclClasses.has(failure.class);
@@ -97,7 +97,7 @@ function localCause(evidence: Evidence): Termination | undefined {
   if (settings['NCCL_NET'] === 'IB' && lastMatch(evidence, /(Failed to initialize any NET|network IB not found)/))
     return misconfigured('RdmaUnavailable', `rank ${rank} cannot use NCCL_NET=IB: ${likelyCause(evidence)}`);
   if (nodesOf(evidence) === 1) return undefined;
-  // A rank that falls back to sockets cannot connect to ranks that use RDMA.
+  // If this rank fell back to sockets, that may be the cause: such a rank cannot connect to ranks that use RDMA.
   const usesSockets = lastMatch(evidence, /Using network (.+)/) === 'Socket';
   return usesSockets ? diagnose(evidence).failure : missingPlugin(evidence);
 }
@@ -116,7 +116,7 @@ function hasPlugin({ log }: Evidence): boolean {
   return log.some((line) => /Loaded net plugin|Successfully loaded external network plugin/.test(line));
 }
 
-/** Explains why NCCL uses no RDMA, and what to change. Reports the first cause that would stop NCCL. */
+/** Explains why NCCL does not use RDMA, and what to change. Of several causes, reports the one that NCCL hits first. */
 function likelyCause(evidence: Evidence): string {
   const { settings, host } = evidence;
   const names = host.adapters.map(({ name }) => name).join(', ');

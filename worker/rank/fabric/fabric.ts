@@ -6,12 +6,12 @@ import type { Evidence } from './diagnosis.ts';
 import { readNcclSettings, readNodeId, readRdmaHost, socketHosts, socketInterface } from './host.ts';
 import { logVariables, NcclLog, userLogWriter } from './nccl-log.ts';
 
-/** Collects what is known about this rank's network so far. */
+/** Returns the current facts about this rank's network, such as NCCL's settings and log. */
 export type Fabric = () => Evidence;
 
 /**
- * Configures NCCL through `process.env`, and follows its log until the process exits. Call it on the main thread before
- * NCCL is loaded: only there does `process.env` reach native libraries.
+ * Configures NCCL through `process.env`, and follows NCCL's log until the process exits. Call this function before NCCL
+ * is loaded. Call it on the main thread, because native libraries do not see the `process.env` of other threads.
  */
 export function prepareFabric(config: WorkerConfig, podIp: string | undefined): Fabric {
   const settings = readNcclSettings(process.env, '/');

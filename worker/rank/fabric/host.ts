@@ -3,15 +3,15 @@ import path from 'node:path';
 import { listOptional, readOptional } from '@hayate/crds/optional-input.ts';
 import type { NcclSettings } from './nccl-log.ts';
 
-/** What the container offers for RDMA. */
+/** The container's RDMA support. */
 export interface RdmaHost {
-  /** Whether the container has a verbs device, as an RDMA device plugin provides it. */
+  /** Whether the container has a /dev/infiniband/uverbs device. An RDMA device plugin provides these devices. */
   hasDevice: boolean;
   /** The node's adapters. They are visible in sysfs even if the container may not use them. */
   adapters: readonly { name: string; isActive: boolean; isEfa: boolean }[];
-  /** Whether the process has loaded libibverbs. NCCL 2.32 tries to, and does not log a failure. */
+  /** Whether the process has loaded libibverbs. If NCCL 2.32 fails to load that library, it logs nothing. */
   hasVerbs: boolean;
-  /** Infinity if it is unlimited or unknown, or if the process has CAP_IPC_LOCK. */
+  /** The limit on locked memory. Infinity if the limit is absent or unknown, or if the process has CAP_IPC_LOCK. */
   memlockBytes: number;
 }
 
@@ -40,7 +40,7 @@ export function readRdmaHost(root: string): RdmaHost {
   };
 }
 
-/** NCCL's settings in its own order of precedence: the environment, the user's file, and /etc/nccl.conf. */
+/** Reads NCCL's settings. As in NCCL, the environment overrides the user's file, which overrides /etc/nccl.conf. */
 export function readNcclSettings(env: NcclSettings, root: string): NcclSettings {
   const files = ['/etc/nccl.conf', env['NCCL_CONF_FILE'] || path.join(env['HOME'] ?? '/', '.nccl.conf')];
   const lines = files.flatMap((file) => [...readOptional(path.join(root, file)).matchAll(/^(NCCL_\w+)=(.*)$/gm)]);
@@ -51,21 +51,21 @@ export function readNcclSettings(env: NcclSettings, root: string): NcclSettings 
 }
 
 /**
- * Returns the NCCL_SOCKET_IFNAME of the interface with the pod's address. By default, NCCL takes the first interface,
- * which on the host's network may be a bridge or a rail with no route to the other workers.
+ * Returns an NCCL_SOCKET_IFNAME value that selects the interface with the pod's IP. By default, NCCL uses the first
+ * interface. With host networking, that interface may have no route to the other workers.
  */
 export function socketInterface(
   podIp: string | undefined,
   interfaces: NodeJS.Dict<readonly Pick<NetworkInterfaceInfo, 'address'>[]>,
 ): string | undefined {
   const [name, own] = Object.entries(interfaces).find(([, all]) => all?.some(({ address }) => address === podIp)) ?? [];
-  // If the pod's address is on the loopback interface, as on some routed nodes, NCCL would use 127.0.0.1.
+  // Some nodes put the pod's IP on the loopback interface. Do not select that interface, as NCCL would use 127.0.0.1.
   if (own?.[0]?.address === '127.0.0.1' && podIp !== '127.0.0.1') return undefined;
   // Without the equals sign, eth1 would also match eth10.
   return name === undefined ? undefined : `=${name}`;
 }
 
-/** The first routable address of each interface that an NCCL_SOCKET_IFNAME selects, such as `^=docker0,lo` or `eth`. */
+/** Returns one routable address per interface that `ifname` selects. `ifname` has the syntax of NCCL_SOCKET_IFNAME. */
 export function socketHosts(
   ifname: string | undefined,
   interfaces: NodeJS.Dict<readonly Pick<NetworkInterfaceInfo, 'address'>[]>,
@@ -79,9 +79,9 @@ export function socketHosts(
     .slice(0, maxSocketInterfaces);
 }
 
-/** Identifies the node. Its containers share the kernel's random boot ID, unless NCCL_HOSTID overrides it for NCCL. */
+/** Returns NCCL_HOSTID if it is set, and otherwise the kernel's boot ID, which all containers on a node share. */
 export function readNodeId(settings: NcclSettings, root: string): string | undefined {
-  // Truncated, because every rank receives the IDs of all others.
+  // Shorten the ID to keep messages small, because every rank receives the node IDs of all ranks.
   const bootId = readOptional(path.join(root, 'proc/sys/kernel/random/boot_id')).slice(0, 13);
   return settings['NCCL_HOSTID'] || bootId || undefined;
 }

@@ -10,9 +10,9 @@ import type { Fabric } from './fabric.ts';
 type Place = Pick<WorkerConfig, 'rank' | 'worldSize' | 'processesPerWorker'>;
 
 /**
- * Finds what has broken in the network of the all-reduce since it connected. The first rank of each worker checks its
- * RDMA ports and probes two workers on other nodes, so its cost does not grow with the job.
- * See docs/design/communication.md.
+ * Finds network links that have failed since the ranks connected for the all-reduce. The first rank of each worker
+ * checks its RDMA ports and probes two workers on other nodes. The cost per worker is therefore independent of the
+ * job's size. See docs/design/communication.md.
  */
 export class LinkCheck {
   readonly #place: Place;
@@ -29,7 +29,7 @@ export class LinkCheck {
     this.#reaches = reaches;
   }
 
-  /** Chooses the workers to probe. Call it before the ranks connect. Until then, one address of each is probed. */
+  /** Chooses the workers to probe. Until {@link connected} is called, only one address of each worker is probed. */
   connecting(ranks: readonly Pick<PeerInfo, 'host' | 'ncclHosts' | 'node'>[]): void {
     this.#peers = probedRanks(this.#place, ranks).map((rank) => {
       const { host, ncclHosts } = ranks[rank]!;
@@ -38,7 +38,7 @@ export class LinkCheck {
     this.#watched = this.#peers.flatMap((addresses) => addresses.slice(0, 1));
   }
 
-  /** Records the adapters and addresses that work at startup. Only these can be blamed for a later hang. */
+  /** Records which adapters and addresses work at startup. Later checks report failures only among these. */
   connected(): void {
     this.#adapters = this.#activeAdapters();
     this.#watched = [];
@@ -61,7 +61,7 @@ export class LinkCheck {
   }
 }
 
-/** Returns the ranks to probe: the next workers on two other nodes. Two probes show which end of a link is broken. */
+/** Returns one rank on each of the next two nodes. Probing two nodes shows which end of a link is broken. */
 function probedRanks(
   { rank, worldSize, processesPerWorker }: Place,
   ranks: readonly Pick<PeerInfo, 'node'>[],
@@ -76,10 +76,10 @@ function probedRanks(
   return [...byNode.values()].slice(1);
 }
 
-/** Probes go to the discard port, where NCCL does not listen. A refused connection also proves that a route exists. */
+/** Probes use the discard port, so they do not disturb NCCL. Even a refused connection proves that a route exists. */
 const probePort = 9;
 
-/** The error codes that mean a broken route. Others, such as too many open files, say nothing about the network. */
+/** The error codes that indicate a broken route. Other errors, such as EMFILE, say nothing about the network. */
 const noRoute = /^E(?:HOST|NET)(?:UNREACH|DOWN)$/;
 
 async function isReachable(host: string): Promise<boolean> {
@@ -88,7 +88,7 @@ async function isReachable(host: string): Promise<boolean> {
     () => true,
     ({ code = '' }: NodeJS.ErrnoException) => !noRoute.test(code),
   );
-  // Yield once after the timeout, because a busy event loop runs timers before it reads an answer that has arrived.
+  // After the timeout, wait one more turn of the event loop. A busy loop runs timers before it reads a pending answer.
   const timeout = sleep(linkCheckMs.probe, undefined, { ref: false }).then(() => setImmediate(false));
   return await Promise.race([answer, timeout]).finally(() => socket.destroy());
 }

@@ -2,7 +2,7 @@ import { appendFileSync, closeSync, openSync, readSync, rmSync, writeFileSync } 
 import { StringDecoder } from 'node:string_decoder';
 import { writeAll } from '../../io/thread-output.ts';
 
-/** NCCL's variables, from the environment and its configuration files. */
+/** The NCCL_* variables, from the environment and from NCCL's configuration files. */
 export type NcclSettings = Readonly<Record<string, string | undefined>>;
 
 /** Matches the lines of NCCL's log that diagnosis.ts reads. */
@@ -14,7 +14,7 @@ function isVerbose({ NCCL_DEBUG: level = '', NCCL_DEBUG_LEVELS: levels = '' }: N
   return /INFO|ABORT|TRACE/i.test(`${level},${levels}`);
 }
 
-/** The variables that make NCCL log its initialization to `file`, in addition to what the user has asked for. */
+/** Returns environment variables that make NCCL log to `file`. They add INIT messages to the user's log settings. */
 export function logVariables(user: NcclSettings, file: string): Record<string, string> {
   const variables = { NCCL_DEBUG_FILE: file.replaceAll('%', '%%') };
   if (!isVerbose(user)) return { ...variables, NCCL_DEBUG: 'INFO', NCCL_DEBUG_SUBSYS: 'INIT' };
@@ -27,8 +27,8 @@ export function logVariables(user: NcclSettings, file: string): Record<string, s
 }
 
 /**
- * Follows NCCL's log, which is the only place where NCCL names its network. Warnings are always passed on, and other
- * lines if the user's NCCL_DEBUG asks for them. They go where NCCL would have written them: to the user's
+ * Tails NCCL's log file, the only place where NCCL reports which network it uses. Warnings are always forwarded to the
+ * user. Other lines are forwarded only if the user's NCCL_DEBUG asks for them. Forwarded lines go to the user's
  * NCCL_DEBUG_FILE, or to stdout.
  */
 export class NcclLog {
@@ -52,7 +52,7 @@ export class NcclLog {
     this.#write = write;
   }
 
-  /** Passes on new lines, and returns the most recent ones that concern the network. */
+  /** Forwards new log lines to the user. Returns the most recent lines about the network. */
   read(): readonly string[] {
     for (let bytes; (bytes = readSync(this.#descriptor, this.#buffer)) > 0; ) {
       // NCCL has opened the file by now. Unlink it, so that a killed worker leaves nothing behind.
@@ -73,7 +73,7 @@ export class NcclLog {
     closeSync(this.#descriptor);
   }
 
-  /** A line without a level continues the previous message. NCCL follows some warnings with a hint at level INFO. */
+  /** Whether to forward a line. A line without a level continues the previous message. Hints count as warnings. */
   #shows(line: string): boolean {
     const level = / NCCL (INFO|WARN|ATTN) /.exec(line)?.[1];
     if (level !== undefined) this.#isInfo = level === 'INFO' && !line.includes('HINT: ');
@@ -87,8 +87,8 @@ export class NcclLog {
 }
 
 /**
- * Returns a writer for the user's NCCL_DEBUG_FILE. Like NCCL, it falls back to stdout. It is synchronous, because the
- * process may be exiting.
+ * Returns a function that writes to the user's NCCL_DEBUG_FILE, or to stdout if that file is unset or unwritable.
+ * Writes are synchronous, because the process may be exiting.
  */
 export function userLogWriter(user: NcclSettings, host: string, pid: number): (text: string) => void {
   const fields: Record<string, string> = { '%h': host.split('.')[0]!, '%p': String(pid), '%%': '%' };

@@ -8,7 +8,7 @@ import type { Announcements } from '../../membership/recovery/announcements.ts';
 import { RecoveryPeer } from '../../membership/recovery/service.ts';
 
 const maxConcurrentCalls = 32;
-/** Keeps the report of a large job small. */
+/** The maximum number of peers per list in a reachability report. It keeps the report small for a large job. */
 const maxListedPeers = 16;
 
 export interface Announcer {
@@ -17,17 +17,17 @@ export interface Announcer {
   own: Announcement;
   /** Set on rank 0: the address that it listens on. */
   coordinator: Address | undefined;
-  /** Resolves to undefined if the name is unknown. */
+  /** Looks up a peer's IP address. Resolves to undefined if the peer's host name is unknown. */
   resolve: (peer: Address) => Promise<Address | undefined>;
-  /** Called after each call to a peer, with undefined if every peer with a known address has answered. */
+  /** Called after each call to a peer. The argument is undefined if all peers with a known address have answered. */
   onReachability: (reachability: Reachability | undefined) => void;
 }
 
 /**
- * Announces an attempt to each peer, and retries until the peer confirms the attempt and knows rank 0's address. This
- * rank learns rank 0's address from the answers. Workers answer even while they compile or load, so the calls also test
- * the network. Never rejects: only the operator knows whether a silent peer has started.
- * @param isNeeded whether a peer, given by its index, still needs the announcement
+ * Tells each peer which attempt this rank belongs to. Retries until the peer confirms the attempt and knows rank 0's
+ * address. This rank also learns rank 0's address from the answers. Workers answer even while they compile or load, so
+ * the calls also test the network. Never rejects, because only the operator knows whether a silent peer has started.
+ * @param isNeeded whether the peer at an index still needs the announcement
  */
 export async function announce(
   { credentials, announcements, own, coordinator, resolve, onReachability }: Announcer,
@@ -39,7 +39,7 @@ export async function announce(
   const report = () => {
     const listed = (matches: (each: { index: number; isAnswered: boolean }) => boolean) =>
       [...calls].flatMap(([address, each]) => (matches(each) ? address : [])).slice(0, maxListedPeers);
-    // If a peer has answered at any address, its unanswered addresses were stale.
+    // If a peer has answered at any address, do not report its other addresses as unreached. They are stale.
     const answered = new Set([...calls.values()].flatMap(({ index, isAnswered }) => (isAnswered ? index : [])));
     const unreached = listed(({ index }) => !answered.has(index) && isNeeded(index));
     onReachability(unreached.length === 0 ? undefined : { reached: listed(({ isAnswered }) => isAnswered), unreached });

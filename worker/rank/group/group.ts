@@ -12,7 +12,7 @@ import { LinkCheck } from '../fabric/link-check.ts';
 import { type Announcer, announce } from './announce.ts';
 import type { Retained } from './retained.ts';
 
-/** The coordinator's handlers are called on rank 0 only. */
+/** Callbacks for events of the process group. The `CoordinatorHandlers` are called only on rank 0. */
 export type GroupHandlers = CoordinatorHandlers &
   Partial<Pick<Announcer, 'onReachability'>> &
   Pick<MemberOptions, 'startup' | 'onLoss' | 'onStop' | 'onValidationDecision' | 'onEnd'>;
@@ -27,12 +27,12 @@ export interface Group {
   links: LinkCheck;
   /** This rank's IP address, once it has joined. Undefined on rank 0. */
   host: () => Promise<string | undefined>;
-  /** The `ip:port` of rank 0, once another rank has joined. */
+  /** The `ip:port` of rank 0, once this rank has found it. Undefined on rank 0 itself. */
   rank0: () => string | undefined;
   close: () => void;
 }
 
-/** Creates this rank's member and, on rank 0, the coordinator. */
+/** Creates this rank's connection to the process group. On rank 0, it also creates the group's coordinator. */
 export function openGroup(context: Context, retained: Retained, handlers: GroupHandlers): Group {
   const { config, environment, clock, log } = context;
   const { uid: jobUid, attempt } = config.job;
@@ -101,7 +101,10 @@ export function openGroup(context: Context, retained: Retained, handlers: GroupH
   };
 }
 
-/** Finds rank 0's address. A recovery waits for an announcement, since DNS may still name a replaced pod. */
+/**
+ * Finds rank 0's address, normally through DNS. After pods were replaced, DNS may be stale, so the function waits for
+ * another worker to announce the address.
+ */
 async function findRank0(
   { config }: Context,
   { announcements }: Retained,
@@ -121,9 +124,10 @@ async function findRank0(
 }
 
 /**
- * Announces the attempt to other workers. A replacement pod calls the survivors. In a new group, rank 0 calls the
- * workers that have not joined, because their DNS lookup of rank 0 may be stale. A worker that has not joined calls
- * rank 0 and one neighbor, to find out whose network is broken.
+ * Calls other workers to tell them about this attempt. There are three cases:
+ * - A replacement pod calls the pods that kept running.
+ * - In a new group, rank 0 calls the workers that have not joined, because their DNS lookup of rank 0 may be stale.
+ * - A worker that has not joined calls rank 0 and one neighbor, to find out whose network is broken.
  */
 async function announceAttempt(
   { config, environment }: Context,

@@ -3,8 +3,8 @@ import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { Termination } from '../../errors/termination.ts';
 
 /**
- * Whether a rank waits for the next attempt instead of exiting. It does so only if the operator can fix the failure by
- * replacing another pod.
+ * Whether a rank should wait for the next attempt instead of exiting. A rank waits only if the operator can fix the
+ * failure by replacing a different pod.
  * @param isInvited whether a later attempt has already been announced to this rank
  */
 export function mayRejoin(

@@ -2,7 +2,7 @@ import type { History } from '../../checkpoint/history.ts';
 import type { JobIdentity } from '../../checkpoint/identity.ts';
 import { countersOf, type TrainingState } from '../../checkpoint/state.ts';
 
-/** What a checkpoint has besides its tensors. */
+/** The contents of a checkpoint other than its tensors. */
 export interface StateMetadata extends Omit<TrainingState, 'tensors' | 'frozen'> {
   history?: History | undefined;
   identity?: JobIdentity | undefined;
@@ -10,10 +10,10 @@ export interface StateMetadata extends Omit<TrainingState, 'tensors' | 'frozen'>
   warnings?: History['warnings'];
 }
 
-/** The encoded metadata must fit in a control message twice, next to the peer table. */
+/** Size limit of the encoded metadata. One control message must have room for two copies and all peers' addresses. */
 const maxCharacters = 256 << 10;
 
-/** Encodes the metadata as JSON, without timeline and memory profile. Drops validation results until it fits. */
+/** Encodes metadata as JSON, without the timeline and memory profile. Drops validation results if it is too long. */
 export function encodeMetadata(metadata: StateMetadata): string {
   const { earlyStopping, history, identity, warnings } = metadata;
   for (let validations = history?.validations ?? []; ; ) {
@@ -26,6 +26,6 @@ export function encodeMetadata(metadata: StateMetadata): string {
 }
 
 export function decodeMetadata(text: string): StateMetadata {
-  // JSON encodes NaN as null.
+  // JSON.stringify wrote each NaN as null, so convert null back to NaN.
   return JSON.parse(text, (_, value: unknown) => value ?? Number.NaN) as StateMetadata;
 }

@@ -9,18 +9,18 @@ import { listenAddress } from '../environment.ts';
 import { readCredentials } from './credentials.ts';
 import { holdsSnapshots, SnapshotHolder } from './snapshot-holder.ts';
 
-/** Everything that a rank keeps from one attempt to the next. */
+/** Everything that a rank's process keeps when the job restarts, that is, from one attempt to the next. */
 export interface Retained {
   credentials: Credentials;
-  /** Set only in the first process of a worker. */
+  /** The worker's gRPC control port. Set only in the first process of a worker pod. */
   control: ControlPort | undefined;
   announcements: Announcements;
   /** Serialized executables with their checksums, by cache key. */
   executables: Map<string, Uint8Array>;
   snapshots: SnapshotHolder | undefined;
-  /** Writes the snapshot as a checkpoint. Each attempt that trains replaces this function. */
+  /** Writes the in-memory snapshot as a checkpoint. Each attempt that starts to train sets this function anew. */
   saveSnapshot?: ((context: Context) => Promise<void>) | undefined;
-  /** The state buffer, for reuse. Unset if an aborted rendezvous may still be writing to it. */
+  /** The host buffer for the training state. Unset if an aborted rendezvous may still be writing to the buffer. */
   buffer?: TrainingState | undefined;
 }
 
@@ -44,7 +44,7 @@ export async function openRetained(
     executables,
     snapshots: holdsSnapshots(config) ? new SnapshotHolder() : undefined,
   };
-  // The launcher relays announcements from a worker's first process to the others.
+  // Only a worker's first process is told of new attempts. The launcher relays the news to the other processes.
   if (environment.process) {
     process.on('message', (announced: Announcement) => announcements.accept(announced));
     return { ...retained, control: undefined };

@@ -5,14 +5,14 @@ import type { SnapshotBuffer } from '../../step/memory-snapshots.ts';
 import { encodeMetadata, type StateMetadata } from './metadata.ts';
 
 /**
- * Whether this rank may take in-memory snapshots. Rank 0 does, and so does the first rank of the last worker, which is
- * the least likely to be lost together with rank 0.
+ * Whether this rank may take in-memory snapshots. Only rank 0 and the first rank of the last worker qualify. The last
+ * worker is the least likely to fail together with rank 0.
  */
 export function holdsSnapshots({ rejoin, rank, worldSize, processesPerWorker }: WorkerConfig): boolean {
   return rejoin === true && (rank === 0 || rank === worldSize - processesPerWorker);
 }
 
-/** The main thread's side of a rank's in-memory snapshot. */
+/** Holds a rank's in-memory snapshot on the main thread. The compute thread writes the tensors. */
 export class SnapshotHolder {
   #buffer: SnapshotBuffer | undefined;
   #metadata: StateMetadata | undefined;
@@ -23,7 +23,7 @@ export class SnapshotHolder {
     return this.#buffer;
   }
 
-  /** Call for each snapshot that the compute thread reports before a failure. */
+  /** Records the metadata of a snapshot that the compute thread has written. Do not call it after a failure. */
   commit(metadata: StateMetadata): void {
     this.#metadata = metadata;
   }
@@ -32,12 +32,12 @@ export class SnapshotHolder {
     return this.#buffer?.tensors.flatMap(({ data }) => byteChunks(data)) ?? [];
   }
 
-  /** Returns the snapshot without its frozen weights. Undefined unless it is complete, committed and finite. */
+  /** Returns the snapshot without frozen weights, or undefined in the same cases as {@link offer}. */
   async read(): Promise<(StateMetadata & Pick<SnapshotBuffer, 'tensors'>) | undefined> {
     return (await this.offer()) === undefined ? undefined : { ...this.#metadata!, tensors: this.#buffer!.tensors };
   }
 
-  /** The encoded metadata of the snapshot, if it is complete, committed and finite. Call only between attempts. */
+  /** The encoded metadata, if the snapshot is committed and its weights are finite. Call only between attempts. */
   async offer(): Promise<string | undefined> {
     const buffer = this.#buffer;
     const metadata = this.#metadata;

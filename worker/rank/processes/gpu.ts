@@ -1,9 +1,8 @@
 /**
- * Returns the CUDA_VISIBLE_DEVICES value that pins local rank `process` to one of the GPUs visible in `env`, or
- * undefined if there are too few.
+ * Returns the CUDA_VISIBLE_DEVICES value for local rank `process`, or undefined if there are too few GPUs.
  *
- * Containers renumber GPUs from 0, so host indexes and `all` in NVIDIA_VISIBLE_DEVICES are ignored. UUIDs (`GPU-…`,
- * `MIG-…`) are valid everywhere. Privileged containers need them, because they also see other containers' GPUs.
+ * NVIDIA_VISIBLE_DEVICES is used only if it lists UUIDs (`GPU-…`, `MIG-…`). Its indexes are useless, because containers
+ * renumber GPUs from 0. Privileged containers need the UUIDs, because they also see other containers' GPUs.
  */
 export function gpuOf(process: number, env: NodeJS.ProcessEnv): string | undefined {
   const names = env['CUDA_VISIBLE_DEVICES'] ?? namesIn(env['NVIDIA_VISIBLE_DEVICES']);

@@ -21,13 +21,12 @@ export interface LaunchOptions extends Pick<Context, 'config' | 'environment' | 
   env: NodeJS.ProcessEnv;
 }
 
-/** Grace period after a rank fails. The others need about 4 s to detect it, agree on the cause and shut down. */
+/** Grace period after a rank fails. The other ranks need about 4 s to notice, agree on the cause and shut down. */
 const exitGraceMs = 6000;
 
 /**
- * The launcher of a multi-process worker, like torchrun. Spawns one process per rank, serves their metrics and probes
- * on the worker's port, and resolves when all have exited. Throws PortInUseError, or WorkerError if there are too few
- * GPUs.
+ * Runs a multi-process worker, like torchrun. Spawns one process per rank, and resolves when all have exited. Serves
+ * the ranks' metrics and probes on the worker's port. Throws PortInUseError, or WorkerError if GPUs are missing.
  */
 export async function launchRanks({ config, environment, env, log, stopping }: LaunchOptions): Promise<WorkerExit> {
   const { processesPerWorker: count, device, rank: first } = config;
@@ -64,7 +63,7 @@ export async function launchRanks({ config, environment, env, log, stopping }: L
   }
 }
 
-/** Waits for all ranks to exit. After one fails, kills any that outlast the grace period. */
+/** Waits for all ranks to exit. If a rank fails, kills the ranks that are still running after `graceMs`. */
 export async function waitForExits(
   ranks: readonly Pick<RankProcess, 'ended' | 'killLeftover'>[],
   { log, stopping }: Pick<LaunchOptions, 'log' | 'stopping'>,
@@ -86,7 +85,7 @@ export async function waitForExits(
   return ends;
 }
 
-/** Serves merged metrics, the first rank's status, and probes that succeed only if they do on all running ranks. */
+/** Serves merged metrics, the first rank's status, and probes. A probe passes only if all running ranks pass it. */
 async function serveAggregatedTelemetry(ranks: readonly RankProcess[], environment: Environment): Promise<void> {
   const fetchAll = (page: string) => Promise.all(ranks.filter((rank) => rank.isRunning).map((rank) => rank.get(page)));
   const all = async (page: string) => (await fetchAll(page)).every((response) => response !== undefined);
@@ -115,10 +114,9 @@ export interface RankProcessOptions {
   onAnnouncement: (announcement: object) => void;
 }
 
-/** Must be shorter than the kubelet's probe timeout. */
+/** The timeout of a telemetry request to a rank. It must be shorter than the kubelet's probe timeout. */
 const requestTimeoutMs = 1500;
 
-/** The launcher's handle to one rank's process. */
 export class RankProcess {
   readonly rank: number;
   readonly ended: Promise<ProcessExit>;
@@ -129,7 +127,7 @@ export class RankProcess {
   #isRunning = true;
   #isLeftover = false;
 
-  /** Spawns the process with inherited output. Its stdin is a pipe, so that it exits when the launcher dies. */
+  /** Spawns the rank's process. Its stdin is a pipe that closes if the launcher dies, which makes the rank exit. */
   constructor({ rank, terminationLog, env, onAnnouncement }: RankProcessOptions) {
     this.rank = rank;
     const main = fileURLToPath(new URL('../../main.ts', import.meta.url));
@@ -142,7 +140,7 @@ export class RankProcess {
       if (typeof message === 'number') this.#telemetryPort = message;
       else onAnnouncement(message as object);
     });
-    // Announcements wait for the child's first message, which shows that it is listening.
+    // Send nothing to the child until its first message arrives, which shows that it is listening.
     const started = new Promise((resolve) => child.once('message', resolve));
     this.announce = (announcement) => void started.then(() => child.send(announcement, () => {}));
     this.#kill = (signal) => void child.kill(signal);
@@ -191,19 +189,18 @@ export interface ProcessExit {
   logged: TerminationMessage | undefined;
   /** Exit time on the monotonic clock. */
   atMs: number;
-  /** Whether the launcher killed the process because it did not exit with the others. */
+  /** Whether the launcher killed the process because it kept running after another rank had failed. */
   isLeftover: boolean;
 }
 
-/** Exit code and termination message of the whole worker. */
 export interface WorkerExit {
   exitCode: number;
   message: string;
 }
 
 /**
- * Derives a multi-process worker's exit status from the process that failed first, or from its first rank if none
- * failed. Lost-peer failures are used only if there is no other cause. The message includes rank 0's report, if any.
+ * Derives a multi-process worker's exit status from the rank that failed first, or from its first rank if none failed.
+ * A `peerLost` failure is chosen only if there is no other cause. The message includes rank 0's report, if any.
  */
 export function workerExit(ends: readonly [ProcessExit, ...ProcessExit[]]): WorkerExit {
   const failed = ends.filter((end) => exitCodeOf(end) !== 0);
@@ -226,7 +223,6 @@ function exitCodeOf({ code, signal }: ProcessExit): number {
   return code ?? 128 + (signal === null ? 0 : constants.signals[signal]);
 }
 
-/** Describes the exit of a rank that left no termination message. */
 export function describeSilentExit({ rank, code, signal, isLeftover }: ProcessExit): {
   reason: string;
   message: string;
@@ -240,8 +236,8 @@ export function describeSilentExit({ rank, code, signal, isLeftover }: ProcessEx
 }
 
 /**
- * Merges the metrics of several processes, which differ in their `rank` label. Prometheus requires all samples of a
- * metric to follow a single HELP and TYPE.
+ * Merges the metrics of several processes. Their samples differ in the `rank` label. Samples are grouped by metric,
+ * because Prometheus allows only one HELP and one TYPE line per metric.
  */
 export function joinMetrics(texts: readonly string[]): string {
   const metrics = new Map<string, { head: Set<string>; samples: string[] }>();

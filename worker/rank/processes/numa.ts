@@ -9,7 +9,7 @@ import { localRankCount } from '../../engine/threads.ts';
 import { gpuOf } from './gpu.ts';
 
 export interface NumaHost {
-  /** The directory that has /sys and /proc. */
+  /** The file system root, which contains `sys` and `proc`. */
   root: string;
   pid: number;
   /** `os.availableParallelism()` */
@@ -26,9 +26,9 @@ const thisHost = (): NumaHost => ({
 });
 
 /**
- * Binds this process to the CPUs of its GPU's NUMA node, like `torchrun --numa-binding=node`. Call it before the engine
- * starts, so that Linux allocates the engine's memory on that node too. Does nothing if binding would leave the rank
- * fewer CPUs than its share, as when the kubelet has assigned the pod CPUs of another NUMA node.
+ * Binds this process to the CPUs of its GPU's NUMA node, like `torchrun --numa-binding=node`. Call this before the
+ * engine starts, so that Linux allocates the engine's memory on that node too. If that node has less than this rank's
+ * share of the pod's CPUs, does nothing. This happens if the kubelet gave the pod CPUs on another NUMA node.
  */
 export function bindToNumaNode(env: NodeJS.ProcessEnv, log: Pick<Logger, 'info' | 'warn'>, host = thisHost()): void {
   const { root, pid, cores, run } = host;
@@ -36,7 +36,7 @@ export function bindToNumaNode(env: NodeJS.ProcessEnv, log: Pick<Logger, 'info' 
   if (nodes < 2) return;
   try {
     const query = ['--query-gpu=pci.bus_id', '--format=csv,noheader', `--id=${gpuOf(0, env)}`];
-    // nvidia-smi prints the PCI domain with eight digits, and sysfs with at least four.
+    // Strip leading zeros to match sysfs: nvidia-smi pads the PCI domain to eight digits, but sysfs pads it to four.
     const busId = run('nvidia-smi', query)
       .trim()
       .toLowerCase()

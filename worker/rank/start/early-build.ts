@@ -6,8 +6,8 @@ import { withMemoryCache } from './executables.ts';
 import type { Rank0 } from './rank0.ts';
 
 /**
- * A compute thread that starts building the model before the rank has joined an attempt, for example while the rank
- * waits for a lost peer's replacement. The thread's requests and events are held back until {@link attach}.
+ * A compute thread that starts building the model before the rank has joined an attempt. For example, it builds while
+ * the rank waits for a lost peer to be replaced. The thread's requests and events are held back until {@link attach}.
  */
 export class EarlyBuild {
   readonly compute: ComputeLink;
@@ -17,7 +17,7 @@ export class EarlyBuild {
   >();
   readonly attach = this.#attached.resolve;
 
-  /** @param executables see `Retained` */
+  /** @param executables compiled executables from earlier attempts, by cache key */
   constructor({ config, engine, settings, engineWarnings }: Context, executables: Map<string, Uint8Array>) {
     const { promise: attached } = this.#attached;
     const store = attached.then((rank0) => rank0.executables);

@@ -10,7 +10,7 @@ import type { Downloads } from '../state/downloads.ts';
 import { initializeWeights, PretrainedFiles, readInitialWeights } from '../state/initial-weights.ts';
 import { exchangePieces } from '../state/shard-group.ts';
 
-/** A state buffer that holds the state of step 0. With sharded weights, only rank 0's has the replicated tensors. */
+/** The training state at step 0, in host memory. If weights are sharded, only rank 0 has the replicated tensors. */
 interface LoadedState {
   buffer: TrainingState;
   match: MatchSummary | undefined;
@@ -18,11 +18,10 @@ interface LoadedState {
 
 export interface PreparedWeights {
   pretrained: PretrainedFiles;
-  /** See {@link loadEarly}. */
   loading: Promise<LoadedState | undefined>;
 }
 
-/** Reports the progress of a transfer, and cancels the transfer once the attempt has failed. */
+/** Returns a callback that reports download progress. Once the attempt has failed, it throws to cancel the download. */
 export function transferReporter(attempt: Attempt, group: Group): (download: Transfer) => void {
   return (download) => {
     if (attempt.failure.hasFailed) throw new Error('the attempt has ended');
@@ -30,7 +29,7 @@ export function transferReporter(attempt: Attempt, group: Group): (download: Tra
   };
 }
 
-/** Starts to download and load pretrained weights. Resolves as soon as it is known whether the model has any. */
+/** Starts to download and load pretrained weights. Resolves once it is known whether there are weights to load. */
 export async function prepareWeights(
   attempt: Attempt,
   group: Group,
@@ -45,8 +44,8 @@ export async function prepareWeights(
 }
 
 /**
- * Fills the state buffer of a new job with pretrained weights while rank 0 compiles. All ranks must call it.
- * @returns undefined if nothing was loaded, or if the final plan has another state layout than the first plan
+ * Loads a new job's pretrained weights into host memory while rank 0 compiles. All ranks must call this function.
+ * @returns undefined if nothing was loaded, or if planning has changed the state layout in the meantime
  * @throws WorkerError or StorageError
  */
 export async function loadEarly(
@@ -62,9 +61,9 @@ export async function loadEarly(
 }
 
 /**
- * Returns this rank's state layout, derived from the layout that rank 0 sends before its plan has compiled. Returns
- * undefined if the job resumes from a checkpoint or a surviving rank, or if any rank has no pretrained weights (for
- * example because `initialWeights` depends on a file that only rank 0 has).
+ * Returns this rank's state layout, derived from the layout that rank 0 sends before compilation has finished. Returns
+ * undefined if the job resumes from a checkpoint or a surviving rank. Also returns undefined if any rank has no
+ * pretrained weights, for example because `initialWeights` needs a file that only rank 0 has.
  */
 async function agreeOnLayout(
   { config: { rank }, compute, retained, failure }: Attempt,
@@ -75,7 +74,7 @@ async function agreeOnLayout(
   const isNew = mayLoad && (rank > 0 || (await files.fetchIfNewJob()));
   const proposed = isNew && rank === 0 ? (await compute.firstLayout).layout : {};
   const answering = failure.watch(member.allGather('layout', isNew ? JSON.stringify(proposed) : ''));
-  // Return before awaiting the all-gather, or the other ranks' build time would count as this rank's loading time.
+  // With nothing to load, do not await the all-gather. Waiting for the other ranks' builds would count as load time.
   if (files.source === undefined) return undefined;
   const answers = await answering;
   if (answers.includes('')) return undefined;
@@ -98,7 +97,7 @@ async function load(
     const pieces = await exchangePieces(attempt, { group, retained }, buffer, services);
     return { buffer, match: await initializeWeights(attempt, compute, buffer, source, pieces, files) };
   }
-  // On GPUs only rank 0 reads the files, as NCCL's broadcast is faster. On CPUs, reading beats the broadcast.
+  // On GPUs, only rank 0 reads the files, since NCCL broadcasts faster. On CPUs, every rank reads the files if local.
   const reads = config.rank === 0 || (settings.device === 'cpu' && files.areLocal);
   if (!reads) return undefined;
   const buffer = allocateState(layout);

@@ -7,20 +7,20 @@ import type { Context } from '../context.ts';
 import { checkpointDirectory } from '../state/restore.ts';
 
 /*
- * A job compiles each executable once: on rank 0, which caches it. The other ranks fetch it when rank 0 has compiled
- * its step, and may load pretrained weights meanwhile (see early-load.ts). The stores live on the main thread, which
- * stays responsive while the compute thread is blocked.
+ * Only rank 0 compiles a job's executables, and it caches them. The other ranks fetch the executables from rank 0, and
+ * may load pretrained weights while they wait (see early-load.ts). Each `ExecutableStore` lives on the main thread,
+ * which stays responsive while the compute thread is blocked.
  */
 
-/** Each job has its own cache, even on a shared volume, so that the cache is deleted with the job's checkpoints. */
+/** Returns the job's compilation cache. By default it is in the job's checkpoint directory, and is deleted with it. */
 export function cacheDirectory(context: Pick<Context, 'config' | 'environment'>): string {
   const { config, environment } = context;
   return environment.localCompilationCache ?? joinLocation(checkpointDirectory(context), config.job.uid, 'executables');
 }
 
 /**
- * Keeps every executable in `entries` with its checksum, even if `store` is not writable. Later attempts and other
- * ranks load them from there.
+ * Wraps `store` with the in-memory cache `entries`, which holds each executable with its checksum. Later attempts and
+ * other ranks can then get the executables even if `store` is not writable.
  */
 export function withMemoryCache(
   entries: Map<string, Uint8Array>,
@@ -63,7 +63,7 @@ export function openRank0Store(
   };
 }
 
-/** The executable store of the ranks other than 0. It fetches from rank 0, and on a miss the rank compiles. */
+/** Opens the store of a rank other than 0. It fetches executables from rank 0. On a miss, the rank compiles locally. */
 export function openPeerStore(member: Member, warn: (message: string) => void): ExecutableStore {
   return {
     async get(key) {

@@ -9,12 +9,12 @@ import { earlierModelRequest } from '../state/initial-weights.ts';
 import { openPinnedRevisions } from '../state/restore.ts';
 import { cacheDirectory, openPeerStore, openRank0Store } from './executables.ts';
 
-/** The inputs of the model's build that rank 0 decides or computes once for all ranks. */
+/** What rank 0 provides to all ranks for building the model: pinned revisions, file descriptions and executables. */
 export interface Rank0 extends Rank0Questions {
   executables: ExecutableStore;
 }
 
-/** Rank 0's answers, for its own threads and for the other ranks. */
+/** The implementation that runs on rank 0. It serves both rank 0's own threads and the other ranks. */
 export function localRank0(attempt: Attempt): Rank0 {
   const { config, log, retained, failure } = attempt;
   const pinRevision = openPinnedRevisions(attempt);
@@ -29,7 +29,7 @@ export function localRank0(attempt: Attempt): Rank0 {
   };
 }
 
-/** Memoizes `answer`, so that a model's files are read once and all ranks and threads build the same model. */
+/** Memoizes `answer`. A model's files are then read only once, so all ranks and threads build the same model. */
 function answeredOnce(answer: (question: string) => Promise<string>): typeof answer {
   const answers = new Map<string, Promise<string>>();
   return (question) => {
@@ -38,7 +38,7 @@ function answeredOnce(answer: (question: string) => Promise<string>): typeof ans
   };
 }
 
-/** Forwards another rank's questions to rank 0. The answers arrive once `member` has joined. */
+/** The implementation for all other ranks, which forwards each call to rank 0. Calls wait until `member` has joined. */
 export function remoteRank0({ log, failure }: Attempt, member: Member): Rank0 {
   return {
     pinRevision: (revision, proposed) => failure.race(member.pinRevision(revision, proposed)),

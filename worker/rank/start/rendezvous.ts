@@ -53,22 +53,19 @@ export interface RendezvousResult {
   constants: LinkConstants;
   allReduce: GradientAllReduce;
   state: TrainingState;
-  /** Set on rank 0, and on all ranks if the state is sharded. Undefined if the job only evaluates. */
+  /** Writes checkpoints. Set on rank 0, or on all ranks if the state is sharded. Unset if the job only evaluates. */
   saver: Saver | undefined;
   frozen: FrozenWeights;
   shards: ShardGroup | undefined;
-  /** Whether an earlier attempt already finished training. */
   isFinished: boolean;
   /** Result of the attempt that finished training. Set on rank 0 only. */
   outcome?: RunResult | undefined;
   /** Set if `state` was restored from a checkpoint or a snapshot. */
   history?: History | undefined;
   identity: JobIdentity;
-  /** What changed or was lost when this or an earlier attempt resumed. */
+  /** Warnings about what changed or was lost when the job resumed, including the warnings of earlier attempts. */
   warnings: readonly ReportedWarning[];
-  /** See `Restored`. */
   resumedFrom?: string | undefined;
-  /** See {@link initializeWeights}. */
   initialWeights?: MatchSummary | undefined;
 }
 
@@ -81,7 +78,7 @@ interface Parts extends PreparedWeights {
   probed: Promise<Probed> | undefined;
 }
 
-/** Agrees with all ranks on endpoints, link constants, plan and initial state. See quorum.ts for the phases. */
+/** Makes all ranks agree on addresses, link speeds, the all-reduce plan and the initial state. See quorum.ts. */
 export async function rendezvous(attempt: Attempt, parts: Parts): Promise<RendezvousResult> {
   const { config, telemetry, compute, retained } = attempt;
   const { group, backend, pretrained } = parts;
@@ -119,7 +116,7 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
   telemetry.enter('loading');
   const steps = (start?: Pick<TrainingState, 'step' | 'samples'>) =>
     totalSteps(config.training, built.datasetSize, start);
-  // If the weights are replicated, only rank 0 reads the initial weights, and the other ranks get them from it.
+  // If the weights are not sharded, only rank 0 reads the initial weights. The other ranks receive them from rank 0.
   const lacksSource = built.hasInitialWeights && config.rank > 0 && !hasShardedWeights(layout);
   const initialize = async (refersToBase?: boolean) =>
     lacksSource
@@ -132,7 +129,7 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
     withProgram,
     shards,
   );
-  // The early load is valid only if no checkpoint was read. Reading a corrupt one may have overwritten part of it.
+  // Use the preloaded weights only if no checkpoint was read. Even a corrupt checkpoint may have overwritten them.
   const isLoaded = loaded !== undefined && !isRestored && restored.unusable.length === 0;
   const hasReplicated = isLoaded && !hasShardedWeights(layout);
   const isEmpty = isRestored ? restored.isPartial === true : !hasReplicated && expectsBroadcast(attempt, built);
@@ -216,8 +213,8 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
       ...common,
       steps: steps(state),
       state: { ...state, earlyStopping: shared.earlyStopping },
-      // Use rank 0's identity, because rank 0 later checks this rank's snapshots against it, and `firstBatch` differs
-      // by rank.
+      // Adopt rank 0's job identity, because rank 0 later compares this rank's snapshots with that identity. This
+      // rank's own identity would not match, since its `firstBatch` digest differs.
       identity: shared.identity ?? common.identity,
       history: shared.history,
       warnings: shared.warnings ?? [],
@@ -231,7 +228,7 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
   };
 }
 
-/** Opens the saver and, for a sharded state, the shard group. The ranks must have agreed on the number of shards. */
+/** If the state is sharded, opens the shard group and a saver on every rank. Ranks must agree on the shard count. */
 async function openStorage(
   attempt: Attempt,
   { group, build, saver, probed }: Parts,
@@ -251,12 +248,12 @@ function sha256(value: object): string {
   return createHash('sha256').update(JSON.stringify(value)).digest('hex');
 }
 
-/** The stream starts with the counters of the state, as JSON padded to this size. On CPUs, the tensors follow. */
+/** The size of the JSON header of a state transfer. The header holds counters such as the step, padded with spaces. */
 const headerBytes = 1024;
 
 /**
- * Copies rank 0's replicated tensors into the state buffers of the ranks in `start.fetching`. All ranks wait until the
- * copy has ended, so that it does not count against the timeout of the first all-reduce.
+ * Copies rank 0's unsharded tensors to the ranks in `fetching`, whose state differs from rank 0's. All ranks wait until
+ * the copy has ended, so that the copy does not count against the timeout of the first all-reduce.
  */
 async function broadcastState(
   { config: { rank }, log, compute }: Attempt,
@@ -271,7 +268,7 @@ async function broadcastState(
   const sent = replicated(step === 0 ? withoutSlots(allTensors(local)) : allTensors(local));
   const header = Buffer.from(JSON.stringify(counters).padEnd(headerBytes));
   if (fetching.includes(rank)) log.info(`fetching rank 0's state of step ${step}: the local state differs`);
-  // All GPU ranks take part in NCCL's broadcast. Those that have rank 0's state receive the same bytes again.
+  // With NCCL, every rank must join the broadcast. A rank that already has rank 0's state gets the same bytes again.
   await backend.broadcast?.(sent);
   const chunks = [header, ...(backend.broadcast ? [] : sent.flatMap(({ data }) => byteChunks(data)))];
   if (!fetching.includes(rank)) {
@@ -288,7 +285,7 @@ async function broadcastState(
   throw new WorkerError({ class: 'peerLost', reason: 'StateCorrupt', message, blamedRank: 0 });
 }
 
-/** This rank's calibration result, and the build info, which connecting may have changed. */
+/** The link speeds that this rank measured, and the build summary with any notes added while connecting. */
 interface ConnectResult {
   constants: LinkConstants;
   built: BuildSummary;
@@ -301,16 +298,15 @@ export interface Backend {
   readonly device: 'cpu' | 'gpu';
   /** Connects to all ranks and calibrates the links. All ranks must call it concurrently. */
   connect: (ranks: readonly PeerInfo[]) => Promise<ConnectResult>;
-  /** Prepares the all-reduce for the agreed plan. */
   open: (plan: AllReducePlan, constants: LinkConstants) => Promise<GradientAllReduce>;
-  /** Overwrites the tensors with rank 0's. All ranks must call it concurrently. Unset if gRPC has to carry them. */
+  /** Overwrites tensors with rank 0's values. All ranks must call it together. If unset, tensors are sent over gRPC. */
   broadcast?: ComputeLink['broadcast'];
-  /** Wakes the threads that wait for a peer, after the group has lost `rank`. */
+  /** Called when `rank` is lost. Wakes all threads that are blocked waiting for a peer. */
   abort: (rank: number) => void;
   close: () => Promise<void>;
 }
 
-/** Uses NCCL if the engine has it, and comm threads otherwise. Throws AllReduceError `portInUse`. */
+/** Opens NCCL if the engine has it, and CPU communication threads otherwise. Throws AllReduceError `portInUse`. */
 export async function openBackend(attempt: Attempt, group: Group, built: BuildSummary): Promise<Backend> {
   const { device } = built;
   return device === undefined ? await openChannels(attempt, group, built) : openNccl(attempt, group, built, device);

@@ -17,13 +17,12 @@ import { checkpointDirectory, findResumedJob } from '../state/restore.ts';
 
 /*
  * Rank 0 tokenizes each dataset once, and uploads the tokens to the job's storage in the background. A manifest file,
- * written last, marks the upload as complete. A restarted rank 0 downloads the tokens. Any other pod waits until rank 0
- * has the tokens, and then reads them from the storage or else from rank 0. A pod that gets no intact copy tokenizes
- * the dataset itself, so no failure here ends an attempt.
+ * written last, marks the upload as complete. A restarted rank 0 downloads the tokens. Other pods wait until rank 0 has
+ * the tokens, and then read them from the storage or from rank 0. If a pod gets no intact copy, it tokenizes the
+ * dataset itself. A failed transfer therefore never ends an attempt.
  */
 
 export interface TokenGroup {
-  /** See `Member.fetchTokens`. */
   fetchFromRank0: (range: TokenRange) => Promise<Uint8Array>;
   onProgress: () => void;
   onNotStored: (message: string) => void;
@@ -31,21 +30,21 @@ export interface TokenGroup {
 
 type ReadRange = (name: string, offset: number, bytes: number) => Promise<Uint8Array>;
 
-/** S3 reads a range of this size over four connections. */
+/** Files are transferred in ranges of this size. The S3 client reads one such range over four parallel connections. */
 const rangeBytes = 32 << 20;
 const maxManifestBytes = 4096;
-/** Tokens may take this fraction of a volume's free space. The rest is left for checkpoints. */
+/** Tokens may take this fraction of a volume's free space. The remaining space is left for checkpoints. */
 const maxShareOfFreeSpace = 0.1;
-/** How long the end of an attempt waits for a cancelled upload to remove its temporary file. */
+/** How long `close` waits for a cancelled upload to remove its temporary file. */
 const cleanUpMs = 1000;
 
 class DamagedError extends Error {}
 
-/** Shares the entries of the token cache within one attempt of a job. */
+/** Shares tokenized datasets between the pods of one attempt of a job. */
 export class JobTokens {
   readonly #context: Context;
   readonly #storage: Storage;
-  /** The folders of the entries that rank 0 has or that ranks wait for, by id. */
+  /** Maps a tokenized dataset's id to its folder on rank 0. The promise resolves once rank 0 has the tokens. */
   readonly #folders = new Map<string, PromiseWithResolvers<string>>();
   readonly #dataOpened = Promise.withResolvers<undefined>();
   readonly #uploads = new Map<string, Promise<void>>();
@@ -56,7 +55,7 @@ export class JobTokens {
     this.#storage = storage;
   }
 
-  /** Answers the data thread. The answers never reject. */
+  /** Returns the handlers for the data loading thread's requests about tokens. The handlers never reject. */
   answers(group: TokenGroup): TokenQuestions {
     const { config, log } = this.#context;
     const isRank0 = config.rank === 0;
@@ -89,12 +88,12 @@ export class JobTokens {
     };
   }
 
-  /** Call once the program has opened its datasets. Ranks that wait for another dataset then tokenize it themselves. */
+  /** Call once the program has opened all its datasets. A rank that waits for any other dataset then tokenizes it. */
   dataOpened(): void {
     this.#dataOpened.resolve(undefined);
   }
 
-  /** See `CoordinatorOptions.readTokens`. */
+  /** On rank 0: serves a range of a token file to another rank. Resolves to undefined if rank 0 has no such dataset. */
   readonly read = async ({ id, name, offset, bytes }: TokenRange): Promise<AsyncIterable<Uint8Array> | undefined> => {
     const folder = await Promise.race([this.#folderOf(id).promise, this.#dataOpened.promise]);
     if (folder === undefined) return undefined;
@@ -102,7 +101,7 @@ export class JobTokens {
     return createReadStream(path.join(folder, path.basename(name)), range);
   };
 
-  /** Cancels the transfers. The next attempt repeats an upload that has not been committed. */
+  /** Cancels the transfers. If an upload is incomplete, the next attempt repeats it. */
   async close(): Promise<void> {
     this.#closed.abort();
     await Promise.race([Promise.all(this.#uploads.values()), sleep(cleanUpMs, undefined, { ref: false })]);
@@ -141,7 +140,7 @@ export class JobTokens {
     }
   }
 
-  /** Fetches the tokens from rank 0, and switches to the faster storage as soon as rank 0's upload is committed. */
+  /** Downloads the tokens from rank 0. Once rank 0's upload is complete, reads from the storage, which is faster. */
   async #fetchOfRank0(id: string, folder: string, group: TokenGroup): Promise<string | undefined> {
     const manifest = await this.#manifestOfRank0(id, group);
     if (manifest === undefined) return undefined;
@@ -169,7 +168,7 @@ export class JobTokens {
     return bytes.length === 0 ? undefined : tokenManifest.parse(JSON.parse(new TextDecoder().decode(bytes)));
   }
 
-  /** Removes the manifest of a damaged copy, so that the next upload replaces the copy. */
+  /** If the stored tokens are damaged, removes their manifest, so that the next upload replaces them. */
   async #withdrawIfDamaged(id: string, error: unknown): Promise<void> {
     if (!(error instanceof DamagedError)) return;
     await this.#storage.remove(joinLocation(this.#directoryOf(id), manifestName)).catch(() => {});
@@ -210,7 +209,7 @@ export class JobTokens {
     };
   }
 
-  /** Yields the ranges of a file. Throws DamagedError before it ends if they differ from the manifest. */
+  /** Yields a file in ranges. Throws DamagedError if the file is too short or has the wrong checksum. */
   async *#verified(file: TokenManifest['files'][number], read: ReadRange, onRange?: () => void) {
     let checksum = 0;
     for (let offset = 0; offset < file.bytes; offset += rangeBytes) {

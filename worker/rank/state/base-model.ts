@@ -25,8 +25,8 @@ import { exchangePieces, type PieceExchange } from './shard-group.ts';
 
 /*
  * A checkpoint may refer to frozen weights in the base model's files instead of storing them. Those weights are read
- * only after the checkpoint has been chosen, so that a broken base model never makes a job skip a checkpoint. They
- * bypass the state buffer: in each round, all ranks fill a staging buffer and upload it to the device.
+ * only after the checkpoint has been chosen, so that a broken base model never makes a job skip a checkpoint. The
+ * weights are loaded in rounds: each round fills a staging buffer and uploads it to the device.
  */
 
 interface Parts {
@@ -36,7 +36,6 @@ interface Parts {
   group: Group;
   retained: Retained;
   shards: PieceExchange | undefined;
-  /** NCCL's broadcast. Undefined without NCCL. */
   broadcast: ComputeLink['broadcast'] | undefined;
   telemetry: { enter(phase: StartupPhase): void };
   onProgress: (progress: StartupProgress) => void;
@@ -45,10 +44,10 @@ interface Parts {
 const undo = 'a model that has the former files, in any place';
 
 /**
- * Decides which frozen weights the job's checkpoints only refer to, and loads those from the base model to the device.
- * If the restored checkpoint stores the frozen weights itself, nothing is loaded. All ranks must call it concurrently.
- * @param match how the initial weights match the model, if training starts from them
- * @returns the referenced weights, and `restored` without them
+ * Loads the frozen weights that checkpoints do not store, from the base model's files to the device. Loads nothing if
+ * the restored checkpoint stores all frozen weights itself. All ranks must call this function concurrently.
+ * @param match how the initial weights match the model, if training starts from initial weights
+ * @returns the weights that come from the base model, and `restored` without those weights
  * @throws WorkerError, StorageError or AllReduceError
  */
 export async function loadBaseModel(
@@ -69,7 +68,7 @@ export async function loadBaseModel(
 
   const { stored, referenced } = splitFrozen(restored.state.frozen ?? [], plans[0]!.names);
   const weights = referenced.map((each) => ({ ...specOf(each), isBfloat16: built.bfloat16Weights.has(each.name) }));
-  // Skip loading if the ranks have different plans, as their collectives would not match. The rendezvous reports that.
+  // If the ranks have different plans, skip loading: their collectives would not match. The rendezvous fails later.
   const isAgreed = plans.every(({ planHash }) => planHash === own.planHash);
   if (plans[0]!.isNeeded && isAgreed) await loadRounds(context, parts, weights);
   const held = referenced.length === 0 ? restored : { ...restored, state: { ...restored.state, frozen: stored } };
@@ -85,8 +84,8 @@ async function awaitDownloads({ pretrained, telemetry }: Parts): Promise<void> {
 const progressIntervalMs = 1000;
 
 /**
- * Whether every pod needs the base model's files. One pod's files are enough if the frozen weights are sharded across
- * pods, or if they are replicated and NCCL broadcasts them, which is faster than reading.
+ * Whether every pod needs the base model's files. False if the frozen weights are sharded across pods. Also false if
+ * the weights are replicated and NCCL is available, because a broadcast is faster than reading.
  */
 export function readsBaseInEachPod(
   { layout }: Pick<BuildSummary, 'layout'>,
@@ -121,7 +120,7 @@ async function loadRounds(context: Context, parts: Parts, weights: readonly Base
     const { targets, receivers, allGather } = exchange;
     const shards = tensors.map((tensor) => ({ shard: wholeTensor, ...tensor }));
     for (const shard of shards) targets.set(shard.name, shard);
-    // Barrier: no piece may arrive while a rank still uploads the previous round.
+    // Wait until all ranks have uploaded the previous round, because incoming data overwrites the staging buffer.
     await allGather('base', '');
     const share = planReading(canRead, copyRanks)[rank];
     if (share) await compute.readBase({ state: { tensors: shards }, names, sharing: { ...share, receivers } });
@@ -146,8 +145,8 @@ async function loadRounds(context: Context, parts: Parts, weights: readonly Base
 }
 
 /**
- * Returns, for each rank, whether its pod has the same base model files as rank 0. Files with equal sizes and times are
- * taken to be on a shared volume or bucket. Others are compared by digest, which a download has already computed.
+ * Returns, for each rank, whether its pod has the same base model files as rank 0. Files with equal sizes and
+ * modification times are assumed to be identical. Other files are compared by digest.
  */
 async function findReaders({ config, log }: Context, { pretrained, group }: Parts): Promise<boolean[]> {
   const { rank, worldSize, processesPerWorker } = config;
@@ -155,7 +154,7 @@ async function findReaders({ config, log }: Context, { pretrained, group }: Part
   const source = pretrained.source!;
   const isFirstOfPod = rank % processesPerWorker === 0;
   const hasFiles = rank === 0 || (isFirstOfPod && (isS3(source.name) || isLocal(source)));
-  /** Gathers the digest of each rank's `describe()`. A rank that is not asked or cannot read its files sends ''. */
+  /** All-gathers the digest of `describe()`. A rank sends '' if `isAsked` is false or if it cannot read its files. */
   const compare = async (isAsked: boolean, describe: () => Promise<unknown>) => {
     const own = isAsked ? await describe().then(digestOf, (error: Error) => ignoreUnlessRank0(error)) : '';
     return await group.member.allGather('base', own);
@@ -183,8 +182,8 @@ async function versionsOf(paths: readonly string[]): Promise<unknown[]> {
 }
 
 /**
- * The digests of the base model's files that the job depends on, for the identity in its checkpoints. Only rank 0
- * computes them.
+ * Returns the digests of the base model's files, which checkpoints record to detect a changed base model. Only rank 0
+ * computes the digests.
  * @throws WorkerError or StorageError
  */
 export async function identifyBaseFiles(
@@ -197,14 +196,14 @@ export async function identifyBaseFiles(
   // A job that only evaluates needs no digests, unless it has restored a checkpoint that refers to the base model.
   if (config.rank > 0 || (onlyEvaluates(config) && !(isRestored && refersToBase))) return {};
   const { baseFiles, copiedFiles } = restored.identity ?? {};
-  // Once training has finished, only the export reads the files, and it verifies them itself.
+  // After training, reuse the recorded digests. Only the model export still reads the files, and it verifies them.
   if (restored.outcome !== undefined) return { baseFiles, copiedFiles };
   if (refersToBase) return { baseFiles: await checkBaseFiles(context, pretrained, restored) };
   return { copiedFiles: copiedFiles ?? (await pretrained.digestsOfCopies()) };
 }
 
 /**
- * On rank 0: checks the base model's files against the checkpoint or snapshot, and returns their digests.
+ * On rank 0: returns the digests of the base model's files, and compares them with the restored state's digests.
  * @throws WorkerError if the files have changed; StorageError
  */
 async function checkBaseFiles(
@@ -223,7 +222,7 @@ async function checkBaseFiles(
   throw refusal({ reason: 'BaseModelChanged', problem, undo }, job);
 }
 
-/** If a job with a checkpoint fails because its base model cannot be opened, adds advice on how to resume. */
+/** If a job has a checkpoint and fails with `BadWeights`, adds advice on how to resume to the failure message. */
 export function withBaseModelAdvice(termination: Termination, { config: { reached, job } }: Context): Termination {
   if (termination.reason !== 'BadWeights' || !reached?.checkpointStep) return termination;
   const kept = `The checkpoint of step ${reached.checkpointStep} is kept`;

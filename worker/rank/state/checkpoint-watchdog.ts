@@ -3,12 +3,12 @@ import { elementsOf } from '../../engine/tensor.ts';
 import { formatSeconds } from '../../format.ts';
 import { StorageError } from '../../io/storage/storage-error.ts';
 
-/** A healthy storage is assumed to be at least this fast. */
+/** Healthy storage is assumed to write at least this fast. */
 const minBytesPerSecond = 20e6;
-/** float32 weights and the two slots of Adam. */
+/** A float32 weight and Adam's two moments. */
 const bytesPerParameter = 12;
 
-/** How long a checkpoint may take before it is overdue. An attempt's first one may include the frozen weights. */
+/** Returns how long a checkpoint write may take. If `isFirst` is set, allows extra time to write the frozen weights. */
 export function overdueAfterMs(
   timeoutSeconds: number,
   built: Pick<BuildSummary, 'parameters' | 'layout'> | undefined,
@@ -22,7 +22,7 @@ export function overdueAfterMs(
   return 1000 * (timeoutSeconds / 4 + bytes / minBytesPerSecond);
 }
 
-/** Calls `onOverdue` if a write is late or the storage fails. Training continues, and would not notice either. */
+/** Calls `onOverdue` if a background write exceeds `limitMs` or fails with a StorageError. */
 export async function watchWrite<T>(write: Promise<T>, limitMs: number, onOverdue: () => void): Promise<T> {
   const timer = setTimeout(onOverdue, limitMs);
   try {
@@ -35,18 +35,16 @@ export async function watchWrite<T>(write: Promise<T>, limitMs: number, onOverdu
   }
 }
 
-/** What decides whether a job can save a checkpoint when it is told to stop. */
 export interface StopTimes {
   graceSeconds: number;
   stepSeconds: number;
   gradientAccumulationSteps: number;
-  /** The duration of the latest checkpoint's write, or 0. */
+  /** How long the latest checkpoint took to write, or 0 if none has been written. */
   writeSeconds: number;
-  /** The time between two checkpoints. */
   intervalSeconds: number;
 }
 
-/** The steps that still run after a stop request, since the ranks agree on a step that none has reached yet. */
+/** How many steps still run after a stop request. The ranks must agree on a final step that no rank has reached yet. */
 const stepsUntilStop = 3;
 /** No warning is given if a stop would lose less training time than this. */
 const maxLostSeconds = 1800;

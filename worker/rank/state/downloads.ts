@@ -12,23 +12,22 @@ import { checkpointDirectory, findResumedJob } from './restore.ts';
 
 /** What rank 0 finds in the job's storage when an attempt begins. */
 interface JobState {
-  /** Whether the job starts from its initial weights. */
   isNew: boolean;
-  /** The base model on the Hub that the newest checkpoint refers to for its frozen weights, if any. */
+  /** If the newest checkpoint refers to a base model on the Hub instead of storing frozen weights, that model. */
   referenced?: ModelLocation | undefined;
   /**
-   * Set if the job starts from a checkpoint of checkpoint.resumeFrom that refers to a base model. Only the program
-   * knows where that model is now, because it may have moved since the earlier job.
+   * Set if the job resumes another job's checkpoint (`checkpoint.resumeFrom`), and that checkpoint refers to a base
+   * model. The model may have moved since, so only the program knows its current location.
    */
   inheritsReference?: boolean;
 }
 
 /**
- * The downloads of weights from the Hub in one attempt. They begin as soon as it is certain that the job needs the
- * files, which is usually before the data is tokenized.
+ * Downloads weights from the Hugging Face Hub for one attempt. A download begins as soon as the job is certain to need
+ * the files, which is usually before the data is tokenized.
  *
- * The pod of rank 0 downloads whatever the job starts from. A base model is read again in every attempt, so the other
- * pods download it too, unless the job has a single copy of it across all pods. The ranks of a pod divide the files.
+ * The pod of rank 0 downloads the initial weights. A frozen base model is read again in every attempt, so the other
+ * pods download it too, unless rank 0 sends them the weights. The ranks of a pod divide the files.
  */
 export class Downloads {
   readonly #context: Context;
@@ -45,7 +44,7 @@ export class Downloads {
     this.#state.promise.catch(() => {});
   }
 
-  /** All ranks must call it once they have joined. Throws StorageError. */
+  /** Starts the first download, if any. Every rank must call this after it joins the attempt. Throws StorageError. */
   async begin(member: Pick<Member, 'allGather'>): Promise<void> {
     const agree = async () => {
       const own = this.#context.config.rank === 0 ? JSON.stringify(await readJobState(this.#context)) : '';
@@ -72,27 +71,27 @@ export class Downloads {
     if (this.downloadsBaseModel) await Promise.allSettled(this.#started.values());
   }
 
-  /** Prefetches a model that the program has opened. A user's program is skipped, as it may not load the weights. */
+  /** Prefetches a model that a built-in program has opened. A custom program may never load the weights. */
   opened(location: ModelLocation, kind: WeightsKind): void {
     if (this.#context.config.training.program.builtin === undefined) return;
     void this.prefetchInitialWeights(location, kind);
     if (kind === 'model') void this.prefetchFrozenBase(location);
   }
 
-  /** Starts the download if a new job needs it in this pod. An error surfaces in the {@link fetch} that needs it. */
+  /** If the job is new and this pod has rank 0, starts the download. A later {@link fetch} reports any error. */
   async prefetchInitialWeights(location: ModelLocation, kind: WeightsKind): Promise<void> {
     const isNeeded = location.commit !== undefined && this.isInFirstPod && (await this.isNewJob().catch(() => false));
     if (isNeeded) void this.fetch(location, kind);
   }
 
-  /** Like {@link prefetchInitialWeights}, for the base model that checkpoints refer to. */
+  /** If this pod needs the base model that checkpoints refer to, starts downloading it. */
   prefetchBaseModel(location: ModelLocation): void {
     if (location.commit !== undefined && this.downloadsBaseModel) void this.fetch(location, 'model');
   }
 
   /**
-   * Like {@link prefetchBaseModel}, if it is known before the step is traced that the base model is frozen: in a new
-   * job with LoRA, or if the checkpoint of checkpoint.resumeFrom refers to a base model.
+   * Calls {@link prefetchBaseModel} if the base model is already known to be frozen. That is the case in a new job with
+   * LoRA, and if the checkpoint in `checkpoint.resumeFrom` refers to a base model.
    */
   async prefetchFrozenBase(location: ModelLocation): Promise<void> {
     const state = await this.#state.promise.catch(() => undefined);
@@ -105,7 +104,7 @@ export class Downloads {
     return this.isInFirstPod || this.#isNeededByOtherPods;
   }
 
-  /** Call if the plan shows that only the pod of rank 0 reads the base model. */
+  /** Cancels the download in all pods except rank 0's. Call this if only that pod turns out to read the base model. */
   cancelInOtherPods(): void {
     this.#isNeededByOtherPods = false;
   }
@@ -140,7 +139,6 @@ async function readJobState(context: Context): Promise<JobState> {
   return { isNew: checkpoint.resumeFrom === undefined, inheritsReference: inherited?.referenced !== undefined };
 }
 
-/** Reads the header of a job's newest checkpoint. Undefined if the job has no checkpoint. */
 async function readNewest(
   context: Context,
   job: Pick<AttemptLocation, 'directory' | 'jobUid'>,

@@ -37,8 +37,8 @@ export function expectsBroadcast({ config: { rank, job, checkpoint } }: Context,
 }
 
 /**
- * The files of a Hugging Face model. Files on the Hub are downloaded whole, so that they are verified and cached. The
- * main thread downloads them while the compute thread plans and compiles.
+ * The files of a Hugging Face model. Files on the Hub are downloaded whole, so that they can be verified and cached.
+ * The main thread downloads the files while the compute thread plans and compiles.
  */
 export class PretrainedFiles {
   readonly downloads: Downloads;
@@ -49,7 +49,7 @@ export class PretrainedFiles {
   #digests: Promise<BaseFile[]> | undefined;
   #digestsOfCopies: Promise<BaseFile[]> | undefined;
 
-  /** @param onProgress may throw to cancel the hashing */
+  /** @param onProgress reports progress, and may throw to cancel the hashing of files */
   constructor(
     context: Context,
     weights: PretrainedWeights | undefined,
@@ -63,8 +63,8 @@ export class PretrainedFiles {
   }
 
   /**
-   * For a new job, starts the remaining downloads, and on rank 0 hashes the files. A job that has a checkpoint
-   * downloads the files only if the checkpoint refers to them.
+   * Downloads the model's files ahead of time. For a new job, rank 0 also hashes the files. A job that has a checkpoint
+   * downloads the files only if the checkpoint takes its frozen weights from them.
    * @throws WorkerError or StorageError
    */
   async prefetch(): Promise<void> {
@@ -77,7 +77,7 @@ export class PretrainedFiles {
     if (!onlyEvaluates(config)) await (this.isReferenced ? this.digests() : this.digestsOfCopies());
   }
 
-  /** On rank 0: throws WorkerError if the model is an adapter whose base model has changed since it was trained. */
+  /** Runs on rank 0. If the model is an adapter, throws WorkerError if the adapter's base model has changed. */
   async checkAdapterBase(): Promise<void> {
     const { name, adapter } = this.#weights?.source ?? {};
     const change = adapter?.baseFiles && baseFileChange(adapter.baseFiles, await this.digests());
@@ -89,12 +89,14 @@ export class PretrainedFiles {
     throw new WorkerError({ class: 'configuration', reason: 'BaseModelChanged', message: `${problem}; ${advice}` });
   }
 
-  /** Undefined unless the model starts from a Hugging Face model. */
   get source(): ModelLocation | undefined {
     return this.#weights?.source;
   }
 
-  /** Whether a new job's checkpoints refer to the base model's files. False if the export would overwrite them. */
+  /**
+   * Whether a new job's checkpoints refer to the base model's files instead of storing the frozen weights. False if
+   * exporting the trained model would overwrite those files.
+   */
   get isReferenced(): boolean {
     if (this.#weights?.isReferenced !== true) return false;
     if (onlyEvaluates(this.#context.config)) return true;
@@ -102,7 +104,7 @@ export class PretrainedFiles {
     return !`${this.#weights.source.name}/`.startsWith(`${exported}/`);
   }
 
-  /** Downloads the files of the base model unless they are at hand, and returns their paths. Throws WorkerError. */
+  /** Returns the paths of the base model's files, and downloads the files if necessary. Throws WorkerError. */
   paths(): Promise<string[]> {
     const source = this.source!;
     this.#paths ??= source.commit === undefined ? fetchWeights(source) : this.downloads.fetch(source, 'model');
@@ -110,8 +112,8 @@ export class PretrainedFiles {
   }
 
   /**
-   * Downloads and hashes the files of the base model. Rank 0 calls it both before and after they are read.
-   * @throws WorkerError; or StorageError, also if they have changed since the first call
+   * Downloads and hashes the base model's files. Rank 0 calls this before and after reading them, to detect changes.
+   * @throws StorageError if the files have changed since the first call; WorkerError or StorageError for other failures
    */
   async digests(): Promise<BaseFile[]> {
     const paths = await this.paths();
@@ -123,7 +125,8 @@ export class PretrainedFiles {
   }
 
   /**
-   * On rank 0: downloads and hashes the files from which the export copies tensors. Undefined if it copies none.
+   * Runs on rank 0. An export copies unused tensors, such as a vision tower, from the original model's files. Downloads
+   * and hashes those files, or returns undefined if there are none.
    * @throws WorkerError or StorageError
    */
   async digestsOfCopies(): Promise<BaseFile[] | undefined> {
@@ -134,7 +137,7 @@ export class PretrainedFiles {
     return await (this.#digestsOfCopies ??= digest().catch(throwAsWorkerError));
   }
 
-  /** On rank 0: returns whether the job is new, and for a new job first waits for the download of the files. */
+  /** Runs on rank 0. Returns whether the job is new. If it is new, first waits until the files are downloaded. */
   async fetchIfNewJob(): Promise<boolean> {
     const isNewJob = await this.downloads.isNewJob();
     if (isNewJob) await this.fetch();
@@ -147,7 +150,7 @@ export class PretrainedFiles {
     return source !== undefined && source.adapter === undefined && isLocal(source);
   }
 
-  /** On rank 0: resolves once the files from the Hub are in its cache. Throws WorkerError. */
+  /** Runs on rank 0. Resolves once the model's files are in this pod's Hub cache. Throws WorkerError. */
   async fetch(): Promise<CachedFile[]> {
     const files = await Array.fromAsync(this.#onHub, async ({ location, kind }) => {
       const paths = await this.downloads.fetch(location, kind).catch(throwAsWorkerError);
@@ -156,7 +159,7 @@ export class PretrainedFiles {
     return files.flat();
   }
 
-  /** Whether this rank can share in reading the files: it must have all of them, and some weight must be sharded. */
+  /** Whether this rank can help to read the weights. That requires all of `files`, and at least one sharded weight. */
   canShareReading(files: readonly CachedFile[], state: TrainingState): boolean {
     if (this.#weights === undefined) return true;
     const { source, names } = this.#weights;
@@ -182,7 +185,7 @@ function throwAsWorkerError(cause: unknown): never {
   throw cause instanceof StorageError ? cause : new WorkerError(failureOf(cause, undefined), { cause });
 }
 
-/** Whether the weights are in a folder of this pod, or complete in its cache of the Hub. */
+/** Whether the model's weights are in a local folder, or are completely downloaded to this pod's Hub cache. */
 export function isLocal({ name, commit }: ModelLocation): boolean {
   if (commit === undefined) return existsSync(name);
   const cache = new HubCache(name, process.env);
@@ -202,7 +205,7 @@ interface CachedFile {
 
 /**
  * Fills `state` with random weights, or with the program's `initialWeights`, which rank 0 reads. If weights are
- * sharded, all ranks must call it concurrently, and those that can reach the source share the reading.
+ * sharded, all ranks must call this function concurrently. Each rank that can reach `source` then reads a part.
  * @param refersToBase see InitializeRequest. All ranks use rank 0's value.
  * @returns a human-readable summary of how `initialWeights` match the model
  */
@@ -229,7 +232,7 @@ export async function initializeWeights(
   const initialWeights = { source, context: places, receivers: group?.receivers, share };
   const request = { state, initialWeights, refersToBase: ofRank0!.refersToBase };
   const { match } = (reads && (await compute.initialize(request))) || {};
-  // This is also a barrier: until all ranks reach it, the others may still write to `state`.
+  // This all-gather is also a barrier. Until it completes, other ranks may still write to this rank's `state`.
   const results = await allGather({ names: rank === 0 ? match?.names : undefined });
   if (!reads) {
     const own = { ...state, tensors: sharded(state.tensors), frozen: sharded(state.frozen ?? []) };
@@ -238,7 +241,7 @@ export async function initializeWeights(
   return logMatch(context, match);
 }
 
-/** Like {@link initializeWeights}, for a replicated state that this rank reads alone. */
+/** Like {@link initializeWeights}, but this rank reads all weights by itself. `state` must not be sharded. */
 export async function readInitialWeights(
   context: Context,
   compute: Pick<ComputeLink, 'initialize'>,
@@ -269,7 +272,7 @@ function logMatch({ config, log }: Context, match: Initialized['match']): MatchS
   return match;
 }
 
-/** Whether this pod can read `source`. A bare name counts as readable, since it may be a model on the Hub. */
+/** Whether this pod can read `source`. A name such as `owner/model` counts as readable, since it may be on the Hub. */
 function canReach(source: string, programFolder: string, { isRemote }: ReadingGroup): boolean {
   if (jobIn(source) !== undefined) return !isRemote;
   if (source.startsWith('file:')) return existsSync(new URL(source));

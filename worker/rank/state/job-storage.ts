@@ -6,14 +6,14 @@ import type { Storage } from '../../io/storage/storage.ts';
 import type { Context } from '../context.ts';
 
 /**
- * Opens the job's storage. After SIGTERM, the request timeout is at least the pod's grace period. Unless the job sets a
- * timeout, requests retry until an S3 outage ends, since exiting would lose the node and all unsaved steps.
+ * Opens the job's storage. After SIGTERM, the request timeout is at least the pod's grace period. If the job sets no
+ * timeout, requests are retried until an S3 outage ends. Exiting instead would lose the node and all unsaved steps.
  */
 export function jobStorage(context: Pick<Context, 'config' | 'stopping' | 'log' | 'outages'>): Storage {
   const { config, stopping, log, outages } = context;
   const { timeoutSeconds } = config.checkpoint;
-  // Wait out an outage only if the pod's own network works. A worker with peers can assume so, because the peers would
-  // report it as lost. A job's only worker knows so from the operator's polls.
+  // Wait out an outage only if the pod's own network works. With several workers, assume that it works, because peers
+  // would report a disconnected worker as lost. With one worker, check that the operator has polled it recently.
   const isConnected = () =>
     config.worldSize > config.processesPerWorker || config.rank > 0 || outages?.isPolled === true;
   return openStorage({
@@ -28,13 +28,13 @@ export function jobStorage(context: Pick<Context, 'config' | 'stopping' | 'log' 
 const probeTimeoutMs = 4000;
 const probeStorage = openStorage({ timeoutMs: () => probeTimeoutMs });
 
-/** Whether the S3 endpoint of `directory` answers, even with a refusal. */
+/** Whether the S3 endpoint of `directory` responds. A permanent error, such as access denied, counts as a response. */
 export function reachesStorage(directory: string): Promise<boolean> {
   const isRefusal = (error: unknown) => error instanceof S3Error && !error.isTransient;
   return probeStorage.stat(joinLocation(directory, 'probe')).then(() => true, isRefusal);
 }
 
-/** The pod's grace period, 30 s by default as in Kubernetes, capped at the longest delay that setTimeout accepts. */
+/** Returns the pod's grace period, which defaults to 30 s as in Kubernetes. It is capped at setTimeout's maximum. */
 export function gracePeriodMs({ gracePeriodSeconds = 30 }: Context['config']): number {
   return Math.min(1000 * gracePeriodSeconds, 2 ** 31 - 1);
 }

@@ -6,8 +6,8 @@ import { type Restored, restore } from './restore.ts';
 import type { ShardGroup } from './shard-group.ts';
 
 /*
- * Rank 0 alone searches for the checkpoint of a sharded state, so that all ranks use the same one. It sends the others
- * one task after the other, and passes over a checkpoint if any rank reports a damaged shard.
+ * If the state is sharded, only rank 0 searches for a checkpoint, so that all ranks use the same checkpoint. Rank 0
+ * sends the other ranks one task at a time. If any rank reports a damaged shard, rank 0 skips that checkpoint.
  */
 
 /** Rank 0's last message: the result of its search for a checkpoint. */
@@ -20,13 +20,13 @@ interface SearchResult {
   isFrozenStored: boolean;
 }
 
-/** `initialize` fills the shards with the state of step 0. */
+/** A task that rank 0 sends to the other ranks. `initialize` fills their shards with the state of step 0. */
 type PeerTask = ShardTask | { kind: 'initialize'; refersToBase: boolean };
 type Initialize = (refersToBase: boolean) => Promise<unknown>;
 
 /**
- * Restores this rank's state. If the state is sharded, the ranks other than 0 read only their own shards, and get the
- * replicated tensors from rank 0.
+ * Restores this rank's state. If the state is sharded, each rank other than 0 reads only its own shards. Those ranks
+ * get the replicated tensors from rank 0.
  */
 export async function restoreWithPeers(
   context: Context,
@@ -69,7 +69,7 @@ async function runOnPeers({ allGather }: ShardGroup, task: PeerTask): Promise<re
   return (await allGather('restore', '')).slice(1);
 }
 
-/** On the other ranks: runs the tasks of rank 0 on the state buffer. Throws StorageError. */
+/** On ranks other than 0: runs each task from rank 0 on `buffer`, until the search ends. Throws StorageError. */
 async function followSearch(
   { allGather, files, peers }: ShardGroup,
   buffer: TrainingState,
@@ -83,7 +83,7 @@ async function followSearch(
       task.kind === 'initialize'
         ? void (await initialize(task.refersToBase))
         : await runShardTask(task, buffer, files, peers);
-    // Truncated, because the results of a thousand ranks must fit in one control message.
+    // Truncate the result, because the results of a thousand ranks must fit in one control message.
     await allGather('restore', result?.slice(0, 500) ?? '');
   }
 }

@@ -22,39 +22,39 @@ import type { Context } from '../context.ts';
 import { WorkerError } from '../termination.ts';
 import { jobStorage } from './job-storage.ts';
 
-/** Resolves checkpoint.directory to an `s3://` URL or an absolute path, relative to the volume. */
+/** Resolves checkpoint.directory to an `s3://` URL or an absolute path. A relative path starts at the job's volume. */
 export function checkpointDirectory({ config, environment }: Pick<Context, 'config' | 'environment'>): string {
   return resolveLocation(environment.volume ?? '.', config.checkpoint.directory);
 }
 
 type Requirements = Omit<CheckpointRequirements, 'jobUid'> & { onRead: (bytes: number) => void };
 
-/** A rank's candidate initial state and its origin. */
+/** The training state that a rank has found at startup, and where that state came from. */
 export interface Restored {
   state: TrainingState;
   /** Set on rank 0 if an earlier attempt already finished training. */
   outcome?: RunResult | undefined;
   /** Checkpoint files of this job that cannot be resumed from. */
   unusable: readonly string[];
-  /** The newest of the checkpoints that were passed over, in this job or the one that it resumes from. */
+  /** The newest checkpoint that was skipped. It may belong to this job or to the job in checkpoint.resumeFrom. */
   skipped?: CheckpointSearch['skipped'][number] | undefined;
-  /** Set if the state comes from another job. That job's checkpoint may be deleted before this job has written one. */
+  /** Set if `state` comes from another job's checkpoint, which may be deleted before this job saves its own. */
   otherJob?: { directory: string; jobUid: string } | undefined;
-  /** Names the checkpoint or snapshot that has `state`, for the user. */
+  /** Describes the checkpoint or in-memory snapshot that `state` came from, for messages to the user. */
   resumedFrom?: string | undefined;
-  /** The {@link JobIdentity} that was stored with `state`. */
+  /** The model, program and schedule that `state` was saved with. Used to detect changes on resume. */
   identity?: JobIdentity | undefined;
-  /** The digests of the frozen weights of `state`, if the job's directory has an intact file with them. */
+  /** The digests of the frozen weights. Set only if this job has already saved these weights in an intact file. */
   storedFrozen?: readonly string[] | undefined;
-  /** The names of the frozen weights that `state` still lacks, because the checkpoint refers to the base model. */
+  /** The names of the frozen weights that are not in the checkpoint. They must still be loaded from the base model. */
   referenced?: readonly string[] | undefined;
   history?: History | undefined;
 }
 
 /**
- * Finds this rank's initial state. The first that exists is used: the job's newest valid checkpoint, the checkpoint of
- * checkpoint.resumeFrom, or `initial`. A rank whose state then differs from rank 0's fetches rank 0's. Rank 0 throws
- * WorkerError if the job must not continue from that checkpoint, or if resumeFrom has no checkpoint.
+ * Finds this rank's initial state. Tries the job's newest valid checkpoint, then the checkpoint of
+ * checkpoint.resumeFrom, and then `requirements.initial`. If the result differs from rank 0's state, the rank later
+ * fetches rank 0's state. Rank 0 throws WorkerError if it refuses the checkpoint, or if resumeFrom has no checkpoint.
  */
 export async function restore(context: Context, requirements: Requirements, identity: JobIdentity): Promise<Restored> {
   const { config, log } = context;
@@ -106,8 +106,8 @@ export async function restore(context: Context, requirements: Requirements, iden
 }
 
 /**
- * Throws WorkerError if the job must not continue from a checkpoint or snapshot.
- * @param job the job that has the state
+ * Throws WorkerError if the job must not continue from a checkpoint or in-memory snapshot.
+ * @param job the name of the job that saved the state
  */
 export function checkResumable(
   { config }: Context,
@@ -138,9 +138,7 @@ export function checkResumable(
 export const resumeAdvice = (job: string, undo: string) =>
   `To resume, delete the job and apply it again with checkpoint.resumeFrom: ${job}, and with ${undo}`;
 
-/**
- * Builds the error for a refused resume. The failure is permanent, so the message explains how a new job can resume.
- */
+/** Builds the error for a refused resume. The error is permanent, so its message explains how a new job can resume. */
 export function refusal(
   { reason, problem, undo }: { reason: string; problem: string; undo: string },
   job: string,
@@ -154,7 +152,7 @@ export function refusal(
   return configurationError({ reason, message: `${problem}. ${choices.join('; ')}` });
 }
 
-/** The stored result of an earlier attempt that finished with these weights, even if the program was edited since. */
+/** If an earlier attempt finished with these weights, returns its saved result, even if the program has changed. */
 async function outcomeOf(
   context: Context,
   { state, newest }: CheckpointSearch,
@@ -170,7 +168,7 @@ async function outcomeOf(
   );
 }
 
-/** Digest of spec.training. It must match across ranks. A saved result is reused only if its digest matches too. */
+/** Hashes spec.training. All ranks must have the same hash. A saved result is reused only if it has this hash. */
 export function trainingDigest(config: WorkerConfig): string {
   return createHash('sha256').update(JSON.stringify(config.training)).digest('hex');
 }
@@ -193,7 +191,7 @@ async function findCheckpoint(
   return found;
 }
 
-/** The job that checkpoint.resumeFrom names, if it is set and the job exists. Throws StorageError. */
+/** Finds the job named by checkpoint.resumeFrom. Returns undefined if there is no such job. Throws StorageError. */
 export async function findResumedJob(context: Context): Promise<{ directory: string; uid: string } | undefined> {
   const { job, checkpoint } = context.config;
   const name = checkpoint.resumeFrom;
@@ -205,9 +203,7 @@ export async function findResumedJob(context: Context): Promise<{ directory: str
   return earlier && { directory, uid: earlier.uid };
 }
 
-/**
- * Looks for a checkpoint of the job named by resumeFrom. Rank 0 throws a WorkerError if there is none to resume from.
- */
+/** Finds a checkpoint of the job named by resumeFrom. If there is no usable checkpoint, rank 0 throws WorkerError. */
 async function findInEarlierJob(
   context: Context,
   requirements: Requirements,
@@ -236,7 +232,7 @@ function configurationError(problem: { reason: string; message: string }): Worke
   return new WorkerError({ class: 'configuration', ...problem, blamedRank: 0 });
 }
 
-/** A restored state, adapted to what has changed since. */
+/** A restored state, adapted to the job's changes since the state was saved. */
 export interface Resumed {
   state: TrainingState;
   history: History | undefined;
@@ -244,7 +240,7 @@ export interface Resumed {
   warnings: Warning[];
 }
 
-/** Completes an identity for a job that trains from `start` to `steps`. */
+/** Adds the total number of updates and the warmup length to `identity`. The job trains from `start` to `steps`. */
 export function withDuration(identity: JobIdentity, start: TrainingState, steps: number): JobIdentity {
   const totalUpdates = updatesAfter(steps, start, identity.schedule.accumulationSteps);
   const { warmupRatio } = identity.schedule;
@@ -253,7 +249,8 @@ export function withDuration(identity: JobIdentity, start: TrainingState, steps:
 }
 
 /**
- * Adapts a restored state as {@link planResume} says, and warns of lost progress. The resume must have been accepted.
+ * Adapts a restored state to the job's changes, using {@link planResume}, and warns about lost progress. Call this only
+ * after {@link checkResumable} has accepted the state.
  * @param steps the last step of this job
  */
 export function applyResume(
@@ -288,8 +285,9 @@ export function applyResume(
 }
 
 /**
- * Explains how to start a new stage. A resume would wrongly continue the counters, the schedule and DPO's reference.
- * @param checkpoint a file to start from, for a job that may not have finished
+ * Advises the user to start a new training stage from the weights of `job`, instead of resuming. Resuming would keep
+ * the old step counters, learning rate schedule and DPO reference model.
+ * @param checkpoint a checkpoint file to suggest as the initial weights, in case `job` has not finished
  */
 function newStageAdvice({ training }: Pick<WorkerConfig, 'training'>, job: string, checkpoint?: string): string {
   const isFineTuning = training.program.builtin !== undefined && 'model' in training.parameters;
@@ -298,7 +296,7 @@ function newStageAdvice({ training }: Pick<WorkerConfig, 'training'>, job: strin
   return `to start a new stage from its model, omit resumeFrom and set ${setting}`;
 }
 
-/** Warns if the job resumes before its last checkpoint or from step 0. Repeating steps since a checkpoint is normal. */
+/** Warns if the job lost progress by restarting from step 0, or from a checkpoint older than its latest checkpoint. */
 function lostSteps({ reached, checkpoint }: Context['config'], { state: { step }, skipped }: Restored): Warning[] {
   const checkpointStep = Math.max(reached?.checkpointStep ?? 0, skipped?.step ?? 0);
   const lastStep = step === 0 ? Math.max(checkpointStep, reached?.step ?? 0) : checkpointStep;
@@ -321,12 +319,13 @@ export function withEarlier(warnings: readonly Warning[], earlier: readonly Repo
   return [...warnings, ...earlier.filter(({ reason }) => !warnings.some((each) => each.reason === reason))];
 }
 
-/** Commits by `owner/name@revision`. They are checked strictly, because they become paths in the Hub cache. */
+/** Maps `owner/name@revision` to a commit hash. Hashes are validated because they become paths in the Hub cache. */
 const commitsSchema = z.record(z.string(), z.string().regex(/^\w{40,64}$/));
 
 /**
- * Opens rank 0's record of the job's Hub commits, in revisions.json next to its checkpoints. A job with
- * checkpoint.resumeFrom inherits the record. The returned function throws StorageError.
+ * Returns a function for rank 0 that pins each Hugging Face Hub revision to one commit. The commits are stored in
+ * revisions.json next to the job's checkpoints. If checkpoint.resumeFrom is set, the job inherits the commits of the
+ * earlier job. The returned function throws StorageError.
  */
 export function openPinnedRevisions(context: Context): PinRevision {
   const storage = jobStorage(context);

@@ -30,10 +30,10 @@ import { readModel } from '../../models/files/read-model.ts';
 import { baseOpener } from '../../models/hugging-face/base-model.ts';
 
 export interface SaverOptions extends Omit<WriteOptions, 'later' | 'unusable'> {
-  /** Wraps each write to detect an overdue one. Best models are included, since they delay the next checkpoint. */
+  /** Detects writes that take too long. Wraps checkpoint writes and best-model writes, which delay checkpoints. */
   watch: <T>(step: number, write: Promise<T>) => Promise<T>;
   onSaved: (step: number, file: string) => void;
-  /** Called with the bytes of a checkpoint or best model that this rank has written. Not called for a small state. */
+  /** Reports how many bytes of a checkpoint or best model this rank has written. Not called for small models. */
   onProgress?: OnProgress;
   /** Called with the StorageError of a checkpoint that could not be written. */
   onFailure: (error: unknown) => void;
@@ -60,24 +60,24 @@ export interface FrozenWeights {
   tensors: readonly StateTensor[];
   /** The frozen weights that checkpoints do not store, because they stay in the files of the base model. */
   referenced?: readonly TensorSpec[];
-  /** The digests of `tensors`. Set once this attempt has read or written them in the job's directory. */
+  /** The digests of `tensors`. Set once the tensors are known to be in the job's checkpoint directory. */
   stored?: readonly string[] | undefined;
 }
 
 /**
- * Writes checkpoints sequentially in the background. If several states are queued, only the newest is written.
+ * Writes checkpoints sequentially in the background. If several states are queued, only the newest state is written.
  *
- * If the state is sharded, every rank has a Saver and queues the same states. The ranks other than 0 write only their
- * shards. A save then ends on all ranks together, after rank 0 has written the index and removed old checkpoints.
+ * If the state is sharded, every rank has a Saver and queues the same states. Ranks other than 0 write only their own
+ * shards. Rank 0 also writes the main checkpoint file and removes old checkpoints. A save ends on all ranks together.
  */
 export class Saver {
   readonly #options: SaverOptions;
   #later: ReadonlySet<number> = new Set();
   #unusable = new Set<string>();
   #next: Progress | undefined;
-  /** Pending best model. It is written before the checkpoint that refers to it. */
+  /** The best model, while it waits to be written. It is written before the next checkpoint, which refers to it. */
   #best: Progress | undefined;
-  /** Set while the stored best model may still refer to the frozen weights of another job. */
+  /** True while a best model that was copied from another job may still refer to that job's frozen weight files. */
   #hasInheritedBest = false;
   #model: SavedModel | undefined;
   #identity: JobIdentity | undefined;
@@ -91,7 +91,8 @@ export class Saver {
   }
 
   /**
-   * Fences earlier attempts and writes `jobInfo` to job.json. Call before the first {@link save}. Throws StorageError.
+   * Stops earlier attempts of the job from writing checkpoints, and writes `jobInfo` to job.json. Call this before the
+   * first {@link save}. Throws StorageError.
    */
   async begin(jobInfo: object): Promise<void> {
     const { storage } = this.#options;
@@ -104,12 +105,12 @@ export class Saver {
     await checkFreeSpace(attemptDirectory(this.#options), unwritten, this.#options.storage);
   }
 
-  /** Excludes unusable files from the `keep` count. */
+  /** Marks checkpoint files as unusable, so that they do not count toward the number of checkpoints to keep. */
   markUnusable(files: readonly string[]): void {
     this.#unusable = new Set(files);
   }
 
-  /** Adds the model topology and frozen weights to later checkpoints, so that each can be exported as a model. */
+  /** Sets the model topology and frozen weights for future checkpoints. With them, any checkpoint can be exported. */
   setModel(model: SavedModel | undefined, frozen: FrozenWeights): void {
     this.#model = model;
     this.#frozen = frozen;
@@ -124,7 +125,7 @@ export class Saver {
     this.#identity = identity;
   }
 
-  /** Copies the best model of the job that this one resumes from, unless this job has one. Throws StorageError. */
+  /** Copies the best model from `job`, the job being resumed, unless this job already has one. Throws StorageError. */
   async inheritBest(job: { directory: string; jobUid: string }, onProgress?: OnProgress): Promise<void> {
     const { storage } = this.#options;
     this.#hasInheritedBest = true;
@@ -140,10 +141,11 @@ export class Saver {
   }
 
   /**
-   * Call after the final checkpoint. Removes later checkpoints and stale best models, so that an export, which takes
-   * the highest step and the stored best model, matches the job's status. Throws StorageError.
+   * Removes checkpoints after `state.step`, and replaces or removes an outdated best model. An export then matches the
+   * job's status, since it uses the highest step and the stored best model. Call this after the final checkpoint.
+   * Throws StorageError.
    * @param savesBest whether validation stores each best model
-   * @returns a warning if the stored best model is not the one in `history`
+   * @returns a warning if the stored best model is not from the best validation in `history`
    */
   async settle(state: TrainingState, history: History, savesBest: boolean): Promise<Warning | undefined> {
     const { storage } = this.#options;
@@ -155,11 +157,11 @@ export class Saver {
       if (step > state.step) await remove(path);
     const expected = history.validations.findLast(({ isBest }) => isBest)?.step;
     const stored = await inspectBestModel(this.#options, storage);
-    // An `expected` step of 0 comes from validation.onStart, whose model need not be stored.
+    // Return if the stored best model is as expected. No model needs to be stored for step 0 (validation.onStart).
     if (stored === undefined ? !savesBest || !expected : expected !== undefined && stored.step === expected)
       return undefined;
     if (expected === state.step) {
-      // The other ranks have exited, so a sharded best model is copied from the final checkpoint.
+      // If the state is sharded, copy the final checkpoint, since the other ranks have exited and cannot write shards.
       if (this.#writers !== undefined) await copyBest(this.#saved!.file, { ...this.#options, later: this.#later });
       else await this.#writeBest({ state, history });
       return undefined;
@@ -191,14 +193,14 @@ export class Saver {
 
   /**
    * Exports the trained model, the best model (in `best/`) and the HTML report to a directory named after the job.
-   * Returns that directory. What is not in memory is streamed from the last checkpoint. Throws StorageError.
-   * @param onProgress called with the bytes of both models that have been written, unless they are small
+   * Returns that directory. Weights that are not in memory are streamed from the last checkpoint. Throws StorageError.
+   * @param onProgress called with the bytes written so far. Not called for small models.
    */
   async writeModel(job: JobName, state: TrainingState, history: History, onProgress?: OnProgress): Promise<string> {
     const { storage } = this.#options;
     const outputPath = this.#modelPath(job);
     const { tensors: frozen, referenced = [] } = this.#frozen;
-    // Pass the base model's current location, since a best model inherited from an earlier job may name an old one.
+    // Pass the base model's current location. A best model copied from an earlier job may record an outdated location.
     const openBase = baseOpener({ location: this.#model?.pretrained?.source, onProgress });
     const needsBaseModel = referenced.length > 0 || this.#identity?.copiedFiles !== undefined;
     const isInFiles = needsBaseModel || hasShardedWeights({ ...state, frozen });
@@ -206,7 +208,7 @@ export class Saver {
       ? { ...(await readModel(this.#saved!.file, storage, openBase)).model, history }
       : trainedModel(this.#model ?? { topology: {}, weights: [] }, { frozen, ...state }, history);
     const bestPath = joinLocation(outputPath, 'best');
-    // Remove the best/ of an earlier job with this name first, so that it never appears next to this job's model.
+    // First remove any best/ folder left by an earlier job of the same name, so it never sits next to this job's model.
     if (!holdsBaseModel(bestPath, model)) {
       await storage.removeDirectory(bestPath, { recursive: true }).catch((cause: unknown) => {
         throw storageError(bestPath, 'remove the best model of an earlier job', cause);
@@ -263,10 +265,10 @@ export class Saver {
     }
   }
 
-  /** Dequeues the next checkpoint, and writes the best model that precedes it. */
+  /** Writes the queued best model, if any, and then returns the next checkpoint to write. */
   async #take(): Promise<Progress | undefined> {
     for (;;) {
-      // Take both from the queue at once, so that a series of best models cannot starve the checkpoint.
+      // Dequeue the best model and the checkpoint together, so that new best models cannot starve the checkpoint.
       const best = this.#best;
       const next = this.#next;
       this.#best = undefined;
@@ -287,7 +289,7 @@ export class Saver {
       : await writeCheckpoint(state.step, chunks, { ...options, unusable: this.#unusable });
   }
 
-  /** Omits optimizer state, since training never resumes from the best model. */
+  /** Writes the best model without optimizer state, since training never resumes from the best model. */
   async #writeBest({ state, history }: Progress): Promise<void> {
     const tensors = withoutSlots(state.tensors);
     const options = this.#countingWrites(tensors);
@@ -304,7 +306,7 @@ export class Saver {
         files.write(file, async function* () {
           for await (const chunk of chunksOf(content)) {
             yield chunk;
-            // Capped, because the total does not include headers and retries.
+            // Cap the count at `totalBytes`, which does not include file headers or retried writes.
             progress.bytes = Math.min(progress.totalBytes, progress.bytes + chunk.length);
             onProgress({ ...progress });
           }
@@ -316,7 +318,7 @@ export class Saver {
   }
 
   /**
-   * Stores the shards and the frozen weights that the file `name` refers to, and returns its content on rank 0.
+   * Writes the shards and frozen weights for the checkpoint file `name`. On rank 0, returns that file's content.
    * @throws NonFiniteError or StorageError
    */
   async #encode(
@@ -325,9 +327,9 @@ export class Saver {
     history: History | undefined,
     { jobUid, storage, writers }: Writing,
   ): Promise<Uint8Array[] | undefined> {
-    // Only rank 0 checks the replicated tensors, since the other ranks may not have received them yet.
+    // Check for non-finite weights. Only rank 0 checks replicated tensors, since other ranks may not have them yet.
     const variables = withoutSlots(state.tensors).filter(({ shard }) => shard || !writers?.rank);
-    // Name the last non-finite weight. It is nearest to the cause, since backward spreads NaN to earlier layers.
+    // Report the last non-finite weight. It is nearest to the cause, as backpropagation spreads NaN to earlier layers.
     const nonFinite = variables[(await runTasks(variables, () => ({ kind: 'allFinite' }))).lastIndexOf(false)];
     if (nonFinite !== undefined) throw new NonFiniteError(state.step - 1, nonFinite.name);
     const { tensors: frozen, referenced } = this.#frozen;

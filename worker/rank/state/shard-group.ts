@@ -26,16 +26,16 @@ import { jobStorage } from './job-storage.ts';
 import { checkpointDirectory } from './restore.ts';
 import type { TransferCounter } from './transfer-counter.ts';
 
-/** The ranks of a job whose state is sharded, as they save and restore it together. */
+/** What a rank needs to save and restore a sharded training state together with the other ranks. */
 export interface ShardGroup extends ShardWriters {
   /** checkpoint.directory, as rank 0 resolves it. */
   directory: string;
-  /** Set if this rank reaches `directory` only through rank 0. */
+  /** Set if this rank cannot access `directory` itself, and so reads and writes its files through rank 0. */
   isRemote?: boolean;
   receivers: PieceReceivers;
-  /** Sends pieces to other ranks from the main thread. */
+  /** Sends tensor values to other ranks from the main thread. */
   peers: Peers;
-  /** The tensors that receive incoming pieces, by name. Initially, these are the tensors of the state buffer. */
+  /** The tensors that receive values from other ranks, by name. Initially, they are the state's host tensors. */
   targets: Map<string, HostTensor>;
 }
 
@@ -48,7 +48,6 @@ interface ShardOptions {
   /** Counts the checkpoint bytes read, including those that other ranks read through this rank. */
   reading: TransferCounter;
   onFailure: (error: unknown) => void;
-  /** The result of {@link requireSharedStorage}, if it was called. */
   probed: Promise<Probed> | undefined;
 }
 
@@ -58,9 +57,9 @@ export interface Probed {
 }
 
 /**
- * Lets the ranks reach their shard files, and each other's state buffers. All ranks must call it concurrently.
- * @param open collects what must be closed before the next attempt
- * @throws WorkerError on rank 0 if `Full` has no shared storage; StorageError
+ * Gives this rank access to its shard files, and connects it to the other ranks. All ranks must call it concurrently.
+ * @param open collects the resources that must be closed before the next attempt
+ * @throws WorkerError on rank 0 if `Full` sharding is used without shared storage; StorageError
  */
 export async function openShardGroup(
   context: Context,
@@ -76,8 +75,8 @@ export async function openShardGroup(
 }
 
 /**
- * Exchanges addresses with the other ranks, and starts to store and forward the pieces that they send. Ranks must pass
- * a barrier before they send any.
+ * Exchanges addresses with the other ranks, and starts to store and forward the tensor values that they send. Ranks
+ * must pass a barrier before they send any values.
  */
 export async function exchangePieces(
   { config: { rank, job, startupSeconds }, environment }: Context,
@@ -86,7 +85,7 @@ export async function exchangePieces(
   open: DisposableStack,
 ): Promise<PieceExchange> {
   const { credentials } = group;
-  // Only the first process of a worker has a control port.
+  // Only the first process in a pod already has a control port. Every other process opens a port here.
   const control = retained.control ?? (await openControlPort({ host: environment.podIp, port: 0 }, credentials));
   if (control !== retained.control) open.defer(() => void control.close(0));
   const own = formatAddress({ host: (await group.host()) ?? '', port: control.port });
@@ -131,7 +130,7 @@ async function openFiles(
     onFailure(new WorkerError({ class: 'peerLost', reason: 'PeerLost', message, blamedRank: 0 }));
   });
   open.defer(() => remote.close());
-  // Files in S3, as from checkpoint.resumeFrom, are accessed directly.
+  // Access S3 files directly instead of through rank 0. For example, checkpoint.resumeFrom may point to S3.
   const at = (file: string): FileAccess => (isS3(file) ? storage : remote);
   const files: FileAccess = {
     stat: (file) => at(file).stat(file),
@@ -156,7 +155,7 @@ export async function requireSharedStorage(context: Context, member: Group['memb
   throw new WorkerError({ class: 'configuration', reason: 'StorageNotShared', message, blamedRank: 0 });
 }
 
-/** Finds the ranks that do not share rank 0's volume. Each rank must read a random token of rank 0, and write. */
+/** Finds the ranks that do not share rank 0's volume. Each rank tries to read rank 0's test file and to write. */
 async function probeStorage(context: Context, member: Group['member']): Promise<Probed> {
   const { rank, worldSize, processesPerWorker, job } = context.config;
   const own = checkpointDirectory(context);

@@ -2,8 +2,8 @@ import type { Transfer } from '@hayate/crds/worker-config.ts';
 import { smallStateBytes } from '../../checkpoint/state-buffer.ts';
 
 /**
- * Counts and reports the state bytes that pass through a rank during startup. Each report restarts the timeout
- * limits.startupSeconds, which the transfer of a large model could otherwise exceed.
+ * Counts and reports the bytes of training state that a rank transfers during startup. Each report restarts the
+ * `limits.startupSeconds` timeout, so that transferring a large model does not time out.
  */
 export class TransferCounter {
   totalBytes: number;

@@ -4,7 +4,7 @@ import type { CompileProgress } from '../../engine/engine.ts';
 /** Interval between log messages while a rank compiles, validates or runs a slow first step. */
 export const progressIntervalMs = 5000;
 
-/** Totals of this attempt. `cached` executables were loaded from the cache or fetched from rank 0. */
+/** Totals for the current attempt. `cached` counts the executables loaded from the cache or fetched from rank 0. */
 export interface CompilationTotals {
   compiled: number;
   cached: number;
@@ -48,7 +48,7 @@ export class CompilationTracker {
     this.#isTraining = true;
   }
 
-  /** Call every {@link progressIntervalMs}: a single executable can take a minute. */
+  /** Call this every {@link progressIntervalMs}, because compiling a single executable can take a minute. */
   logProgress(): void {
     if (this.#latest === undefined || this.#compilingSinceMs === undefined) return;
     const { done, total } = this.#latest;
@@ -66,7 +66,6 @@ export class CompilationTracker {
     };
   }
 
-  /** Fields of /status. */
   get status(): Pick<WorkerReport, 'compilation'> {
     if (this.#isTraining || this.#latest === undefined) return {};
     return { compilation: { ...this.#latest, seconds: Math.round(this.totals.seconds) } };

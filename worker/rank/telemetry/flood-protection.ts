@@ -8,8 +8,8 @@ const headerEnd = '\r\n\r\n';
 const coalesceMs = 10;
 
 /**
- * Passes only the header of a connection's first request to `server`. Node's parser would process all pipelined
- * requests of a read, up to thousands, without yielding to probes and heartbeats.
+ * Passes `server` only the headers of a connection's first request. Otherwise a client could pipeline thousands of
+ * requests, and Node would parse them all without yielding to probes and heartbeats.
  */
 export function serveFirstRequest(server: Server, socket: Socket): void {
   let received = '';

@@ -12,11 +12,10 @@ export interface TelemetryOptions {
   host: string;
   port: number;
   metrics: () => Promise<{ contentType: string; text: string }>;
-  /** Defaults to always healthy. */
   healthy?: () => Promise<boolean>;
   /** Whether training has started. */
   ready: () => boolean | Promise<boolean>;
-  /** Rank 0 serves /status. Other ranks do so only while they wait for a peer or a service, or are polled. */
+  /** The /status body, or undefined for a 404. Ranks other than 0 respond only to report on peers, DNS or storage. */
   status: () => WorkerReport | undefined | Promise<WorkerReport | undefined>;
 }
 

@@ -8,7 +8,6 @@ import type { DeviceMemory, EngineName, EngineSettings } from '../../engine/engi
 import type { StepDone } from '../../step/messages.ts';
 import type { CompilationTotals } from './compilation.ts';
 
-/** The sources of the metrics that are read at scrape time. */
 export interface MetricsSource {
   /** Provides the namespace, job name and rank labels of every metric. */
   config: Pick<WorkerConfig, 'job' | 'rank' | 'worldSize' | 'training'>;
@@ -101,7 +100,7 @@ export function createMetrics(source: MetricsSource) {
     'device',
     'precision',
   );
-  // Gauges default to 0, but these have no value before the first step.
+  // Remove the default value of 0 from the metrics that are unknown before the first step.
   const unknown = [loss, learningRate, lowerBound, snapshotStep, tokens, utilization, gradientNorm, quantizationError];
   for (const metric of unknown) metric.remove();
   const { engine: name, device, precision } = source.engine;
@@ -126,7 +125,6 @@ export function createMetrics(source: MetricsSource) {
       if (work.tokens !== undefined) tokens.inc(work.tokens);
       if (modelFlopsUtilization !== undefined) utilization.set(modelFlopsUtilization);
     },
-    /** Mean over all ranks. */
     loss: (mean: number) => loss.set(mean),
     validated: ({ metrics }: ValidationResult) => {
       for (const [metric, value] of Object.entries(metrics)) validation.set({ metric }, value);
@@ -147,8 +145,9 @@ type Sample = number | undefined;
 type Samples = Readonly<Record<string, Sample>>;
 
 /**
- * A metric that is read at scrape time, and is absent while undefined. It is a counter if its name ends in `_total`.
- * @param label if set, `read` returns the samples by the value of this label
+ * Creates a metric that calls `read` on each scrape, and is omitted if `read` returns undefined. If the name ends in
+ * `_total`, the metric is a counter.
+ * @param label if set, `read` returns an object with one number for each value of this label
  */
 function scraped(name: string, help: string, read: () => Sample | Samples, label?: string): Metric {
   function collect(this: Pick<Gauge, 'reset' | 'remove' | 'inc'>) {
@@ -162,7 +161,6 @@ function scraped(name: string, help: string, read: () => Sample | Samples, label
   return name.endsWith('_total') ? new Counter(options) : new Gauge(options);
 }
 
-/** Includes the standard Prometheus process metrics that the dashboards use. */
 function scrapedMetrics({ bytesByCollective, memory, compilation, timeToFirstStep, network }: MetricsSource): Metric[] {
   return [
     scraped(
@@ -232,7 +230,7 @@ function scrapedMetrics({ bytesByCollective, memory, compilation, timeToFirstSte
   ];
 }
 
-/** On Linux, Node reads the RSS from /proc. Without /proc, this metric is omitted and the others are served. */
+/** Returns undefined if /proc is missing, where Node cannot read the RSS, so that the scrape does not fail. */
 function residentBytes(): Sample {
   try {
     return process.memoryUsage.rss();

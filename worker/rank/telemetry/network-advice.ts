@@ -29,7 +29,6 @@ export function bandwidthAdvice(
   );
 }
 
-/** Returns {@link networkAdvice} for the measured link and the compute times of the recorded steps. */
 export function waitingAdvice(
   { operations, engine }: Pick<BuildSummary, 'operations' | 'engine'>,
   { plan, constants }: DeviceSchedule,
@@ -37,7 +36,7 @@ export function waitingAdvice(
   { algorithm }: Pick<WorkerConfig['communication'], 'algorithm'>,
 ): string | undefined {
   const measured = withMeasuredTimes(operations, steps);
-  // Give no advice unless the last step really waited, since the link may have been slow only during calibration.
+  // Give advice only if the last step waited for the network. The link may have been slow only when it was measured.
   const waitedSeconds = secondsIn(steps[steps.length - 1]!, ['wait']);
   if (waitedSeconds <= maxWaitedShare * (waitedSeconds + computeSecondsOf(measured))) return undefined;
   const device = constants.allReduceTimes ? 'gpu' : 'cpu';

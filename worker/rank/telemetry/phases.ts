@@ -1,16 +1,15 @@
 import { describeStartup, type StartupPhase, type WorkerReport } from '@hayate/crds/worker-config.ts';
 
-/** Times the phases of an attempt up to the end of its first step, and each validation. */
+/** Measures how long each startup phase takes until the first step ends. Also times each validation. */
 export class PhaseTracker {
   readonly #clock: () => number;
   readonly #log: (message: string) => void;
   readonly #seconds: Partial<Record<StartupPhase, number>> = {};
-  /** `training` follows the first step. */
   #phase: StartupPhase | 'training' = 'starting';
   #sinceMs: number;
   #hasStepped = false;
 
-  /** @param clock monotonic milliseconds */
+  /** @param clock returns a monotonic time in milliseconds */
   constructor(clock: () => number, startMs: number, log: (message: string) => void) {
     this.#clock = clock;
     this.#sinceMs = startMs;
@@ -21,7 +20,7 @@ export class PhaseTracker {
     return this.#phase;
   }
 
-  /** Phases do not overlap: work in the background counts only while the rank waits for it. */
+  /** Ends the current phase and starts `phase`. Background work counts only while the rank is waiting for it. */
   enter(phase: StartupPhase | 'training'): void {
     const nowMs = this.#clock();
     if (!this.#hasStepped && this.#phase !== 'training')
@@ -30,7 +29,7 @@ export class PhaseTracker {
     this.#sinceMs = nowMs;
   }
 
-  /** Ends the planning phase. A compilation after that, as in a validation, counts toward the current phase. */
+  /** Switches from `planning` to `compiling`. A later compilation, as for validation, does not change the phase. */
   compilationStarted(): void {
     if (this.#phase === 'planning') this.enter('compiling');
   }
@@ -39,7 +38,7 @@ export class PhaseTracker {
     this.enter(this.#hasStepped ? 'training' : 'firstStep');
   }
 
-  /** Ends the startup. Later calls do nothing, since a step may be reported after its validation has begun. */
+  /** Ends the startup. Only the first call counts, so that a late step report cannot end a `validating` phase. */
   stepEnded(): void {
     if (this.#hasStepped) return;
     this.enter('training');
@@ -53,7 +52,7 @@ export class PhaseTracker {
     if (firstStepSeconds > 1) this.#log(`running the first step: ${firstStepSeconds} s`);
   }
 
-  /** Undefined until the first step has ended. */
+  /** The seconds spent in each startup phase. Undefined until the first step has ended. */
   get timeToFirstStep(): WorkerReport['timeToFirstStep'] {
     if (!this.#hasStepped) return undefined;
     return Object.fromEntries(
@@ -61,7 +60,6 @@ export class PhaseTracker {
     );
   }
 
-  /** Fields of /status. */
   get status(): Pick<WorkerReport, 'firstStepSeconds' | 'validationSeconds'> {
     const seconds = Math.round((this.#clock() - this.#sinceMs) / 1000);
     if (this.#phase === 'validating') return { validationSeconds: seconds };

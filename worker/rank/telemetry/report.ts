@@ -20,7 +20,7 @@ import { isCausal } from '../../models/hugging-face/config.ts';
 import type { StepDone } from '../../step/messages.ts';
 import { bandwidthAdvice, waitingAdvice } from './network-advice.ts';
 
-/** A rank's run statistics, as plain data. {@link withStep} updates them after each step. */
+/** The statistics of one rank's training run. {@link withStep} updates the statistics after each step. */
 export interface Run {
   job: { uid: string; attempt: number };
   rank: number;
@@ -33,44 +33,43 @@ export interface Run {
   engine: EngineName;
   settings: EngineSettings;
   built?: BuildSummary;
-  /** Set after rendezvous. */
+  /** The all-reduce plan and the network measurements that the ranks agreed on. Set after rendezvous. */
   agreed?: { plan: AllReducePlan; constants: LinkConstants };
   timeToFirstStep?: WorkerReport['timeToFirstStep'];
   resumedFrom?: string | undefined;
   /** Mean over all ranks. */
   loss?: number;
-  /** See {@link WorkerReport.lossStep}. */
   lossStep?: number;
   gradientNorm?: number;
-  /** Duration and exposed communication of the most recent steps. */
+  /** The most recent steps. `exposedSeconds` is communication time that did not overlap with computation. */
   recent: readonly { seconds: number; exposedSeconds: number }[];
   /** Totals of this attempt. `dataSeconds` is the time spent waiting for input data. */
   trained: { steps: number; seconds: number; dataSeconds: number };
-  /** From the start of this attempt's first step to the end of its latest one, on the monotonic clock. */
+  /** The start of this attempt's first step and the end of its latest step, on the monotonic clock. */
   period?: { startMs: number; endMs: number };
   exposedSeconds: number;
   straggler?: Straggler | undefined;
   network?: Network;
   /** The warnings of all ranks. Set on rank 0 only. */
   warnings?: ReportedWarning[];
-  /** The warnings about resuming, which later attempts repeat. */
+  /** The warnings from resuming a checkpoint. They are saved, so that later attempts can repeat them. */
   resumeWarnings?: ReportedWarning[];
-  /** Curves since step 0, across restarts. */
+  /** The training curves, such as loss and step time. They cover all steps since step 0, across restarts. */
   spans: readonly Span[];
   validations: readonly ValidationResult[];
   resizes?: History['resizes'];
-  /** Inherited from an earlier attempt until this one records a step. */
+  /** Detailed timings of a few recorded steps. Until this attempt records a step, they come from an earlier attempt. */
   timeline?: Timeline;
   stoppedEarly?: string;
   measuredPeakBytes: number;
-  /** Allocator statistics after the last step. The peak covers the whole run. */
+  /** The device allocator's statistics after the last step. Its peak covers the whole run. */
   deviceMemory?: DeviceMemory;
   overdueCheckpointStep?: number | undefined;
   checkpoint?: { step: number; time: string };
   weightsDigest?: string;
   model?: string;
   initialWeights?: MatchSummary;
-  /** Result of an earlier attempt that finished training. Reported unchanged. */
+  /** Set if an earlier attempt already finished training. That attempt's result is then reported unchanged. */
   outcome?: RunResult;
 }
 
@@ -114,7 +113,7 @@ export function withStep(run: Run, done: StepDone, nowMs = 0): Run {
   };
 }
 
-/** Adds a step to the curves. `loss` is that of the global batch. */
+/** Adds a step to the training curves. `loss` is the loss of the global batch. */
 export function withPoint(run: Run, done: StepDone, loss: number | undefined): Run {
   if (!isFinite(loss)) return run;
   const { step, seconds, exposedSeconds: waitedSeconds, learningRate, gradientNorm } = done;
@@ -124,12 +123,12 @@ export function withPoint(run: Run, done: StepDone, loss: number | undefined): R
 
 const maxRecorded = 6;
 
-/** The plan with only the buckets that a timeline shows. */
+/** Returns a copy of `plan` that has only the gradient buckets shown in timelines. */
 function gradientPlan(plan: AllReducePlan): AllReducePlan {
   return { ...plan, buckets: recordedBuckets(plan.buckets) };
 }
 
-/** Adds advice on the job's settings, based on the measured link and the recorded steps. */
+/** Adds advice on the job's settings, based on the measured network speed and the timings of recorded steps. */
 export function withAdvice(run: Run, communication: Pick<WorkerConfig['communication'], 'algorithm'>): Run {
   const { built, agreed, network, timeline } = run;
   if (built === undefined || agreed === undefined || network === undefined || run.rank > 0) return run;
@@ -148,7 +147,7 @@ export function withRecorded(run: Run, step: RecordedStep): Run {
   if (agreed === undefined || built === undefined) return run;
   const { constants } = agreed;
   const plan = gradientPlan(agreed.plan);
-  // Drop steps recorded by an earlier attempt, which had a different plan.
+  // Drop the steps of an earlier attempt, because that attempt had a different all-reduce plan.
   const before = run.timeline?.constants === constants ? run.timeline.steps : [];
   const timeline: Timeline = {
     rank,
@@ -174,14 +173,13 @@ export function withRecorded(run: Run, step: RecordedStep): Run {
   return { ...run, timeline };
 }
 
-/** Mean duration of recent steps, or undefined before the first step. */
 export function stepSeconds(run: Run): number | undefined {
   return mean(run.recent.map(({ seconds }) => seconds));
 }
 
 /**
- * Estimates the time left from the recent step time and the mean pause for validation and checkpoints. The estimate
- * counts down during a step, until the step is overdue. Undefined before the first step and after the last.
+ * Estimates the remaining time from the recent step time and the mean pause for validation and checkpoints. During a
+ * step, the estimate counts down by at most one step's time. Undefined before the first step and after the last step.
  */
 export function remainingSeconds(run: Run, nowMs: number): number | undefined {
   const { period, trained, step, totalSteps } = run;
@@ -196,7 +194,7 @@ function tokensPerStepOf({ built, worldSize }: Run): Pick<History, 'tokensPerSte
   return tokens === undefined ? {} : { tokensPerStep: worldSize * tokens };
 }
 
-/** Tokens per second of all ranks, and model FLOPs utilization (MFU) from 0 to 1, over the recent steps. */
+/** Returns the tokens per second of all ranks, and the model FLOPs utilization (0 to 1). Both cover recent steps. */
 export function throughputOf(run: Run): Pick<WorkerReport, 'tokensPerSecond' | 'modelFlopsUtilization'> {
   const seconds = stepSeconds(run);
   if (!seconds || run.built?.stepWork === undefined) return {};
@@ -235,7 +233,7 @@ function recipeOf(training: WorkerConfig['training'], optimizer: Readonly<Record
   const { program, parameters, precision, seed } = training;
   const given = { ...(program.builtin !== undefined && { program: program.builtin, ...parameters }), precision, seed };
   const shown = (value: unknown) => redactUrls(typeof value === 'string' ? value : JSON.stringify(value));
-  // The data sources are not cut, because the model card parses them. There are at most 32 of them.
+  // Do not truncate `data` and `validationData`, because the model card parses them. Each has at most 32 sources.
   const cut = (name: string, text: string) =>
     name === 'data' || name === 'validationData' ? text : text.slice(0, 500);
   const entries = Object.entries(given).flatMap(([name, value]) =>
@@ -244,7 +242,6 @@ function recipeOf(training: WorkerConfig['training'], optimizer: Readonly<Record
   return { ...(Object.fromEntries(entries) as Record<string, string>), ...optimizer };
 }
 
-/** Rank 0's /status response. */
 export function workerReport(run: Run): WorkerReport {
   if (run.outcome !== undefined) return { ...run.outcome.report, job: run.job };
   const seconds = stepSeconds(run);
@@ -292,7 +289,6 @@ function memoryNow(
   };
 }
 
-/** The report that each rank writes when it finishes. */
 export function finalReport(
   run: Run,
   end: { seconds: number; bytesByCollective: Readonly<Record<string, number>>; host?: FinalReport['memory']['host'] },
@@ -349,7 +345,7 @@ function fineTuningOf(run: Run): Pick<FinalReport, 'fineTuned' | 'completion' | 
   const { pretrained } = built?.model ?? {};
   const { completions = [] } = predictions ?? {};
   const cut = (text: string) => (text.length > maxShownCharacters ? `${text.slice(0, maxShownCharacters)}…` : text);
-  // A job that only evaluates has neither a model to export nor a report with its completions.
+  // An evaluation-only job exports no model or report that shows its completions, so return all completions here.
   if (totalSteps === 0) {
     const all = completions.flatMap(({ samples }) => samples);
     return all.length === 0
@@ -402,8 +398,8 @@ function isFinite(value: number | undefined): value is number {
 }
 
 /**
- * Computes the lower bound for an average step, from the measured compute time and
- * the calibrated link. Undefined unless every step runs an all-reduce.
+ * Computes a lower bound for the mean step time from the measured compute time and the measured network speed. Returns
+ * undefined unless every step runs an all-reduce.
  */
 export function stepTimeBounds({
   built,
@@ -432,7 +428,7 @@ export function stepTimeBounds({
   return { stepLowerBoundSeconds: lowerBoundForLink(layers, plan, constants) };
 }
 
-/** Mean delay per cause over the recorded steps, in seconds. */
+/** For each cause of delay, returns the mean seconds that it added to the steps in `timeline`. */
 export function meanCauses(timeline: Timeline): Record<string, number> {
   const gaps = timeline.steps.map((step) => Object.entries(delayBreakdown(timeline, step).causes));
   const means: Record<string, number> = {};

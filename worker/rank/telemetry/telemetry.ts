@@ -92,22 +92,21 @@ export class Telemetry {
   readonly #transferTimeLeft = timeLeftEstimator(() => this.#context.clock());
   readonly #loadingTimeLeft = timeLeftEstimator(() => this.#context.clock());
   #preparation: Pick<WorkerReport, 'tokenizedRows' | 'estimatedPlans' | 'loading'> = {};
-  /** Increases with each new startup phase, and with each report of progress within a phase. */
+  /** Counts startup progress. It increases with each new startup phase and with each progress report. */
   #advances = 0;
   #coordinator: { startup: GroupStartup } | undefined;
   #saving: WorkerReport['saving'];
   #firstStep = 0;
   #run: Run;
-  /** The steps whose mean loss over all ranks has not arrived yet, which takes up to two heartbeats. */
+  /** The steps that still wait for their mean loss over all ranks. The mean arrives within two heartbeats. */
   readonly #pending: (StepDone & { timeMs: number })[] = [];
   #ready = false;
   #lostPeer: WorkerReport['lostPeer'];
   #unreached: { reachability: Reachability; warnAtMs: number } | undefined;
-  /** Set on rank 0 if there are steps to run. */
   #board: TensorBoardRun | undefined;
   #callbacks: CallbackRunner | undefined;
 
-  /** @param startMs when the attempt began, on the context's clock */
+  /** @param startMs when the attempt began, according to `context.clock` */
   constructor(context: Context, startMs = context.clock()) {
     this.#context = context;
     this.#startedMs = context.clock();
@@ -131,7 +130,8 @@ export class Telemetry {
   }
 
   /**
-   * Starts the HTTP server, which outlives attempts. Resolves to a function that closes it. Throws PortInUseError.
+   * Starts the HTTP server, which outlives attempts. Resolves to a function that stops the server. Throws
+   * PortInUseError.
    * @param current returns the telemetry of the current attempt
    */
   static async serve(current: () => Telemetry): Promise<() => Promise<void>> {
@@ -159,12 +159,12 @@ export class Telemetry {
     await Promise.all([this.#board?.close(), this.#callbacks?.end('interrupted', times.callbacksInterruptedMs)]);
   }
 
-  /** Marks the worker unready, and names the lost rank to the operator. */
+  /** Records that another rank was lost. This worker becomes unready, and its status tells the operator which rank. */
   lostPeer({ blamedRank: rank, message }: Termination): void {
     if (rank !== undefined) this.#lostPeer = { rank, message };
   }
 
-  /** Records for the operator which peers this worker cannot reach, and logs a warning if the problem lasts. */
+  /** Records which peers this worker cannot reach, for the operator's poll. Logs a warning if the problem persists. */
   recordReachability(reachability: Reachability | undefined): void {
     const { clock, log } = this.#context;
     const warnAtMs = this.#unreached?.warnAtMs ?? clock() + times.warnAfterMs;
@@ -182,8 +182,8 @@ export class Telemetry {
   #status(): WorkerReport | undefined {
     const { config, outages } = this.#context;
     const { directory } = config.checkpoint;
-    // The operator always polls rank 0, which therefore probes S3 only during an outage. Other ranks are polled only
-    // when something is wrong, and then always probe.
+    // The operator polls rank 0 all the time, so rank 0 probes S3 only during an outage. The operator polls other ranks
+    // only when something is wrong, so those ranks probe S3 on every poll.
     const mayProbe = isS3(directory) && (config.rank > 0 || outages?.has('Storage'));
     const services = outages?.report(mayProbe ? () => reachesStorage(directory) : undefined) ?? {};
     if (this.#lostPeer !== undefined) return { ...workerReport(this.#run), ...services, lostPeer: this.#lostPeer };
@@ -206,12 +206,12 @@ export class Telemetry {
     return this.#run.rank === 0 && (knowsLength || isOfStartup(report)) ? report : undefined;
   }
 
-  /** Lets rank 0's status show the startup of all ranks. */
+  /** Makes rank 0's status include the startup progress of all ranks, which `coordinator` collects. */
   follow(coordinator: { startup: GroupStartup } | undefined): void {
     this.#coordinator = coordinator;
   }
 
-  /** Undefined once this rank trains. */
+  /** This rank's startup progress, or undefined once training has started. */
   get startup(): RankStartup | undefined {
     return this.#ready ? undefined : { phase: this.#phases.phase, advances: this.#advances };
   }
@@ -240,12 +240,11 @@ export class Telemetry {
     if (!this.#ready) this.#preparation = { ...preparation, ...(loading && { loading }) };
   }
 
-  /** Records the progress of a checkpoint's write. `progress` is undefined once the write has ended. */
   saving(progress: WorkerReport['saving']): void {
     this.#saving = progress;
   }
 
-  /** Records the progress of a transfer, and logs it every 10 %. */
+  /** Records the progress of a download or an export, and logs it every 10 %. */
   downloading(progress: Transfer): void {
     const { bytes, totalBytes } = progress;
     const tenths = (of: Transfer | undefined) =>
@@ -273,7 +272,7 @@ export class Telemetry {
     return { ...this.#run.trained, exposedSeconds: this.#run.exposedSeconds };
   }
 
-  /** A step that no rank will pass within the next half second. Relies on ranks being at most one step apart. */
+  /** A step that no rank will pass within the next half second. This assumes that ranks are at most one step apart. */
   get unreachedStep(): number {
     return this.#run.step + 2 + Math.ceil(0.5 / Math.max(stepSeconds(this.#run) ?? 1, 1e-4));
   }
@@ -283,7 +282,7 @@ export class Telemetry {
     return historyOf(run, this.#context.config, this.#context.now());
   }
 
-  /** Records that training starts at `step` and marks the worker ready. `earlier` holds the restored run data. */
+  /** Records that training starts at `step`, and marks the worker ready. `earlier` comes from a previous attempt. */
   started(
     built: BuildSummary,
     agreed: NonNullable<Run['agreed']>,
@@ -385,7 +384,6 @@ export class Telemetry {
     this.recordWarning({ reason: 'ShortGracePeriod', message });
   }
 
-  /** Adds a step's metrics to the HTML report, to TensorBoard and to the callbacks. */
   #plot(done: StepDone & { timeMs: number }, loss: number | undefined): void {
     const { step, timeMs, learningRate, gradientNorm, seconds } = done;
     this.#run = withPoint(this.#run, done, loss);
@@ -411,14 +409,14 @@ export class Telemetry {
     this.#run = { ...this.#run, straggler };
   }
 
-  /** Adds a warning to rank 0's reports. Only the first warning per reason is kept, as many ranks may send the same. */
+  /** Adds a warning to rank 0's status. Only the first warning per reason is kept, since many ranks may send it. */
   recordWarning({ reason, message }: ReportedWarning): void {
     const { warnings = [] } = this.#run;
     if (warnings.some((known) => known.reason === reason)) return;
     this.#run = { ...this.#run, warnings: [...warnings, { reason, message }] };
   }
 
-  /** Records the network between the ranks. {@link started} adds its bandwidth. */
+  /** Records which network connects the ranks. {@link started} adds the measured bandwidth later. */
   connected(network: Network): void {
     if (this.#run.worldSize > 1) this.#run = { ...this.#run, network };
   }
@@ -429,7 +427,6 @@ export class Telemetry {
     this.#metrics.loss(loss);
   }
 
-  /** Marks the checkpoint of `step` as overdue if `write` is late or fails. */
   watchCheckpoint<T>(step: number, write: Promise<T>): Promise<T> {
     const { timeoutSeconds = defaultStorageTimeoutSeconds, directory } = this.#context.config.checkpoint;
     const limitMs = overdueAfterMs(timeoutSeconds, this.#run.built, this.#run.checkpoint === undefined);
@@ -455,7 +452,6 @@ export class Telemetry {
     };
   }
 
-  /** Records a validation result, which is identical on all ranks. */
   validated(result: ValidationResult): void {
     this.#run = { ...this.#run, validations: withValidation(this.#run.validations, result) };
     this.#phases.validated();
@@ -492,8 +488,8 @@ export class Telemetry {
   }
 
   /**
-   * Returns the final report and the last /status response. Also writes the final report to the working directory,
-   * unless that is read-only, as on Kubernetes. Throws StorageError.
+   * Returns the final report and the last /status response. If the working directory is writable, also writes the final
+   * report there. On Kubernetes, the directory is read-only. Throws StorageError.
    */
   async report(): Promise<RunResult> {
     const seconds = (this.#context.clock() - this.#startedMs) / 1000;

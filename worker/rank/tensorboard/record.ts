@@ -13,7 +13,7 @@ export function encodeRecord(data: Uint8Array): Buffer {
   return record;
 }
 
-/** Checksums are stored rotated and shifted, since a checksum of data that contains its own checksum is weak. */
+/** Masks a CRC as TFRecord requires. Masking is needed because a CRC is weak on data that contains its own CRC. */
 function masked(checksum: number): number {
   return (((checksum >>> 15) | (checksum << 17)) + 0xa282ead8) >>> 0;
 }
@@ -27,7 +27,7 @@ const table = Uint32Array.from({ length: 256 }, (_, byte) => {
   return remainder;
 });
 
-/** CRC-32C, as in RFC 3720. Node's zlib.crc32 has another polynomial. */
+/** CRC-32C, as in RFC 3720. Node's zlib.crc32 cannot be used, because it has a different polynomial. */
 export function crc32c(data: Uint8Array): number {
   let remainder = 0xffffffff;
   for (const byte of data) remainder = (remainder >>> 8) ^ (table[(remainder ^ byte) & 0xff] as number);
@@ -46,8 +46,8 @@ const sessionStart = 1;
 const empty = { fileVersion: undefined, summary: undefined, sessionLog: undefined };
 
 /**
- * The opening records of an event file. They make TensorBoard purge earlier values from `firstStep` on, since a
- * restarted run repeats the steps after its checkpoint.
+ * Returns the opening records of an event file. They make TensorBoard discard the values that it already has for
+ * `firstStep` and later steps. This is needed because a restarted run repeats the steps after its checkpoint.
  */
 export function fileHeader(firstStep: number, time: Date): Buffer {
   const wallTime = time.getTime() / 1000;

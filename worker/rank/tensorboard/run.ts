@@ -21,12 +21,12 @@ export interface TensorBoardOptions {
   onFailure: (message: string) => void;
 }
 
-/** The most steps that are logged. TensorBoard downsamples curves to 1,000 points, so more would only slow it down. */
+/** At most this many steps are logged. TensorBoard downsamples curves to 1,000 points, and large logs slow it down. */
 const maxPoints = 10_000;
 
 /**
- * Writes TensorBoard scalars. As in Keras, validation is a separate nested run, so that both curves of a tag share a
- * chart. No method throws or blocks training.
+ * Writes TensorBoard scalars. As in Keras, validation is logged as a separate run, so that the training and validation
+ * curves of a metric share a chart. No method throws or blocks training.
  */
 export class TensorBoardRun {
   readonly #options: TensorBoardOptions;
@@ -53,7 +53,7 @@ export class TensorBoardRun {
   }
 
   validated({ step, metrics }: ValidationResult): void {
-    // Start at the resumed step, and not after it, because a resumed run validates that step again.
+    // Start the validation log at the checkpoint's step, because a resumed job validates that step again.
     this.#validation ??= this.#open('validation', this.#options.step);
     this.#validation.append(scalarsEvent({ step, values: metrics }, this.#options.now()));
   }
@@ -89,8 +89,8 @@ export class TensorBoardRun {
 const eventFile = /^events\.out\.tfevents\.(\d+)\.(.+)$/;
 
 /**
- * The TensorBoard run directory of a job. Job names contain no dots, so numeric suffixes cannot collide. Throws
- * StorageError.
+ * Returns a job's TensorBoard directory. If an earlier job used the name, adds a suffix such as `.2`. The result cannot
+ * collide with another job's name, since job names contain no dots. Throws StorageError.
  */
 async function runDirectory(
   directory: string,
@@ -118,12 +118,12 @@ interface EventFileOptions {
   onFailure: (error: unknown) => void;
 }
 
-/** S3 cannot append, so each flush uploads the whole file. */
+/** Minimum time between writes to S3. S3 cannot append, so each write uploads the whole file again. */
 const s3FlushIntervalMs = 30_000;
 
 /**
- * Appends records in the background, batching those that arrive during a write. Failed writes are retried on the next
- * append, so a temporarily full disk leaves no gap.
+ * Appends records to a file in the background. Records that arrive during a write are batched into the next write. A
+ * failed write is retried on the next append, so a temporarily full disk leaves no gap.
  */
 class EventFile {
   readonly #options: EventFileOptions;
@@ -147,7 +147,6 @@ class EventFile {
     this.#writing ??= this.#write();
   }
 
-  /** Resolves when all records are written or writing has failed. */
   async close(): Promise<void> {
     this.#closing.abort();
     await this.#writing;

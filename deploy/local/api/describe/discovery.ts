@@ -32,7 +32,7 @@ export function groupVersions(types: readonly ResourceType[]): { group: string; 
 /** The emulated Kubernetes minor version. Clients warn about a large version skew. */
 const minor = 36;
 
-/** Response for /version. The `+hayate` suffix marks this as not being kube-apiserver. */
+/** Response for /version. The `+hayate` suffix shows that the server is not a real kube-apiserver. */
 export const serverVersion = { major: '1', minor: String(minor), gitVersion: `v1.${minor}.0+hayate` };
 
 /** Response for /api. Aggregated discovery is not served, and clients fall back to this older format. */

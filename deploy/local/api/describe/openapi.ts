@@ -3,7 +3,6 @@ import type { StructuralSchema } from '@hayate/crds/schema/apiextensions.ts';
 import { apiVersionOf, type ResourceType } from '../kinds/resources.ts';
 import { groupVersions } from './discovery.ts';
 
-/** The /openapi/v3 index and one document per group version. */
 export interface OpenApi {
   index: object;
   /** Keyed by the path below /openapi/v3/, such as `api/v1` or `apis/hayate.dev/v1alpha1`. */
@@ -11,9 +10,9 @@ export interface OpenApi {
 }
 
 /**
- * Builds the subset of OpenAPI v3 that kubectl reads: the `fieldValidation` parameter, which enables server-side
- * validation, and the schemas for `kubectl explain`. Strategic merge patch is not advertised, because clients would
- * then look for merge keys in the schemas.
+ * Builds the subset of OpenAPI v3 that kubectl reads. The `fieldValidation` parameter enables server-side validation,
+ * and the schemas serve `kubectl explain`. Strategic merge patch is not advertised, because clients would then look for
+ * merge keys in the schemas.
  */
 export function openApi(types: readonly ResourceType[]): OpenApi {
   const documents = new Map<string, object>();

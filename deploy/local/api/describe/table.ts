@@ -5,9 +5,8 @@ import type { ResourceType } from '../kinds/resources.ts';
 export interface View {
   type: ResourceType;
   isTable: boolean;
-  /** Rows of a Table have the metadata (the default), the whole object (`Object`) or nothing (`None`). */
+  /** Selects what each Table row includes: the object's metadata (the default), the whole `Object`, or `None`. */
   includeObject: string | null;
-  /** Reference time for Age columns. */
   now: Date;
 }
 
@@ -58,7 +57,7 @@ function printerColumn({ jsonPath, ...column }: PrinterColumn): Column {
   };
 }
 
-/** Like kube-apiserver, omits a value that does not match its column's type. */
+/** Converts a value to a cell. As in kube-apiserver, the cell is empty if the value does not have the column's type. */
 function printed(type: PrinterColumn['type'], value: unknown, now: Date): Cell {
   switch (type) {
     case 'date':
@@ -108,7 +107,6 @@ export function column(name: string, cell: Column['cell'], priority = 0): Column
   return { name, type: 'string', priority, cell };
 }
 
-/** A column for `-o wide`. */
 export function wide(name: string, cell: Column['cell']): Column {
   return column(name, cell, 1);
 }
@@ -127,14 +125,13 @@ const text = (path: string, otherwise?: string): Column['cell'] => {
   return (object) => textAt(object, path, otherwise);
 };
 
-/** Counts the entries of all maps at `paths`. */
 const entries = (...paths: string[]): Column['cell'] => {
   return (object) => paths.reduce((sum, path) => sum + Object.keys(valueAt(object, path) ?? {}).length, 0);
 };
 
 const data = (...paths: string[]): Column => ({ ...column('Data', entries(...paths)), type: 'integer' });
 
-/** The local kubelet runs only the first container of a pod, and never restarts it. */
+/** The status of a pod's first container. The local kubelet runs no other container, and never restarts it. */
 const container = 'status.containerStatuses.0';
 
 const pod: readonly Column[] = [
@@ -148,7 +145,7 @@ const pod: readonly Column[] = [
   wide('Node', text('spec.nodeName')),
 ];
 
-/** In order of precedence: Terminating, the container's reason, the phase. Source: Kubernetes' printPod. */
+/** Returns Terminating, or else the container's waiting or termination reason, or else the phase. Source: printPod. */
 function podStatus(object: KubeObject): string {
   const phase = textAt(object, 'status.phase', 'Unknown');
   if (object.metadata.deletionTimestamp !== undefined && phase !== 'Succeeded' && phase !== 'Failed')
@@ -199,7 +196,7 @@ const byPlural: Readonly<Record<string, readonly Column[]>> = {
   leases: [column('Holder', text('spec.holderIdentity', '')), ageColumn],
 };
 
-/** The columns of a built-in kind: those that kube-apiserver prints and that can have a value on a local cluster. */
+/** Returns kube-apiserver's columns for a built-in kind, except for columns that are always empty locally. */
 export function builtInColumns({ plural }: ResourceType): readonly Column[] {
   return plural === 'events' ? event : [nameColumn, ...(byPlural[plural] ?? [ageColumn])];
 }
@@ -230,7 +227,7 @@ export function ageText(spanMs: number): string {
   return `${units(year)}y`;
 }
 
-/** Formats the age of an RFC 3339 timestamp, or `<unknown>` if it is missing. */
+/** Formats the age of an RFC 3339 timestamp. Returns `<unknown>` if the timestamp is missing. */
 export function ageSince(time: unknown, now: Date): string {
   const from = typeof time === 'string' ? Date.parse(time) : Number.NaN;
   return Number.isNaN(from) ? '<unknown>' : ageText(now.getTime() - from);

@@ -11,16 +11,16 @@ export interface ConnectionLimits {
 }
 
 /**
- * Enforces connection limits by evicting the connection that is least recently used or has the most buffered bytes. New
- * connections are always accepted.
- * @returns a callback for each authenticated request, which returns false if it closed the connection
+ * Enforces `limits` by closing existing connections, so that new connections are always accepted. If there are too many
+ * connections, closes the least recently used. If too many bytes are buffered, closes the largest backlogs.
+ * @returns a function to call for each authenticated request. It returns false if the request's connection was closed.
  */
 export function boundConnections(
   server: Server,
   limits: ConnectionLimits,
 ): (request: IncomingMessage, response: ServerResponse) => boolean {
   const unauthenticated = new Set<Socket>();
-  /** Ordered by their last request, oldest first. */
+  /** The authenticated connections, least recently used first. */
   const clients = new Set<Socket>();
   const answers = new WeakMap<Socket, ServerResponse>();
   server.on('connection', (socket: Socket) => {
@@ -37,7 +37,7 @@ export function boundConnections(
     clients.add(socket);
     closeFirst(clients, limits.clients);
     closeUnread(clients, limits.unreadBytes);
-    // Kubernetes clients never pipeline requests. Disconnect one that does: it could queue thousands of lists.
+    // Disconnect a client that pipelines requests, since it could queue thousands. Kubernetes clients never pipeline.
     const before = answers.get(socket);
     if (before !== undefined && !before.writableFinished) socket.destroy();
     answers.set(socket, response);

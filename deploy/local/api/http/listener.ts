@@ -16,7 +16,7 @@ class EmbeddedApiError extends Error {
   }
 }
 
-/** Listens on loopback and returns the port. Port 0 picks a free one. Rejects with {@link EmbeddedApiError}. */
+/** Listens on loopback and returns the port, which is any free port if `port` is 0. Throws {@link EmbeddedApiError}. */
 export async function listen(server: Server, port: number): Promise<number> {
   await new Promise<void>((resolve, reject) => {
     server.once('error', (error: NodeJS.ErrnoException) => {
@@ -32,7 +32,6 @@ export async function listen(server: Server, port: number): Promise<number> {
   return (server.address() as AddressInfo).port;
 }
 
-/** The error for exec, attach and port-forward. */
 export function notInteractive(verb: string): StatusError {
   return notImplemented(
     `${verb} is not served here: workers run as processes of this machine; use kubectl logs, or a shell on this machine`,

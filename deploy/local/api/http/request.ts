@@ -23,7 +23,6 @@ export interface ResourceTarget {
   subresource: string | undefined;
 }
 
-/** Options of a write, from the query. */
 export interface WriteOptions {
   dryRun: boolean;
   fieldValidation: 'Strict' | 'Warn' | 'Ignore';
@@ -38,10 +37,7 @@ export interface WriteRequest extends WriteOptions {
   subresource: string | undefined;
 }
 
-/**
- * Parses the path of a resource below `/api` or `/apis`. Returns undefined for any other path. Throws 404 if the
- * resource is not served.
- */
+/** Parses a resource path below `/api` or `/apis`, or returns undefined. Throws 404 if the resource is not served. */
 export function resourceTarget(pathname: string, types: readonly ResourceType[]): ResourceTarget | undefined {
   const parts = pathname.split('/').slice(1).map(decodePart);
   const core = parts[0] === 'api';
@@ -83,7 +79,6 @@ export function writeOptions(query: URLSearchParams): Omit<WriteOptions, 'warnin
   return { dryRun: dryRun.length > 0, fieldValidation };
 }
 
-/** Parses an integer query parameter. Throws 400 if it is malformed or below `minimum`. */
 export function integerParameter(query: URLSearchParams, name: string, minimum = 0): number | undefined {
   const text = query.get(name);
   if (text === null || text === '') return undefined;
@@ -100,9 +95,9 @@ export function booleanParameter(query: URLSearchParams, name: string): boolean 
   return text !== null && text !== 'false' && text !== '0';
 }
 
-/** The same limit as kube-apiserver's. */
+/** kube-apiserver has the same limit. */
 const maxBodyBytes = 3 * 1024 * 1024;
-/** Oversized bodies up to this size get a 413. Beyond it, the connection is closed without a response. */
+/** An oversized body gets a 413 response up to this size. For a larger body, the connection is simply closed. */
 const maxIgnoredBytes = 64 * 1024 * 1024;
 /** Limit on the bodies of all in-flight requests, including {@link chunkOverheadBytes} per chunk. */
 const maxInFlightBytes = 64 * 1024 * 1024;
@@ -121,7 +116,7 @@ export function contentType(request: IncomingMessage): string | undefined {
 /** Reads a request body. Throws 413 if it is too large, or 429 if in-flight bodies exceed their memory limit. */
 export type BodyReader = (request: IncomingMessage) => Promise<Buffer>;
 
-/** Returns a reader whose memory limit is shared by all requests of one server. */
+/** Creates the body reader of a server. All requests that it reads share one memory limit. */
 export function bodyReader(): BodyReader {
   let inFlightBytes = 0;
   return async (request) => {
@@ -135,7 +130,7 @@ export function bodyReader(): BodyReader {
       kept = 0;
     };
     try {
-      // Drain a rejected body, or the client cannot receive the error on this connection.
+      // Read the whole body even if it is rejected. Otherwise the client could not receive the error response.
       for await (const chunk of request as AsyncIterable<Buffer>) {
         length += chunk.length;
         full ||= inFlightBytes + chunk.length + chunkOverheadBytes > maxInFlightBytes;
@@ -171,8 +166,8 @@ export function parseBody(body: Buffer, mediaType: string | undefined, accepted:
 }
 
 function parseText(text: string, type: string): Json {
-  // JSON is valid YAML, but JSON.parse is faster. js-yaml runs in linear time, whereas the manifest parser's
-  // duplicate-key check is quadratic.
+  // JSON is valid YAML, but JSON.parse is faster. YAML is parsed with js-yaml, which runs in linear time. The YAML
+  // library that parses manifests would take quadratic time to check for duplicate keys.
   const json = !type.endsWith('yaml') || /^\s*[{[]/.test(text);
   try {
     return (json ? JSON.parse(text) : load(text, { schema: CORE_SCHEMA })) as Json;
@@ -184,7 +179,7 @@ function parseText(text: string, type: string): Json {
 /** Limit on the total characters of a response's warnings, as in kube-apiserver. */
 const maxWarnings = 4096;
 
-/** Formats Warning header values. They are reduced to printable ASCII, because field names are user input. */
+/** Formats Warning header values. Only printable ASCII is kept, because warnings quote field names from the user. */
 function warningHeaders(warnings: readonly string[]): string[] {
   let left = maxWarnings;
   return warnings.flatMap((text) => {
@@ -225,7 +220,7 @@ export function sendError(
   warnings: readonly string[],
   report: (error: unknown) => void,
 ): void {
-  // Send nothing if the client has disconnected. If this error destroyed the response, it must still be reported.
+  // Send nothing if the client has disconnected. But if `error` itself destroyed the response, go on and report it.
   if (response.destroyed && response.errored !== error) return;
   if (!(error instanceof StatusError)) report(error);
   const message = `Internal error occurred: ${error instanceof Error ? error.message : String(error)}`;
@@ -237,16 +232,15 @@ export function sendError(
   }
 }
 
-// A vm script's timeout also interrupts the functions it calls, which gives synchronous code a timeout.
+// Node can interrupt a vm script and the functions that it calls. This gives synchronous code a timeout.
 const script = new Script('work()');
 const context: { work?: () => unknown } = createContext({});
 
 /**
- * Runs `work` and throws 504 after `limitMs`, because the API server shares its thread with the operator and the
- * kubelet. The timeout is wall-clock time, so if the thread was starved of CPU, `work` is retried with twice the
- * timeout.
+ * Runs `work`, and throws 504 if it takes longer than `limitMs`. Slow work would block the operator and the kubelet,
+ * which share this thread. If the thread was starved of CPU, `work` is retried with twice the timeout.
  * @param work may be interrupted at any point, so it must have no side effects
- * @param attempt wraps each try
+ * @param attempt a wrapper around each call of `work`
  */
 export function withTimeout<T>(limitMs: number, work: () => T, attempt: (run: () => T) => T = (run) => run()): T {
   const startMs = cpuTimeMs();
@@ -255,7 +249,7 @@ export function withTimeout<T>(limitMs: number, work: () => T, attempt: (run: ()
       return attempt(() => runFor(timeout, work));
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code !== 'ERR_SCRIPT_EXECUTION_TIMEOUT') throw error;
-      // Give up if the thread really ran for at least half of the limit. Otherwise it was starved of CPU, so retry.
+      // Give up if the thread used at least half of `limitMs` in CPU time. Otherwise it was starved of CPU, so retry.
       if (cpuTimeMs() - startMs >= limitMs / 2) throw timedOut(limitMs);
     }
   }

@@ -10,7 +10,7 @@ const message =
 
 const changeable = ['activeDeadlineSeconds', 'tolerations', 'terminationGracePeriodSeconds'];
 
-/** Rejects changes to immutable pod spec fields, with the message of Kubernetes 1.36. */
+/** Rejects changes to immutable fields of a pod spec. The error message is the same as in Kubernetes 1.36. */
 function podChangeCauses(next: KubeObject, old: KubeObject): StatusCause[] {
   return jsonEqual(fixedPart(next), fixedPart(old)) ? [] : [{ reason: 'FieldValueForbidden', message, field: 'spec' }];
 }
@@ -34,7 +34,7 @@ function withoutImages(containers: Json | undefined): Json[] {
 
 const list = (value: Json | undefined): JsonObject[] => (Array.isArray(value) ? value.filter(isObject) : []);
 
-/** Core kinds treat null as an absent field. */
+/** Removes null fields recursively, because Kubernetes treats null as an absent field in its core kinds. */
 export function withoutNulls<T extends Json>(value: T): T {
   if (Array.isArray(value)) return value.map(withoutNulls) as T;
   if (!isObject(value)) return value;
@@ -42,7 +42,7 @@ export function withoutNulls<T extends Json>(value: T): T {
   return Object.fromEntries(present.map(([field, child]) => [field, withoutNulls(child)])) as T;
 }
 
-/** Returns a copy with the core kind's defaults applied. Other kinds are returned unchanged. */
+/** Applies the Kubernetes defaults to a copy of a core object, such as a Pod. Returns other kinds unchanged. */
 export function coreDefaults(object: KubeObject): KubeObject {
   const spec = isObject(object['spec']) ? object['spec'] : {};
   switch (object.kind) {
@@ -144,7 +144,7 @@ function secret(object: KubeObject): KubeObject {
   return { type: 'Opaque', ...rest, data };
 }
 
-/** Partial validation of core kinds: only errors that would mislead the user if the object were accepted. */
+/** Validates core objects only in part. It finds the errors that would mislead the user if the object were accepted. */
 export function* coreCauses(object: KubeObject, old?: KubeObject): Generator<StatusCause> {
   const spec = isObject(object['spec']) ? object['spec'] : {};
   if (object.kind === 'Pod') {

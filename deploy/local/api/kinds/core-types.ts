@@ -42,7 +42,7 @@ const expectedTypes: Readonly<Record<string, ExpectedType>> = {
 const microTime = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{6}(?:Z|[+-]\d\d:\d\d)$/;
 const microTimes = new Set(['renewTime', 'acquireTime', 'eventTime']);
 
-/** Returns the decoding error for a 400 response, or undefined if the core object is well-typed. */
+/** If a field of `object` has the wrong type, returns the message that the Kubernetes API server sends with a 400. */
 export function unreadableField(object: KubeObject): string | undefined {
   const { apiVersion, kind, metadata: _, ...rest } = object;
   const problem = visit(rest as JsonObject, '', kind);
@@ -59,7 +59,7 @@ function visit(value: Json, path: string, kind: string): string | undefined {
   });
 }
 
-/** Whether the field is a map with user-defined keys, which must not be looked up as field names. */
+/** Whether the field is a map with user-defined keys. Such keys must not be looked up in `expectedTypes`. */
 function isFree(name: string): boolean {
   return expectedTypes[name] === 'strings' || name === 'labels' || name === 'annotations';
 }
@@ -78,7 +78,7 @@ function fieldProblem(name: string, value: Json, field: string, kind: string): s
   return `json: cannot unmarshal ${wrong} into Go struct field ${kind}.${field} of type ${type}`;
 }
 
-/** Returns Go's JSON type name for `value` if it differs from the expected type. */
+/** If `value` does not have the type `wanted`, returns its actual type, named as in Go's JSON errors. */
 function mismatch(value: Json, wanted: ExpectedType): string | undefined {
   const actual = nameOf(value);
   switch (wanted) {

@@ -16,7 +16,7 @@ export function unknownMetadata(object: JsonObject): string[] {
     .map((field) => `metadata.${field}`);
 }
 
-/** Throws 400 if the metadata is malformed. */
+/** Throws a 400 Bad Request error if the metadata is malformed. */
 export function readMetadata(object: JsonObject, kind: string, version: string): ObjectMeta {
   const metadata = object['metadata'] ?? {};
   const refuse = (field: string, wanted: string): never => {
@@ -45,13 +45,12 @@ export function readMetadata(object: JsonObject, kind: string, version: string):
   return { name: '', ...Object.fromEntries(present) };
 }
 
-/** Takes the client-settable fields from `wanted` and all others from `old`. */
+/** Takes the fields that a client may set from `wanted`, and all other fields from `old`. */
 export function updatedMetadata(old: ObjectMeta, wanted: ObjectMeta): ObjectMeta {
   const { labels: _, annotations: __, finalizers: ___, ownerReferences: ____, ...kept } = old;
   return { ...kept, ...settable(wanted) };
 }
 
-/** Picks the non-empty labels, annotations, finalizers and owner references. */
 export function settable(wanted: ObjectMeta): Partial<ObjectMeta> {
   const result: Partial<ObjectMeta> = {};
   const filled = <T extends object>(value: T | undefined): value is T =>
@@ -67,14 +66,14 @@ const label = '[a-z0-9]([-a-z0-9]*[a-z0-9])?';
 const subdomain = String.raw`${label}(\.${label})*`;
 const labelRule = `a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must start and end with an alphanumeric character (e.g. 'my-name',  or '123-abc', regex used for validation is '${label}')`;
 const subdomainRule = `a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character (e.g. 'example.com', regex used for validation is '${subdomain}')`;
-/** A prefix of 253 characters, a slash and a name of 63. */
+/** The maximum length of a label or annotation key: a 253-character prefix, a slash and a 63-character name. */
 const maxQualified = 317;
 const qualifiedPattern = /^(?:[a-z0-9](?:[-a-z0-9.]*[a-z0-9])?\/)?[A-Za-z0-9](?:[-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$/;
 const valuePattern = /^(?:[A-Za-z0-9](?:[-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$/;
 const qualifiedRule = `name part must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character (e.g. 'MyName',  or 'my.name',  or '123-abc', regex used for validation is '([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]')`;
 const valueRule = `a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character (e.g. 'MyValue',  or 'my_value',  or '12345', regex used for validation is '(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?')`;
 
-/** Validates name, labels, annotations and owner references. Overlong values skip the pattern checks. */
+/** Validates the name, labels, annotations and owner references. A value that is too long gets no pattern check. */
 export function* metadataCauses(object: KubeObject): Generator<StatusCause> {
   const { name, labels = {}, annotations = {}, ownerReferences = [] } = object.metadata;
   const asLabel = object.kind === 'Namespace' || object.kind === 'Service';

@@ -10,7 +10,7 @@ export interface ObjectMeta extends CommonMeta {
   generateName?: string;
 }
 
-/** Stored objects are immutable: every write creates a new one. */
+/** A stored Kubernetes object. It is immutable: every write creates a new object. */
 export interface KubeObject {
   apiVersion: string;
   kind: string;
@@ -18,12 +18,11 @@ export interface KubeObject {
   [field: string]: unknown;
 }
 
-/** True for a JSON object: neither null nor a list. */
 export function isObject(value: unknown): value is JsonObject {
   return typeof value === 'object' && value !== null && !Array.isArray(value);
 }
 
-/** Maximum nesting of bodies and stored objects, to keep recursive functions from overflowing the stack. */
+/** The maximum nesting depth of request bodies and stored objects. It keeps recursion from overflowing the stack. */
 export const maxDepth = 128;
 
 export interface Extent {
@@ -35,7 +34,7 @@ export interface Extent {
   depth: number;
 }
 
-/** Shorter strings are measured in characters instead of UTF-8 bytes, which is much faster and nearly exact. */
+/** Up to this length, a string is measured in characters instead of UTF-8 bytes, which is faster and nearly exact. */
 const shortText = 64;
 
 function textBytes(text: string): number {
@@ -70,9 +69,7 @@ export function extentOf(value: unknown, limits: Pick<Extent, 'bytes' | 'depth'>
   return extent;
 }
 
-/**
- * Deep equality of JSON values; the order of an object's fields does not matter, an undefined field counts as absent.
- */
+/** Deep equality of JSON values. The order of fields does not matter, and an undefined field counts as absent. */
 export function jsonEqual(a: unknown, b: unknown): boolean {
   if (a === b) return true;
   if (Array.isArray(a)) {

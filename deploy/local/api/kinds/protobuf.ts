@@ -17,7 +17,7 @@ function* fieldsOf(message: Uint8Array): Generator<{ number: number; value: Uint
   }
 }
 
-/** Returns undefined for other wire types. Throws 400 if the message is malformed. */
+/** Reads the next field, or skips it if it is not length-delimited. Throws 400 if the message is malformed. */
 function nextOf(reader: BinaryReader): { number: number; value: Uint8Array } | undefined {
   try {
     const [number, type] = reader.tag();
@@ -48,7 +48,7 @@ function mapOf(message: Uint8Array, number: number, value: (bytes: Uint8Array) =
 
 const base64 = (bytes: Uint8Array): string => Buffer.from(bytes).toString('base64');
 
-/** Omits empty strings and maps, which protobuf cannot distinguish from absent ones. */
+/** Omits empty strings and empty maps, because protobuf cannot distinguish an empty field from an absent field. */
 function filled(fields: Record<string, Json>): JsonObject {
   const empty = (value: Json): boolean =>
     value === '' || (typeof value === 'object' && value !== null && Object.keys(value).length === 0);

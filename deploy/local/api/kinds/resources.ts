@@ -17,22 +17,20 @@ export interface ResourceType {
   shortNames: string[];
   categories: string[];
   namespaced: boolean;
-  /** Has a /status subresource. */
+  /** Whether the kind has a /status subresource. */
   status: boolean;
-  /** Has a /scale subresource. */
   scale?: ScalePaths;
-  /** Has a /log subresource. */
+  /** Whether the kind has a /log subresource. */
   log?: boolean;
   verbs: string[];
   /** Custom resources only. */
   schema?: StructuralSchema;
-  /** Custom resources only. Excludes the Name column. */
+  /** The columns that `kubectl get` shows after Name. Set only for custom resources. */
   printerColumns?: PrinterColumn[];
   /** Fields allowed in field selectors besides name and namespace, such as `status.phase`. */
   selectableFields: string[];
 }
 
-/** `apps/v1`, or `v1` in the core group. */
 export function apiVersionOf(type: Pick<ResourceType, 'group' | 'version'>): string {
   return type.group === '' ? type.version : `${type.group}/${type.version}`;
 }
@@ -59,7 +57,6 @@ function core(names: Names): ResourceType {
 
 const involvedObject = ['kind', 'namespace', 'name', 'uid', 'apiVersion', 'resourceVersion', 'fieldPath'];
 
-/** CRDs and the node are read-only. */
 const builtIn: readonly ResourceType[] = [
   core({ kind: 'ConfigMap', plural: 'configmaps', shortNames: ['cm'] }),
   core({
@@ -116,7 +113,7 @@ const builtIn: readonly ResourceType[] = [
     selectableFields: ['spec.clusterIP', 'spec.type'],
   }),
   core({ group: 'coordination.k8s.io', kind: 'Lease', plural: 'leases', shortNames: [] }),
-  // Stored but not enforced: local pods share the loopback address.
+  // NetworkPolicies are stored but not enforced, because all local pods share the loopback address.
   core({ group: 'networking.k8s.io', kind: 'NetworkPolicy', plural: 'networkpolicies', shortNames: ['netpol'] }),
   core({
     group: 'apiextensions.k8s.io',
@@ -129,7 +126,6 @@ const builtIn: readonly ResourceType[] = [
   }),
 ];
 
-/** All kinds that are served: the built-in ones, then every served version of `crds`. */
 export function resourceTypes(crds: readonly CustomResourceDefinition[]): ResourceType[] {
   return [
     ...builtIn,

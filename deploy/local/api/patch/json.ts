@@ -7,15 +7,15 @@ const maxOperations = 10_000;
 const maxCopiedBytes = 3 * 1024 * 1024;
 
 /**
- * Applies a JSON Patch (RFC 6902) without mutating its arguments. Throws 400 if it is malformed, 413 if it has too many
- * operations, and 422 on a failed `test`, a missing path or excessive copying.
+ * Applies a JSON Patch (RFC 6902) without mutating the arguments. Throws 400 for a malformed patch, 413 for too many
+ * operations, and 422 for a failed `test`, a missing path or excessive copying.
  */
 export function jsonPatch(document: Json, patch: Json): Json {
   if (!Array.isArray(patch)) throw badRequest('the body of a JSON patch must be a list of operations');
   if (patch.length > maxOperations) {
     throw tooLarge(`The allowed maximum operations in a JSON patch is ${maxOperations}, got ${patch.length}`);
   }
-  // Splitting a JSON Pointer at slashes yields a leading '', so the document is stored under that key.
+  // Store the document under the key '', because splitting a JSON Pointer at its slashes yields '' as the first key.
   const root: JsonObject = { '': structuredClone(document) };
   let copiedBytes = 0;
   for (const operation of patch) {
@@ -55,7 +55,7 @@ export function jsonPatch(document: Json, patch: Json): Json {
   return result;
 }
 
-/** Returns the value's size, counting only up to `limit`. Throws 422 if it is nested too deeply. */
+/** Returns the size of `value` in bytes, counting only up to `limit`. Throws 422 if `value` is nested too deeply. */
 function checkedBytes(value: Json | undefined, limit = maxCopiedBytes): number {
   const { bytes, depth } = extentOf(value, { bytes: limit, depth: maxDepth });
   if (depth > maxDepth) throw unfit(`the result is nested deeper than ${maxDepth} levels`);
@@ -93,7 +93,6 @@ function take(root: JsonObject, path: Json | undefined): Json | undefined {
   return value;
 }
 
-/** Sets a field, or inserts an item into a list. */
 function put(root: JsonObject, path: Json | undefined, value: Json | undefined): void {
   if (value === undefined) throw badRequest('this operation of a JSON patch needs a value');
   const { holder, name } = find(root, path, true);

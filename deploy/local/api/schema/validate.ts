@@ -18,8 +18,8 @@ import type { StatusCause as Cause } from '../errors.ts';
 import { canonicalText, isObject, type JsonObject, jsonEqual, ownField } from '../kinds/object.ts';
 
 /**
- * Validates a defaulted object against its CRD schema, then its CEL rules. With `old`, unchanged values are skipped
- * (validation ratcheting) and transition rules apply.
+ * Validates an object against its CRD schema and then its CEL rules. Defaults must already be applied. If `old` is
+ * given, unchanged values are skipped (validation ratcheting) and transition rules apply.
  */
 export function validate(schema: StructuralSchema, value: unknown, old?: unknown): Cause[] {
   const causes = firstCauses(visit(withTypeMeta(schema), value, '', old));
@@ -65,7 +65,6 @@ function formatName(value: unknown): string {
   return Number.isInteger(value) ? 'int64' : 'float64';
 }
 
-/** Checks RFC 3339 as kube-apiserver does. */
 function isDateTime(text: string): boolean {
   return (
     /^\d{4}-\d\d-\d\d[Tt]\d\d:\d\d:\d\d(\.\d+)?([Zz]|[+-]\d\d:?\d\d)$/.test(text) && !Number.isNaN(Date.parse(text))
@@ -138,7 +137,7 @@ function* objectCauses(schema: StructuralSchema, value: JsonObject, field: strin
 type Program = (bindings: Record<string, CelInput>) => CelResult;
 
 const environment = celEnv({ funcs: strings });
-/** The cache needs no bound, because rules come only from CRDs. */
+/** Compiled CEL rules, by expression. This cache needs no size limit, because rules come only from CRDs. */
 const programs = new Map<string, Program>();
 
 function compiled(expression: string): Program {
@@ -147,9 +146,9 @@ function compiled(expression: string): Program {
 }
 
 /**
- * Evaluates the x-kubernetes-validations rules of `schema` recursively. Transition rules (oldSelf) apply only to
- * updates; other rules skip unchanged values. Source of order and messages: apiextensions-apiserver's
- * schema/cel/validation.go.
+ * Evaluates the x-kubernetes-validations rules of `schema` recursively. Transition rules, which use oldSelf, apply only
+ * to updates. Other rules skip unchanged values. The evaluation order and the messages follow schema/cel/validation.go
+ * of apiextensions-apiserver.
  */
 export function validateRules(schema: StructuralSchema, value: unknown, old?: unknown): Iterable<Cause> {
   return visitRules(schema, value, old, '');
@@ -191,7 +190,7 @@ function ownRules(schema: StructuralSchema, value: unknown, old: unknown, field:
       return invalidWithoutValue(field || '<nil>', `${why} evaluating rule: ${message}`);
     }
     const at = `${field}${fieldPath}`.replace(/^\./, '') || '<nil>';
-    // Objects and lists are not printed, as of Kubernetes 1.35 (kubernetes/kubernetes pull request 133832).
+    // Like Kubernetes 1.35, omit an object or list value from the message (kubernetes/kubernetes pull request 133832).
     return typeof value === 'object' ? invalidWithoutValue(at, message) : invalidValue(at, value, message);
   });
 }
@@ -203,7 +202,6 @@ const reserved = new Set(
   ),
 );
 
-/** Escapes a field name into a CEL identifier. */
 function ruleName(field: string): string {
   if (reserved.has(field)) return `__${field}__`;
   return field
@@ -243,12 +241,12 @@ export function celValue(schema: StructuralSchema | undefined, value: unknown): 
   return typeof value === 'string' || typeof value === 'boolean' ? value : null;
 }
 
-/** Returns an item's identity: its key fields. */
+/** Returns the fields that identify a list item. `keys` is the list's x-kubernetes-list-map-keys. */
 export function identity(keys: readonly string[], item: unknown): unknown {
   return Object.fromEntries(keys.map((key) => [key, isObject(item) ? ownField(item, key) : undefined]));
 }
 
-/** Returns a lookup from a list item to its previous version. Lists without keys have no matches. */
+/** Returns a function that finds a list item's previous version in `old`. If `keys` is undefined, it finds nothing. */
 export function counterparts(keys: readonly string[] | undefined, old: unknown): (item: unknown) => unknown {
   if (keys === undefined || !Array.isArray(old)) return () => undefined;
   const text = (item: unknown): string => canonicalText(identity(keys, item));
@@ -286,8 +284,8 @@ export function withTypeMeta(schema: StructuralSchema): StructuralSchema {
 }
 
 /**
- * Returns a copy without the fields that the CRD schema or ObjectMeta does not define, and their paths, such as
- * `spec.a[0].b`.
+ * Removes the fields that neither the CRD schema nor ObjectMeta defines. Returns the pruned copy, and the paths of the
+ * removed fields, such as `spec.a[0].b`.
  */
 export function prune<T>(schema: StructuralSchema, value: T): { value: T; unknown: string[] } {
   const unknown: string[] = [];

@@ -5,7 +5,7 @@ import type { ResourceType } from '../kinds/resources.ts';
 
 type Selector = (object: KubeObject) => boolean;
 
-/** Combines the query's label and field selectors. Throws 400. */
+/** Combines the query's label and field selectors. Throws HTTP 400 if a selector is invalid. */
 export function selection(query: URLSearchParams, { selectableFields }: ResourceType): Selector {
   const byLabel = labelSelector(query.get('labelSelector') ?? '');
   const byField = fieldSelector(query.get('fieldSelector') ?? '', selectableFields);
@@ -17,7 +17,7 @@ const setTerm = new RegExp(String.raw`^(${labelKey})\s+(in|notin)\s*\(([^()]*)\)
 const equalTerm = new RegExp(String.raw`^(${labelKey})\s*(==|=|!=)\s*([-A-Za-z0-9_.]*)$`);
 const existsTerm = new RegExp(String.raw`^(!?)\s*(${labelKey})$`);
 
-/** Largest number of requirements in a selector, since each is checked for every object. */
+/** Limits the requirements in one selector, because every requirement is checked against every object. */
 const maxTerms = 100;
 
 function checkCount(terms: readonly string[]): readonly string[] {
@@ -26,8 +26,8 @@ function checkCount(terms: readonly string[]): readonly string[] {
 }
 
 /**
- * A label selector: `a=b`, `a==b`, `a!=b`, `a in (b,c)`, `a notin (b)`, `a`, `!a`, joined by commas. An object without
- * the label matches `!=` and `notin`. Throws 400 for anything else.
+ * Parses a label selector: a comma-separated list of `a=b`, `a==b`, `a!=b`, `a in (b,c)`, `a notin (b)`, `a` or `!a`.
+ * An object without the label matches `!=` and `notin`. Throws HTTP 400 for any other syntax.
  */
 export function labelSelector(text: string): Selector {
   // A comma in parentheses does not end a requirement.
@@ -61,8 +61,8 @@ function labelTerm(term: string): (labels: Record<string, string>) => boolean {
 }
 
 /**
- * A field selector: `a.b=c`, `a.b==c`, `a.b!=c`, joined by commas; an absent field is empty. Throws 400 for a
- * field that is neither name, namespace nor one of `selectable`.
+ * Parses a field selector: a comma-separated list of `a.b=c`, `a.b==c` or `a.b!=c`. A missing field counts as empty.
+ * Throws HTTP 400 unless each field is `metadata.name`, `metadata.namespace` or listed in `selectable`.
  */
 export function fieldSelector(text: string, selectable: readonly string[]): Selector {
   const stated = text.split(/(?<!\\),/).filter((term) => term.trim() !== '');

@@ -27,9 +27,9 @@ export interface WatchPlan {
   bookmarks: boolean;
   /** Undefined means no timeout. */
   timeoutMs: number | undefined;
-  /** The resource version to resume from. Undefined starts with the existing objects. */
+  /** The resource version to resume from. If undefined, the watch first sends all existing objects. */
   since: number | 'now' | undefined;
-  /** Marks the end of the initial objects with a bookmark. */
+  /** Whether to send a bookmark event after all existing objects have been sent. */
   marksInitialEvents: boolean;
   inView: (object: KubeObject) => boolean;
 }
@@ -70,8 +70,9 @@ function invalidOptions(cause: string): StatusError {
 }
 
 /**
- * Streams changes to the sink until stopped or timed out. Events are not buffered for a slow client. Its watch resumes
- * from the store's history, or fails with 410 if that history has been compacted.
+ * Streams changes to `sink` until the watch is stopped or times out. Events are not buffered for a slow client. When
+ * the client is ready again, the watch reads the missed events from the store's history. If these events have been
+ * compacted, the watch fails with 410.
  */
 export function startWatch(
   backend: Backend,
@@ -86,10 +87,10 @@ export function startWatch(
   let live = true;
   let ready = true;
   let unlisten: (() => void) | undefined;
-  /** Initial objects that have not been sent yet. */
+  /** The objects that existed when the watch started and have not been sent yet. */
   const initial = plan.since === undefined ? store.list(resource, target.namespace).filter(plan.inView).values() : [];
   let marksEnd = plan.marksInitialEvents;
-  /** Changes up to this version have been sent or are covered by the initial objects. */
+  /** Changes up to this resource version have been sent, or are already reflected in `initial`. */
   let version = typeof plan.since === 'number' ? plan.since : store.version;
 
   const stop = (): void => {
@@ -147,8 +148,8 @@ export function startWatch(
 }
 
 /**
- * The event that a watch with a selector gets for a change. An object that leaves the selection is DELETED, one that
- * enters is ADDED.
+ * Converts a store event to a watch event. If an object stops matching the watch's selector, the event is DELETED. If
+ * an object starts matching, the event is ADDED.
  */
 function lineOf(event: StoreEvent, inView: (object: KubeObject) => boolean): WatchLine | undefined {
   const before = event.old !== undefined && inView(event.old);
@@ -156,7 +157,7 @@ function lineOf(event: StoreEvent, inView: (object: KubeObject) => boolean): Wat
   if (before && after) return { type: 'MODIFIED', object: event.object };
   if (after) return { type: 'ADDED', object: event.object };
   if (!before || event.old === undefined) return undefined;
-  // Send the last matching state, with the resource version of the change that made it stop matching.
+  // If the object no longer matches the selector, send its previous state with the new resource version.
   const { resourceVersion } = event.object.metadata;
   const last = { ...event.old, metadata: { ...event.old.metadata, resourceVersion: resourceVersion! } };
   return { type: 'DELETED', object: event.type === 'DELETED' ? event.object : last };

@@ -16,7 +16,7 @@ import { settable } from '../kinds/metadata.ts';
 import type { Json, KubeObject, ObjectMeta } from '../kinds/object.ts';
 import type { ResourceType } from '../kinds/resources.ts';
 
-/** After this many name collisions, generateName fails with 409. */
+/** A request with `generateName` fails with 409 after this many generated names have collided. */
 const generatedNameTries = 8;
 
 /** Handles POST. Throws 400, 403, 404, 409 or 422, like kube-apiserver. */
@@ -30,7 +30,6 @@ export function createObject(backend: Backend, request: WriteRequest, body: Json
   return request.dryRun ? complete : backend.store.putBounded(storeKey(request.type), complete);
 }
 
-/** Assigns name, defaults and UID to a new object, and validates it. */
 function newObject(backend: Backend, request: WriteRequest, object: KubeObject): KubeObject {
   const { type } = request;
   const namespace = targetNamespace(backend, request, object.metadata);
@@ -53,7 +52,6 @@ function newObject(backend: Backend, request: WriteRequest, object: KubeObject):
   return complete;
 }
 
-/** Only custom resources and pods track metadata.generation. */
 export function hasGeneration(type: { schema?: unknown; plural: string; group: string }): boolean {
   return type.schema !== undefined || (type.group === '' && type.plural === 'pods');
 }

@@ -6,7 +6,7 @@ import type { ResourceType } from '../kinds/resources.ts';
 import { hasGeneration } from './create.ts';
 import { liveObject } from './update.ts';
 
-/** What happens to the dependents: they are deleted after the owner, deleted before it, or kept. */
+/** Whether an object's dependents are deleted after the object, deleted before the object, or kept. */
 type Propagation = 'Background' | 'Foreground' | 'Orphan';
 
 export interface DeleteOptions {
@@ -20,10 +20,9 @@ export interface DeleteOptions {
 /** Blocks an owner's removal until its dependents are deleted. */
 export const foregroundFinalizer = 'foregroundDeletion';
 
-/** Built-in namespaces, which cannot be deleted. */
 export const permanentNamespaces: readonly string[] = ['default', 'hayate-system', 'kube-system'];
 
-/** Reads the options from the body, or from the query if there is no body. Throws 400. */
+/** Reads the options of a DELETE from its body, or else from its query. Throws a 400 error if an option is invalid. */
 export function deleteOptions(body: Json | undefined, query: URLSearchParams): DeleteOptions {
   const options = body ?? {};
   if (!isObject(options)) throw badRequest('the body of a DELETE must be one object, DeleteOptions');
@@ -83,7 +82,7 @@ function checkPreconditions(type: ResourceType, live: KubeObject, options: Delet
   }
 }
 
-/** The object after a DELETE: the same object if nothing changes, undefined if it is removed at once. Pure. */
+/** Computes the object's state after a DELETE. Returns `live` if nothing changes, and undefined if it is removed. */
 function planDelete(
   type: ResourceType,
   live: KubeObject,
@@ -115,7 +114,7 @@ function planDelete(
   return type.plural === 'namespaces' ? { ...marked, status: { phase: 'Terminating' } } : marked;
 }
 
-/** Only a bound, unfinished pod gets a grace period, in which the kubelet terminates it. */
+/** The grace period of a DELETE. It is 0 unless the object is an unfinished pod that is bound to a node. */
 function graceSeconds(type: ResourceType, live: KubeObject, asked: number | undefined): number {
   if (type.group !== '' || type.plural !== 'pods') return 0;
   const spec = isObject(live['spec']) ? live['spec'] : {};
@@ -136,7 +135,6 @@ function orphanDependents(backend: Backend, owner: KubeObject): void {
   }
 }
 
-/** Removes the owner references that match `gone`. */
 export function withoutOwners(
   object: KubeObject,
   gone: (ref: NonNullable<KubeObject['metadata']['ownerReferences']>[number]) => boolean,

@@ -31,7 +31,6 @@ export function replaceObject(backend: Backend, request: WriteRequest, body: Jso
   return updateObject(backend, request, live, wanted);
 }
 
-/** The update path shared by all writes. */
 export function updateObject(
   backend: Backend,
   request: WriteRequest,
@@ -81,7 +80,7 @@ function nextObject(request: WriteRequest, live: KubeObject, wanted: KubeObject)
     const message = `Forbidden: no new finalizers can be added if the object is being deleted, found new finalizers []string{${names}}`;
     throw invalid(type, live.metadata.name, [{ reason: 'FieldValueForbidden', message, field: 'metadata.finalizers' }]);
   }
-  // Skip the comparison with the old object for a binding, the only write that may change an immutable pod field.
+  // A binding sets a pod's nodeName, which is otherwise immutable. So do not validate a binding against the old object.
   checkValid(type, candidate, subresource === 'binding' ? undefined : live);
   if (!hasGeneration(type) || jsonEqual(desiredState(candidate), desiredState(live))) return candidate;
   return { ...candidate, metadata: { ...candidate.metadata, generation: (live.metadata.generation ?? 0) + 1 } };
@@ -149,7 +148,7 @@ function isStrategic(patch: Json): boolean {
 /** Prepares a patched object for the update. The update is unconditional unless the patch has a resourceVersion. */
 function unversioned(patched: JsonObject, live: KubeObject, body: Json): JsonObject {
   const metadata = isObject(patched['metadata']) ? patched['metadata'] : {};
-  // Restore server-set fields that the patch removed.
+  // If the patch removed `uid` or `creationTimestamp`, restore them.
   const { uid, creationTimestamp } = live.metadata;
   const kept = { uid: uid ?? null, creationTimestamp: creationTimestamp ?? null, ...metadata } as JsonObject;
   const named = isObject(body) && isObject(body['metadata']) ? body['metadata']['resourceVersion'] : undefined;
@@ -158,8 +157,8 @@ function unversioned(patched: JsonObject, live: KubeObject, body: Json): JsonObj
 }
 
 /**
- * Server-side apply without field ownership: creates the object or replaces it, and never reports a conflict. Existing
- * finalizers stay, since controllers add them.
+ * Implements server-side apply without field ownership. Creates or replaces the object, and never reports a field
+ * conflict. Existing finalizers are kept, because they come from controllers and not from the applied manifest.
  */
 export function applyObject(
   backend: Backend,

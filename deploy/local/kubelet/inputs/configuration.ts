@@ -1,25 +1,24 @@
 import type { Container } from '@hayate/operator/kube/core.ts';
 import type { Resource } from '@hayate/operator/kube/object.ts';
 
-/** A ConfigMap or Secret that a container takes variables from. */
+/** A ConfigMap or Secret that provides environment variables to a container. */
 export interface ConfigurationSource {
   kind: 'ConfigMap' | 'Secret';
   name: string;
-  /** If the object is missing, an optional source is skipped. Otherwise the container waits for it. */
+  /** Whether the container may start without the ConfigMap or Secret. If false, the container waits until it exists. */
   optional: boolean;
 }
 
-/** Values by source and key. */
+/** The data of each ConfigMap and Secret, by {@link sourceKey}. */
 export type Configuration = ReadonlyMap<string, Readonly<Record<string, string>>>;
 
-/** Reads the values of a ConfigMap or Secret; undefined if there is none. */
+/** Reads the data of a ConfigMap or Secret. Resolves to undefined if the object does not exist. */
 export type ReadSource = (source: ConfigurationSource) => Promise<Readonly<Record<string, string>> | undefined>;
 
 export function configurationResource(kind: ConfigurationSource['kind']): Resource {
   return { group: '', version: 'v1', plural: kind === 'Secret' ? 'secrets' : 'configmaps' };
 }
 
-/** Decodes the `data` field, which is base64 in a Secret and plain text in a ConfigMap. */
 export function decodeData(
   kind: ConfigurationSource['kind'],
   data: Readonly<Record<string, string>> = {},

@@ -4,7 +4,7 @@ import { type Credentials, credentialsFiles, credentialsMount } from '@hayate/cr
 import type { Pod } from '../pod.ts';
 import type { ReadSource } from './configuration.ts';
 
-/** Reads the Secret of the pod's job. `credentials` is undefined if the pod has no such volume. */
+/** Reads the job's TLS credentials from the pod's Secret volume. Without that volume, `credentials` is undefined. */
 export async function readCredentialsVolume(
   { spec }: Pod,
   read: ReadSource,
@@ -17,7 +17,7 @@ export async function readCredentialsVolume(
   return { ok: true, credentials: { certificate, privateKey } };
 }
 
-/** Writes the files readable only by their owner, because other users of the machine can reach the workers' ports. */
+/** Writes the TLS credentials with mode 0600. Otherwise, other local users could use them to connect to the workers. */
 export function writeCredentials(directory: string, { certificate, privateKey }: Credentials): void {
   mkdirSync(directory, { recursive: true, mode: 0o700 });
   writeFileSync(join(directory, credentialsFiles.certificate), certificate, { mode: 0o600 });

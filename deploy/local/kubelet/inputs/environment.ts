@@ -14,21 +14,19 @@ export interface PodRuntime {
   hostsFile: string;
   terminationLog: string;
   volume: string;
-  /** Directory with the files of the program's ConfigMap, if any. */
+  /** The directory that holds the training program's files from a ConfigMap, if any. */
   program?: string;
   /** Directory with the files of the job's Secret, if any. */
   credentials?: string;
   /** The pod's GPUs, as CUDA_VISIBLE_DEVICES ids. */
   gpus: readonly string[];
-  /** Node capacity, the default for missing limits: `cpu` in cores, `memory` in bytes. */
+  /** The node's capacity: `cpu` in cores, `memory` in bytes. It is the default for a container without limits. */
   capacity: Readonly<Record<string, number>>;
-  /** The referenced ConfigMaps and Secrets that exist. */
+  /** The data of the ConfigMaps and Secrets that the pod refers to. Objects that do not exist are left out. */
   configuration: Configuration;
 }
 
-/**
- * The only variables that a pod inherits from the kubelet. NODE_OPTIONS of a debugger, for example, is not passed on.
- */
+/** The variables that a pod inherits from the kubelet. Others, such as a debugger's NODE_OPTIONS, are dropped. */
 const inherited: readonly string[] = [
   'PATH',
   'HOME',
@@ -60,13 +58,12 @@ const inherited: readonly string[] = [
   'GLIBC_TUNABLES',
   'CUDA_MPS_PIPE_DIRECTORY',
 ];
-/** NCCL settings such as NCCL_DEBUG, and the credentials and endpoints of S3 and Hugging Face, are inherited too. */
+/** Variables with these prefixes are also inherited. They configure NCCL and the access to S3 and Hugging Face. */
 const inheritedPrefixes = /^(NCCL|AWS|HF)_/;
 
 /**
- * Environment of a pod's process: a few variables of the kubelet, and then those of the container. `$(NAME)` in a value
- * refers to a variable before it. As in a container, the process sees only the GPUs granted to its pod, even if the
- * manifest sets CUDA_VISIBLE_DEVICES.
+ * Builds the environment of a pod's process. The container's variables override the variables inherited from the
+ * kubelet. As in a container, the process sees only its pod's GPUs, even if the manifest sets CUDA_VISIBLE_DEVICES.
  */
 export function podEnvironment(
   pod: Pod,
@@ -76,7 +73,7 @@ export function podEnvironment(
   nodePath: string,
 ): Record<string, string> {
   const env = inheritedVariables(host);
-  // Local pods use loopback, but NCCL prefers any other interface by default.
+  // Make NCCL use the loopback interface, which connects local pods. By default, NCCL prefers any other interface.
   env['NCCL_SOCKET_IFNAME'] ??= 'lo';
   // As in the worker images, malloc asks for transparent huge pages, which avoid most page faults on large tensors.
   env['GLIBC_TUNABLES'] ??= 'glibc.malloc.hugetlb=1';
@@ -85,7 +82,7 @@ export function podEnvironment(
   const shared = host['HAYATE_DEVICE'] === 'gpu' ? host['CUDA_VISIBLE_DEVICES'] : '';
   if (shared !== undefined) env['CUDA_VISIBLE_DEVICES'] = shared;
   env['HOSTNAME'] = pod.spec.hostname ?? pod.metadata.name;
-  // Move the host's lowercase proxy variables to uppercase. They would otherwise override those of the manifest.
+  // Rename inherited variables such as http_proxy to uppercase, or they would override the manifest's HTTP_PROXY.
   for (const name of ['HTTP_PROXY', 'HTTPS_PROXY', 'NO_PROXY']) {
     const value = env[name.toLowerCase()];
     if (value) env[name] = value;
@@ -112,7 +109,7 @@ export function inheritedVariables(host: NodeJS.ProcessEnv): Record<string, stri
   return env;
 }
 
-/** Adds the container's variables to `env`. Their values may reference variables already in it. */
+/** Adds the container's variables to `env`. A value may use `$(NAME)` to refer to a variable already in `env`. */
 export function containerVariables(
   pod: Pod,
   container: Container,
@@ -138,14 +135,14 @@ export function containerVariables(
 
 type VariableSources = Parameters<typeof containerVariables>[2];
 
-/** Ignores inherited properties: keys come from manifests and may be `constructor`. */
+/** Looks up `key` without the prototype chain, because keys come from manifests and may be `constructor`. */
 const ownValue = (values: Readonly<Record<string, string>> | undefined, key: string) =>
   values !== undefined && Object.hasOwn(values, key) ? values[key] : undefined;
 
 const valuesOf = ({ configuration }: VariableSources, kind: 'ConfigMap' | 'Secret', { name = '' }: { name?: string }) =>
   configuration.get(sourceKey({ kind, name }));
 
-/** Undefined if the source is optional and missing. */
+/** Resolves a variable's `valueFrom`. Returns undefined if an optional ConfigMap, Secret or key is missing. */
 function referredValue(
   pod: Pod,
   container: Container,
@@ -165,7 +162,7 @@ function referredValue(
   const { containerName, resource, divisor } = resourceFieldRef;
   const of = pod.spec.containers.find(({ name }) => name === containerName) ?? container;
   const amount = resourceAmount(of, resource, facts.capacity) / (parseQuantity(divisor) || 1);
-  // Kubernetes rounds up. Drop floating-point error first, which could push an exact quotient over an integer.
+  // Round up, as Kubernetes does. toPrecision keeps a rounding error such as 3.0000000000000004 from giving 4.
   return String(Math.ceil(Number(amount.toPrecision(12))));
 }
 

@@ -1,12 +1,11 @@
 import type { Pod, Probe } from '../pod.ts';
 
-/** The pod spec fields that are inspected. Other fields are only checked for presence. */
 type PodSpec = Partial<Pick<Pod['spec'], 'containers' | 'initContainers' | 'volumes'>>;
 
 /**
- * Lists the parts of a pod template that this kubelet ignores. Workers run on the host file system, so commands meant
- * for an image, such as an init container's `chown`, must not run. Harmless fields and scratch volumes whose path
- * `exists` are not listed.
+ * Lists the parts of a pod template that the local kubelet ignores. For example, init containers are ignored, because
+ * their commands would run on the host's file system. Harmless fields are not listed. An emptyDir or hostPath volume is
+ * not listed if the host already provides its mount path.
  */
 export function ignoredFields(spec: PodSpec, exists: (path: string) => boolean): string[] {
   const [worker, ...sidecars] = spec.containers ?? [];

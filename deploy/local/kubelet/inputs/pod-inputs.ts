@@ -4,16 +4,13 @@ import { type Configuration, type ReadSource, readConfiguration } from './config
 import { readCredentialsVolume } from './credentials.ts';
 import { type ProgramFiles, readProgram } from './program-files.ts';
 
-/** The environment values, program files and credentials that a pod gets from ConfigMaps and Secrets. */
 export interface PodInputs {
   configuration: Configuration;
   program: ProgramFiles | undefined;
   credentials: Credentials | undefined;
 }
 
-/**
- * Reads the ConfigMaps and Secrets that a pod needs to start. If one is missing, returns the message of a real kubelet.
- */
+/** Reads the ConfigMaps and Secrets of a pod. If any is missing, returns the error that a real kubelet reports. */
 export async function readInputs(
   pod: Pod,
   read: ReadSource,

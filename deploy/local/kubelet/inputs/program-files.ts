@@ -22,7 +22,7 @@ export async function readProgram(
   return filesOf(volume, values);
 }
 
-/** The files that a mounted ConfigMap contains: one for each key, or those in `items`. */
+/** Returns the files of a ConfigMap volume. If `items` is set, only the listed keys become files; otherwise all do. */
 export function filesOf(
   { items }: Pick<NonNullable<ProgramSpec['configMap']>, 'items'>,
   values: Readonly<Record<string, string>>,
@@ -34,7 +34,7 @@ export function filesOf(
   return { ok: true, files: new Map(wanted.map(({ key, path }) => [path, values[key] ?? ''])) };
 }
 
-/** Replaces `directory` with the files. Skips paths that escape the directory, which the API server also rejects. */
+/** Replaces `directory` with the files. A path outside the directory is skipped, as Kubernetes does not allow it. */
 export function writeProgram(directory: string, files: ProgramFiles): void {
   rmSync(directory, { recursive: true, force: true });
   for (const [path, text] of files) {

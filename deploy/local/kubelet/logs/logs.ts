@@ -18,12 +18,12 @@ export function logFiles(path: string, files = defaultLimits.files): string[] {
 }
 
 const maxLineLength = 65_536;
-/** The process's output is paused while more characters than this are buffered. */
+/** Reading the container's output pauses while more than this many characters wait to be written. */
 const maxWaiting = 65_536;
 
 /**
- * Writes a pod's log in the CRI format: `<RFC 3339 time> <stdout|stderr> <F|P> <text>`. P marks a partial line, one
- * that exceeds 64 KiB or was unterminated at exit. Full files are rotated to `<path>.1`, `<path>.2` and so on.
+ * Writes a pod's log in the CRI format: `<RFC 3339 time> <stdout|stderr> <F|P> <text>`. P marks a partial line. A line
+ * is partial if it exceeds 64 KiB or has no newline at exit. Full log files are rotated.
  */
 export class LogWriter {
   readonly #path: string;
@@ -31,7 +31,7 @@ export class LogWriter {
   readonly #onProblem: (message: string) => void;
   readonly #limits: LogLimits;
   readonly #pending: Record<Stream, string> = { stdout: '', stderr: '' };
-  /** The bytes of one character may arrive in two chunks. */
+  /** Each stream has a stateful decoder, because a UTF-8 character may be split across two chunks. */
   readonly #decoders = { stdout: new StringDecoder('utf8'), stderr: new StringDecoder('utf8') };
   #waiting = '';
   #writing: Promise<void> | undefined;
@@ -39,7 +39,7 @@ export class LogWriter {
   #fileBytes = 0;
   #failed = false;
 
-  /** `onProblem` is called if the log can no longer be written. The process keeps running. */
+  /** `onProblem` is called if the log can no longer be written. The pod keeps running, and its output is dropped. */
   constructor(path: string, now: () => number, onProblem: (message: string) => void, limits = defaultLimits) {
     this.#path = path;
     this.#now = now;
@@ -121,12 +121,10 @@ export class LogWriter {
   }
 }
 
-/** Strips the CRI prefix from a log line. */
 export function logText(line: string): string {
   return line.replace(/^\S+ std(?:out|err) [FP] /, '');
 }
 
-/** Returns a user-facing message for a failed write. */
 export function diskProblem(path: string, error: NodeJS.ErrnoException): string {
   switch (error.code) {
     case 'ENOSPC':

@@ -12,8 +12,8 @@ const pollMs = 150;
 const chunkBytes = 65_536;
 
 /**
- * Lines of a log, each with its line feed. With `follow`, ends when `isOver` returns true and all lines are read, or
- * when `signal` aborts. A log that does not exist yet is empty.
+ * Yields the lines of a log, each with its line feed. A missing log counts as empty. With `follow`, it waits for new
+ * lines until `signal` aborts, or until `isOver` returns true and all lines are read.
  */
 export async function* readLog(
   path: string,
@@ -27,7 +27,7 @@ export async function* readLog(
   const reader = new LogReader(path);
   try {
     for (;;) {
-      // Check for exit before reading, so that the final read cannot miss lines.
+      // Call `isOver` before reading, so that the final read cannot miss lines.
       const over = !query.follow || isOver();
       for await (const line of reader.added()) {
         if (!wanted(line)) continue;
@@ -56,7 +56,7 @@ class LogReader {
   readonly #decoder = new StringDecoder('utf8');
   #rest = '';
   #position = 0;
-  /** Stays open, so that it can be read to its end even after the writer has deleted it. */
+  /** The current log file. It stays open, so that it can be read to its end even after the writer has deleted it. */
   #file: OpenFile | undefined;
 
   constructor(path: string) {
@@ -69,7 +69,7 @@ class LogReader {
       if (this.#file !== undefined) yield* this.#toEnd(this.#file.handle);
       const next = await this.#next();
       if (next === undefined) return;
-      // Lines may have been appended between the read above and the rotation.
+      // Finish the old file, because lines may have been appended between the read above and the rotation.
       if (this.#file !== undefined) yield* this.#toEnd(this.#file.handle);
       await this.close();
       this.#file = next;
@@ -94,7 +94,7 @@ class LogReader {
     }
   }
 
-  /** Opens the file that follows the open one, or the oldest; undefined if there is none yet. */
+  /** Opens the next newer log file, or else the oldest file. Undefined if that file does not exist yet. */
   async #next(): Promise<OpenFile | undefined> {
     for (;;) {
       const inodes = this.#inodes();
@@ -116,9 +116,7 @@ class LogReader {
   }
 }
 
-/**
- * Returns the last `count` lines without timestamps, each truncated to `characters`. Reads only the tail of each file.
- */
+/** Returns the last `count` lines without timestamps, each cut to `characters`. Reads only the tail of each file. */
 export function lastLines(path: string, count: number, characters: number): string[] {
   let lines: string[] = [];
   for (const file of logFiles(path)) {

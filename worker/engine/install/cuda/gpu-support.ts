@@ -1,8 +1,7 @@
 import path from 'node:path';
 
-/** An NVIDIA GPU, as nvidia-smi describes it. */
 export interface Gpu {
-  /** For example GPU-8932f937-…. Valid in CUDA_VISIBLE_DEVICES and, unlike an index, independent of device order. */
+  /** For example GPU-8932f937-…. It can be used in CUDA_VISIBLE_DEVICES, and does not depend on the device order. */
   uuid: string;
   name: string;
   driver: string;
@@ -11,7 +10,7 @@ export interface Gpu {
   computeCapability: number | undefined;
 }
 
-/** XLA's prerequisites as detected on this machine. Missing ones are undefined. */
+/** XLA's prerequisites as detected on this machine. A field is undefined if its prerequisite is missing. */
 export interface Machine {
   platform: string;
   glibc: string | undefined;
@@ -42,12 +41,10 @@ export const requiredCudaLibraries: readonly string[] = [
 const oldestDriver = [580, 0] as const;
 const oldestComputeCapability = 7.5;
 
-/** The reasons why a process on this machine cannot use a GPU. Empty if it can. */
 export function gpuSupportProblems(machine: Machine): string[] {
   return [...gpuProblems(machine), ...libraryProblems(machine.cudaFiles)];
 }
 
-/** The GPUs selected by CUDA_VISIBLE_DEVICES. */
 export function visibleGpus(machine: Pick<Machine, 'gpus' | 'visibleDevices'>): readonly Gpu[] {
   return visibleDevices(machine).map(({ gpu }) => gpu);
 }
@@ -58,7 +55,7 @@ export interface VisibleDevice {
   gpu: Gpu;
 }
 
-/** {@link visibleGpus} with their names. */
+/** Like {@link visibleGpus}, but also returns the CUDA_VISIBLE_DEVICES value that selects each GPU. */
 export function visibleDevices({
   gpus,
   visibleDevices: names,
@@ -73,7 +70,7 @@ export function visibleDevices({
   return visible;
 }
 
-/** `name` is an index, a UUID prefix or a MIG instance, which counts as one GPU. */
+/** `name` is an index, a UUID prefix or a MIG instance id. For any MIG instance, the first GPU is returned. */
 function findGpuByName(name: string, gpus: readonly Gpu[]): Gpu | undefined {
   if (/^\d+$/.test(name)) return gpus[Number(name)];
   if (name.startsWith('MIG-')) return gpus[0];
@@ -116,13 +113,12 @@ export function architectureProblem({
   return `the ${name} has compute capability ${computeCapability.toFixed(1)}, but CUDA 13 needs ${oldestComputeCapability} (Turing) or newer`;
 }
 
-/** Whether a version such as `535.104.05` is at least `major`.`minor`. */
 export function isAtLeast(version: string, [major, minor]: readonly [number, number]): boolean {
   const [has = 0, hasMinor = 0] = version.split('.').map(Number);
   return has > major || (has === major && hasMinor >= minor);
 }
 
-/** The error for several visible GPUs. A process uses only one, but XLA would create a context on each. */
+/** The error message if several GPUs are visible. A process uses one GPU, but XLA would create a context on each. */
 export function multipleGpusMessage(count: number): string {
   return `${count} GPUs are visible, but exactly one is required; ${oneGpuAdvice}`;
 }
@@ -136,7 +132,6 @@ export function gpuMemoryLimitMib(env: NodeJS.ProcessEnv): number | undefined {
   return limitMib <= 0 ? undefined : limitMib;
 }
 
-/** Returns an error message if the limit is malformed, or exceeds the GPU's memory. */
 export function limitProblem(
   limitMib: number | undefined,
   gpu: { name: string; memoryMiB: number },

@@ -4,10 +4,9 @@ export type NcclProbe = { version: number } | { problem: string };
 export const ncclAdvice =
   'run npx hayate install gpu, use the GPU worker image, or set HAYATE_NCCL_LIBRARY to a recent libnccl.so.2';
 
-/** The oldest version with which several ranks can share a GPU. */
+/** The oldest NCCL version that lets several ranks share a GPU. */
 const minVersionForSharedGpu = 23_000;
 
-/** Describes the NCCL version and the features it supports. */
 export function describeNccl(probed: NcclProbe): string {
   if ('problem' in probed) return `multi-GPU training is unavailable: ${probed.problem}; ${ncclAdvice}`;
   const { version } = probed;

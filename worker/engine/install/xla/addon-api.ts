@@ -15,14 +15,15 @@ export interface XlaAddon {
   /** Checks compatibility without opening a device. Returns the minor version of the plugin's PJRT API. */
   loadPlugin(file: string, isGpu: boolean): number;
   /**
-   * Opens a client. The first call in a process determines the size of XLA's pool.
+   * Opens a PJRT client. The first call in a process determines the size of XLA's memory pool.
    * @param memoryFraction the pool's share of the GPU's memory, or 0 for the CPU
-   * @param isFixed whether the pool takes its whole share at once
+   * @param isFixed whether the pool is preallocated instead of growing on demand
    */
   open(plugin: string, memoryFraction: number, isFixed: boolean): NativeClient;
   /**
-   * Starts compiling for the GPU that `targetConfig` describes, without a driver.
-   * @returns a function that returns the bytes of scratch memory once they are known, or throws the compiler's error
+   * Starts compiling for the GPU that `targetConfig` describes. Needs no GPU or driver.
+   * @returns a function to poll, which gives undefined until compilation ends. It then returns the executable's scratch
+   * memory in bytes, or throws the compiler's error.
    */
   compileDeviceless(plugin: string, targetConfig: string, text: string, options: Uint8Array): () => number | undefined;
   /** The newest CUDA version that the driver supports, for example 13000 for 13.0. */
@@ -32,7 +33,7 @@ export interface XlaAddon {
   gpuProperties(): GpuProperties;
   /** The GPU memory that no process holds. This creates the CUDA context. */
   gpuFreeBytes(): number;
-  /** The two NCCL functions need no GPU. Their argument is the file of the NCCL library. */
+  /** `ncclVersion` and `ncclUniqueId` work without a GPU. `nccl` is the path of the NCCL library. */
   ncclVersion(nccl: string): number;
   ncclUniqueId(nccl: string): Uint8Array;
   prepareExit(): void;
@@ -40,7 +41,7 @@ export interface XlaAddon {
   reportCrashes(terminationLog: string, rank: number): void;
 }
 
-/** See xla/addon/pjrt/client.h. Marks and memory statistics exist only on a GPU. */
+/** See xla/addon/pjrt/client.h. The timing methods, such as `mark`, and the memory statistics work only on a GPU. */
 export interface NativeClient extends Pick<Diagnostics, 'mark' | 'between' | 'clearMarks' | 'resetPeak'> {
   readonly allReduce: NativeAllReduce;
   startCompile(text: string, options: Uint8Array): number;
@@ -51,7 +52,7 @@ export interface NativeClient extends Pick<Diagnostics, 'mark' | 'between' | 'cl
   serialize(executable: number): Uint8Array;
   deserialize(bytes: Uint8Array): number;
   unload(executable: number): void;
-  /** Returns the first of the outputs' consecutive ids. */
+  /** Runs an executable and returns the buffer id of its first output. The other outputs have the following ids. */
   execute(executable: number, parameters: Float64Array): number;
   synchronize(): void;
   upload(data: Uint8Array, type: ElementType, shape: readonly number[]): number;
@@ -73,7 +74,10 @@ export interface NativeClient extends Pick<Diagnostics, 'mark' | 'between' | 'cl
 
 /** See xla/addon/collectives. NCCL's errors have the code ABORTED. */
 export interface NativeAllReduce {
-  /** A background thread polls `cancelled` until {@link close}. `ranksPerPod` is 0 for one level. */
+  /**
+   * Connects to all ranks. Until {@link close}, a background thread polls the `cancelled` flag. If `ranksPerPod` is
+   * positive, also creates communicators within each pod and between pods.
+   */
   connect(
     nccl: string,
     uniqueId: Uint8Array,
@@ -83,7 +87,7 @@ export interface NativeAllReduce {
     timeoutMs: number,
     ranksPerPod: number,
   ): void;
-  /** Reallocates the GPU memory on which collectives run, and returns the address of its gradient buffers. */
+  /** Reallocates the GPU memory for collectives, and returns the address of the gradient buffers in that memory. */
   allocate(gradientBytes: number): number;
   start(
     bucket: number,

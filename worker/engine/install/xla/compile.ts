@@ -6,7 +6,7 @@ import { filesOfAddon, xlaCompilerFlags, xlaSourceDirectory } from './paths.ts';
 import { includeDirectories } from './wheels.ts';
 
 export interface HeaderDirectories {
-  /** Where `headerWheels` is installed. */
+  /** The directory with the PJRT and FFI headers, which are unpacked from `headerWheels`. */
   xla: string;
   /** Contains node_api.h. */
   node: string;
@@ -14,7 +14,7 @@ export interface HeaderDirectories {
 
 /**
  * Compiles every C++ file under xla/addon, and creates `target` atomically.
- * @param compiler a program with the options of g++, and its first arguments
+ * @param compiler the compiler command and its leading arguments. It must accept the options of g++.
  * @param env additional environment variables for the compiler
  * @throws InstallError with the compiler's output
  */
@@ -31,7 +31,7 @@ export async function compileXlaAddon(
   const partial = `${target}.partial`;
   await mkdir(path.dirname(target), { recursive: true });
   try {
-    // A unity build parses the headers only once.
+    // Compile all sources as one file (a unity build), so that the headers are parsed only once.
     const sources = filesOfAddon(xlaSourceDirectory).filter((name) => name.endsWith('.cc'));
     await writeFile(unity, sources.map((name) => `#include "${name}"\n`).join(''));
     await runCommand(compiler, [...options, ...xlaCompilerFlags, ...includes, unity, '-ldl', '-o', partial], env);

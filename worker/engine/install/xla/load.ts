@@ -18,13 +18,13 @@ export interface LoadedPlugin {
 const gpuFlags = [
   // Captures convolutions in CUDA graphs too, which saves 13 % of a ResNet-50 step in bfloat16 on an H200.
   '--xla_gpu_enable_command_buffer=+CONVOLUTION',
-  // Keeps the pool a plain best-fit allocator. Partitioning fragments it, and only helps XLA's own collectives.
+  // Disables partitioning of the GPU memory pool. It fragments the pool, and helps only XLA's own collectives.
   '--xla_gpu_enable_allocator_spatial_partitioning=false',
 ];
 
-/** Prepends the defaults to XLA_FLAGS, so that the user's flags override them. */
+/** Returns the value of XLA_FLAGS. Hayate's defaults come first, so that the user's flags override them. */
 export function xlaFlags(device: 'cpu' | 'gpu', userFlags = ''): string {
-  // Remove GPU defaults that the environment may have inherited from a GPU process, since they abort the CPU plugin.
+  // XLA_FLAGS may be inherited from a GPU process. Remove Hayate's GPU flags, because they abort the CPU plugin.
   const flags = userFlags
     .split(' ')
     .filter((flag) => !gpuFlags.includes(flag))
@@ -34,7 +34,7 @@ export function xlaFlags(device: 'cpu' | 'gpu', userFlags = ''): string {
   return device === 'cpu' || isFileName ? flags : `${gpuFlags.join(' ')} ${flags}`.trim();
 }
 
-/** Advice for a plugin that fails to load. Reinstalling is not enough, since the installer keeps damaged files. */
+/** Advises on a plugin that fails to load. The user must remove it first, as the installer keeps damaged files. */
 export function reinstallAdvice(device: 'cpu' | 'gpu', env: NodeJS.ProcessEnv): string {
   const { root, wheels } = xlaPaths(env, device);
   const run = `run npx hayate install ${device}`;
@@ -43,7 +43,7 @@ export function reinstallAdvice(device: 'cpu' | 'gpu', env: NodeJS.ProcessEnv): 
   return existsSync(directory) ? `remove ${directory} and ${run}` : run;
 }
 
-/** Loads the addon and the plugin, which needs no driver. Throws EngineError `engineMissing`. */
+/** Loads the Node.js addon and the PJRT plugin. No GPU driver is needed yet. Throws EngineError `engineMissing`. */
 export function loadPlugin(device: 'cpu' | 'gpu', env: NodeJS.ProcessEnv): LoadedPlugin {
   const { addon: addonFile, plugin: file, isExternal } = xlaPaths(env, device);
   const command = `npx hayate install ${device}`;
@@ -55,11 +55,11 @@ export function loadPlugin(device: 'cpu' | 'gpu', env: NodeJS.ProcessEnv): Loade
   const addon = loadXlaAddon(addonFile, command);
   const flags = xlaFlags(device, env['XLA_FLAGS']);
   addon.setEnvironment('XLA_FLAGS', flags);
-  // XLA logs slow autotuning as errors. Real errors are also returned to the caller.
+  // Hide XLA's error log, which also reports slow autotuning. XLA returns real errors to the caller anyway.
   addon.setEnvironment('TF_CPP_MIN_LOG_LEVEL', env['TF_CPP_MIN_LOG_LEVEL'] ?? '3');
   try {
     const cuda = cudaFiles(file, env);
-    // Preload NVRTC's builtins. NVRTC has no RPATH to find them, and cuDNN's fused attention fails without them.
+    // Preload NVRTC's builtins library, which cuDNN's fused attention needs. NVRTC has no RPATH to find it.
     if (device === 'gpu') for (const library of cuda.nvrtcBuiltins) addon.loadLibrary(library);
     return { addon, file, flags, cuda, version: `0.${addon.loadPlugin(file, device === 'gpu')}` };
   } catch (cause) {
@@ -68,12 +68,12 @@ export function loadPlugin(device: 'cpu' | 'gpu', env: NodeJS.ProcessEnv): Loade
   }
 }
 
-/** Makes a crash in native code write its stack trace to the termination log. Without the addon, it does nothing. */
+/** Makes native crashes write a stack trace to the termination log. Does nothing if the XLA addon is missing. */
 export function reportCrashes(terminationLog: string, rank: number, env: NodeJS.ProcessEnv): void {
   try {
     loadXlaAddon(xlaPaths(env, 'cpu').addon, '').reportCrashes(terminationLog, rank);
   } catch (error) {
-    // A missing addon is no error here: the XLA engine reports it, and the other engines do not need the addon.
+    // Ignore a missing addon. The XLA engine reports the problem itself, and the other engines do not need the addon.
     if (!(error instanceof EngineError)) throw error;
   }
 }
@@ -87,7 +87,7 @@ function loadXlaAddon(file: string, installCommand: string): XlaAddon {
     throw new EngineError('engineMissing', `the XLA engine is not installed; run ${installCommand}`);
   try {
     const addon = createRequire(import.meta.url)(file) as XlaAddon;
-    // process.exit() skips the cleanup hooks of the main thread.
+    // Clean up explicitly, because process.exit() skips the cleanup hooks of the main thread.
     process.once('exit', () => addon.prepareExit());
     loaded.set(file, addon);
     return addon;

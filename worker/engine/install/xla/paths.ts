@@ -7,7 +7,7 @@ import { headerWheels, pluginFiles, pluginWheels } from './wheels.ts';
 
 export const xlaSourceDirectory = path.resolve(import.meta.dirname, '../../xla/addon');
 
-/** The directory of the prebuilt addon in the npm package and the images. A clone has no such directory. */
+/** The directory of the prebuilt addon. It exists in the npm package and the images, but not in a git clone. */
 export const prebuiltDirectory = path.resolve(import.meta.dirname, '../../xla/prebuilt');
 
 export const xlaCompilerFlags: readonly string[] = [
@@ -18,7 +18,7 @@ export const xlaCompilerFlags: readonly string[] = [
   '-pthread',
   '-fvisibility=hidden',
   '-Wall',
-  // Node unloads an addon with its worker thread, but plugins and compiler threads outlive that thread.
+  // Keep the addon loaded after its worker thread ends, because XLA's plugins and compiler threads outlive the thread.
   '-Wl,-z,nodelete',
   '-DNAPI_VERSION=8',
   '-DNODE_ADDON_API_CPP_EXCEPTIONS',
@@ -28,12 +28,12 @@ export const xlaCompilerFlags: readonly string[] = [
 
 export interface XlaPaths {
   root: string;
-  /** The prebuilt addon, or else the file that this checkout's sources are compiled to. It serves both devices. */
+  /** The path of the Node addon for both CPU and GPU. Without a prebuilt addon, this is the path of a local build. */
   addon: string;
   plugin: string;
   /** Whether HAYATE_XLA_PLUGIN names the plugin. */
   isExternal: boolean;
-  /** The wheels with the plugin, unless it is external. */
+  /** The Python wheels that contain the plugin. Undefined if `isExternal` is set. */
   wheels: WheelSet | undefined;
 }
 
@@ -47,21 +47,20 @@ export function xlaPaths(env: NodeJS.ProcessEnv, device: 'cpu' | 'gpu'): XlaPath
   return { root, addon, plugin: path.join(directoryOf(root, wheels), pluginFiles[device]), isExternal: false, wheels };
 }
 
-/** Whether the files of XLA for `device` exist. A wrong HAYATE_XLA_PLUGIN is left for the engine to report. */
+/** Whether XLA is installed for `device`. The path in HAYATE_XLA_PLUGIN is not checked here, but when XLA is loaded. */
 export function isInstalled(env: NodeJS.ProcessEnv, device: 'cpu' | 'gpu'): boolean {
   const { plugin, addon, isExternal } = xlaPaths(env, device);
   // Use an external plugin only for GPU jobs, because HAYATE_XLA_PLUGIN usually names a CUDA plugin.
   return (isExternal ? device === 'gpu' : existsSync(plugin)) && existsSync(addon);
 }
 
-/** Paths of the addon's source files, relative to `directory`. */
 export function filesOfAddon(directory: string): string[] {
   const entries = readdirSync(directory, { recursive: true, withFileTypes: true });
   const files = entries.filter((entry) => entry.isFile());
   return files.map((file) => path.relative(directory, path.join(file.parentPath, file.name))).sort();
 }
 
-/** The addon's file name. It has a hash of the C++ sources, so that an outdated addon is never loaded. */
+/** The addon's file name. The name contains a hash of the C++ sources, so that an outdated addon is never loaded. */
 export function addonFileName(): string {
   const hash = createHash('sha256').update(JSON.stringify([directoryOf('', headerWheels), xlaCompilerFlags]));
   for (const name of filesOfAddon(xlaSourceDirectory)) {
@@ -74,11 +73,10 @@ export interface CudaFiles {
   /** A path, or a soname for the dynamic linker to resolve. */
   nccl: string;
   nvrtcBuiltins: string[];
-  /** The files other than the plugin that affect the code that XLA generates. Some may not exist. */
+  /** The CUDA libraries and tools that affect XLA's generated code. Some of these files may not exist. */
   codeGenerators: string[];
 }
 
-/** Locates NVIDIA's wheels in the site-packages directory that contains `plugin`. */
 export function cudaFiles(plugin: string, env: NodeJS.ProcessEnv): CudaFiles {
   const nvidia = nvidiaDirectory(plugin);
   const libraries = path.join(nvidia, 'cu13/lib');
@@ -102,8 +100,8 @@ function nvidiaDirectory(plugin: string): string {
 }
 
 /**
- * Lists CUDA libraries of any version in the dynamic linker's search order: the RPATH of `plugin`, `libraryPath`
- * (LD_LIBRARY_PATH), then the system libraries in `linker` (the output of `ldconfig -p`).
+ * Lists CUDA libraries of any version, in the dynamic linker's search order. The order is the RPATH of `plugin`, then
+ * `libraryPath` (LD_LIBRARY_PATH), then `linker` (the output of `ldconfig -p`).
  */
 export function findCudaFiles(plugin: string, libraryPath: string | undefined, linker: string): string[] {
   const rpath = ['cu13/lib', 'cudnn/lib'].map((name) => path.join(nvidiaDirectory(plugin), name));

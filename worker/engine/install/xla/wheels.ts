@@ -127,7 +127,7 @@ const cudaWheels: readonly PartialWheel[] = [
   },
 ];
 
-/** The headers that the addon is compiled against. Only a clone of the repository needs them. */
+/** The C headers for compiling the addon. Needed only in a clone of the repository, which has no prebuilt addon. */
 export const headerWheels: WheelSet = { name: 'xla-headers', wheels: [pjrtHeader, ffiHeader] };
 
 export const pluginWheels: Readonly<Record<'cpu' | 'gpu', WheelSet>> = {

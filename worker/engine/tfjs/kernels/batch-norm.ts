@@ -80,7 +80,7 @@ function batchNormGrad(
   return outputs;
 }
 
-/** The mean and variance by channel. Uses two passes, since one pass loses precision if the mean is large. */
+/** The mean and variance of each channel. Uses two passes, since one pass loses precision if the mean is large. */
 function statisticsOf(x: Float32Array, channels: number): { mean: Float64Array; variance: Float64Array } {
   const rows = x.length / channels;
   const mean = new Float64Array(channels);
@@ -97,7 +97,6 @@ function statisticsOf(x: Float32Array, channels: number): { mean: Float64Array; 
   return { mean, variance };
 }
 
-/** gamma / √(variance + epsilon). */
 function scales(gamma: Float32Array, variance: ArrayLike<number>, epsilon: number): Float64Array {
   return Float64Array.from(gamma, (value, c) => value / Math.sqrt(variance[c]! + epsilon));
 }

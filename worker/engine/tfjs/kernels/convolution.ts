@@ -15,8 +15,8 @@ const explicitPadding = ({ top, bottom, left, right }: Sides) => [
 ];
 
 /**
- * Works around a stock kernel bug: SAME padding with a stride larger than the filter returns zeros. The equivalent
- * explicit padding works.
+ * Works around a TensorFlow.js bug: with SAME padding and a stride larger than the filter, a convolution returns zeros.
+ * In that case, this wrapper passes the equivalent explicit padding.
  */
 function forward(kernel: string) {
   return (device: WasmDevice, inputs: Inputs<'x' | 'filter'>, attrs: KernelAttrs) => {
@@ -27,7 +27,7 @@ function forward(kernel: string) {
   };
 }
 
-/** Convolves dy, dilated by the strides, with the flipped filter. The stock kernel is a slow scalar loop. */
+/** Computes the input gradient as a convolution of `dy` with the flipped filter. TensorFlow.js uses a slow loop. */
 function inputGradient(device: WasmDevice, { dy, filter }: Inputs<'dy' | 'filter'>, attrs: { inputShape: number[] }) {
   const w = convWindow(attrs.inputShape, filter.shape, attrs);
   const flipped = flip(device, filter, w);

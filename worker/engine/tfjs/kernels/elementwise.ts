@@ -4,8 +4,8 @@ import type { Device, Inputs, Kernels } from '../device.ts';
 import type { WasmDevice } from '../wasm.ts';
 
 /**
- * ReLU gradient, computed from the output so that the input need not be saved: y > 0 ? dy + dy2 : 0, with `dy2`
- * optional. For Relu6, `limit` is 6 and the mask also requires y < limit.
+ * The gradient of ReLU: y > 0 ? dy + dy2 : 0, where `dy2` is optional. It uses the output `y`, so the input need not be
+ * saved. For Relu6, `limit` is 6, and the gradient is also 0 where y >= limit.
  */
 export function reluGrad(device: Device, inputs: Inputs<'dy' | 'y', 'dy2'>, attrs: { limit?: number }): TensorInfo {
   return device.compute(inputs.dy.shape, (target) => {
@@ -14,7 +14,7 @@ export function reluGrad(device: Device, inputs: Inputs<'dy' | 'y', 'dy2'>, attr
     const dy2 = inputs.dy2 && device.floats(inputs.dy2);
     const upstream = dy2 === undefined ? dy : dy.map((value, at) => value + dy2[at]!);
     const { limit = Infinity } = attrs;
-    // Branch-free: activation signs are unpredictable, and a misprediction costs as much as ten multiplications.
+    // Avoid branches: the signs of activations are unpredictable, and a misprediction costs about ten multiplications.
     for (let i = 0; i < target.length; i++) target[i] = upstream[i]! * (Number(y[i]! > 0) * Number(y[i]! < limit));
   });
 }
@@ -24,14 +24,14 @@ function map(device: Device, x: TensorInfo, dtype: DType, formula: (value: numbe
 }
 
 export const elementwise: Kernels<WasmDevice> = {
-  // Casts every nonzero value to true. The stock kernel truncates to the lowest byte.
+  // When casting to bool, every nonzero value must become true. TensorFlow.js's kernel keeps only the lowest byte.
   Cast: (device, { x }: Inputs<'x'>, { dtype }: { dtype: DType }) => {
     if (dtype === x.dtype) return device.alias(x);
-    // Avoid the stock kernel in a dry run, where it would still convert every element in JavaScript.
+    // When only shapes are computed, avoid TensorFlow.js's kernel. It would still convert every element in JavaScript.
     if (dtype !== 'bool' && device.computes) return device.call('Cast', { x }, { dtype });
     return map(device, x, dtype, (value) => Number(value !== 0));
   },
-  // The stock kernel reinterprets integer bits as floats.
+  // Clip int32 tensors in JavaScript, because TensorFlow.js's kernel reinterprets their bits as floats.
   ClipByValue: (device, { x }: Inputs<'x'>, attrs: { clipValueMin: number; clipValueMax: number }) => {
     if (x.dtype !== 'int32') return device.call('ClipByValue', { x }, attrs);
     return map(device, x, 'int32', (value) => Math.min(Math.max(value, attrs.clipValueMin), attrs.clipValueMax));

@@ -9,7 +9,7 @@ import { copyRow, transpose } from './permute.ts';
 /** Up to this many input channels, {@link byPatches} is faster and uses less memory than {@link byConvolution}. */
 const fewChannels = 4;
 
-/** The batch is processed in groups of images. A group's temporaries fit in `bytes`, but it has at least `images`. */
+/** Images are processed in groups. A group's temporaries should fit in `bytes`, and `images` is its minimum size. */
 const limits = { patches: { bytes: 2 ** 20, images: 1 }, convolution: { bytes: 2 ** 23, images: 16 } };
 
 /**
@@ -50,8 +50,8 @@ function accumulate(target: Float32Array, summand: Float32Array): void {
 }
 
 /**
- * Computes the gradient by convolving the input, with batch and channel axes swapped, with dy. The forward strides
- * become dilations.
+ * Computes the filter gradient as a convolution, with dy as the filter. The batch and channel axes of the input are
+ * swapped first, and the strides of the forward pass become dilations.
  */
 function byConvolution(device: WasmDevice, inputs: Inputs<'x' | 'dy'>, w: Window): TensorInfo {
   const x = channelsAsBatch(device, inputs.x, w);
@@ -96,7 +96,7 @@ function moveFirstAxisInside(device: Device, x: TensorInfo): TensorInfo {
   });
 }
 
-/** im2col: multiplies the input's patches, a [KH · KW · C, N · OH · OW] matrix with zeros for padding, by dy. */
+/** Computes the filter gradient with im2col, as patches · dy. The patch matrix is [KH · KW · C, N · OH · OW]. */
 function byPatches(device: WasmDevice, { x, dy }: Inputs<'x' | 'dy'>, w: Window): TensorInfo {
   const positions = w.batchSize * w.outHeight * w.outWidth;
   const patches = device.compute([w.filterHeight * w.filterWidth * w.inChannels, positions], (target) => {
@@ -111,7 +111,7 @@ function byPatches(device: WasmDevice, { x, dy }: Inputs<'x' | 'dy'>, w: Window)
   return reshaped(product, w.filterShape);
 }
 
-/** Writes one row of the patch matrix at `at`: the pixels of channel `c` that the filter tap [kh, kw] reads. */
+/** Writes a row of the im2col matrix to `target` at `at`: the pixels of channel `c` under filter position [kh, kw]. */
 function readTap(x: Float32Array, w: Window, kh: number, kw: number, c: number, target: HostData, at: number): void {
   const { outWidth, strideWidth } = w;
   const left = kw - w.padInfo.left;

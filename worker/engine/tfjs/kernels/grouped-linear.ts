@@ -5,9 +5,9 @@ import type { GroupedLinearAttrs } from '../layers/grouped-linear.ts';
 import { transpose } from './permute.ts';
 
 /*
- * An assignment pairs a token with one of its k matrices, and is an index into `groups`. The assignments of each matrix
- * are multiplied in blocks of a fixed size. The temporaries thus do not depend on the routing, as the memory plan
- * needs.
+ * Each token is routed to k weight matrices. An assignment is one token-matrix pair, given as an index into `groups`.
+ * The assignments of each matrix are multiplied in blocks of a fixed size. This keeps the sizes of temporary tensors
+ * independent of the routing, which the memory plan requires.
  */
 
 function groupedLinear(
@@ -38,7 +38,6 @@ function groupedLinear(
   return y;
 }
 
-/** The gradient of `weights`. */
 function groupedLinearGrad(
   device: Device,
   { x, dy, groups }: Inputs<'x' | 'dy' | 'groups'>,
@@ -64,9 +63,9 @@ function groupedLinearGrad(
   return gradient;
 }
 
-/** Cuts each group's assignments into blocks. A dry run gets one empty block, since all blocks allocate the same. */
+/** Splits each matrix's assignments into blocks. If only shapes are computed, one empty block stands for all blocks. */
 function assignBlocks(device: Device, groups: TensorInfo, numGroups: number) {
-  // With blocks of half the mean group size, padding adds a quarter of the rows on average.
+  // A block is half as large as the mean group, so padding adds 25 % more rows on average.
   const blockRows = Math.ceil(elementsOf(groups.shape) / numGroups / 2);
   const blocksByGroup = new Map<number, number[][]>();
   if (!device.computes) return { blockRows, blocksByGroup: blocksByGroup.set(0, [[]]) };
@@ -79,7 +78,7 @@ function assignBlocks(device: Device, groups: TensorInfo, numGroups: number) {
   return { blockRows, blocksByGroup };
 }
 
-/** The row of a tensor that belongs to an assignment. In a 2D tensor, all assignments of a token share one row. */
+/** Returns the row of a tensor for a token-matrix pair. In a 2D tensor, all pairs of a token share one row. */
 function rowOf({ shape }: TensorInfo, groups: TensorInfo, assignment: number): number {
   return shape.length === 2 ? Math.floor(assignment / groups.shape[1]!) : assignment;
 }
@@ -101,7 +100,6 @@ function multiply(device: Device, a: TensorInfo, b: TensorInfo): TensorInfo {
   return device.runStock('BatchMatMul', { a, b }, { transposeA: false, transposeB: false }) as TensorInfo;
 }
 
-/** Adds the row `from` of `source` to the row `to` of `target`. */
 function accumulate(source: Float32Array, from: number, target: Float32Array, to: number, length: number): void {
   for (let at = 0; at < length; at++) target[to * length + at]! += source[from * length + at]!;
 }

@@ -4,7 +4,7 @@ import type { Device, Inputs, Kernels } from '../device.ts';
 import type { WasmDevice } from '../wasm.ts';
 import { copyRow } from './permute.ts';
 
-/** Replaces the stock gather, which reads the wrong slices if batchDims > 0. */
+/** Replaces the gather kernel of TensorFlow.js, which reads the wrong slices if batchDims > 0. */
 function gather(device: Device, { x, indices }: Inputs<'x' | 'indices'>, attrs: { axis: number; batchDims: number }) {
   const [axis = 0] = util.parseAxisParam(attrs.axis, x.shape);
   const shapes = backend_util.segment_util.collectGatherOpShapeInfo(x, indices, axis, attrs.batchDims);
@@ -29,7 +29,7 @@ function gather(device: Device, { x, indices }: Inputs<'x' | 'indices'>, attrs: 
 
 type OneHotAttrs = { depth: number; onValue: number; offValue: number; dtype: DType };
 
-/** An out-of-range index yields a row of `offValue`. The stock kernel writes integer bits into float32 outputs. */
+/** Replaces the kernel of TensorFlow.js, which writes integer bits into float32 outputs. */
 function oneHot(device: Device, { indices }: Inputs<'indices'>, { depth, onValue, offValue, dtype }: OneHotAttrs) {
   const write = (target: HostData) => {
     target.fill(offValue);
@@ -53,7 +53,7 @@ function segmentSum(device: Device, { x, segmentIds }: Inputs<'x' | 'segmentIds'
   });
 }
 
-/** Sums over leading axes, as for bias gradients, in one pass. The stock kernel transposes the entire input first. */
+/** Sums over leading axes in one pass, which speeds up bias gradients. TensorFlow.js transposes the input first. */
 function sum(device: WasmDevice, { x }: Inputs<'x'>, attrs: { axis: number[]; keepDims?: boolean }) {
   const axes = util.parseAxisParam(attrs.axis, x.shape);
   const leading = axes.every((axis, index) => axis === index) && axes.length < x.shape.length;

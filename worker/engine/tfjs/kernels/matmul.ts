@@ -7,12 +7,12 @@ import { transpose } from './permute.ts';
 
 type Factors = Inputs<'a' | 'b'>;
 
-/** Below this many multiplications, the stock scalar loop is faster than setting up XNNPACK. */
+/** Below this many multiplications, TensorFlow.js's scalar matmul loop is faster than setting up XNNPACK. */
 const smallProduct = 4096;
 
 /**
- * Wraps a stock matmul kernel, which is only fast for a single pair of untransposed matrices. The wrapper transposes
- * the operands first, and loops over the batch.
+ * Wraps a TensorFlow.js matmul kernel, which is only fast for a single pair of untransposed matrices. The wrapper
+ * transposes the operands first, and loops over the batch.
  */
 function matmul(kernel: string) {
   return (device: WasmDevice, inputs: Factors, attrs: { transposeA?: boolean; transposeB?: boolean }) => {
@@ -30,9 +30,9 @@ function product(device: WasmDevice, kernel: string, inputs: Factors, attrs: Ker
   const columns = b.shape.at(-1)!;
   const outer = broadcast_util.assertAndGetBroadcastShape(a.shape.slice(0, -2), b.shape.slice(0, -2));
   const count = elementsOf(outer);
-  // The stock kernel flattens the batch axes, so it cannot broadcast only some of them.
+  // TensorFlow.js's kernel flattens the batch axes, so it can broadcast either all batch axes or none.
   const isFlatBatch = [a, b].every(({ shape }) => [1, count].includes(elementsOf(shape.slice(0, -2))));
-  // The scalar loop indexes the bias incorrectly, so fused matmuls must avoid it.
+  // Fused matmuls must avoid TensorFlow.js's scalar loop for small matrices, because that loop misindexes the bias.
   const isSmall = rows * inner * columns < smallProduct && kernel === 'BatchMatMul';
   if (count === 1 || (isSmall && isFlatBatch)) {
     if (kernel === 'BatchMatMul' || a.shape.length > 2) return multiply(device, kernel, inputs, attrs);
@@ -40,7 +40,7 @@ function product(device: WasmDevice, kernel: string, inputs: Factors, attrs: Ker
     return reshaped(multiply(device, kernel, flat, attrs), [rows, columns]);
   }
   const out = device.allocate([...outer, rows, columns]);
-  // A dry run computes only one product, because all products allocate the same memory.
+  // If only shapes are computed, one product is enough, because all products allocate the same amount of memory.
   for (let i = 0; i < (device.computes ? count : Math.min(count, 1)); i++) {
     const part = device.withSlice(a, matrixIndex(a, outer, i) * rows * inner, [1, rows, inner], (left) =>
       device.withSlice(b, matrixIndex(b, outer, i) * inner * columns, [1, inner, columns], (right) =>
@@ -53,7 +53,7 @@ function product(device: WasmDevice, kernel: string, inputs: Factors, attrs: Ker
   return out;
 }
 
-/** For the flat index `position` in the broadcast `batchShape`, returns the index of the operand's matrix. */
+/** Converts `position`, a flat index into the broadcast `batchShape`, to the index of a matrix in one operand. */
 function matrixIndex({ shape }: TensorInfo, batchShape: readonly number[], position: number): number {
   let index = 0;
   let stride = 1;
@@ -68,8 +68,8 @@ function matrixIndex({ shape }: TensorInfo, batchShape: readonly number[], posit
 }
 
 /**
- * Runs the stock kernel on untransposed operands. A reshaped `b` gets a temporary tensor id, because XNNPACK caches its
- * packed copy of `b` by id, and would reuse the copy with the old shape.
+ * Runs TensorFlow.js's kernel on untransposed operands. If `b` was reshaped, it gets a temporary tensor id. XNNPACK
+ * caches a packed copy of `b` by id, and would otherwise reuse the copy that has the old shape.
  */
 export function multiply(device: WasmDevice, kernel: string, inputs: Factors, attrs: KernelAttrs): TensorInfo {
   const plain = { ...attrs, transposeA: false, transposeB: false };

@@ -1,8 +1,8 @@
 import type { HostData } from '../../tensor.ts';
 
 /**
- * Transposes a matrix in tiles that fit in the L1 cache: `target[c][r] = source[r][c]`. Either matrix may be a strided
- * view that starts at element `at`, with rows `rowStride` elements apart.
+ * Transposes a matrix in tiles that fit in the L1 cache: `target[c][r] = source[r][c]`. `from` and `to` locate the two
+ * matrices in their arrays: `at` is the first element, and `rowStride` is the distance between rows.
  */
 export function transpose(
   source: HostData,

@@ -5,8 +5,8 @@ import { poolWindow, type Window } from '../../window.ts';
 import type { Device, Inputs } from '../device.ts';
 
 /**
- * Calls `visit` for each window with the offset of the window's result, and the offsets of its pixels in the image. All
- * offsets are for channel 0, and padding is left out.
+ * Calls `visit` for each pooling window, with its output offset and the offsets of its input pixels. All offsets are
+ * for channel 0, and padding is left out.
  */
 function eachWindow(w: Window, visit: (resultAt: number, pixels: readonly number[]) => void): void {
   let resultAt = 0;
@@ -27,9 +27,8 @@ function eachWindow(w: Window, visit: (resultAt: number, pixels: readonly number
 }
 
 /**
- * Distributes each gradient evenly over the non-padding elements of its window. The stock kernels divide by the full
- * window size, which is wrong at padded borders. Only the input's shape is needed, from `inputShape` or from the
- * `input` that TensorFlow.js passes.
+ * Distributes each gradient evenly over the non-padding elements of its window. TensorFlow.js's own kernels divide by
+ * the full window size, which is wrong at padded borders.
  */
 export function avgPoolGrad(device: Device, inputs: Inputs<'dy', 'input'>, attrs: { inputShape?: number[] }) {
   const window = poolWindow(attrs.inputShape ?? inputs.input!.shape, attrs);
@@ -44,8 +43,8 @@ export function avgPoolGrad(device: Device, inputs: Inputs<'dy', 'input'>, attrs
 }
 
 /**
- * Routes each gradient to the first maximum of its window. The stock kernel drops it if no element is positive.
- * @param floor drops the gradient of windows whose maximum is at most this. 0 also differentiates a preceding ReLU.
+ * Routes each gradient to the first maximum of its window. TensorFlow.js loses the gradient if no element is positive.
+ * @param floor a window gets no gradient unless its maximum exceeds `floor`. Pass 0 to include the gradient of a ReLU.
  */
 export function maxPoolGrad(floor: number) {
   return (device: Device, { dy, input }: Inputs<'dy' | 'input'>, attrs: KernelAttrs): TensorInfo => {
@@ -66,7 +65,7 @@ function routeWindows(w: Window, x: Float32Array, dy: Float32Array, target: Host
   });
 }
 
-/** Fast path: 2 × 2 windows with stride 2 on even dimensions, so each element is in exactly one window. */
+/** Whether the fast path applies: 2 × 2 windows with stride 2, where each element is in exactly one window. */
 function is2x2Stride2(w: Window): boolean {
   const sizes = [w.filterHeight, w.filterWidth, w.strideHeight, w.strideWidth];
   return sizes.every((size) => size === 2) && w.inHeight === 2 * w.outHeight && w.inWidth === 2 * w.outWidth;

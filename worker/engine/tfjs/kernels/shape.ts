@@ -15,7 +15,7 @@ export const aliases = {
     device.alias(x, util.inferFromImplicitShape(shape, elementsOf(x.shape))),
 } satisfies Kernels;
 
-/** Copies contiguous blocks. The stock kernel computes an index for every element. */
+/** Tiles a tensor by copying contiguous blocks. The stock kernel is slower: it computes an index for every element. */
 export function tile(device: WasmDevice, { x }: Inputs<'x'>, { reps }: { reps: number[] }): TensorInfo {
   if (x.dtype !== 'float32' || x.shape.length === 0) return device.call('Tile', { x }, { reps });
   const shape = x.shape.map((size, axis) => size * reps[axis]!);

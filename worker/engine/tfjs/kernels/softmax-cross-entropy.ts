@@ -3,7 +3,7 @@ import type { Device, Inputs, Kernels } from '../device.ts';
 
 /**
  * Mean softmax cross-entropy. `logits` is [rows, classes]. `labels` is sparse (int32 class indices, [rows]) or dense
- * (float32 weights, [rows, classes]). Rows for which `mask` is 0 have a loss of 0.
+ * (float32 weights, [rows, classes]). If a row's `mask` is 0, the row has a loss of 0.
  */
 function crossEntropy(device: Device, { logits, labels, mask }: Inputs<'logits' | 'labels', 'mask'>): TensorInfo {
   return device.compute([], (target) => {

@@ -12,7 +12,7 @@ import { avgPoolGrad, maxPoolGrad } from './pooling.ts';
 import { aliases, tile } from './shape.ts';
 import { crossEntropies } from './softmax-cross-entropy.ts';
 
-/** Kernels for all backends: fused ones that save memory and work, and AvgPoolGrad, which TensorFlow.js gets wrong. */
+/** Custom kernels for all backends. Most are fused to save memory. AvgPoolGrad fixes a bug in TensorFlow.js. */
 const common: Kernels = {
   ...batchNorms,
   ...crossEntropies,
@@ -22,7 +22,7 @@ const common: Kernels = {
   ReluGrad: reluGrad,
 };
 
-/** By device: the common kernels, and replacements for kernels that are missing, wrong or very slow in its backend. */
+/** The custom kernels of each backend. They add to `common` where TensorFlow.js's kernel is missing, wrong or slow. */
 export const customKernels: Readonly<Record<Device['name'], Kernels<never>>> = {
   cpu: common,
   node: { ...common, ...aliases },
@@ -42,8 +42,8 @@ export const customKernels: Readonly<Record<Device['name'], Kernels<never>>> = {
 };
 
 /**
- * Runs the custom kernel `name` if there is one, otherwise the stock kernel.
- * @throws EngineError `kernelMissing` if neither exists or the stock kernel is known to be incorrect
+ * Runs the custom kernel `name` if it exists, and otherwise TensorFlow.js's own kernel.
+ * @throws EngineError `kernelMissing` if neither kernel exists, or if TensorFlow.js's kernel is known to be incorrect
  */
 export function runKernel(device: Device, name: string, inputs: KernelInputs, attrs: KernelAttrs): KernelOutputs {
   const kernel = customKernels[device.name][name];

@@ -21,7 +21,7 @@ export class CausalAttention extends ConfiguredLayer<CausalAttentionOptions> {
     throw new TypeError(`${this.name} takes ${expected}, not ${JSON.stringify(shapes)}`);
   }
 
-  /** @param queryDim the features of a query without padding, for the default scale */
+  /** @param queryDim the size of a query head before any zero padding. The default scale is 1 / √`queryDim`. */
   protected forward(inputs: [tf.Tensor, ...tf.Tensor[]], training: boolean, queryDim = inputs[0].shape[3]!): tf.Tensor {
     const [q, k, v, positions] = inputs as [tf.Tensor4D, tf.Tensor4D, tf.Tensor4D, tf.Tensor?];
     const [batchSize, length] = q.shape;

@@ -8,11 +8,11 @@ export interface LayerOptions {
   name?: string;
   /** Default: true. */
   trainable?: boolean;
-  /** Without the batch axis. Required for the first layer of a sequential model, and only there. */
+  /** The input's shape without the batch axis. Required only for the first layer of a sequential model. */
   inputShape?: Shape;
 }
 
-/** A base class for layers that serialize as their options object. It passes on its first input's Keras mask. */
+/** A base class for layers that serialize as their options. The output keeps the Keras mask of the first input. */
 export abstract class ConfiguredLayer<Options extends LayerOptions> extends layers.Layer {
   protected readonly options: Options;
 
@@ -39,7 +39,7 @@ export abstract class ConfiguredLayer<Options extends LayerOptions> extends laye
     return { ...Object.fromEntries(saved), ...super.getConfig() };
   }
 
-  /** @param initializer an instance, or its saved form if the layer was loaded */
+  /** @param initializer an Initializer, or a serialized initializer if the layer was loaded from a saved model */
   protected createWeight(
     name: string,
     shape: number[],
@@ -57,6 +57,6 @@ export abstract class ConfiguredLayer<Options extends LayerOptions> extends laye
   }
 }
 
-/** TensorFlow.js exposes the serialization of initializers only through its own layers. */
+/** Wraps an initializer in a dense layer, because TensorFlow.js (de)serializes initializers only through layers. */
 const denseWith = (kernelInitializer: Initializer) => layers.dense({ name: 'unbuilt', units: 1, kernelInitializer });
 const serializeInitializer = (initializer: Initializer) => denseWith(initializer).getConfig()['kernelInitializer'];

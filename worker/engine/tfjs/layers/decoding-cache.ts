@@ -5,21 +5,20 @@ import type { Tensor } from '@tensorflow/tfjs-core';
  * chunk of each sequence at a time, and the end of a chunk may be padding.
  */
 export interface DecodingCache {
-  /** The maximum length of a sequence. */
   maxLength: number;
   /** Int32 `[batchSize, chunkLength]`: the position of each token in its sequence. */
   positions: Tensor;
   /** Float32 `[batchSize, chunkLength]`: 1 for a token and 0 for padding. */
   isToken: Tensor;
-  /** Prepends the values of `count` earlier tokens to `[batchSize, chunkLength, …]`. Missing tokens are zeros. */
+  /** Prepends to `x`, `[batchSize, chunkLength, …]`, its values for the previous `count` tokens, padded with zeros. */
   withPast: (x: Tensor, count: number) => Tensor;
-  /** Carries a recurrent state, initially 0. `update` maps the state before the chunk to the state after it. */
+  /** Keeps a recurrent state, initially zero. `update` gets the state before the chunk and returns the new state. */
   recur: (shape: number[], update: (state: Tensor) => Tensor) => void;
 }
 
 let current: DecodingCache | undefined;
 
-/** The current cache, or undefined unless a model is decoding. */
+/** Returns the cache of the model that is decoding, or undefined if no model is decoding. */
 export const decodingCache = (): DecodingCache | undefined => current;
 
 export function withDecodingCache<T>(cache: DecodingCache, body: () => T): T {

@@ -12,13 +12,13 @@ export interface AttentionCall {
   mask: tf.Tensor | undefined;
   /** Int32 `[batchSize, queries]`: each query's position in its document. Keys of earlier documents are hidden. */
   positions?: tf.Tensor;
-  /** The most documents in a sample, that is, how often `positions` may be 0. */
+  /** The maximum number of documents that are packed into one sample. */
   maxDocuments?: number | undefined;
-  /** `[heads]`: each head's attention sink, an extra unscaled logit in the softmax with no value vector. */
+  /** `[heads]`: the attention sinks. A sink is an extra, unscaled logit in the softmax, and has no value vector. */
   sinks?: tf.Tensor | undefined;
   /** Query i attends to keys 0 to i. */
   causal: boolean;
-  /** A causal query attends to at most this many keys, including its own. */
+  /** With `causal`, each query attends to at most this many keys, including the key at its own position. */
   window?: number | undefined;
   scale: number;
   dropout: number;
@@ -30,7 +30,7 @@ export type FusedAttention = (call: AttentionCall) => tf.Tensor | undefined;
 
 let fused: FusedAttention | undefined;
 
-/** Runs `body` with `implementation` in all attention layers, including those inside custom layers. */
+/** Runs `body` while all attention layers use `implementation`, including attention layers inside custom layers. */
 export function withFusedAttention<T>(implementation: FusedAttention | undefined, body: () => T): T {
   const before = fused;
   fused = implementation;
@@ -47,8 +47,8 @@ export function dotProductAttention(call: AttentionCall): tf.Tensor {
 }
 
 /**
- * Causal attention of a chunk to itself and to the cached tokens before it. Keys are cached before their rotary
- * embedding. Scores depend only on relative positions, so each chunk is rotated as if it followed a full cache.
+ * Causal attention of a chunk of new tokens to itself and to the KV cache. Keys are cached without rotary embedding.
+ * Scores depend only on relative positions, so each chunk is rotated as if the cache were full.
  */
 export function cachedAttention(
   cache: DecodingCache,
@@ -89,7 +89,7 @@ function softmaxWithSinks(scores: tf.Tensor, sinks: tf.Tensor): tf.Tensor {
   return tf.slice(tf.softmax(tf.concat([scores, column], 3)), [0, 0, 0, 0], scores.shape);
 }
 
-/** 1 or 0, broadcastable to `[batchSize, heads, queries, keys]`. Undefined if all keys are visible. */
+/** A mask of 1s and 0s that broadcasts to `[batchSize, heads, queries, keys]`. Undefined if all keys are visible. */
 function visibleKeys({ q, k, mask, positions, causal, window }: AttentionCall, past: number): tf.Tensor | undefined {
   const unpadded = mask && tf.reshape(tf.cast(mask, 'float32'), [-1, 1, 1, k.shape[1]]);
   if (!causal) return unpadded;

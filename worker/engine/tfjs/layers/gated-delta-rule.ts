@@ -9,7 +9,7 @@ export interface GatedDeltaRuleOptions extends LayerOptions {
   numKeyHeads: number;
   /** Features of each query and key head. */
   keyHeadDim: number;
-  /** Tokens that the causal convolution reads. Default: 4. */
+  /** The width of the causal convolution, in tokens. Default: 4. */
   kernelSize?: number;
   /** Initializes the convolution. Default: `tf.initializers.glorotUniform({})`. */
   kernelInitializer?: Initializer;
@@ -69,13 +69,13 @@ export class GatedDeltaRule extends ConfiguredLayer<GatedDeltaRuleOptions> {
 type Three = [tf.Tensor, tf.Tensor, tf.Tensor];
 
 /**
- * For each head, S ← α (I − β k kᵀ) S + β k vᵀ and y = Sᵀ q, in chunks (Yang et al., 2025, "Gated Delta Networks",
- * section 3.3). β has one feature.
+ * Computes the gated delta rule in chunks (Yang et al., 2025, "Gated Delta Networks", section 3.3). For each head and
+ * token, the state is S ← α (I − β k kᵀ) S + β k vᵀ, and the output is y = Sᵀ q. β is a scalar.
  */
 function deltaRule(chunks: Chunks, [q, k, v, beta]: [...Three, tf.Tensor]): tf.Tensor {
   const { decay, fromStart, toEnd } = chunks;
   const keysAtEnd = tf.mul(k, toEnd);
-  // The values that a chunk's tokens write to the state are `written + read · S`, where S is the state before it.
+  // Let S be the state before a chunk. The chunk's tokens then write the values `written + read · S` to the state.
   const inverse = unitLowerInverse(tf.mul(tf.matMul(k, k, false, true), tf.mul(decay, beta)));
   const written = tf.matMul(inverse, tf.mul(v, beta));
   const read = tf.matMul(inverse, tf.mul(k, tf.neg(tf.mul(fromStart, beta))));
@@ -87,8 +87,8 @@ function deltaRule(chunks: Chunks, [q, k, v, beta]: [...Three, tf.Tensor]): tf.T
 }
 
 /**
- * Inverts I + L, where L is the part of `x` below the diagonal. Each round doubles the size of the inverted diagonal
- * blocks. A power series in L would be no faster, and is unstable: its terms reach 1e17 if a token repeats.
+ * Inverts I + L, where L is the strictly lower triangle of `x`. Each iteration inverts diagonal blocks of twice the
+ * size. A power series in L would be no faster, and is unstable: its terms reach 1e17 if a token repeats.
  */
 function unitLowerInverse(x: tf.Tensor): tf.Tensor {
   const size = x.shape.at(-1)!;

@@ -2,19 +2,19 @@ import * as tf from '@tensorflow/tfjs-core';
 
 /** The attributes of the kernel GroupedLinear, whose inputs are `x`, `weights` and `groups`. */
 export type GroupedLinearAttrs = {
-  /** Whether each matrix is `[inputs, outputs]` instead of `[outputs, inputs]`, as for the gradient of `x`. */
+  /** Whether each matrix is `[inputs, outputs]` instead of `[outputs, inputs]`. Set to compute the gradient of `x`. */
   transposed: boolean;
-  /** Whether the k results of a token are added up. */
+  /** Whether to sum a token's k products, where k is the number of matrices that `groups` selects per token. */
   sums: boolean;
 };
 
 /**
- * The grouped matmul: multiplies each token with the k matrices that `groups` names. Only the sizes of the groups are
- * data, so all shapes are static. How rows are sorted and padded is left to each engine's kernel.
+ * A grouped matmul, as in a mixture of experts: multiplies each token by the k matrices that `groups` selects. All
+ * shapes are static, however many tokens select each matrix. Each engine's kernel decides how to sort and pad rows.
  * @param x `[tokens, k, inputs]`, or `[tokens, inputs]` if all matrices of a token get the same row
  * @param weights `[numGroups, outputs, inputs]`
  * @param groups int32 `[tokens, k]`, from 0 to `numGroups` − 1
- * @returns `[tokens, k, outputs]`, or with `sums` `[tokens, outputs]`
+ * @returns `[tokens, k, outputs]`, or `[tokens, outputs]` if `sums` is set
  */
 export function groupedLinear(x: tf.Tensor, weights: tf.Tensor, groups: tf.Tensor, { sums = false } = {}): tf.Tensor {
   if (tf.getKernel('GroupedLinear', tf.getBackend()) !== undefined)

@@ -10,12 +10,12 @@ export function kerasMaskOf(output: Tensor): Tensor | undefined {
 }
 
 /**
- * Patches tf.layers to attach a mask to each layer's output, as Keras does. TensorFlow.js passes a layer only its first
- * input's mask, or even the mask of an unrelated layer. It also drops masks at the boundaries of a model.
+ * Patches tf.layers to attach a mask to each layer's output, as Keras does. Without the patch, a layer receives only
+ * the mask of its first input, or even an unrelated layer's mask. Masks are also lost at the boundaries of a model.
  */
 export function trackKerasMasks(): void {
   const merge = Object.getPrototypeOf(Object.getPrototypeOf(layers.add())) as layers.Layer;
-  // The stock mask has an extra axis and ignores some inputs.
+  // Replace `computeMask` of the merge layers, because the original adds an extra axis and ignores some inputs.
   merge.computeMask = (_inputs, inputMasks) => {
     const given = [inputMasks].flat().filter((mask) => mask !== null && mask !== undefined);
     return given.length === 0 ? (null as never) : given.reduce((all, mask) => logicalAnd(all, mask));
@@ -24,7 +24,7 @@ export function trackKerasMasks(): void {
   const prototype: { apply: layers.Layer['apply'] } = layers.Layer.prototype;
   const { apply } = prototype;
   let depth = 0;
-  // Nested layers run in a tf.tidy, so their masks are kept until the outermost layer returns.
+  // A nested layer runs in tf.tidy, which would dispose its mask. Keep such masks until the outermost layer returns.
   const kept: Tensor[] = [];
   prototype.apply = function tracked(this: layers.Layer, given, options) {
     const inputs = [given].flat();

@@ -2,7 +2,7 @@ import * as tf from '@tensorflow/tfjs-core';
 import type { Shape } from '@tensorflow/tfjs-layers';
 import { CausalAttention } from './causal-attention.ts';
 
-/** Assembles latent attention into ordinary heads, so that it can use the same fused kernel and decoding cache. */
+/** Multi-head latent attention (MLA). Builds ordinary heads, to reuse the fused attention kernel and the KV cache. */
 export class LatentAttention extends CausalAttention {
   static override readonly className = 'LatentAttention';
 
@@ -27,11 +27,11 @@ export class LatentAttention extends CausalAttention {
     const [forOwnKeys, forSharedKey] = tf.split(q, [ownKeyDim, sharedKey.shape[2]], 3);
     const [ownKeys, values] = tf.split(kv, [ownKeyDim, valueDim], 3);
     const sharedKeys = tf.tile(tf.expandDims(sharedKey, 2), [1, 1, heads, 1]);
-    // Put the shared key's features first, where rotary embeddings apply. Queries are reordered to match.
+    // Rotary embeddings apply to a head's first features, so put the shared key first. Reorder the queries to match.
     const queries = tf.concat([forSharedKey!, forOwnKeys!], 3);
     const keys = tf.concat([sharedKeys, ownKeys!], 3);
 
-    // The fused kernel needs one head size for q, k and v. Zero padding changes no score, and its outputs are cut off.
+    // The fused kernel needs equal head sizes for q, k and v, so pad them with zeros. The scores do not change.
     const headDim = Math.max(queryDim, valueDim);
     const padded = (x: tf.Tensor) => {
       const paddings = x.shape.map((size, axis): [number, number] => [0, axis === 3 ? headDim - size : 0]);

@@ -11,10 +11,10 @@ export interface LoraOptions {
   dropout?: number | undefined;
 }
 
-/** Adds the low-rank update of the inputs `[…, features]` to the outputs `[rows, units]` of a frozen projection. */
+/** Adds the LoRA update to the `outputs` [rows, units] of a frozen projection. `inputs` is […, features]. */
 export type Adapter = (inputs: tf.Tensor, outputs: tf.Tensor, training: boolean) => tf.Tensor;
 
-/** Creates `lora_a`, `[features, rank]`, and `lora_b`, `[rank, units]`, initialized as in PEFT (Hu et al., 2021). */
+/** Creates the weights `lora_a` [features, rank] and `lora_b` [rank, units], with PEFT's init (Hu et al., 2021). */
 export function createAdapter(
   { rank, alpha = rank, dropout = 0 }: LoraOptions,
   [features, units]: readonly [number, number],
@@ -72,7 +72,7 @@ export interface LoraEmbeddingOptions extends LayerOptions {
   rank: number;
   /** The update is scaled by `alpha / rank`. Default: `rank`. */
   alpha?: number | undefined;
-  /** Rows of the table. */
+  /** The number of rows in the embedding table. */
   inputDim: number;
   /** Output features. */
   outputDim: number;

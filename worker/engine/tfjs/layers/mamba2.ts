@@ -5,15 +5,15 @@ import { Chunks, causalConvolution, zeroForPadding } from './recurrence.ts';
 import { silu } from './swi-glu.ts';
 
 export interface Mamba2Options extends LayerOptions {
-  /** Each head has its own state and its own time step. */
+  /** The number of heads. Each head has its own state and its own time step. */
   numHeads: number;
   /** Features of each head. */
   headDim: number;
-  /** Features of B and of C. The state of a head is `[headDim, stateSize]`. */
+  /** The number of features in Mamba's projections B and C. The state of a head has shape `[headDim, stateSize]`. */
   stateSize: number;
-  /** Groups of heads that share B and C. It must divide `numHeads`. Default: 1. */
+  /** The number of head groups, which must divide `numHeads`. The heads of a group share B and C. Default: 1. */
   numGroups?: number;
-  /** Tokens that the causal convolution reads. Default: 4. */
+  /** The width of the causal convolution, in tokens. Default: 4. */
   kernelSize?: number;
   /** Whether the convolution has a bias. Default: true. */
   useBias?: boolean;
@@ -42,7 +42,7 @@ export class Mamba2 extends ConfiguredLayer<Mamba2Options> {
     const { channels } = this.sizes;
     this.kernel = this.createWeight('conv_kernel', [kernelSize, 1, channels], kernelInitializer);
     if (useBias) this.bias = this.createWeight('conv_bias', [channels]);
-    // The initial ranges follow the paper's code. For such small time steps, softplus is nearly the exponential.
+    // The ranges follow Mamba-2's reference code. For small time steps, log approximates the inverse of softplus.
     this.logRate = this.createWeight('a_log', [numHeads], logUniform(1, 16));
     this.stepBias = this.createWeight('dt_bias', [numHeads], logUniform(0.001, 0.1));
     this.skip = this.createWeight('d', [numHeads], initializers.ones());
@@ -83,7 +83,7 @@ export class Mamba2 extends ConfiguredLayer<Mamba2Options> {
     return maxTimeStep === undefined ? raised : tf.minimum(raised, maxTimeStep);
   }
 
-  /** The number of features in x, in B, and in the convolution's input, which joins x, B and C. */
+  /** Feature counts: `units` for x, `groupUnits` for each of B and C, and `channels` for x, B and C together. */
   private get sizes() {
     const { numHeads, headDim, stateSize, numGroups = 1 } = this.options;
     const units = numHeads * headDim;
@@ -95,8 +95,8 @@ export class Mamba2 extends ConfiguredLayer<Mamba2Options> {
 type Three = [tf.Tensor, tf.Tensor, tf.Tensor];
 
 /**
- * For each head, S ← α S + x Bᵀ and y = S C, in chunks (Dao and Gu, 2024, "Transformers are SSMs", section 6). Axis 1
- * is the head in x and y, and the group of heads in B and C.
+ * Runs each head's recurrence S ← α S + x Bᵀ, y = S C in chunks (Dao and Gu, 2024, "Transformers are SSMs", section 6).
+ * In x and y, axis 1 indexes the heads. In B and C, axis 1 indexes the groups of heads.
  */
 function selectiveScan(chunks: Chunks, [x, b, c]: Three): tf.Tensor {
   const [batch, groups, size, stateSize] = b.shape as [number, number, number, number];

@@ -8,56 +8,54 @@ import { type Adapter, createAdapter, type LoraOptions } from './lora.ts';
 import { createRmsNorm, type Normalization } from './rms-normalization.ts';
 import { type Rotary, rotate } from './rotary.ts';
 
-/** `qkv` is one adapter for the fused projection of self-attention, as for GPT-2's `c_attn`. */
+/** A projection that LoRA can adapt. `qkv` is the fused projection of self-attention, like GPT-2's `c_attn`. */
 type LoraTarget = 'q' | 'k' | 'v' | 'qkv' | 'output';
 
 export interface MultiHeadAttentionOptions extends LayerOptions {
-  /** Query heads. */
+  /** The number of query heads. */
   numHeads: number;
   /** A divisor of `numHeads`, for grouped-query attention. Default: `numHeads`. */
   numKeyValueHeads?: number;
-  /** Default: the input's features / `numHeads`. */
+  /** The size of each head. Default: the number of input features divided by `numHeads`. */
   headDim?: number;
   /** Whether position i attends only to positions 0 to i. Default: false. */
   causal?: boolean;
   /**
-   * Whether the inputs are `[x, positions]`, where `positions` is int32 `[batchSize, length]` and restarts at 0 with
-   * each document. A token then attends only to its own document. Needs `causal`. Default: false.
+   * Whether a sample may hold several documents. A token then attends only to its own document. The inputs are `[x,
+   * positions]`, where `positions` is int32 `[batchSize, length]` and restarts at 0 with each document. Needs `causal`.
+   * Default: false.
    */
   packed?: boolean;
   /**
-   * With `packed`, the most documents in a sample. It lets Hopper and newer GPUs skip the scores between documents. On
-   * those GPUs, a batch with more than `batchSize` × `maxDocuments` documents gives NaN. Default: no limit.
+   * With `packed`, the maximum number of documents per sample. Hopper and newer GPUs use it to skip attention between
+   * documents, and give NaN if a batch has more than `batchSize` × `maxDocuments` documents. Default: no limit.
    */
   maxDocuments?: number | undefined;
-  /** A token attends to at most this many tokens, including itself. Needs `causal` and no context. Default: all. */
+  /** A token attends to at most this many tokens, including itself. Needs causal self-attention. Default: all. */
   slidingWindow?: number | undefined;
   /** Multiplies the attention scores. Default: 1 / √`headDim`. */
   scale?: number;
-  /** `rmsNormalization` of each query and key head before the rotary embeddings, as in Qwen3. Default: none. */
+  /** Applies RMSNorm to each query and key head before the rotary embeddings, as in Qwen3. Default: none. */
   qkNorm?: { epsilon?: number; zeroCentered?: boolean } | undefined;
   /** Rotary embeddings of queries and keys, for example `{ theta: 10000 }`. Default: none. */
   rotary?: Rotary;
-  /**
-   * Multiplies the query at position p by 1 + `beta` · log(1 + ⌊p / `period`⌋), as in Llama 4 and Ministral 3. Default:
-   * none.
-   */
+  /** Scales the query at position p by 1 + `beta` · log(1 + ⌊p / `period`⌋), as in Llama 4. Default: none. */
   temperature?: { beta: number; period: number } | undefined;
   /**
-   * Whether each query head is followed by `headDim` gates, whose sigmoids multiply that head's output, as in Qwen3.5.
-   * Default: false.
+   * Whether to gate each head's output, as in Qwen3.5. The query projection then also outputs `headDim` gates per head.
+   * The head's output is multiplied by the sigmoid of these gates. Default: false.
    */
   outputGate?: boolean;
   /**
-   * Whether each query head has an attention sink, as in gpt-oss: a learned logit in the softmax, with no value vector.
-   * It lets a head attend to no token. The weight is named `sinks`. Default: false.
+   * Whether each query head has an attention sink, as in gpt-oss. A sink is a learned softmax logit without a value
+   * vector, so a head can ignore all tokens. The weight is named `sinks`. Default: false.
    */
   useSinks?: boolean;
   /** Whether the projections have biases. Default: true. */
   useBias?: boolean;
   /** Whether the output projection has a bias. Default: `useBias`. */
   useOutputBias?: boolean;
-  /** Dropout rate of the attention weights. It rules out the fused kernel. Default: 0. */
+  /** Dropout rate of the attention weights. A rate above 0 disables the fused attention kernel. Default: 0. */
   dropout?: number;
   /** Default: `tf.initializers.glorotUniform({})`. */
   kernelInitializer?: Initializer;

@@ -4,7 +4,7 @@ import { ConfiguredLayer, type Initializer, type LayerOptions } from './configur
 import { decodingCache } from './decoding-cache.ts';
 
 export interface PositionEmbeddingOptions extends LayerOptions {
-  /** Rows of the table, as Hugging Face's `max_position_embeddings`. Default: the input's length. */
+  /** The number of positions, like `max_position_embeddings` in transformers. Default: the input's length. */
   maxLength?: number;
   /** Default: `tf.initializers.randomNormal({ stddev: 0.02 })`. */
   initializer?: Initializer;

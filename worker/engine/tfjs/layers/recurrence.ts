@@ -24,32 +24,33 @@ export function causalConvolution(x: tf.Tensor, kernel: tf.Tensor, positions: tf
   return tf.addN(terms);
 }
 
-/** During decoding, zeroes the padding in a `[batchSize, length, heads]` tensor, so it cannot change the state. */
+/** During decoding, zeroes the padding tokens of `x`, `[batchSize, length, heads]`, so they do not alter the state. */
 export function zeroForPadding(x: tf.Tensor): tf.Tensor {
   const cache = decodingCache();
   return cache === undefined ? x : tf.mul(x, tf.expandDims(cache.isToken, 2));
 }
 
-/** The chunk length of flash-linear-attention. Memory grows with both the length and the number of chunks. */
+/** The same chunk length as in flash-linear-attention. Longer chunks and more chunks both cost memory. */
 const maxChunkLength = 64;
 
 /**
- * Cuts sequences into chunks, and combines each chunk's tokens into one update of the state with matmuls. Chunked
- * tensors are `[count × batchSize, heads, size, features]`. The state is reset wherever a new document begins.
+ * Cuts sequences into `count` chunks of `size` tokens. Matmuls combine a chunk's tokens into one update of the
+ * recurrent state. Chunked tensors are `[count × batchSize, heads, size, features]`. Each new document resets the
+ * state.
  */
 export class Chunks {
-  /** Entry [i, j] is the factor by which token j's update has decayed at token i. The last axis has length `size`. */
+  /** Entry [i, j] is the decay factor from token j to token i of a chunk. The last axis has length `size`. */
   readonly decay: tf.Tensor;
-  /** The factor by which the chunk's initial state has decayed at each token. The last axis has length 1. */
+  /** The decay factor from the start of the chunk to each token. The last axis has length 1. */
   readonly fromStart: tf.Tensor;
-  /** The factor by which each token's update has decayed at the end of the chunk. The last axis has length 1. */
+  /** The decay factor from each token to the end of the chunk. The last axis has length 1. */
   readonly toEnd: tf.Tensor;
   readonly #batchSize: number;
   readonly #length: number;
   readonly #size: number;
   readonly #count: number;
 
-  /** @param logDecay `[batchSize, length, heads]`: the logarithm of the factor by which each token decays the state */
+  /** @param logDecay `[batchSize, length, heads]`: the logarithm of each token's decay factor */
   constructor(logDecay: tf.Tensor, positions: tf.Tensor | undefined) {
     const [batchSize, length, heads] = logDecay.shape as [number, number, number];
     const size = Math.min(length, maxChunkLength);
@@ -60,7 +61,7 @@ export class Chunks {
     const { visible, continues } = chunkMasks(size, positions && this.split(tf.expandDims(positions, 2)));
 
     const total = tf.cumsum(this.split(logDecay), 2);
-    // Mask before the exponential as well as after it, because it would overflow above the diagonal.
+    // Apply the mask before `exp` as well as after it, because `exp` would overflow above the diagonal.
     this.decay = tf.mul(tf.exp(tf.mul(tf.sub(total, tf.reshape(total, [-1, heads, 1, size])), visible)), visible);
     this.fromStart = continues ? tf.mul(tf.exp(total), continues) : tf.exp(total);
     this.toEnd = tf.reshape(lastRow(this.decay), total.shape);
@@ -74,7 +75,6 @@ export class Chunks {
     return tf.reshape(tf.transpose(split, [1, 0, 3, 2, 4]), [this.#count * this.#batchSize, heads, this.#size, -1]);
   }
 
-  /** The inverse of {@link split}. */
   join(x: tf.Tensor): tf.Tensor {
     const inOrder = tf.transpose(tf.reshape(x, [this.#count, this.#batchSize, ...x.shape.slice(1)]), [1, 0, 3, 2, 4]);
     const padded = tf.reshape(inOrder, [this.#batchSize, this.#count * this.#size, x.shape[1]!, -1]);
@@ -115,7 +115,7 @@ function padTokens(x: tf.Tensor, before: number, after: number): tf.Tensor {
   return before + after === 0 ? x : tf.pad(x, paddings);
 }
 
-/** Which tokens of its chunk each token sees, and whether its document began in an earlier chunk. */
+/** `visible` marks the tokens that each token sees. `continues` marks tokens whose document began before the chunk. */
 function chunkMasks(size: number, positions: tf.Tensor | undefined) {
   const past = squareMask(size, (row, column) => column <= row);
   if (positions === undefined) return { visible: past };
@@ -127,7 +127,7 @@ function chunkMasks(size: number, positions: tf.Tensor | undefined) {
   };
 }
 
-/** The update S ← decay · S + matrix · S + offset. `decay` is separate since bfloat16 would round 0.999 to 1. */
+/** Maps a state S to decay · S + matrix · S + offset. `decay` is kept separate, as bfloat16 would round 0.999 to 1. */
 interface Update {
   decay: tf.Tensor;
   matrix: tf.Tensor | undefined;
@@ -144,8 +144,8 @@ function applyUpdate({ decay, matrix, offset }: Update, state: tf.Tensor): tf.Te
 }
 
 /**
- * Returns the state before each update along the first axis. It is a parallel prefix scan (Blelloch, 1990), which takes
- * a few large ops where a loop would take hundreds of small ones.
+ * Returns the state before each update along the first axis. Uses a parallel prefix scan (Blelloch, 1990), which needs
+ * only a few large ops. A loop would need hundreds of small ops.
  */
 function scan(updates: Update, initial: tf.Tensor | undefined): tf.Tensor {
   const [count, groups, ...shape] = updates.offset.shape as [number, number, number, number];
@@ -161,7 +161,7 @@ function scan(updates: Update, initial: tf.Tensor | undefined): tf.Tensor {
   return count % 2 === 0 ? states : tf.slice(states, 0, count);
 }
 
-/** Splits the updates into those at even and at odd indices. An odd count is padded with an update of zeros. */
+/** Splits the updates by even and odd index. If their number is odd, first appends an update of zeros. */
 function pairsOf(updates: Update): [Update, Update] {
   const halvesOf = (x: tf.Tensor) => {
     const even = x.shape[0] % 2 === 0 ? x : tf.concat([x, tf.zeros(x.shape.with(0, 1))]);

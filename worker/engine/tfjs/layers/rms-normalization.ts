@@ -7,7 +7,7 @@ export interface RmsNormalizationOptions extends LayerOptions {
   epsilon?: number;
   /** Whether to multiply by 1 + gamma, with gamma starting at 0, as Gemma does. Default: false. */
   zeroCentered?: boolean;
-  /** Whether there is a gamma. Default: true. */
+  /** Whether to multiply by a learned scale, gamma. Default: true. */
   useScale?: boolean;
   /** Splits the features into this many equal groups, each with its own mean square. Default: 1. */
   numGroups?: number;
@@ -48,7 +48,7 @@ export function createRmsNorm(
   return (x) => tf.mul(normalized(x), zeroCentered ? tf.add(gamma.read(), 1) : gamma.read());
 }
 
-/** y = r · x and dx = r · (dy − y · mean(dy · y)), with r = 1 / √(mean(x²) + ε). */
+/** Computes y = r · x, where r = 1 / √(mean(x²) + ε). The custom gradient is dx = r · (dy − y · mean(dy · y)). */
 function normalize(x: tf.Tensor, epsilon: number): tf.Tensor {
   return tf.customGrad((_x, save) => {
     const factor = tf.rsqrt(tf.add(tf.mean(tf.square(x), -1, true), epsilon));

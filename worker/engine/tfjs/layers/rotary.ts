@@ -2,19 +2,19 @@ import * as tf from '@tensorflow/tfjs-core';
 import { immutableData } from '../../tensor.ts';
 
 /**
- * The settings of rotary embeddings. Give either `theta`, Hugging Face's `rope_theta`, or for scaled variants such as
- * Llama 3's, `frequencies` (`inv_freq`, in radians per position). With fewer than `headDim / 2` frequencies, the last
- * features are not rotated. `scale` multiplies the rotated features.
+ * The settings of rotary embeddings. Give either `theta` (Hugging Face's `rope_theta`) or `frequencies` (`inv_freq`, in
+ * radians per position). Scaled variants, as in Llama 3, need `frequencies`. With fewer than `headDim / 2` frequencies,
+ * the last features are not rotated. `scale` multiplies the rotated features.
  */
 export type Rotary = ({ theta: number } | { frequencies: readonly number[]; scale?: number }) & {
-  /** Whether adjacent features are paired, as in GLM-4, instead of the two halves. Default: false. */
+  /** If true, adjacent features form a pair, as in GLM-4. If false, the two halves are paired. Default: false. */
   interleaved?: boolean;
 };
 
 /**
  * Rotary position embedding (Su et al., 2021) of `[batchSize, length, heads, headDim]`. As in Hugging Face's
- * `rotate_half`, the first half of the rotated features is paired with the second. Interleaved pairs are also returned
- * as two halves. Queries and keys are reordered alike, so scores do not change.
+ * `rotate_half`, the first half of the rotated features is paired with the second half. With `interleaved`, the output
+ * is still laid out as two halves. Queries and keys are reordered alike, so attention scores do not change.
  * @param first the position of the first token
  */
 export function rotate(x: tf.Tensor4D, rotary: Rotary, first = 0): tf.Tensor4D {
@@ -32,22 +32,22 @@ export function rotate(x: tf.Tensor4D, rotary: Rotary, first = 0): tf.Tensor4D {
   );
 }
 
-/** Splits `x` into the first features of all pairs, their second features, and any features that are not rotated. */
+/** Splits `x` into the first half of the rotated features, the second half, and any features that are not rotated. */
 function splitHalves(x: tf.Tensor4D, pairs: number): tf.Tensor[] {
   const sizes = [pairs, pairs, x.shape[3] - 2 * pairs].filter((size) => size > 0);
   return tf.split(x, sizes, 3);
 }
 
-/** Like {@link splitHalves}, for pairs of adjacent features. */
+/** Splits `x` into the even rotated features, the odd rotated features, and any features that are not rotated. */
 function splitPairs(x: tf.Tensor4D, pairs: number): tf.Tensor[] {
   const unrotated = x.shape[3] - 2 * pairs;
   const [rotated, ...rest] = unrotated > 0 ? tf.split(x, [2 * pairs, unrotated], 3) : [x];
-  // Transpose first, because splitting along the last axis would cost the eager engines one call per value.
+  // Transpose first. Without XLA, splitting a last axis of size 2 would cost one call per value.
   const halves = tf.transpose(tf.reshape(rotated!, [-1, pairs, 2]), [0, 2, 1]);
   return [...tf.split(tf.reshape(halves, x.shape.with(3, 2 * pairs)), 2, 3), ...rest];
 }
 
-/** The two most recent pairs of cosine and sine tables. Recomputing them for each layer would dominate tracing. */
+/** Caches the cosine and sine tables of the last two settings. Recomputing them per layer would slow down tracing. */
 let cached: { key: string; tables: Float32Array[] }[] = [];
 
 function tablesOf(rotary: Rotary, length: number, pairs: number): Float32Array[] {

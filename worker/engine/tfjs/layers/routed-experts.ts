@@ -3,21 +3,21 @@ import { initializers, type LayerVariable, layers, type Shape } from '@tensorflo
 import { ConfiguredLayer, type Initializer, type LayerOptions } from './configured-layer.ts';
 import { groupedLinear } from './grouped-linear.ts';
 
-/** How a router turns its logits into the experts of a token and their weights. */
+/** How a router chooses each token's experts and computes their routing weights. */
 export interface RoutingOptions {
-  /** The function from the logits to the scores. Default: `softmax`. */
+  /** The function that turns the router's logits into scores. Default: `softmax`. */
   scoring?: 'softmax' | 'sigmoid';
   /** Whether the scores of a token's experts are divided by their sum. Default: true. */
   normalize?: boolean;
   /** Multiplies the weights of the chosen experts. Default: 1. */
   scale?: number;
-  /** Whether a learned `expert_scale`, `[numExperts]`, multiplies the weights too, as in Gemma 4. Default: false. */
+  /** Whether to multiply each routing weight by a learned per-expert `expert_scale`, as in Gemma 4. Default: false. */
   useExpertScale?: boolean;
-  /** Whether a frozen `selection_bias`, `[numExperts]`, is added to the scores, only for ranking. Default: false. */
+  /** Whether to add a frozen per-expert `selection_bias` to the scores, only for choosing experts. Default: false. */
   useSelectionBias?: boolean;
   /**
-   * Splits the experts into `count` groups, and chooses only among the `topK` groups whose two best scores have the
-   * largest sum, as in DeepSeek-V3. Default: one group.
+   * Splits the experts into `count` groups, as in DeepSeek-V3. A token may use only experts from its `topK` best
+   * groups. Groups are ranked by the sum of their two highest scores. Default: one group.
    */
   groups?: { count: number; topK: number } | undefined;
 }
@@ -36,11 +36,11 @@ export interface RoutedExpertsOptions extends LayerOptions, RoutingOptions {
   units: number;
   /** The experts' activation: a name from `tf.layers`, or `relu2` for the square of ReLU. Default: `swish`. */
   activation?: 'swish' | 'gelu' | 'gelu_new' | 'relu' | 'relu2' | 'tanh';
-  /** Whether an expert computes down(activation(gate) · up), or else down(activation(up)). Default: true. */
+  /** If true, an expert computes down(activation(gate) · up). If false, down(activation(up)). Default: true. */
   gated?: boolean;
   /**
-   * Replaces `activation` with that of gpt-oss: (u + 1) · g · sigmoid(`alpha` · g), where the gate g is at most `limit`
-   * and u is within ±`limit`. The outputs of `gate_up` then alternate between g and u. Default: none.
+   * Replaces `activation` with the SwiGLU of gpt-oss: (u + 1) · g · sigmoid(`alpha` · g). The gate g is capped at
+   * `limit`, and u is clamped to ±`limit`. The outputs of `gate_up` then alternate between g and u. Default: none.
    */
   clampedSwiGlu?: { alpha: number; limit: number };
   /** Whether the router and both projections have biases. Default: false. */
@@ -50,8 +50,8 @@ export interface RoutedExpertsOptions extends LayerOptions, RoutingOptions {
   /** Default: `tf.initializers.randomNormal({ stddev: 0.02 })`. */
   kernelInitializer?: Initializer;
   /**
-   * Freezes the router and the experts, and adds a LoRA adapter for each of `targets`, to each expert or to the router.
-   * `overrides` gives a target another rank and alpha. Default: none.
+   * Freezes the router and the experts, and adds LoRA adapters to `targets`. If a target is a projection, each expert
+   * gets its own adapter. `overrides` sets a different rank and alpha for a target. Default: none.
    */
   lora?: LoraSize & { targets: readonly LoraTarget[]; overrides?: Partial<Record<LoraTarget, LoraSize>> };
 }
@@ -68,7 +68,7 @@ export interface Routing {
 
 let observer: ((routing: Routing) => void) | undefined;
 
-/** Runs `body`, and calls `observe` for each router. The tensors are disposed when the router's layer returns. */
+/** Runs `body`, and passes each router's decisions to `observe`. The tensors are disposed when the layer returns. */
 export function observeRouting<T>(observe: (routing: Routing) => void, body: () => T): T {
   const before = observer;
   observer = observe;
@@ -84,7 +84,7 @@ type Activation = { apply: (x: tf.Tensor) => tf.Tensor };
 
 export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
   static readonly className = 'RoutedExperts';
-  /** This field must be named as in `tf.layers.dense`, because tracing looks for a GELU under that name. */
+  /** Do not rename this field. Tracing detects a GELU by looking for a field named `activation`. */
   private activation!: Activation;
   private logits!: (rows: tf.Tensor) => tf.Tensor;
   private selectionBias: LayerVariable | undefined;
@@ -142,7 +142,7 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
       return tf.mul(this.activation.apply(gate), up);
     }
     const { alpha, limit } = this.options.clampedSwiGlu;
-    // Transpose first, because splitting along the last axis would cost the eager engines one call per value.
+    // Transpose first. Splitting interleaved values directly would cost the eager engines one call per value.
     const halves = tf.transpose(tf.reshape(gateUp, [-1, this.options.units, 2]), [0, 2, 1]);
     const [gate, up] = tf.split(tf.reshape(halves, gateUp.shape), 2, 2);
     const capped = tf.minimum(gate!, limit);
@@ -164,7 +164,6 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
     return tf.add(sums, tf.matMul(ofAllExperts, this.biases.down.read()));
   }
 
-  /** Returns the experts of each row and their weights, both `[tokens, topK]`. */
   private route(rows: tf.Tensor): { experts: tf.Tensor; weights: tf.Tensor } {
     const { numExperts, scoring = 'softmax', normalize = true, scale = 1, loadBalancingWeight = 0 } = this.options;
     const logits = this.biases ? tf.add(this.logits(rows), this.biases.router.read()) : this.logits(rows);
@@ -181,7 +180,6 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
     return { experts, weights: scale === 1 ? weights : tf.mul(weights, scale) };
   }
 
-  /** Returns the experts with the best scores, as int32 `[tokens, topK]`. */
   private choose(scores: tf.Tensor): tf.Tensor {
     const { topK, groups } = this.options;
     const biased = this.selectionBias ? tf.add(scores, this.selectionBias.read()) : scores;
@@ -197,7 +195,7 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
     return tf.topk(tf.reshape(eligible, scores.shape), topK).indices;
   }
 
-  /** Creates the weights of a projection, and returns its function. `down` also adds up the experts of each token. */
+  /** Creates a projection's weights and returns its forward function. `down` also sums over a token's experts. */
   private projection(name: ExpertProjection, inputs: number, outputs: number): Projection {
     const { numExperts, lora } = this.options;
     const sums = name === 'down';
@@ -221,7 +219,7 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
     return (rows) => tf.add(exactLinear(rows, router), exactLinear(tf.mul(exactLinear(rows, a), scale), b));
   }
 
-  /** Creates a LoRA adapter if LoRA targets `name`. `stack` is the weights' leading shape, such as `[numExperts]`. */
+  /** Creates a LoRA adapter if `name` is a LoRA target. `stack` is the leading dimensions, such as `[numExperts]`. */
   private createAdapter(name: LoraTarget, stack: number[], inputs: number, outputs: number) {
     const { lora } = this.options;
     if (!lora?.targets.includes(name)) return undefined;
@@ -237,7 +235,7 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
   }
 }
 
-/** A matmul that stays in float32 under mixed precision. Rounded router logits would tie and pick other experts. */
+/** A matmul that stays in float32 under mixed precision. Rounded router logits would select different experts. */
 function exactLinear(rows: tf.Tensor, weight: LayerVariable): tf.Tensor {
   const attrs = { transposeA: false, transposeB: true, isFloat32: true };
   return tf.engine().runKernel<tf.Tensor>('BatchMatMul', { a: rows, b: weight.read() }, attrs);
@@ -246,7 +244,7 @@ function exactLinear(rows: tf.Tensor, weight: LayerVariable): tf.Tensor {
 /** Divides scores by their sum. The epsilon, taken from transformers, prevents NaN if all sigmoids are 0. */
 const normalized = (scores: tf.Tensor) => tf.div(scores, tf.add(tf.sum(scores, 1, true), 1e-20));
 
-/** Hides `compute`, a function of `x`, from the gradient tape of TensorFlow.js, which cannot differentiate `topk`. */
+/** Runs `compute` with a zero gradient for its input `x`, because TensorFlow.js cannot differentiate `topk`. */
 function withoutGradient(x: tf.Tensor, compute: () => tf.Tensor): tf.Tensor {
   return tf.customGrad(() => ({ value: compute(), gradFunc: () => tf.zeros(x.shape) }))(x);
 }

@@ -3,7 +3,7 @@ import type { Shape } from '@tensorflow/tfjs-layers';
 import { ConfiguredLayer, type LayerOptions } from './configured-layer.ts';
 
 export interface SplitOptions extends LayerOptions {
-  /** The number of features of each output. They must add up to the input's features. */
+  /** The number of features of each output. The sizes must add up to the number of input features. */
   sizes: readonly number[];
 }
 

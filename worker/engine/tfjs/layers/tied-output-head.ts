@@ -4,13 +4,13 @@ import { ConfiguredLayer, type LayerOptions } from './configured-layer.ts';
 import { TrainableTokensEmbedding, withTokenLogits } from './trainable-tokens.ts';
 
 export interface TiedOutputHeadOptions<Embedding = layers.Layer> extends LayerOptions {
-  /** A `tf.layers.embedding` that the head's input is computed from. */
+  /** The `tf.layers.embedding` whose weights are shared. It must be upstream of this output head in the model. */
   embedding: Embedding;
   /** Whether to add a bias per token, as BERT does. Default: false. */
   useBias?: boolean;
 }
 
-/** Computes logits with an embedding layer's table. After loading, it finds that layer among its ancestors by name. */
+/** An output head that shares its weights with an embedding layer. A loaded head finds the embedding by its name. */
 export class TiedOutputHead extends ConfiguredLayer<TiedOutputHeadOptions<{ name: string }>> {
   static readonly className = 'TiedOutputHead';
   private embedding!: layers.Layer;
@@ -34,7 +34,7 @@ export class TiedOutputHead extends ConfiguredLayer<TiedOutputHeadOptions<{ name
   }
 
   override getConfig(): tf.serialization.ConfigDict {
-    // Save the name under the key `name`, because TensorFlow.js changes the case of strings under any other key.
+    // Store the embedding's name as `name`. Under any other key, TensorFlow.js would change the string's case.
     return { ...super.getConfig(), embedding: { name: this.options.embedding.name } };
   }
 

@@ -3,24 +3,22 @@ import { initializers, type LayerVariable, type Shape } from '@tensorflow/tfjs-l
 import { ConfiguredLayer, type Initializer, type LayerOptions } from './configured-layer.ts';
 
 /*
- * A frozen table of which only the rows of some tokens are trained, like `trainable_token_indices` of PEFT. The weight
- * `token_rows`, `[tokens, features]`, takes the place of those rows. No gradient of the whole table is computed.
+ * These layers train only the embedding rows of some tokens, like PEFT's `trainable_token_indices`. The table stays
+ * frozen and gets no gradient. The trained weight `token_rows`, `[tokens, features]`, overrides those tokens' rows.
  */
 
 interface TrainableTokensOptions extends LayerOptions {
-  /** The tokens whose rows are trained. */
   tokenIds: number[];
-  /** Default: zeros. */
   initializer?: Initializer;
 }
 
-/** A one-hot matrix of shape `[ids.size, tokenIds.length]`, which is 1 where the id equals the token. */
+/** Returns an `[ids.size, tokenIds.length]` matrix whose entry (i, j) is 1 if `ids[i]` equals `tokenIds[j]`, else 0. */
 function selection(ids: tf.Tensor, tokenIds: readonly number[]): tf.Tensor {
   const tokens = tf.tensor2d([...tokenIds], [1, tokenIds.length], 'int32');
   return tf.cast(tf.equal(tf.reshape(ids, [-1, 1]), tokens), 'float32');
 }
 
-/** Replaces the columns of `logits`, `[positions, vocabSize]`, that belong to `tokenIds` by `x · rowsᵀ`. */
+/** Replaces the logits of the tokens in `tokenIds` with `x · rowsᵀ`. `logits` is `[positions, vocabSize]`. */
 export function withTokenLogits(logits: tf.Tensor, x: tf.Tensor, rows: tf.Tensor, tokenIds: readonly number[]) {
   const isToken = selection(tf.range(0, logits.shape[1]!, 1, 'int32'), tokenIds);
   const isFrozen = tf.sub(1, tf.sum(isToken, 1));

@@ -8,7 +8,7 @@
 
 namespace hayate {
 
-// A library that stays loaded until the process exits. Errors are FAILED_PRECONDITION and name it as `what`.
+// A library that stays loaded until the process exits. Errors have the code FAILED_PRECONDITION and start with `what`.
 class DynamicLibrary {
  public:
   DynamicLibrary(const std::string& file, const std::string& what)

@@ -10,8 +10,8 @@
 
 namespace hayate {
 
-// A setenv that is safe while other threads call getenv. Before glibc 2.41, setenv frees the array that they may be
-// reading. This function publishes a new array instead, and keeps the old arrays.
+// A setenv that is safe while other threads call getenv. Before glibc 2.41, setenv can free the `environ` array while
+// getenv reads it. This function publishes a new array instead, and never frees the old arrays.
 inline void SetEnvironment(const std::string& name, const std::string& value) {
   static std::mutex mutex;
   static auto& texts = *new std::deque<std::string>;

@@ -10,7 +10,7 @@
 
 namespace hayate {
 
-// While an ExitGuard exists, exit() skips static destructors. Hold one while a plugin's threads may be working.
+// While an ExitGuard exists, exit() skips static destructors. Hold a guard while XLA's threads may be working.
 class ExitGuard {
  public:
   ExitGuard() { count_++; }
@@ -18,7 +18,7 @@ class ExitGuard {
   ExitGuard(const ExitGuard&) = delete;
   ExitGuard& operator=(const ExitGuard&) = delete;
 
-  // Exit handlers run in reverse order, and plugins register theirs lazily, so call this as late as possible.
+  // Call this as late as possible. Exit handlers run in reverse order, and this handler must run before XLA's handlers.
   static void InstallHandler() { on_exit(ExitIfBusy, nullptr); }
 
  private:

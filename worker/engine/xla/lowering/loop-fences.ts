@@ -6,16 +6,17 @@ import { materialize, reshape } from './stablehlo/ops.ts';
 const minIterations = 3;
 
 /**
- * Keeps XLA from fusing across the iterations of an unrolled loop. It would recompute an LSTM's cell state from all
- * earlier time steps, in a different and ever larger kernel for each. With fences, all steps share a few kernels.
+ * Inserts barriers (fences) that keep XLA from fusing across the iterations of an unrolled loop. Without fences, XLA
+ * recomputes an LSTM's cell state from all earlier time steps, with a larger kernel for each step. With fences, all
+ * time steps share a few kernels.
  *
- * An iteration begins at each matmul or convolution that reuses a weight. Values that depend on its product are
- * materialized before a later iteration reads them.
+ * An iteration begins at each matmul or convolution that reuses a weight. Values that depend on this operation's result
+ * are materialized before a later iteration reads them.
  */
 export class LoopFences {
   readonly #tensorOf: (id: number) => Tensor;
   readonly #weightUses = new Map<string, number>();
-  /** For each value computed in a loop: its iteration, and the value whose buffer it views. */
+  /** For each value computed in a loop: its iteration, and the value that owns its buffer (`root`). */
   readonly #carried = new Map<number, { iteration: number; root: number }>();
   #iteration = 0;
 
@@ -30,7 +31,7 @@ export class LoopFences {
 
   /** Call this for each kernel call, before reading the call's inputs. */
   enter(call: KernelCall): void {
-    // Reset the counts at a barrier, so that the chunks of a loss, which also share a weight, do not look like a loop.
+    // Reset the use counts at a barrier. Barriers separate the chunks of a loss, which share a weight without looping.
     if (call.kernel === 'Barrier') this.#weightUses.clear();
     const begins = this.#countWeightUse(call) >= minIterations;
     if (begins) this.#iteration += 1;
@@ -38,7 +39,7 @@ export class LoopFences {
       .flat()
       .map((id) => this.#carried.get(id));
     const source = operands.find((operand) => operand?.iteration === this.#iteration);
-    // Do not fence the slices of an Unpack. They are the inputs of the next loop, which reads them in place.
+    // Do not fence the outputs of an Unpack. They are the inputs of the next loop, which can read them without a copy.
     if ((!begins && source === undefined) || call.kernel === 'Unpack') return;
     const view = call.kernel === 'Reshape' ? source : undefined;
     for (const id of call.outputs) this.#carried.set(id, view ?? { iteration: this.#iteration, root: id });
@@ -54,7 +55,7 @@ export class LoopFences {
   #countWeightUse({ kernel, inputs, attrs }: KernelCall): number {
     const weight = kernel.endsWith('MatMul') && !attrs['transposeA'] ? inputs['b'] : inputs['filter'];
     if (typeof weight !== 'number') return 0;
-    // Identify the weight by its SSA name, which stays the same if each iteration reshapes or splits it again.
+    // Identify the weight by its StableHLO name. That name stays the same even if each iteration reshapes the weight.
     const key = `${kernel} ${String(attrs['transposeB'])} ${this.#tensorOf(weight).name}`;
     const uses = (this.#weightUses.get(key) ?? 0) + 1;
     this.#weightUses.set(key, uses);

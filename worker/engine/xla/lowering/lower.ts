@@ -11,8 +11,8 @@ import { convert, f32 } from './stablehlo/types.ts';
 export type { Target };
 
 /**
- * Lowers a computation to a StableHLO module whose `@main` returns the results, then the updates. The text does not
- * depend on `origin`, so equal layers share an executable. `notes` tell the user about slow fallbacks.
+ * Lowers a computation to a StableHLO module. Its `@main` returns `computation.results`, then `computation.updates`.
+ * The text omits layer names, so identical layers share an executable. `notes` tell the user about slow fallbacks.
  * @throws EngineError `kernelMissing` if a kernel has no lowering
  */
 export function lowerComputation(

@@ -19,10 +19,10 @@ import { ncclProblem, reachAdvice } from './nccl-problems.ts';
 
 const bufferAlignmentBytes = 4096;
 
-/** The size of a broadcast's buffer. It is large enough to make the latency of each piece negligible. */
+/** A broadcast is sent in pieces of this size, which is large enough to make the latency of a piece negligible. */
 const broadcastBufferBytes = 64 << 20;
 
-/** Addon threads poll these watchdogs' cancellation flags, so the flags must not be garbage collected. */
+/** Keeps active watchdogs from being garbage collected, because native threads poll their cancellation flags. */
 const watched = new Set<AllReduceWatchdog>();
 
 /** A {@link DeviceAllReduce} with NCCL's collectives. A single rank needs neither NCCL nor {@link connect}. */
@@ -30,7 +30,6 @@ export class NcclAllReduce implements DeviceAllReduce {
   readonly device: string;
   readonly #client: AddonClient;
   readonly #isDeterministic: boolean;
-  /** The device address of each gradient buffer. */
   readonly #addresses = new Map<DeviceBuffer, number>();
   readonly #hostBuckets = new Map<number, Float32Array>();
   #membership: { rank: number; watch: AllReduceWatchdog } | undefined;
@@ -60,9 +59,9 @@ export class NcclAllReduce implements DeviceAllReduce {
     this.#membership = { rank, watch };
     watched.add(watch);
     const { addon, cuda } = this.#client.plugin;
-    // NVLink SHARP does not reduce in a fixed order (NVIDIA/nccl#1497).
+    // Disable NVLink SHARP, because it does not reduce in a fixed order (NVIDIA/nccl#1497).
     if (this.#isDeterministic) addon.setEnvironment('NCCL_NVLS_ENABLE', '0');
-    // Concurrent communicators cannot deadlock if their kernels start in launch order.
+    // Make the kernels of all communicators start in launch order, so that concurrent communicators cannot deadlock.
     if (ranksPerPod > 0) addon.setEnvironment('NCCL_LAUNCH_ORDER_IMPLICIT', '1');
     const { cancelled, timeoutMs } = watch;
     this.#attempt(() => this.#native.connect(cuda.nccl, uniqueId, rank, worldSize, cancelled, timeoutMs, ranksPerPod));
@@ -88,7 +87,7 @@ export class NcclAllReduce implements DeviceAllReduce {
     if (this.#membership === undefined) return undefined;
     const buffer = tensor.buffer as DeviceBuffer;
     const address = this.#addresses.get(buffer);
-    // If XLA copied a donated buffer, the ranks would silently reduce stale memory and diverge.
+    // Check that XLA has not moved the donated buffer. Otherwise the ranks would reduce stale memory and diverge.
     if (address === undefined || (tensorBytes(buffer) > 0 && this.#client.addressOf(buffer.id) !== address)) {
       throw new EngineError(
         'kernelFailed',
@@ -167,7 +166,7 @@ export class NcclAllReduce implements DeviceAllReduce {
   }
 }
 
-/** The size of an arena for these buffers, and their offsets in it. */
+/** Lays out `buffers` in one allocation. Returns the allocation's size and each buffer's offset. */
 export function layOutBuffers(buffers: readonly CommunicationBuffer[]): { bytes: number; offsets: number[] } {
   const offsets: number[] = [];
   let bytes = 0;
@@ -194,7 +193,7 @@ export function translateError(
     case 'CANCELLED':
       return new AllReduceError('peerLost', `rank ${rank} aborted the all-reduce: ${message}`, { cause: error });
     case 'DEADLINE_EXCEEDED': {
-      // Do not name a failed rank, because the first rank to time out is waiting for another.
+      // Blame no rank, because the rank that times out first is only waiting for some other rank.
       const seconds = (membership?.watch.timeoutMs ?? 0) / 1000;
       const advice = message.includes('connect')
         ? `${reachAdvice}, or raise communication.timeoutSeconds`

@@ -6,15 +6,14 @@ import path from 'node:path';
 
 /** NVIDIA's Multi-Process Service (MPS), which lets processes share a GPU. */
 export interface Mps {
-  /** Environment variables for client processes. */
   environment: Readonly<Record<string, string>>;
   /** Call this after all clients have exited. */
   stop(): Promise<void>;
 }
 
 /**
- * Starts MPS, which ships with the NVIDIA driver. Without it, processes time-slice the GPU, and a kernel that waits for
- * another process's gradients wastes its slice of several milliseconds. Reuses a running daemon if `env` sets
+ * Starts MPS, which ships with the NVIDIA driver. Without MPS, processes time-slice the GPU. A kernel that waits for
+ * another process's gradients then wastes a time slice of several milliseconds. Reuses a running daemon if `env` sets
  * CUDA_MPS_PIPE_DIRECTORY. Returns undefined if MPS cannot be started.
  */
 export async function startMps(env: NodeJS.ProcessEnv): Promise<Mps | undefined> {
@@ -22,7 +21,7 @@ export async function startMps(env: NodeJS.ProcessEnv): Promise<Mps | undefined>
   // MPS creates Unix sockets here, so the path must be short.
   const directory = await mkdtemp(path.join(tmpdir(), 'hayate-mps-'));
   const environment = { CUDA_MPS_PIPE_DIRECTORY: directory, CUDA_MPS_LOG_DIRECTORY: directory };
-  // The daemon must see all GPUs; each client selects its own.
+  // Remove CUDA_VISIBLE_DEVICES, because the daemon must see all GPUs. Each client selects its own GPU.
   const { CUDA_VISIBLE_DEVICES: _, ...others } = env;
   const control = async (args: readonly string[], input: string) => {
     const child = spawn(program, args, { env: { ...others, ...environment }, stdio: ['pipe', 'ignore', 'ignore'] });
@@ -45,7 +44,6 @@ export async function startMps(env: NodeJS.ProcessEnv): Promise<Mps | undefined>
   };
 }
 
-/** Warning shown if MPS is unavailable. */
 export const noMpsWarning =
   "the ranks share a GPU without NVIDIA's MPS (nvidia-cuda-mps-control), so they are time-sliced and the all-reduce doubles the step time";
 

@@ -9,10 +9,10 @@ interface Problem {
   advice: string;
 }
 
-/** The errors of verbs and libfabric when memory cannot be pinned. */
+/** Matches the errors that libibverbs and libfabric report when they cannot pin memory. */
 export const memlockFailure = /(?:ibv_\w+ failed with error|Unable to register memory.*) Cannot allocate memory/;
 
-/** Advice for a low memlock limit. It must be raised on the node, since a pod spec cannot set it. */
+/** Advice for a low memlock limit. The limit must be raised on the node, since a pod spec cannot set it. */
 export const memlockAdvice =
   "set LimitMEMLOCK=infinity in the systemd unit of the node's container runtime (docker run: --ulimit memlock=-1)";
 
@@ -48,7 +48,7 @@ const problems: readonly Problem[] = [
     advice: "install the network's plugin in the image and add its directory to LD_LIBRARY_PATH, or unset NCCL_NET",
   },
   {
-    // The driver may call this "out of memory", if an NVSwitch has no multicast slots left (NVIDIA/nccl#2077).
+    // Match this before "out of memory", the driver's text for an NVSwitch without multicast slots (NVIDIA/nccl#2077).
     pattern: /Failed to bind NVLink SHARP/,
     code: 'kernelFailed',
     summary: 'cannot use NVLink SHARP',
@@ -77,7 +77,7 @@ const problems: readonly Problem[] = [
 /** Advice for ranks that are running but cannot connect to each other. */
 export const reachAdvice = 'let workers reach each other on all ports, and check NCCL_SOCKET_IFNAME';
 
-/** Errors that point to the network. A peer that has exited would close or refuse connections instead. */
+/** Errors that indicate a network fault. A peer that has exited causes closed or refused connections instead. */
 const networkErrors = [
   {
     pattern: /NET\/(?:IB|OFI)|ibv_\w+/,
@@ -93,10 +93,9 @@ const localErrors = /unhandled cuda error|invalid (?:argument|usage)/;
 /**
  * Converts an NCCL failure into an actionable error.
  * @param output NCCL's result text, last error and warnings
- * @param rank the calling rank
- * @returns EngineError if this rank is at fault. Otherwise AllReduceError `networkFailed` or `peerLost`, which blames
- * no rank, because NCCL does not identify a lost peer. Over RDMA, a lost peer looks like a broken link, so the group's
- * own report of a lost rank takes precedence.
+ * @returns EngineError if this rank is at fault, and otherwise AllReduceError `networkFailed` or `peerLost`. An
+ *   AllReduceError blames no rank, because NCCL does not say which peer was lost. Over RDMA, a lost peer looks like a
+ *   network failure. A separate report of a lost rank therefore takes precedence over `networkFailed`.
  */
 export function ncclProblem(output: string, rank: number): EngineError | AllReduceError {
   const detail = output.trim().replaceAll(/\s*\n\s*/g, '; ');

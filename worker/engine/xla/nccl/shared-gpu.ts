@@ -2,9 +2,9 @@
 const libraryMemoryFraction = 0.2;
 
 /**
- * Environment variables that let `ranks` processes share one GPU, which is slow and meant for testing.
- * NCCL_MULTI_RANK_GPU_ENABLE permits sharing. NCCL_MAX_CTAS keeps NCCL's kernels from filling the GPU, because they
- * wait for the other ranks' kernels, which must run concurrently.
+ * Environment variables that let `ranks` processes share one GPU. Sharing is slow and meant for testing. The NCCL
+ * kernels of all ranks wait for each other, so they must run at the same time. NCCL_MAX_CTAS therefore keeps the
+ * kernels of one rank from filling the GPU.
  */
 export function sharedGpuEnvironment(ranks: number, gpu: { memoryMiB: number }): Readonly<Record<string, string>> {
   return {

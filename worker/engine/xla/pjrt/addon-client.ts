@@ -11,17 +11,17 @@ import { attempt } from './errors.ts';
 export interface Device extends Pick<PjrtClient, 'platform' | 'deviceName' | 'computeCapability' | 'fingerprint'> {
   /** Undefined for the CPU. */
   memory?: Omit<MemoryPool, 'reserve'>;
-  /** @param poolBytes the size of a GPU's pool, if it is to be fixed */
+  /** @param poolBytes a fixed size for the GPU's memory pool */
   open: (poolBytes?: number) => NativeClient;
 }
 
-/** The driver's free memory is read at most this often, because reading it can take as long as a small step. */
+/** The minimum interval between queries of free GPU memory. A query can take as long as a small training step. */
 const freeMemoryIntervalMs = 1000;
 
 /** Compilations are polled, so that a worker thread can terminate without waiting for them. */
 const compilePollMs = 4;
 
-/** Keeps open clients from being garbage collected, because their downloads may still write to their arrays. */
+/** Keeps open clients from being garbage collected, since a pending copy from the GPU may still write to an array. */
 const openClients = new Set<AddonClient>();
 
 export class AddonClient implements PjrtClient {
@@ -35,7 +35,7 @@ export class AddonClient implements PjrtClient {
   #native: NativeClient | undefined;
   #free = { bytes: 0, readMs: -Infinity };
   readonly #targets = new Map<Transfer, ArrayBufferView>();
-  /** Page-locked host memory, kept from garbage collection while it is registered with the driver. */
+  /** Keeps page-locked host arrays from being garbage collected while they are registered with the CUDA driver. */
   readonly #pinned: Uint8Array[] = [];
   readonly #hostMarksMs: number[] = [];
 
@@ -57,7 +57,7 @@ export class AddonClient implements PjrtClient {
     openClients.add(this);
   }
 
-  /** A GPU is opened on first use, because opening it fixes the pool's size, which is known only after planning. */
+  /** Opens a GPU on first use. Opening fixes the size of the memory pool, which is known only after planning. */
   get native(): NativeClient {
     return (this.#native ??= this.#open());
   }
@@ -157,7 +157,7 @@ export class AddonClient implements PjrtClient {
     return attempt('XLA execution', () => this.native.address(buffer));
   }
 
-  /** On the CPU this waits for all executions. */
+  /** Records a timestamp and returns its id. On the CPU, first waits for all running executables. */
   mark(): number {
     return attempt('timing', () => {
       if (this.platform === 'cuda') return this.native.mark();
@@ -214,7 +214,6 @@ const buildOptions = { numReplicas: 4, numPartitions: 5 };
 const mapEntry = { key: 1, value: 2 };
 const override = { string: 1, bool: 2, int: 3, double: 4 };
 
-/** Serializes a `CompileOptionsProto` for one device. */
 export function encodeCompileOptions(options: XlaOptions): Uint8Array {
   const writer = new BinaryWriter();
   writer.tag(compileOptions.executableBuildOptions, WireType.LengthDelimited).fork();

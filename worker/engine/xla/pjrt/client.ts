@@ -3,7 +3,7 @@ import type { DeviceMemory, Diagnostics, MemoryPool, Transfer } from '../../engi
 
 export type BufferId = number;
 
-/** The `buffer` of an XLA engine's handle. Donation replaces `id`. */
+/** The device memory behind a tensor handle of the XLA engine. `id` changes when the buffer is donated. */
 export interface DeviceBuffer extends TensorType {
   id: BufferId;
 }
@@ -20,16 +20,15 @@ export type XlaOptions = Readonly<Record<string, boolean | number | string>>;
 /** One device of a PJRT plugin. Tensors are dense and row-major. Every call may throw an EngineError. */
 export interface PjrtClient extends Pick<Diagnostics, 'mark' | 'between' | 'clearMarks'> {
   readonly platform: 'cpu' | 'cuda';
-  /** For example 'NVIDIA H200'. */
   readonly deviceName: string;
-  /** For example 9.0. It is 0 on the CPU. */
+  /** The CUDA compute capability, such as 9.0. It is 0 on the CPU. */
   readonly computeCapability: number;
-  /** Identifies the plugin, libraries, device and XLA_FLAGS, on which a compiled executable depends. */
+  /** Identifies everything that a compiled executable depends on: the plugin, libraries, device and XLA_FLAGS. */
   readonly fingerprint: string;
   /** Undefined on the CPU. */
   readonly pool: MemoryPool | undefined;
 
-  /** Compiles StableHLO text on a thread of its own. Calls may overlap. */
+  /** Compiles StableHLO text on a separate thread. Several calls may run concurrently. */
   compile(text: string, options: XlaOptions): Promise<Executable>;
   compileSync(text: string, options: XlaOptions): Executable;
   serialize(executable: Executable): Uint8Array;
@@ -39,17 +38,17 @@ export interface PjrtClient extends Pick<Diagnostics, 'mark' | 'between' | 'clea
   /** Enqueues an execution. The caller must still destroy donated buffers. Errors may surface only in a download. */
   execute(executable: Executable, parameters: readonly BufferId[]): BufferId[];
 
-  /** Copies `data`, which may be shared memory, to the device. It can be reused at once. Does not synchronize. */
+  /** Copies `data` to the device without synchronizing. `data` may be shared memory, and can be reused at once. */
   upload(data: ArrayBufferView, type: TensorType): BufferId;
-  /** Starts copying the whole buffer, which may be destroyed or donated at once. `target` may be shared memory. */
+  /** Starts copying `buffer` to `target`, which may be shared memory. `buffer` can be destroyed or donated at once. */
   download(buffer: BufferId, target: ArrayBufferView): Transfer;
-  /** Copies part of a buffer on the CPU, after all executions. */
+  /** CPU only: waits for all executions, and then copies part of `buffer` to `target`. */
   readRange(buffer: BufferId, offsetBytes: number, target: ArrayBufferView): void;
-  /** Overwrites part of a buffer on the CPU in place, after all executions. */
+  /** CPU only: waits for all executions, and then overwrites part of `buffer` in place. */
   writeRange(buffer: BufferId, offsetBytes: number, data: ArrayBufferView): void;
-  /** Whether a transfer has completed. True for transfer 0 and for a transfer that was already awaited. */
+  /** Whether a transfer has completed. Also true if `transfer` is 0, or was already passed to `wait`. */
   arrived(transfer: Transfer): boolean;
-  /** Blocks until `target` is filled. Throws the error of any execution that the buffer depends on. */
+  /** Blocks until a download is complete. Throws if an execution that the downloaded buffer depends on has failed. */
   wait(transfer: Transfer): void;
   destroy(buffer: BufferId): void;
   addressOf(buffer: BufferId): number;

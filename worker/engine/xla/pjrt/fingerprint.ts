@@ -1,10 +1,10 @@
 import { createHash } from 'node:crypto';
 import { closeSync, existsSync, fstatSync, openSync, readFileSync, readSync } from 'node:fs';
 
-/** The bytes of a library that are hashed, which cover its ELF headers and build ID. A full hash takes seconds. */
+/** Only a library's first bytes are hashed, since a full hash takes seconds. They hold the ELF headers and build ID. */
 const headBytes = 65_536;
 
-/** A SHA-256 of `facts` and of the identity of those `binaries` that exist. It does not depend on their paths. */
+/** Returns a SHA-256 of `facts` and of each binary's size and first bytes. Paths and missing binaries are ignored. */
 export function fingerprintOf(binaries: readonly string[], facts: readonly (string | number)[]): string {
   const hash = createHash('sha256').update(JSON.stringify(facts));
   for (const file of binaries.filter((binary) => existsSync(binary))) {
@@ -20,7 +20,7 @@ export function fingerprintOf(binaries: readonly string[], facts: readonly (stri
   return hash.digest('hex');
 }
 
-/** The host's instruction set extensions, for which the CPU plugin generates its code. */
+/** The host CPU's instruction set extensions. Code that XLA compiles for the CPU depends on these extensions. */
 export function cpuFeatures(): string {
   return /^flags\s*:(.*)$/m.exec(readFileSync('/proc/cpuinfo', 'utf8'))?.[1] ?? '';
 }

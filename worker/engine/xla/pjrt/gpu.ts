@@ -52,7 +52,8 @@ export function warmUpGpu(native: NativeClient): void {
     native.finishCompile(id);
     return id;
   };
-  // Initialize cuDNN now. If all executables are cached, it would initialize during CUDA graph capture, which fails.
+  // Compile a convolution to initialize cuDNN now. If all executables are cached, cuDNN would otherwise initialize
+  // during CUDA graph capture and fail.
   native.unload(compile(convolution));
   const probe = compile(streamProbe);
   const input = native.upload(new Uint8Array(4), 'f32', []);

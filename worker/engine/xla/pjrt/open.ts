@@ -15,8 +15,8 @@ const mib = 2 ** 20;
 type Environment = Readonly<Record<string, string | undefined>>;
 
 /**
- * Opens the CPU or the single visible GPU. The clients of a process share the device's pool and compute stream,
- * and the XLA_FLAGS of the first one.
+ * Opens the CPU or the single visible GPU. All clients in a process share the device's memory pool and compute stream.
+ * They also use the XLA_FLAGS of the first client.
  * @throws EngineError `engineMissing` if the plugin or the driver is missing or incompatible
  */
 export function openPjrtClient(device: 'cpu' | 'gpu', env: Environment): AddonClient {
@@ -40,7 +40,7 @@ function usingGpu<T>(body: () => T): T {
 
 function openCpu(plugin: LoadedPlugin, env: Environment): AddonClient {
   const { addon, file, flags } = plugin;
-  // By default, each rank would start a thread for every core of the node, whatever the container's CPU limit.
+  // Limit XLA's threads. By default, each rank starts one thread per node core, ignoring the container's CPU limit.
   addon.setEnvironment('PJRT_NPROC', String(intraOpThreads(env, availableParallelism())));
   const deviceName = cpus()[0]?.model ?? 'CPU';
   const fingerprint = fingerprintOf([file], [deviceName, cpuFeatures(), flags]);
@@ -52,13 +52,13 @@ function openGpu(plugin: LoadedPlugin, env: Environment): AddonClient {
   const { addon, file, flags, cuda } = plugin;
   const limitMib = gpuMemoryLimitMib(env);
   const { name: deviceName, computeCapability, memoryMiB } = inspectGpu(addon, limitMib);
-  // Load the chosen NCCL first, or the plugin could load the NCCL of its wheels as a second copy.
+  // Load the user's NCCL library first. Otherwise the plugin could load a second NCCL from its Python wheels.
   if (env['HAYATE_NCCL_LIBRARY']) addon.loadLibrary(cuda.nccl);
   const fingerprint = fingerprintOf([file, ...cuda.codeGenerators], [deviceName, addon.driverVersion(), flags]);
   const memory = { totalBytes: nominalBytesOf(memoryMiB * mib), limitBytes: limitMib && limitMib * mib };
   const open = (fixedBytes?: number) => {
     const poolMib = (fixedBytes ?? capacityOf(memory, { worldSize: 1, ranksPerPod: 1 })) / mib;
-    // Add 1 MiB, so that rounding the fraction to float32 cannot make the pool too small.
+    // XLA takes the pool size as a float32 fraction of GPU memory. Add 1 MiB, so that rounding cannot shrink the pool.
     return usingGpu(() => openPool(plugin, (poolMib + 1) / memoryMiB, fixedBytes !== undefined));
   };
   const freeBytes = () => usingGpu(() => addon.gpuFreeBytes());

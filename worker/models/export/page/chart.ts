@@ -2,7 +2,7 @@ import type { Scale } from './scale.ts';
 
 export interface Chart {
   title: string;
-  /** Short text next to the title. It is replaced by a reading while the user hovers over the chart. */
+  /** Short text next to the title. While the user hovers over the chart, an entry of `readings` replaces it. */
   summary: string;
   /** Horizontal position of each value, from 0 to 1. */
   positions: readonly number[];
@@ -10,7 +10,6 @@ export interface Chart {
   values: readonly number[];
   kind: 'line' | 'area';
   yScale: Scale;
-  /** A second series on the same axes. */
   second?: { names: readonly [first: string, second: string]; positions: readonly number[]; values: readonly number[] };
   text: (value: number) => string;
   /** A horizontal reference line. */
@@ -19,7 +18,7 @@ export interface Chart {
   readings: readonly string[];
 }
 
-/** Series up to this length also get point markers. */
+/** If a series has at most this many points, each point gets a marker. */
 const maxMarkers = 24;
 /** Size of the SVG viewBox, which is stretched to fit the page. */
 const size = 1000;
@@ -28,13 +27,12 @@ export function escapeHtml(text: string): string {
   return text.replaceAll('&', '&amp;').replaceAll('<', '&lt;').replaceAll('"', '&quot;');
 }
 
-/** Embeds JSON for the page's scripts. */
 export function dataScript(data: unknown, id = ''): string {
   const name = id === '' ? '' : ` id="${id}"`;
   return `<script type="application/json"${name}>${JSON.stringify(data).replaceAll('<', '\\u003c')}</script>`;
 }
 
-/** Lines are drawn in a stretched SVG. Text is HTML, so that it is not distorted. */
+/** Renders a chart. The lines are an SVG that stretches to fit. The text is HTML, so that it is not stretched. */
 export function chartHtml(chart: Chart): string {
   const { title, summary, positions, labels, yScale, text, level, readings, second } = chart;
   const percent = (fraction: number) => `${(100 * fraction).toFixed(2)}%`;

@@ -40,14 +40,14 @@ const topologySchema = z.object({
   config: z.object({ layers: z.array(layerSchema) }),
 });
 
-/** A layer that runs in the page. Weights are base64-encoded little-endian float32. */
+/** A layer that the HTML report can run in the browser. Weights are base64-encoded little-endian float32. */
 export type DigitLayer =
   | { kind: 'convolution'; shape: readonly number[]; padding: string; activation: string; kernel: string; bias: string }
   | { kind: 'maxPooling'; size: readonly number[] }
   | { kind: 'flatten' }
   | { kind: 'dense'; shape: readonly number[]; activation: string; kernel: string; bias: string };
 
-/** The layers and weights of a digit classifier, or undefined if the page does not support them. */
+/** Extracts the layers and weights of a digit classifier. Returns undefined if the HTML report cannot run the model. */
 export function digitNetwork({ layers, tensors }: TrainedModel): DigitLayer[] | undefined {
   const topology = topologySchema.safeParse(layers.topology);
   if (!topology.success) return undefined;

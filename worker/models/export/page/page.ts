@@ -13,7 +13,6 @@ import { completionsHtml, confusionMatrixHtml } from './predictions.ts';
 import { chartsOf, sumOver } from './run-charts.ts';
 import { stepFigure } from './step-figure.ts';
 
-/** Opened by default when the directory is served. */
 export const pageName = 'index.html';
 
 /** The report page of a run: one self-contained HTML file. */
@@ -102,7 +101,6 @@ function summary({ spans, workers, resizes = [], globalBatchSize }: History, { l
   return `${work} in ${time}, on ${workers === 1 ? 'one worker' : `${formatInteger(workers)} workers`}.${resized} ${network}`;
 }
 
-/** Reports the best model and the reason for early stopping. */
 function validationHtml({ validations, stoppedEarly }: History): string {
   const best = validations.findLast(({ isBest }) => isBest);
   const isLast = best?.step === validations.at(-1)?.step;

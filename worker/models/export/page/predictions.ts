@@ -2,7 +2,6 @@ import type { Predictions } from '../../../checkpoint/history.ts';
 import { formatInteger } from '../../../format.ts';
 import { escapeHtml } from './chart.ts';
 
-/** A table with one row per prompt and one column per step. */
 export function completionsHtml({ completions = [] }: Predictions): string {
   const latest = completions.at(-1);
   if (latest === undefined) return '';
@@ -19,7 +18,7 @@ export function completionsHtml({ completions = [] }: Predictions): string {
   return figure('completions', 'Sample completions', 'greedy decoding', ['Prompt', ...titles], rows);
 }
 
-/** Cells are shaded by their share of the row. */
+/** Renders the confusion matrix. Each cell is shaded in proportion to its share of the row's total. */
 export function confusionMatrixHtml({ confusionMatrix: matrix }: Predictions, classes: readonly string[] = []): string {
   if (matrix === undefined) return '';
   const names = matrix.map((_, label) => classes[label] ?? String(label));

@@ -1,4 +1,4 @@
-// Runs in the report page. `predict` evaluates the trained network, and the rest implements the drawing canvas.
+// Runs in the HTML report. Lets the reader draw a digit on a canvas, and classifies it with the trained network.
 
 const side = 28;
 const floats = (base64) => new Float32Array(Uint8Array.from(atob(base64), (byte) => byte.charCodeAt(0)).buffer);
@@ -76,7 +76,7 @@ const answer = document.getElementById('answer');
 const bars = [...document.querySelectorAll('#digits li')];
 const pen = paper.getContext('2d');
 const eye = seen.getContext('2d', { willReadFrequently: true });
-/** Points by stroke, in pixels of `paper`. */
+/** The strokes drawn so far. Each stroke is a list of [x, y] points, in pixels of the `paper` canvas. */
 let strokes = [];
 
 function draw(context, width) {

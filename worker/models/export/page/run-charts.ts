@@ -12,7 +12,6 @@ import type { StepMemory } from '../../../memory/profile.ts';
 import type { Chart } from './chart.ts';
 import { fractionScale, linear, linearOrLogarithmic, type Scale, stepScale } from './scale.ts';
 
-/** The charts of a run. Charts without data are omitted. */
 export function chartsOf(history: History): Chart[] {
   const { spans, validations, memory, workers } = history;
   const [first] = spans;
@@ -59,7 +58,7 @@ function stepsOf({ step, steps }: Span): string {
     : `steps ${formatInteger(step - steps + 1)} to ${formatInteger(step)}`;
 }
 
-/** Describes the first and the last value. If the last value is a mean of several steps, it also names these steps. */
+/** Summarizes a series as "from X to Y". If Y is a mean over several steps, the text also names these steps. */
 function describeTrend(spans: readonly Span[], values: readonly number[]): string {
   const first = threeDigits(values[0]!);
   const last = threeDigits(values.at(-1)!);
@@ -105,7 +104,6 @@ function lossChart(spans: readonly Span[], validations: readonly ValidationResul
   };
 }
 
-/** `meanAbsoluteError` → `Mean absolute error`. */
 function humanize(name: string): string {
   const words = name.replaceAll('_', ' ').replaceAll(/(?<=[a-z\d])[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`);
   return words.charAt(0).toUpperCase() + words.slice(1);

@@ -1,8 +1,7 @@
-/** Maps values to positions on an axis. */
 export interface Scale {
   /** 0 is the start of the axis, 1 its end. */
   position: (value: number) => number;
-  /** Round values, in order. */
+  /** Round numbers to label on the axis, in ascending order. */
   ticks: readonly number[];
   isLogarithmic: boolean;
 }
@@ -25,7 +24,7 @@ export function linear(values: readonly number[], unit = 1): Scale {
   };
 }
 
-/** An axis for fractions, from the tick below the minimum up to 1. */
+/** An axis for fractions. It starts at a tick below the smallest fraction and ends at 1. */
 export function fractionScale(fractions: readonly number[]): Scale {
   const missing = linear(fractions.map((fraction) => 1 - fraction));
   return {
@@ -35,7 +34,7 @@ export function fractionScale(fractions: readonly number[]): Scale {
   };
 }
 
-/** A logarithmic axis if a few large values would flatten the rest, otherwise a linear one. */
+/** Returns a logarithmic axis if a few outliers are far above the median, and a linear axis otherwise. */
 export function linearOrLogarithmic(values: readonly number[]): Scale {
   const sorted = values.toSorted((a, b) => a - b);
   const at = (position: number) => sorted.at(position) ?? 0;

@@ -14,7 +14,7 @@ const width = 1000;
 const left = 150;
 const computeHeight = 26;
 const rowHeight = 18;
-/** Beyond this count, buckets share rows. */
+/** If there are more gradient buckets than this, several buckets share a row of the figure. */
 const maxRows = 16;
 
 const style = `svg.step{--ink:#1f2530;--quiet:#69707c;--rule:#e5e3dc;--forward:#14748a;--backward:#b8570f;--busy:#8a9099;--wait:#d3382f;--sent:#5b8fd0;font:12px system-ui,sans-serif}
@@ -24,7 +24,8 @@ const style = `svg.step{--ink:#1f2530;--quiet:#69707c;--rule:#e5e3dc;--forward:#
 .step .queued{stroke:var(--sent);stroke-dasharray:2 3}.step .sent{fill:var(--sent)}.step .late{fill:var(--wait)}`;
 
 /**
- * Renders a recorded step: rank 0's compute at the top, and below it when each bucket was ready, reduced and awaited.
+ * Renders a step's timeline as SVG. The top row shows rank 0's computation. The rows below show when each gradient
+ * bucket was ready, all-reduced and awaited.
  */
 export function stepFigure(timeline: Timeline, step: RecordedStep): string {
   const lastMs = Math.max(...step.intervals.map(({ endMs }) => endMs), ...step.buckets.map(({ endMs }) => endMs));

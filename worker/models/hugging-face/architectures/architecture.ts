@@ -4,44 +4,44 @@ import type { SymbolicTensor } from '../../../program/layers.ts';
 import { callable, matching, optionProblems, options } from '../../../program/options.ts';
 import type { Modules } from './modules.ts';
 
-/** What a model takes from the options of `build`, and from the multimodal model that it may be part of. */
+/** The settings that an architecture needs besides config.json, such as the sequence length. */
 export interface Task {
-  /** Returns the tokens per sample. Throws ProgramError if they are unset or above `maxLength`. */
+  /** Returns the number of tokens per sample. Throws ProgramError if that number is unset or above `maxLength`. */
   sequenceLength: (maxLength: number) => number;
-  /** The classes of a classifier. Undefined for a language model. */
+  /** The number of classes of a classifier. Undefined for a language model. */
   numLabels: number | undefined;
-  /** The module with a decoder's embedding and layers: `model`, or `model.language_model` in a multimodal model. */
+  /** The module path of a decoder's embedding and layers: `model`, or `model.language_model` if multimodal. */
   backbone: string;
 }
 
-/** A `model_type` of transformers. */
+/** Describes how to build the models of one transformers `model_type`. */
 export interface Architecture<Schema extends z.ZodObject = z.ZodObject> {
   /** The `model_type` of config.json. */
   modelType: string;
-  /** The supported classes. The name of a causal language model ends in `CausalLM` or `LMHeadModel`. */
+  /** The supported transformers classes. A causal language model's class ends in `CausalLM` or `LMHeadModel`. */
   classes: Partial<Record<'languageModel' | 'classifier', string>>;
   /** The supported settings of config.json, with transformers' defaults. A model with other settings is refused. */
   config: Schema;
-  /** Settings that the supported classes of transformers do not read either. */
+  /** Matches the settings of config.json that are accepted but ignored, because transformers ignores them too. */
   unusedSettings?: RegExp;
   /**
-   * Modules of the backbone, such as `layers.46`, whose weights the files may have but transformers does not load. An
-   * export copies them from the base model. Default: none.
+   * Returns the modules of the backbone that transformers does not load, such as `layers.46`. The model's files may
+   * still contain weights for these modules. An export copies those weights from the base model. Default: none.
    */
   unusedModules?(config: z.output<Schema>): string[];
   /**
-   * The keys of the heads for other tasks, which the files may have and this model replaces by its own head. Any other
-   * key that the model lacks is refused. Default: none.
+   * Matches the weight keys of heads for other tasks. These weights are skipped, since this model has its own head. Any
+   * other unknown key in the model's files is an error. Default: none.
    */
   otherHeads?: RegExp;
-  /** The default of `lora.targetModules`. Default: `q_proj` and `v_proj`. */
+  /** The modules that LoRA adapts if `lora.targetModules` is unset. Default: `q_proj` and `v_proj`. */
   loraTargets?: readonly string[];
   /**
-   * Whether `embed_tokens` normalizes its output in transformers. LoRA can then train this module only in full, because
-   * merging an adapter would change the model's results. Default: false.
+   * Whether `embed_tokens` normalizes its output in transformers. If true, a LoRA job can train this module only in
+   * full. Merging an adapter for the module would change the model's results. Default: false.
    */
   hasNormalizedEmbedding?: boolean;
-  /** Converts a parameter's name to its key in model.safetensors, if they differ. */
+  /** Converts a parameter's name to its key in model.safetensors. Needed only if the name and the key differ. */
   savedKey?: (name: string) => string;
   /** Connects the inputs to the logits. Only weights that `nn` creates are loaded and exported. */
   build(
@@ -68,9 +68,9 @@ const architectureSchema = options({
 });
 
 /**
- * Lets `fromPretrained` and `fromConfig` build models of a `model_type`, like `AutoModel.register` of transformers. It
- * replaces an earlier definition of that type. For a built-in program, make the result the default export of a file,
- * and name that file in `training.program.architecture`.
+ * Registers an architecture, like `AutoModel.register` of transformers. `fromPretrained` and `fromConfig` can then
+ * build models of its `model_type`. Any earlier definition of that type is replaced. To use the architecture in a
+ * built-in program, make it the default export of a file. Then name that file in `training.program.architecture`.
  * @throws TypeError if a field is invalid
  * @example
  * export default defineArchitecture({
@@ -98,5 +98,5 @@ export const depth = size.max(256);
 export const width = size.max(2 ** 15);
 export const positive = z.number().positive();
 export const probability = z.number().min(0).lt(1);
-/** A setting of which only the default is implemented. */
+/** The schema of a setting that must be unset or equal to `value`, because no other value is implemented. */
 export const only = (value: string | number | boolean) => z.literal(value).optional();

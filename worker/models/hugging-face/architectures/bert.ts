@@ -3,7 +3,7 @@ import { applyLayers, classTokenPooling, type Layer, type SymbolicTensor } from 
 import { defineArchitecture, depth, only, positive, probability, size, width } from './architecture.ts';
 import { activation, type Modules } from './modules.ts';
 
-/** The settings of BERT's encoder, with the defaults of BERT-base. ViT uses the same. */
+/** The settings of BERT's encoder, with the defaults of BERT-base. ViT shares these settings. */
 export const encoderConfig = {
   hidden_size: width.default(768),
   intermediate_size: size.max(2 ** 17).default(3072),

@@ -4,7 +4,7 @@ import { depth, only, positive, probability, size, type Task, width } from './ar
 import { activation, type Module, type Modules } from './modules.ts';
 import { type RopeParameters, ropeParameters, rotaryOf } from './rope.ts';
 
-/** The settings of config.json that all decoders have, with the defaults of Llama. Add others with `extend`. */
+/** The config.json settings that all decoders share, with Llama's defaults. Add more settings with zod's `extend`. */
 export const decoderConfig = z.object({
   vocab_size: size.default(32_000),
   hidden_size: width.default(4096),
@@ -53,11 +53,11 @@ export interface DecoderOptions {
   attention?: (path: string, layer: number) => Module;
   /** A layer's second residual branch, or null if it has none. Default: {@link gatedMlp}, named `mlp`. */
   mlp?: ((path: string, layer: number) => Module) | null;
-  /** The names of the normalizations before and after each branch. Default: Llama's, with none after a branch. */
+  /** Names of the normalizations before and after the attention and the MLP. Default: as in Llama, only before. */
   normNames?: Record<'attention' | 'mlp', [before: string | undefined, after?: string]>;
   /** The names of the embedding and of the last normalization. Default: `embed_tokens` and `norm`. */
   outerNames?: Record<'embedding' | 'norm', string>;
-  /** A module that follows each layer's branches. `start` has the model's input and its embeddings. Default: none. */
+  /** A module to run after each decoder layer. `start` holds the model's token ids and embeddings. Default: none. */
   afterLayer?: (path: string, layer: number, start: Record<'tokenIds' | 'embeddings', SymbolicTensor>) => Module;
   /** Modules that follow the output head. Default: none. */
   afterHead?: Module[];
@@ -108,7 +108,7 @@ export function decoder(
   return { inputs, outputs: applyLayers(x, norm(`${task.backbone}.${outerNames.norm}`), head, ...afterHead) };
 }
 
-/** How an attention differs from Llama's. */
+/** How an attention module differs from `LlamaAttention`. */
 export interface SelfAttentionOptions
   extends Pick<
     MultiHeadAttentionOptions,
@@ -116,14 +116,15 @@ export interface SelfAttentionOptions
   > {
   /** The parameters of the rotary embeddings, or false for none. Default: the parameters in config.json. */
   rope?: RopeParameters | false | undefined;
-  /** Whether the rotary embeddings pair adjacent features instead of the two halves. Default: false. */
+  /** Whether rotary embeddings pair adjacent features, instead of features i and i + headDim / 2. Default: false. */
   interleavedRope?: boolean;
   /** Whether `qkv_proj` takes the place of `q_proj`, `k_proj` and `v_proj`. Default: false. */
   fused?: boolean;
 }
 
 /**
- * Causal grouped-query attention with rotary embeddings, like `LlamaAttention`. It keeps packed documents apart.
+ * Causal grouped-query attention with rotary embeddings, like `LlamaAttention`. In a packed sequence, a token attends
+ * only to its own document.
  * @example
  * const build: Architecture<typeof decoderConfig>['build'] = (nn, config, task) =>
  *   decoder(nn, config, task, { attention: (path) => selfAttention(nn, config, `${path}.attn`, { rope: false }) });

@@ -4,7 +4,7 @@ import { size } from './architecture.ts';
 import { type DecoderConfig, gatedMlp } from './decoder.ts';
 import type { ExpertsOptions, Module, Modules } from './modules.ts';
 
-/** The bound leaves room above the largest models: Kimi K2 has 384 experts, and Qwen3-Next 512. */
+/** The schema for a number of experts. The limit is generous: Kimi K2 has 384 experts, and Qwen3-Next has 512. */
 export const expertCount = size.max(4096);
 
 /** The settings of config.json for the load-balancing loss. Add them to `decoderConfig` with `extend`. */
@@ -13,21 +13,21 @@ export const loadBalancingConfig = {
   router_aux_loss_coef: z.number().min(0).default(0.001),
 };
 
-/** The sizes of a mixture of experts, and how it differs from that of Qwen3. */
+/** The options of a mixture-of-experts block: its sizes, and how it differs from Qwen3's block. */
 export interface MixtureOfExpertsOptions
   extends Omit<ExpertsOptions, 'router' | 'activation' | 'gated' | 'loadBalancingWeight'> {
   /** The name of the router's module within the block. Default: `gate`. */
   router?: string;
   /**
-   * A shared expert: a {@link gatedMlp} that all tokens pass, and whose output is added. `gate` names a linear module
-   * with one output, whose sigmoid multiplies the shared expert's output. Default: none.
+   * Adds a shared expert: a {@link gatedMlp} that processes every token. Its output is added to the block's output.
+   * `gate` names a linear module with one output. The sigmoid of that output scales the shared expert. Default: none.
    */
   shared?: { name: string; units: number; gate?: string } | undefined;
 }
 
 /**
- * Routes each token to its `topK` experts, each a {@link gatedMlp}, like `Qwen3MoeSparseMoeBlock`. No token is dropped.
- * The experts are the module `experts`, and their files may have one tensor for each expert or one for all.
+ * Routes each token to its `topK` experts, like `Qwen3MoeSparseMoeBlock`. Each expert is a {@link gatedMlp}. No token
+ * is dropped. The experts are in the submodule `experts`. Weight files may store them separately or stacked.
  * @throws TypeError if an option is invalid
  * @example
  * const build: Architecture<typeof decoderConfig>['build'] = (nn, config, task) =>

@@ -37,8 +37,8 @@ const gemmaConfig = decoderConfig.extend({
 });
 
 /**
- * The text models of Gemma 3 (Gemma Team, 2025): Llama with scaled embeddings, normalized queries, keys and branch
- * outputs, and a sliding window in five of six layers.
+ * The text models of Gemma 3 (Gemma Team, 2025). Unlike Llama, Gemma scales the embeddings, and normalizes queries,
+ * keys and the outputs of attention and the MLP. Five of every six layers use sliding-window attention.
  */
 defineArchitecture({
   modelType: 'gemma3_text',

@@ -19,7 +19,7 @@ const gemma4Config = decoderConfig.extend({
   head_dim: headDim.default(256),
   global_head_dim: headDim.default(512),
   num_global_key_value_heads: width.optional(),
-  // transformers saves `global_head_dim` and `num_global_key_value_heads` in this form, keyed by layer index.
+  // transformers saves `global_head_dim` and `num_global_key_value_heads` in `per_layer_config`, keyed by layer index.
   per_layer_config: z
     .record(z.string().regex(/^\d+$/), z.strictObject({ head_dim: headDim, num_key_value_heads: width }).partial())
     .optional(),
@@ -52,7 +52,6 @@ const llamaOf = (config: Config) => ({ ...config, rope_parameters: undefined, hi
 const layersOf = (config: Config) => Array.from({ length: config.num_hidden_layers }, (_, layer) => layer);
 const sharesKeys = (config: Config, layer: number) => layer >= config.num_hidden_layers - config.num_kv_shared_layers;
 
-/** The last layer always has full attention. */
 function typeOf({ layer_types: types, num_hidden_layers }: Config, layer: number) {
   if (layer === num_hidden_layers - 1) return 'full_attention';
   return types?.[layer] ?? ((layer + 1) % 6 > 0 ? 'sliding_attention' : 'full_attention');
@@ -83,8 +82,8 @@ const withChecks = (schema: typeof gemma4Config) =>
     });
 
 /**
- * The text models of Gemma 4 (Gemma Team, 2026): Gemma 3 with larger heads in its full attention. The small models
- * share keys and values between layers and have per-layer embeddings. One model has experts beside its MLPs.
+ * The text models of Gemma 4 (Gemma Team, 2026). They are like Gemma 3, with larger heads in the full-attention layers.
+ * The small models share keys and values between layers, and have per-layer embeddings. One model adds MoE blocks.
  */
 const gemma4 = defineArchitecture({
   modelType: 'gemma4_text',
@@ -141,7 +140,7 @@ function headsOf(config: Config, layer: number): { headDim: number; keyHeads: nu
   };
 }
 
-/** A layer that shares keys and values takes them from the last layer of the same type that computes its own. */
+/** Some layers compute no keys and values. They reuse the latest keys and values from a layer of the same type. */
 function attention(nn: Modules, config: Config): NonNullable<DecoderOptions['attention']> {
   const norm = { epsilon: config.rms_norm_eps };
   const keysAndValues = new Map<string, SymbolicTensor[]>();
@@ -174,7 +173,6 @@ function attention(nn: Modules, config: Config): NonNullable<DecoderOptions['att
   };
 }
 
-/** The MLP, the experts and the router each normalize the input in their own way. */
 function feedForward(nn: Modules, config: Config, path: string, layer: number): Module {
   const epsilon = config.rms_norm_eps;
   const norm = (name: string) => nn.rmsNorm(`${path}.${name}`, { epsilon });
@@ -202,11 +200,11 @@ function feedForward(nn: Modules, config: Config, path: string, layer: number): 
   };
 }
 
-/** The end of each decoder layer: it mixes in the per-layer embedding, if there is one, and scales the result. */
+/** Builds the end of a decoder layer, which mixes in any per-layer embedding and then scales the result. */
 function endOfLayer(nn: Modules, config: Config, task: Task): NonNullable<DecoderOptions['afterLayer']> {
   const { hidden_size_per_layer_input: units, num_hidden_layers: layers } = config;
   const { layers: tfLayers } = nn.tf;
-  // Each layer crops its embedding off `remaining`. A slice of the whole tensor would have a full-size gradient.
+  // Each layer crops its embedding off `remaining`. Slicing the whole tensor would cost a full-size gradient per layer.
   let remaining: SymbolicTensor | undefined;
   const crop = (before: number, after: number) =>
     tfLayers.cropping2D({

@@ -67,12 +67,12 @@ defineArchitecture({
   },
 });
 
-/** The queries come from one normalized low-rank vector, and the keys and values from another. */
+/** Multi-head latent attention (MLA). Queries and key-value pairs are projected from two separate low-rank vectors. */
 function latentAttention(nn: Modules, config: Config, name: string): Module {
   const { num_attention_heads: heads, qk_nope_head_dim: ownKeyDim, qk_rope_head_dim: ropeDim } = config;
   const { q_lora_rank: queryRank, kv_lora_rank: keyRank, attention_bias: hasBias } = config;
   const linear = (module: string, units: number, useBias = false) => nn.linear(`${name}.${module}`, units, { useBias });
-  // transformers ignores rms_norm_eps for these two normalizations.
+  // Use a fixed epsilon, because transformers ignores rms_norm_eps for q_a_layernorm and kv_a_layernorm.
   const norm = (module: string) => nn.rmsNorm(`${name}.${module}`, { epsilon: 1e-6 });
   const rope = ropeOfConfig(config);
   const gain = rope.rope_type === 'yarn' ? yarnGain(rope.factor, rope.mscale_all_dim ?? 0) : 1;

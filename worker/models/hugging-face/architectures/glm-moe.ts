@@ -31,15 +31,15 @@ export const glmExperts = (config: ExpertsConfig): MixtureOfExpertsOptions => ({
   shared: { name: 'shared_experts', units: config.n_shared_experts * config.moe_intermediate_size },
 });
 
-/** The layers for multi-token prediction, which follow the others. */
+/** The names of the multi-token prediction layers, which are numbered after the regular decoder layers. */
 export function predictionLayers(config: ExpertsConfig): string[] {
   const length = config.num_nextn_predict_layers ?? config.num_mtp_layers;
   return Array.from({ length }, (_, at) => `layers.${config.num_hidden_layers + at}`);
 }
 
 /**
- * GLM-4.5 (Zeng et al., 2025): Llama with partial rotary embeddings and, after the first layers, the experts of
- * DeepSeek-V3: sigmoid scores, a frozen bias for the choice, and shared experts.
+ * GLM-4.5 (Zeng et al., 2025) is Llama with partial rotary embeddings. After a few dense layers, it uses DeepSeek-V3's
+ * mixture of experts, which has sigmoid scores, a frozen bias for expert selection, and shared experts.
  */
 defineArchitecture({
   modelType: 'glm4_moe',

@@ -5,7 +5,7 @@ import { extendedRopeParameters, rotaryShare } from './rope.ts';
 
 const { shape } = decoderConfig;
 
-/** The dense GLM-4-0414 (GLM Team, 2025): Llama with partial rotary embeddings and normalized branch outputs. */
+/** The dense GLM-4-0414 (GLM Team, 2025): Llama with partial RoPE, and extra norms after the attention and the MLP. */
 defineArchitecture({
   modelType: 'glm4',
   classes: { languageModel: 'Glm4ForCausalLM' },

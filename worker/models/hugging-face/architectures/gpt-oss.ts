@@ -6,7 +6,7 @@ import { ropeParameters } from './rope.ts';
 
 const yarn = { rope_type: 'yarn', factor: 32, truncate: false, original_max_position_embeddings: 4096 };
 
-/** gpt-oss (OpenAI, 2025): attention with sinks, a window in every other layer, and experts with biases. */
+/** gpt-oss (OpenAI, 2025): attention with sinks, a sliding window in every other layer, and experts with biases. */
 defineArchitecture({
   modelType: 'gpt_oss',
   classes: { languageModel: 'GptOssForCausalLM' },

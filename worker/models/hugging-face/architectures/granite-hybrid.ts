@@ -32,8 +32,8 @@ type Config = z.output<typeof hybridConfig>;
 const mambaHeadDim = (config: Config) => (config.mamba_expand * config.hidden_size) / config.mamba_n_heads;
 
 /**
- * Granite 4.0 (Granite Team, 2025): Granite with a shared MLP, which may be its only expert. In Granite 4.0 H, most
- * layers have Mamba-2 in the place of attention, and the others have no rotary embeddings.
+ * Granite 4.0 (Granite Team, 2025) is Granite with a shared MLP and optional routed experts. In Granite 4.0 H, most
+ * layers use Mamba-2 instead of attention, and the attention layers have no rotary embeddings.
  */
 defineArchitecture({
   modelType: 'granitemoehybrid',

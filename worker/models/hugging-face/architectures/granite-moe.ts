@@ -16,7 +16,7 @@ export const graniteMoeKey = (name: string) =>
     .replace(/experts\.down_proj$/, 'output_linear.weight')
     .replace(/router\.weight$/, 'router.layer.weight');
 
-/** Granite 3 with experts (Granite Team, 2024): the dense Granite with experts in every layer. */
+/** Granite 3 MoE (Granite Team, 2024): the Granite decoder with a mixture of experts as the MLP of every layer. */
 defineArchitecture({
   modelType: 'granitemoe',
   classes: { languageModel: 'GraniteMoeForCausalLM' },
@@ -27,6 +27,6 @@ defineArchitecture({
 
 export function graniteExperts(nn: Modules, config: z.output<typeof graniteMoeConfig>, path: string): Module {
   const { num_local_experts: numExperts, num_experts_per_tok: topK, intermediate_size: units } = config;
-  // Granite's softmax over the top-k logits equals the default routing, which renormalizes the top-k probabilities.
+  // Granite applies softmax to the top-k logits. This equals the default routing: softmax, top-k, renormalize.
   return mixtureOfExperts(nn, config, `${path}.block_sparse_moe`, { numExperts, topK, units, router: 'router' });
 }

@@ -26,7 +26,7 @@ defineArchitecture({
 
 type Branch = NonNullable<DecoderOptions['mlp']>;
 
-/** A decoder that multiplies its embeddings, the results of its branches and its logits by constants. */
+/** Builds a decoder that scales its embeddings, its attention and MLP outputs, and its logits by constants. */
 export function graniteDecoder(
   nn: Modules,
   config: z.output<typeof graniteConfig>,

@@ -38,7 +38,7 @@ const mistral = defineArchitecture({
   },
 });
 
-/** Ministral 3 (Mistral AI, 2025): Mistral with queries that are scaled up beyond the pretraining context length. */
+/** Ministral 3 (Mistral AI, 2025): like Mistral, but scales up queries at positions past the pretraining length. */
 defineArchitecture({
   ...mistral,
   modelType: 'ministral3',
@@ -61,7 +61,7 @@ defineArchitecture({
   }),
 });
 
-/** Phi-3 and Phi-4 (Abdin et al., 2024): Mistral with fused projections, and perhaps partial rotary embeddings. */
+/** Phi-3 and Phi-4 (Abdin et al., 2024): Mistral with fused projections and optional partial rotary embeddings. */
 defineArchitecture({
   modelType: 'phi3',
   classes: { languageModel: 'Phi3ForCausalLM' },

@@ -11,8 +11,8 @@ export const loraConfig = z.strictObject({
   /** Dropout rate of the adapters' inputs. Default: 0. */
   dropout: z.number().min(0).lt(1).optional(),
   /**
-   * Linear modules, embeddings and experts, by name or by a suffix such as `q_proj`. `all-linear` includes the experts,
-   * but not their router. Default: the queries and values.
+   * The linear modules, embeddings and experts to adapt, by name or by a suffix such as `q_proj`. `all-linear` includes
+   * the experts, but not their router. Default: the query and value projections.
    */
   targetModules: z.union([z.literal('all-linear'), z.array(z.string()).min(1)]).optional(),
   /** Modules that are trained in full, such as `embed_tokens` and `lm_head` for new tokens. Default: none. */
@@ -21,25 +21,25 @@ export const loraConfig = z.strictObject({
 export type LoraConfig = z.input<typeof loraConfig>;
 
 /**
- * How LoRA can adapt a module. `attention` is a projection within a fused layer. `experts` is a stacked parameter.
- * `unadaptable` is a linear module that PEFT refuses to adapt, and `all-linear` skips. `other` is never adapted.
+ * How LoRA can adapt a module. `attention` is one projection of a fused attention layer. `experts` is a parameter that
+ * stacks the weights of all experts. `unadaptable` is a linear module that PEFT refuses to adapt; `all-linear` skips
+ * it. `other` is never adapted.
  */
 export type ModuleKind = 'linear' | 'unadaptable' | 'attention' | 'embedding' | 'experts' | 'other';
 
-/** An update is scaled by `alpha / rank`. */
 export interface LoraSize {
   rank: number;
   alpha: number;
 }
 
-/** What LoRA does with a module's weights. */
+/** What LoRA does with a module's weights. `saved` means trained in full, as with PEFT's `modules_to_save`. */
 type Treatment = 'frozen' | 'adapted' | 'saved';
 
 const cannotBeSaved: readonly ModuleKind[] = ['attention', 'experts'];
 
 const endsWith = (module: string, suffix: string) => `.${module}`.endsWith(`.${suffix}`);
 
-/** Whether `module` or a module around it ends with one of `suffixes`. */
+/** Whether the name of `module`, or of one of its parent modules, ends with one of `suffixes`. */
 export const isWithin = (module: string, suffixes: readonly string[]) =>
   suffixes.some((suffix) => `.${module}.`.includes(`.${suffix}.`));
 
@@ -65,7 +65,7 @@ function firstMatch(patterns: readonly string[], name: string): number {
   return runInContext(search, Object.assign(sandbox, { patterns, name }), { timeout: 10_000 });
 }
 
-/** PEFT's `check_target_module_exists`. */
+/** Whether the adapter targets `module`, like PEFT's `check_target_module_exists`. */
 export function targetsModule(adapter: InitialAdapter, module: string, kind: ModuleKind = 'linear'): boolean {
   const { targetModules = [], excludeModules, modulesToSave, layers } = adapter;
   const isNamedBy = (names: string | string[]) =>
@@ -81,8 +81,8 @@ export const targetsParameter = ({ targetParameters }: InitialAdapter, parameter
   targetParameters.some((target) => endsWith(parameter, target));
 
 /**
- * The `r` and `lora_alpha` that `rank_pattern` and `alpha_pattern` select.
- * @param name a module, or a parameter of `target_parameters`. Default: one that no pattern matches
+ * Returns the adapter's rank and alpha for `name`, after applying PEFT's `rank_pattern` and `alpha_pattern`.
+ * @param name a module, or a parameter of `target_parameters`. If omitted, the adapter's defaults are returned
  */
 export function settingsIn(adapter: InitialAdapter, name?: string): LoraSize {
   const valueIn = (values: Readonly<Record<string, number>>) => {
@@ -92,7 +92,7 @@ export function settingsIn(adapter: InitialAdapter, name?: string): LoraSize {
   return { rank: valueIn(adapter.rankPattern) ?? adapter.rank, alpha: valueIn(adapter.alphaPattern) ?? adapter.alpha };
 }
 
-/** Like {@link settingsIn}, but `alpha` includes the factor of `use_rslora`. */
+/** Like {@link settingsIn}, but if the adapter has `use_rslora`, `alpha` is multiplied by √rank. */
 export function sizeIn(adapter: InitialAdapter, name?: string): LoraSize {
   const { rank, alpha } = settingsIn(adapter, name);
   return { rank, alpha: adapter.isRankStabilized ? alpha * Math.sqrt(rank) : alpha };
@@ -101,13 +101,12 @@ export function sizeIn(adapter: InitialAdapter, name?: string): LoraSize {
 /** Selects the modules that are trained, by the rules of PEFT's `target_modules` and `modules_to_save`. */
 export class LoraTargets {
   readonly options: LoraSize & { dropout: number };
-  /** Whether the output head stays tied to an embedding that the adapter trains, as with `ensure_weight_tying`. */
+  /** Whether the output head stays tied to the embedding while LoRA trains it, as with PEFT's `ensure_weight_tying`. */
   tiesHead = false;
   readonly #adapter: InitialAdapter | undefined;
   readonly #targets: readonly string[];
   readonly #hasDefaultTargets: boolean;
   readonly #stacks = new Map<string, boolean>();
-  /** The routers that are adapted, as a module or as a parameter. */
   readonly #routers = { modules: [] as string[], parameters: [] as string[] };
   readonly #modulesToSave: readonly string[];
   readonly #modules = new Map<string, { kind: ModuleKind; treatment: Treatment }>();
@@ -123,7 +122,6 @@ export class LoraTargets {
     this.#modulesToSave = modulesToSave;
   }
 
-  /** Whether `modulesToSave` names a module. */
   isToBeSaved(module: string): boolean {
     return this.#modulesToSave.some((suffix) => endsWith(module, suffix));
   }
@@ -161,15 +159,15 @@ export class LoraTargets {
     return ofEmbedding !== 'frozen' || ofHead !== 'frozen';
   }
 
-  /** The rank and the alpha of an adapted module or parameter. */
   sizeOf(name: string): LoraSize {
     const { rank, alpha } = this.options;
     return this.#adapter === undefined ? { rank, alpha } : sizeIn(this.#adapter, name);
   }
 
   /**
-   * Returns the module or parameter by which a router is adapted, if any. Only an initial adapter can adapt routers.
-   * @param parameter such as `model.layers.0.mlp.gate.weight`
+   * If an MoE router is adapted, returns the name of its targeted module or parameter. A router is adapted only if
+   * training continues from a pretrained adapter that targets the router.
+   * @param parameter the router's weight, such as `model.layers.0.mlp.gate.weight`
    */
   selectRouter(parameter: string): string | undefined {
     if (this.#adapter === undefined) return undefined;
@@ -183,7 +181,8 @@ export class LoraTargets {
   }
 
   /**
-   * Whether a stack of experts is adapted. As in PEFT, `gate_proj` and `up_proj` together stand for `gate_up_proj`.
+   * Whether a parameter with stacked expert weights is adapted. As in PEFT, targeting both `gate_proj` and `up_proj`
+   * selects `gate_up_proj`.
    * @param parameter such as `model.layers.0.mlp.experts.gate_up_proj`
    */
   selectExperts(parameter: string): boolean {
@@ -211,7 +210,7 @@ export class LoraTargets {
     return [...this.#stacks].flatMap(([parameter, isAdapted]) => (isAdapted ? [parameter] : []));
   }
 
-  /** The modules with this treatment. Stacks of experts are parameters, and so are left out. */
+  /** The modules with this treatment. Stacked expert weights are left out, because they are parameters, not modules. */
   modulesThatAre(treatment: Treatment): string[] {
     return [...this.#modules].flatMap(([module, each]) =>
       each.treatment === treatment && each.kind !== 'experts' ? [module] : [],
@@ -222,7 +221,7 @@ export class LoraTargets {
     this.#refusals.add(problem);
   }
 
-  /** Lists the settings of `given` that contradict the initial adapter. Call it after the model is built. */
+  /** Lists the user's LoRA settings that contradict the pretrained adapter. Call it after the model is built. */
   contradictions({ rank, alpha, targetModules, modulesToSave }: LoraConfig): string[] {
     const own = this.#adapter!;
     const shortNames = (modules: string[]) =>
@@ -244,10 +243,10 @@ export class LoraTargets {
     return [...problems, ...this.#refusals];
   }
 
-  /** Whether `targetModules` selects the adapter's modules, once limits such as `layers_to_transform` are applied. */
+  /** Whether `targetModules` selects the same modules as the pretrained adapter, within the adapter's layers. */
   #isTargetedBy(targetModules: NonNullable<LoraConfig['targetModules']>): boolean {
     const own = this.#adapter!;
-    // PEFT expands all-linear to a list, which layers_to_transform then limits.
+    // Like PEFT, expand all-linear to a list of names first, so that layers_to_transform applies to the list.
     const asList = targetModules === 'all-linear' ? this.#selectedBy({ targetModules }, 'adapted') : undefined;
     const names = asList?.map((module) => module.replace(/^.*\./, '')) ?? (targetModules as string[]);
     const adapted = this.modulesThatAre('adapted');
@@ -255,7 +254,7 @@ export class LoraTargets {
     const isSameSelection = [selected, asList].some((modules) => isDeepStrictEqual(modules, adapted));
     // For all-linear, do not compare the experts: whether PEFT includes them depends on the model.
     if (targetModules === 'all-linear' || isSameSet(targetModules, own.targetModules)) return isSameSelection;
-    // Ignore names that match an adapted or excluded module. The other names must not select any frozen experts.
+    // Check that no name selects experts that the adapter leaves frozen. Skip names of adapted or excluded modules.
     const excluded = Array.isArray(own.excludeModules) ? own.excludeModules : [];
     const others = targetModules.filter((name) => ![...adapted, ...excluded].some((module) => endsWith(module, name)));
     const given = this.#replayed({ targetModules: others });
@@ -265,7 +264,7 @@ export class LoraTargets {
   #isSavedBy(modulesToSave: string[]): boolean {
     const selected = this.#selectedBy({ modulesToSave }, 'saved');
     const listed = this.#selectedBy({ modulesToSave: this.#adapter!.modulesToSave }, 'saved');
-    // Accept both sets, because with a tied head the adapter saves one more module than its config lists.
+    // Accept the modules that the adapter's config lists, or the modules actually saved, which may add a tied head.
     return [listed, this.modulesThatAre('saved')].some((modules) => isDeepStrictEqual(modules, selected));
   }
 
@@ -281,7 +280,7 @@ export class LoraTargets {
     return targets;
   }
 
-  /** Lists invalid targets. Unlike PEFT, it reports a name that matches no module even if other names do match. */
+  /** Lists invalid targets. Unlike PEFT, it reports every name that matches no module, even if other names match. */
   problems(): string[] {
     const namesExcept = (...excluded: ModuleKind[]) => {
       const modules = [...this.#modules].filter(([, { kind }]) => !excluded.includes(kind));
@@ -290,7 +289,7 @@ export class LoraTargets {
     if (namesExcept('other') === '') return ['LoRA needs linear modules, but the model has none; remove lora'];
     const isMatched = (target: string) =>
       [...this.#modules].some(([module, { kind }]) => isTarget(module, kind, target));
-    // Of the default targets, one match is enough. A hybrid architecture's defaults name layers that a model may lack.
+    // Require only one default target to match, because a hybrid model may lack some layer types of its architecture.
     const required = this.#hasDefaultTargets && this.#targets.some(isMatched) ? [] : this.#targets;
     return [
       ...required

@@ -4,7 +4,7 @@ import { positive, size } from './architecture.ts';
 import type { DecoderConfig } from './decoder.ts';
 import type { Module, Modules } from './modules.ts';
 
-/** Bounds for the sizes of Mamba-2. Nemotron-H 56B has 256 heads, and a state size of 256. */
+/** The schema of a size setting of Mamba-2. For scale, Nemotron-H 56B has 256 heads and a state size of 256. */
 export const mambaSize = size.max(1024);
 
 const noLimit = z.object({ __float__: z.literal('Infinity') }).transform(() => undefined);
@@ -12,7 +12,7 @@ const noLimit = z.object({ __float__: z.literal('Infinity') }).transform(() => u
 /** The settings of config.json that all models with Mamba-2 share. Add them to `decoderConfig` with `extend`. */
 export const mambaConfig = { time_step_limit: z.tuple([z.number().min(0), positive.or(noLimit)]).optional() };
 
-/** The entries of `layer_types` for Mamba-2 and for attention. transformers 5 has renamed them. */
+/** The entries of `layer_types` for Mamba-2 and attention. In each pair, the second name is from transformers 5. */
 export const mambaLayerType = z.enum(['mamba', 'linear_attention']).transform(() => 'mamba' as const);
 export const attentionLayerType = z.enum(['attention', 'full_attention']).transform(() => 'attention' as const);
 
@@ -20,11 +20,11 @@ interface MambaMixerOptions extends Mamba2Options {
   numGroups: number;
   /** Whether `in_proj` and `out_proj` have biases. */
   useProjectionBias: boolean;
-  /** Whether PEFT accepts an adapter for `out_proj`, which the fused CUDA kernel of Mamba-2 would bypass. */
+  /** Whether PEFT allows LoRA on `out_proj`. It may not, because the fused CUDA kernel would bypass the adapter. */
   isOutputAdaptable: boolean;
 }
 
-/** Mamba-2 with its projections and its normalization, like `Mamba2Mixer`. It keeps packed documents apart. */
+/** Mamba-2 with its projections and normalization, like `Mamba2Mixer`. No state passes between packed documents. */
 export function mambaMixer(
   nn: Modules,
   config: DecoderConfig & z.output<z.ZodObject<typeof mambaConfig>>,

@@ -59,7 +59,7 @@ interface AttentionOptions extends MultiHeadAttentionOptions, LinearOptions {
   headDim: number;
   /** Dropout rate of the attention weights. */
   dropout: number;
-  /** The submodule of each projection. */
+  /** The name of each projection's submodule, such as `q_proj` for `q`. */
   projections: Record<'q' | 'k' | 'v' | 'output', string> | Record<'qkv' | 'output', string>;
 }
 
@@ -70,9 +70,9 @@ export interface ExpertsOptions
       RoutedExpertsOptions,
       'numExperts' | 'topK' | 'units' | 'gated' | 'loadBalancingWeight' | 'useBias' | 'clampedSwiGlu'
     > {
-  /** The router's module. It also has `e_score_correction_bias` and `per_expert_scale`, if they are used. */
+  /** The name of the router module. If `e_score_correction_bias` or `per_expert_scale` is used, this module has it. */
   router: string;
-  /** The router's matrix within that module. Default: `weight`. */
+  /** The name of the weight matrix within the router module. Default: `weight`. */
   routerKey?: string;
   /** The activation of the experts, by its name in config.json. */
   activation: Activation;
@@ -85,25 +85,25 @@ type ExpertsTarget = NonNullable<RoutedExpertsOptions['lora']>['targets'][number
 interface ModuleOptions {
   initializerRange: number;
   lora: LoraTargets | undefined;
-  /** The targets of an adapter that is merged into the weights. */
+  /** The modules that a LoRA adapter targets, if the adapter is merged into the weights. */
   mergedLora?: LoraTargets | undefined;
-  /** With LoRA, the tokens whose rows of the embedding and the output head are trained. */
+  /** With LoRA, the token ids that get trainable rows in the embedding and in the output head. */
   trainableTokens: TrainableTokens;
   /** Overrides config.json. */
   attentionDropout: number | undefined;
   /** Overrides config.json. */
   routerAuxLossCoef: number | undefined;
-  /** The input `position_ids` of a packed model. */
+  /** The model's `position_ids` input. Set only if each sequence packs several documents. */
   positions: SymbolicTensor | undefined;
   maxDocuments: number | undefined;
 }
 
-/** A layer, or a function that applies layers to a tensor, for example to give a layer further inputs. */
+/** A layer, or a function that applies layers to a tensor. Use a function to pass extra inputs to a layer. */
 export type Module = Layer | ((x: SymbolicTensor) => SymbolicTensor);
 
 /**
- * The counterparts of `torch.nn` modules. Each method creates a public layer with the name of the PyTorch module, and
- * records the state dict keys of its weights. With LoRA, it also freezes the layer or adds an adapter.
+ * The counterparts of `torch.nn` modules. Each method creates a layer that is named after the PyTorch module, and
+ * records the state dict keys of the layer's weights. With LoRA, the method also freezes the layer or adds an adapter.
  */
 export class Modules {
   /** TensorFlow.js, for layers without weights. */
@@ -146,7 +146,7 @@ export class Modules {
   /**
    * An output head that shares the weight of `embedding`. If LoRA trains only the head or only the embedding, PEFT
    * unties them. The head is then a linear layer that starts as a copy of the embedding.
-   * @param options `linear` names the `nn.Linear` with that weight, if it is a submodule of `name`
+   * @param options if the tied `nn.Linear` is a submodule of `name`, `linear` gives the submodule's full name
    */
   tiedHead(name: string, embedding: Layer, { useBias = false, linear = name } = {}): Layer {
     const { lora, mergedLora, trainableTokens } = this.#options;
@@ -170,7 +170,7 @@ export class Modules {
     return tiedOutputHead({ name, embedding, useBias, trainable: lora === undefined });
   }
 
-  /** {@link multiHeadAttention}, which keeps packed documents apart. */
+  /** Creates a {@link multiHeadAttention}. In a packed sequence, documents do not attend to each other. */
   attention(name: string, { projections, isConv1D = false, ...options }: AttentionOptions): Module {
     const { numHeads, numKeyValueHeads = numHeads, headDim, useBias = true, useOutputBias = useBias } = options;
     const { lora, positions, maxDocuments, attentionDropout: dropout = options.dropout } = this.#options;
@@ -205,7 +205,7 @@ export class Modules {
     return (x) => applyLayers([x, positions], multiHeadAttention({ ...settings, packed: true, maxDocuments }));
   }
 
-  /** Applies {@link gatedDeltaRule} to `[qkv, b, a]`, with the weights `conv1d`, `A_log` and `dt_bias` of `name`. */
+  /** Applies {@link gatedDeltaRule} to `[qkv, b, a]`. The module `name` has `conv1d`, `A_log` and `dt_bias`. */
   gatedDeltaRule(name: string, inputs: SymbolicTensor[], options: GatedDeltaRuleOptions): SymbolicTensor {
     this.#map(name, { conv_kernel: 'conv1d.weight' }, 'transposed');
     this.#map(name, { a_log: 'A_log', dt_bias: 'dt_bias' });
@@ -218,7 +218,7 @@ export class Modules {
     return applyLayers([inputs, this.#options.positions ?? []].flat(), layer);
   }
 
-  /** {@link mamba2}, with the weights `conv1d`, `A_log`, `dt_bias` and `D` of `name`. Keeps packed documents apart. */
+  /** Creates a {@link mamba2} with `conv1d`, `A_log`, `dt_bias` and `D`. Packed documents do not share state. */
   mamba2(name: string, options: Mamba2Options): Module {
     this.#map(name, { conv_kernel: 'conv1d.weight' }, 'transposed');
     if (options.useBias !== false) this.#map(name, { conv_bias: 'conv1d.bias' });
@@ -228,17 +228,17 @@ export class Modules {
     return positions === undefined ? layer : (x) => applyLayers([x, positions], layer);
   }
 
-  /** Applies {@link causalAttention} to `[q, k, v]`, and keeps packed documents apart. */
+  /** Applies {@link causalAttention} to `[q, k, v]`. In a packed sequence, documents do not attend to each other. */
   causalAttention(name: string, inputs: SymbolicTensor[], options: CausalAttentionOptions): SymbolicTensor {
     return this.#attend(causalAttention, inputs, { ...options, name });
   }
 
-  /** Applies {@link latentAttention} to `[q, kv, sharedKey]`, and keeps packed documents apart. */
+  /** Applies {@link latentAttention} to `[q, kv, sharedKey]`. Packed documents do not attend to each other. */
   latentAttention(name: string, inputs: SymbolicTensor[], options: CausalAttentionOptions): SymbolicTensor {
     return this.#attend(latentAttention, inputs, { ...options, name });
   }
 
-  /** {@link routedExperts}, with the parameters `gate_up_proj` or `up_proj`, and `down_proj` of `name`. */
+  /** Creates {@link routedExperts}. The module `name` has `down_proj`, and either `gate_up_proj` or `up_proj`. */
   experts(name: string, { router, routerKey = 'weight', activation, isTransposed, ...options }: ExpertsOptions): Layer {
     const {
       lora,
@@ -301,7 +301,7 @@ export class Modules {
   /** `nn.Embedding`. */
   embedding(name: string, inputDim: number, outputDim: number): Layer {
     const { treatment, trainable, role } = this.#select(name, 'embedding');
-    // Every model creates the embedding of its tokens first.
+    // Every model creates its token embedding first, so no weights have been recorded at that point.
     const isOfTokens = this.weights.length === 0;
     this.#map(name, { embeddings: 'weight' }, 'same', role);
     if (isOfTokens && this.#trainsTokenRows('embedding', treatment))
@@ -313,8 +313,8 @@ export class Modules {
   }
 
   /**
-   * GPT-2 and BERT store their positions in an `nn.Embedding` with `maxLength` rows. ViT stores them in a plain
-   * parameter of shape `[1, length, features]`, which is assumed if `maxLength` is omitted.
+   * Adds learned position embeddings. GPT-2 and BERT store them in an `nn.Embedding` with `maxLength` rows. If
+   * `maxLength` is omitted, they are a plain parameter of shape `[1, length, features]`, as in ViT.
    */
   positionEmbedding(name: string, maxLength?: number): Module {
     const { positions } = this.#options;
@@ -421,7 +421,7 @@ export class Modules {
       this.weights.push({ name: `${module}/${weight}`, keys: [`${module}.${key}`], layout, role });
   }
 
-  /** Whether single token rows are trained. PEFT allows that only for an embedding or head that is otherwise frozen. */
+  /** Whether selected token rows are trained. PEFT allows this only in an otherwise frozen embedding or head. */
   #trainsTokenRows(table: keyof TrainableTokens, treatment: string | undefined): boolean {
     return treatment === 'frozen' && this.#options.trainableTokens[table].length > 0;
   }

@@ -33,7 +33,7 @@ type Config = z.output<typeof glimmerConfig>;
  */
 defineArchitecture({
   modelType: 'muse_glimmer_text',
-  // transformers has no class for the text model with its head.
+  // Use the multimodal class, because transformers has no text-only class with a language modeling head.
   classes: { languageModel: 'MuseGlimmerForConditionalGeneration' },
   config: glimmerConfig.refine(...oneTypePerLayer).refine(...onePerLayer('layer_rope_theta')),
   hasNormalizedEmbedding: true,
@@ -65,7 +65,7 @@ function gatedAttention(nn: Modules, config: Config, name: string, layer: number
   const { num_attention_heads: heads, num_key_value_heads: keyHeads, head_dim: headDim } = config;
   const isLocalByDefault = (config.num_hidden_layers - 1 - layer) % 4 > 0;
   const slides = config.layer_types ? config.layer_types[layer] === 'sliding_attention' : isLocalByDefault;
-  // transformers reads only whether the layer's theta is 0, and takes the value from rope_parameters.
+  // As in transformers, `layer_rope_theta` only turns RoPE on or off. Theta itself comes from `rope_parameters`.
   const rotates = config.layer_rope_theta ? config.layer_rope_theta[layer]! > 0 : isLocalByDefault;
   const linear = (module: string, units: number, useBias = config.attention_bias) =>
     nn.linear(`${name}.${module}`, units, { useBias });

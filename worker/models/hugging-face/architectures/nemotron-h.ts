@@ -44,7 +44,7 @@ const nemotronConfig = decoderConfig.extend({
   n_group: expertCount.default(1),
   topk_group: expertCount.default(1),
   mamba_hidden_act: only('silu'),
-  // transformers ignores any other value of these settings, so such values are refused.
+  // transformers ignores the next four settings and always uses the values below, so any other value is rejected.
   tie_word_embeddings: z.literal(false).default(false),
   attention_bias: z.literal(false).default(false),
   hidden_dropout: only(0),
@@ -55,7 +55,7 @@ type Config = z.output<typeof nemotronConfig>;
 
 const letters = { mamba: 'M', attention: '*', mlp: '-', moe: 'E' };
 
-/** One of {@link letters} for each layer. transformers 5 has replaced this string by a list. */
+/** Returns the layer types as one letter per layer, such as `ME*-`. transformers 5 stores a list of names instead. */
 const patternOf = ({ layers_block_type: types, hybrid_override_pattern: pattern = 'ME*-' }: Config) =>
   types?.map((type) => letters[type]).join('') ?? pattern;
 
@@ -69,8 +69,9 @@ const unusedSettings = [
 ];
 
 /**
- * Nemotron-H (NVIDIA, 2025), Nemotron Nano 2 and Nemotron 3. A layer has a single branch: Mamba-2, attention without
- * rotary embeddings, an MLP without a gate, or experts of such MLPs with the router of DeepSeek-V3.
+ * Nemotron-H (NVIDIA, 2025), Nemotron Nano 2 and Nemotron 3. Each layer has only one residual branch: Mamba-2,
+ * attention without rotary embeddings, an ungated MLP, or a mixture of experts. The experts are ungated MLPs, and use
+ * DeepSeek-V3's router.
  */
 defineArchitecture({
   modelType: 'nemotron_h',
@@ -129,7 +130,7 @@ function mlp(nn: Modules, { mlp_bias: useBias, ...config }: Config, name: string
     );
 }
 
-/** With `moe_latent_size`, the routed experts work on fewer features than the router and the shared expert. */
+/** If `moe_latent_size` is set, only the routed experts run at that size. The router and the shared expert do not. */
 function mixtureOfMlps(nn: Modules, config: Config, name: string): Module {
   const latentProjection = (module: string, units: number | undefined) =>
     config.moe_latent_size === undefined ? [] : [nn.linear(`${name}.${module}`, units!, { useBias: config.mlp_bias })];

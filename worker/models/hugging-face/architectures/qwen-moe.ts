@@ -13,7 +13,7 @@ export const denseLayersConfig = {
 export const isDenseLayer = (config: z.output<z.ZodObject<typeof denseLayersConfig>>, layer: number) =>
   config.mlp_only_layers.includes(layer) || (layer + 1) % config.decoder_sparse_step > 0;
 
-/** Qwen3 with experts (Yang et al., 2025), in all layers or in some. */
+/** Qwen3 MoE (Yang et al., 2025). Some layers may have a dense MLP instead of experts. */
 defineArchitecture({
   modelType: 'qwen3_moe',
   classes: { languageModel: 'Qwen3MoeForCausalLM' },
@@ -28,7 +28,7 @@ defineArchitecture({
     use_sliding_window: z.boolean().default(false),
     sliding_window: size.nullable().default(4096),
     num_experts: expertCount.default(128),
-    // transformers 5 saves num_experts under this name.
+    // transformers 5 writes `num_experts` to config.json as `num_local_experts`.
     num_local_experts: expertCount.optional(),
     num_experts_per_tok: expertCount.default(8),
     moe_intermediate_size: width.default(768),
@@ -77,7 +77,7 @@ export const qwen35Experts = (config: z.output<typeof qwen35MoeConfig>): Mixture
   shared: { name: 'shared_expert', units: config.shared_expert_intermediate_size, gate: 'shared_expert_gate' },
 });
 
-/** The text models of Qwen3.5 with experts (Qwen Team, 2026), which also have a shared expert behind a gate. */
+/** The text models of Qwen3.5 MoE (Qwen Team, 2026). Each layer has routed experts and one gated shared expert. */
 defineArchitecture({
   modelType: 'qwen3_5_moe_text',
   classes: { languageModel: 'Qwen3_5MoeForCausalLM' },

@@ -7,7 +7,7 @@ import type { Modules } from './modules.ts';
 import { type DeltaNetInputs, qwen35Blocks, type qwen35Config } from './qwen.ts';
 import { denseLayersConfig, isDenseLayer, qwen35Experts, qwen35MoeConfig } from './qwen-moe.ts';
 
-/** Qwen3-Next (Qwen Team, 2025): Qwen3.5 with experts, but with two fused projections in its Gated DeltaNet. */
+/** Qwen3-Next (Qwen Team, 2025). It is like Qwen3.5 MoE, but its Gated DeltaNet has two fused input projections. */
 defineArchitecture({
   modelType: 'qwen3_next',
   classes: { languageModel: 'Qwen3NextForCausalLM' },
@@ -38,7 +38,7 @@ defineArchitecture({
   },
 });
 
-/** Splits the two fused projections. Their outputs are grouped by key head, and each group has a slice of each part. */
+/** Applies `in_proj_qkvz` and `in_proj_ba`, and splits their outputs. The outputs are interleaved by key head. */
 function fusedInputs(
   nn: Modules,
   config: z.output<typeof qwen35Config>,

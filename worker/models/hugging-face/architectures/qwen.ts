@@ -19,7 +19,7 @@ const qwenConfig = decoderConfig.extend({
   use_mrope: only(false),
 });
 
-/** Despite its name, `max_window_layers` counts the first layers, which have no window. */
+/** A layer's sliding window. Despite its name, `max_window_layers` is the number of leading layers without a window. */
 function windowOf(config: z.output<typeof qwenConfig>, layer: number): number | undefined {
   const { layer_types: types, use_sliding_window, max_window_layers } = config;
   const slides = types === undefined ? layer >= max_window_layers : types[layer] === 'sliding_attention';
@@ -113,7 +113,7 @@ function separateInputs(nn: Modules, config: Qwen35Config, name: string, x: Symb
   };
 }
 
-/** The normalization and the attention of Qwen3.5. `project` computes the inputs of a Gated DeltaNet. */
+/** The norm and attention layers of a Qwen3.5 decoder. `project` computes the inputs of each Gated DeltaNet layer. */
 export function qwen35Blocks(nn: Modules, config: Qwen35Config, project = separateInputs): DecoderOptions {
   const { layer_types: types, full_attention_interval: interval } = config;
   const norm = { epsilon: config.rms_norm_eps, zeroCentered: true };

@@ -5,7 +5,7 @@ import type { Modules } from './modules.ts';
 
 const schema = z
   .object({
-    // This is not a setting of transformers, whose graphs have dynamic shapes.
+    // transformers has no image_size for ResNet. It is needed here, because compiled graphs have static shapes.
     image_size: size.max(4096).default(224),
     num_channels: size.max(4096).default(3),
     embedding_size: size.max(8192).default(64),
@@ -41,7 +41,7 @@ defineArchitecture({
       inputs,
       ...convLayer(nn, 'resnet.embedder.embedder', [config.embedding_size, 7, 2]),
       layers.reLU(),
-      // After a ReLU, padding with 0 equals PyTorch's padding with −∞.
+      // PyTorch's max pooling pads with −∞. Padding with 0 is equivalent here, because a ReLU's output is at least 0.
       layers.zeroPadding2d({ padding: 1 }),
       layers.maxPooling2d({ poolSize: 3, strides: 2 }),
     );
@@ -77,7 +77,7 @@ function residualBlock(nn: Modules, at: string, x: SymbolicTensor, { type, chann
 }
 
 function convLayer(nn: Modules, at: string, [filters, kernelSize, strides]: Convolution): Layer[] {
-  // With a stride, 'same' pads asymmetrically, unlike PyTorch.
+  // Pad strided convolutions explicitly, because 'same' would pad them asymmetrically, unlike PyTorch.
   const isPadded = strides > 1 && kernelSize > 1;
   const options = { padding: isPadded ? 'valid' : 'same', useBias: false, kernelInitializer: 'heNormal' } as const;
   return [

@@ -3,7 +3,7 @@ import { z } from 'zod';
 import type { Rotary } from '../../../engine/tfjs/layers/rotary.ts';
 import { positive, size } from './architecture.ts';
 
-/** The share of a head's features that is rotated. */
+/** The fraction of an attention head's features that the rotary embedding rotates. */
 export const rotaryShare = positive.max(1);
 
 const common = {
@@ -15,10 +15,10 @@ const common = {
 const scaled = { ...common, factor: positive };
 const factors = z.array(positive).max(2048);
 
-/** transformers never reads max_position_embeddings here, and the mrope settings have no effect on plain text. */
+/** Ignored keys. transformers never reads this max_position_embeddings, and mrope does not affect plain text. */
 const unused = /^(max_position_embeddings|mrope_section|mrope_interleaved)$/;
 
-/** Older files have `type` in place of `rope_type`, and transformers saves both. */
+/** Renames `type`, which older config files use, to `rope_type`. If a file has both keys, `rope_type` wins. */
 function withRopeType(given: unknown): unknown {
   if (!isObject(given)) return given;
   const entries = Object.entries(given).filter(([key, value]) => value !== null && !unused.test(key));
@@ -60,7 +60,6 @@ export const extendedRopeParameters = z.preprocess(
   ]),
 );
 
-/** The parameters of rotary embeddings. `rope_theta` defaults to 10,000. */
 export type RopeParameters = z.output<typeof extendedRopeParameters>;
 
 /** The rotary parameters for model types without `partial_rotary_factor` and `llama_4_scaling_beta`. */
@@ -69,13 +68,13 @@ export const ropeParameters = extendedRopeParameters.refine(
   'this model_type has no partial_rotary_factor or llama_4_scaling_beta',
 );
 
-/** The factor by which YaRN multiplies queries and keys. `slope` is `mscale` or `mscale_all_dim`. */
+/** YaRN multiplies queries and keys by this gain. `slope` is `mscale` or `mscale_all_dim`. */
 export const yarnGain = (factor: number, slope: number) => 1 + 0.1 * slope * Math.log(Math.max(1, factor));
 
 /** `maxLength` is `max_position_embeddings`, and `length` is the sequence length of the samples. */
 type Sizes = Record<'headDim' | 'maxLength' | 'length', number>;
 
-/** Computes the rotary frequencies. Most scalings blend each frequency f with f / `factor`, by a `share` of 0 to 1. */
+/** Computes the rotary frequencies. Most types move each frequency f toward f / `factor`, by a `share` from 0 to 1. */
 export function rotaryOf(parameters: RopeParameters, { headDim, maxLength, length }: Sizes): Rotary {
   const { rope_theta = 10_000, original_max_position_embeddings: pretrained = maxLength } = parameters;
   const features = Math.floor(headDim * (parameters.partial_rotary_factor ?? 1));
@@ -103,7 +102,7 @@ export function rotaryOf(parameters: RopeParameters, { headDim, maxLength, lengt
       const shareOf = (frequency: number) => (high - (pretrained * frequency) / (2 * Math.PI)) / (high - low);
       return { frequencies: scale(factor, shareOf) };
     }
-    // Peng et al., 2023. `share` rises from the pair with beta_fast turns per context to the pair with beta_slow turns.
+    // Peng et al., 2023. Pairs with over beta_fast turns per context are unscaled; under beta_slow turns, fully scaled.
     case 'yarn': {
       const { factor, beta_fast, beta_slow, truncate, mscale, mscale_all_dim } = parameters;
       const pairWith = (turns: number) =>
@@ -119,7 +118,7 @@ export function rotaryOf(parameters: RopeParameters, { headDim, maxLength, lengt
           parameters.attention_factor ?? (mscale && mscale_all_dim ? gain(mscale) / gain(mscale_all_dim) : gain(1)),
       };
     }
-    // Ding et al., 2024. transformers chooses the factors by the longest sequence of each batch.
+    // Ding et al., 2024. The factors depend on `length` here, and on each batch's longest sequence in transformers.
     case 'longrope': {
       const { factor = maxLength / pretrained, short_factor, long_factor } = parameters;
       const divisors = length > pretrained ? long_factor : short_factor;

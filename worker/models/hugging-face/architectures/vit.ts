@@ -28,7 +28,7 @@ defineArchitecture({
   }),
   unusedSettings: /^(encoder_stride|pooler_\w+)$/,
   otherHeads: /^(vit\.)?(decoder\.|pooler\.|embeddings\.mask_token$)/,
-  // transformers 5 renamed the modules, but still reads and writes the old keys.
+  // transformers 5 renamed ViT's modules, but its weight files still use the old names. Map new names to old names.
   savedKey: (name) => Object.entries(savedNames).reduce((key, [module, saved]) => key.replace(module, saved), name),
 
   build(nn, config, { numLabels = 2 }) {

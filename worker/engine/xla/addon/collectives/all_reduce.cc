@@ -5,7 +5,7 @@
 namespace hayate {
 
 GpuAllReduce::~GpuAllReduce() {
-  // Abort first, because the compute stream may be waiting for a lost rank.
+  // Abort the communicator before synchronizing, because the compute stream may be waiting for a lost rank.
   communicator_.reset();
   driver_.stream_synchronize(compute_);
 }
@@ -89,7 +89,7 @@ void GpuAllReduce::Broadcast(std::span<char> memory) {
     Start({0, Collective::kBroadcast, buffer.data(), bytes, nccl::kUint8});
     WaitFor(0);
     cuda::Check(driver_.stream_synchronize(compute_), what);
-    // Check before copying, so that a failed broadcast cannot corrupt the state that this rank may restart from.
+    // Check for failure before copying to the host. This rank may restart from `memory`, so it must not be corrupted.
     communicator().ThrowIfFailed();
     if (!is_root) cuda::Check(driver_.to_host(&memory[first], address, bytes, compute_), what);
   }

@@ -1,4 +1,4 @@
-// GPU collectives, as seen by the compute thread. Only AwaitOnHost and Broadcast wait for the GPU.
+// The interface that the compute thread uses to run GPU collectives. Only AwaitOnHost and Broadcast wait for the GPU.
 #pragma once
 
 #include <deque>
@@ -15,25 +15,25 @@ class GpuAllReduce {
  public:
   explicit GpuAllReduce(Client& client)
       : driver_(cuda::Load()), client_(client), compute_(client.plugin.compute_stream), events_(0) {}
-  // Aborts the communicator and frees the arena.
+  // Aborts the NCCL communicator and frees the communication buffers.
   ~GpuAllReduce();
 
   // Blocks until all ranks have connected.
   void Connect(const nccl::Library& nccl, const Membership& membership);
   // Throws Failure if Connect was not called.
   Communicator& communicator() const;
-  // Replaces the arena, and returns the address of the gradients. No bucket may be in flight.
+  // Reallocates the communication buffers, and returns the gradient buffer's address. No collective may be in flight.
   char* Allocate(size_t gradient_bytes);
-  // Runs a collective on a range of the gradients, after the work that is already enqueued on the compute stream.
+  // Runs a collective on a range of the gradient buffer, after all work that is already enqueued on the compute stream.
   void Start(const Launch& launch);
-  // Makes the compute stream wait until all launches of the bucket have completed or failed.
+  // Makes the compute stream wait until all collectives that were started for `bucket` have completed or failed.
   void Join(size_t bucket, bool is_timed);
   // All-reduces float32 values from the host, independently of the compute stream.
   void StartFromHost(size_t bucket, std::span<const char> values);
   void AwaitOnHost(size_t bucket, std::span<char> sums);
-  // Overwrites host memory with rank 0's. The data passes through the gradient buffers and destroys their contents.
+  // Copies rank 0's host `memory` to all ranks. The data passes through the gradient buffers and overwrites them.
   void Broadcast(std::span<char> memory);
-  // The milliseconds that the GPU has stalled in timed joins since the previous call. Only finished joins count.
+  // Returns the milliseconds that the GPU has stalled in finished Join calls with `is_timed`, and resets that total.
   double TakeWaited();
 
  private:
@@ -46,10 +46,10 @@ class GpuAllReduce {
   const cuda::Stream compute_;
   std::unique_ptr<Arena> arena_;
   std::unique_ptr<Communicator> communicator_;
-  // The slot of each host bucket in the arena.
+  // Maps each bucket passed to StartFromHost to its slot of pinned host memory.
   std::map<size_t, size_t> host_slots_;
   GpuEvents events_;
-  // Event pairs around each timed join.
+  // The CUDA events that were recorded before and after each Join call with `is_timed`.
   std::deque<std::pair<cuda::Event, cuda::Event>> waits_;
 };
 

@@ -1,5 +1,5 @@
-// The memory on which collectives run. It is one buffer in XLA's pool. Executions only get views of that buffer, so XLA
-// never moves or reuses it.
+// The memory on which collectives run. It is one buffer in XLA's memory pool. XLA executions only get views of the
+// buffer, so XLA never moves or reuses the buffer.
 #pragma once
 
 #include <functional>
@@ -14,14 +14,14 @@ namespace hayate {
 // The size and number of host buckets, which all-reduce a few values from host memory.
 inline constexpr size_t kHostBucketBytes = 4096, kHostBuckets = 8;
 
-// Zero-initialized device memory, and page-locked memory for the host buckets. No stream may be using the arena when it
-// is destroyed, since the pool reuses its memory at once.
+// Holds zero-initialized device memory, and page-locked memory for the host buckets. Destroy an arena only when no
+// stream uses it, because XLA's memory pool reuses the device memory immediately.
 class Arena {
  public:
   Arena(Client& client, size_t gradient_bytes);
 
   std::span<char> gradients() const { return {device_.get() + kHostBucketBytes, gradient_bytes_}; }
-  // The device memory through which host buckets pass. They share it, since their collectives run one after another.
+  // The device staging buffer. All host buckets share it, since their collectives run one after another.
   char* staging() const { return device_.get(); }
   // Throws Failure unless `slot` is below kHostBuckets.
   char* pinned(size_t slot) const;

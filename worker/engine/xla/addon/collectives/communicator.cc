@@ -14,7 +14,7 @@ using Lock = std::unique_lock<std::mutex>;
 constexpr std::chrono::milliseconds kWatchInterval{5};
 // Most NCCL calls finish within 300 µs, and sleeping adds 50 µs of latency, so spin first.
 constexpr std::chrono::microseconds kSpinDuration{300}, kSleepDuration{50};
-// A thread that has not checked for cancellation for this long is taken to be blocked.
+// If the thread of Run() has not checked for cancellation for this long, the watchdog treats it as blocked.
 constexpr std::chrono::milliseconds kBlockedDuration{250};
 
 }  // namespace
@@ -48,7 +48,7 @@ void Communicator::Start(const Launch& launch, std::optional<cuda::Stream> compu
   if (failure_.has_value()) return;
   if (bucket.done == nullptr) bucket.done = events_.Take();
   const cuda::Event ready = compute ? events_.Take() : nullptr;
-  // Unlock first: this call blocks if the driver's launch queue is full, and the watchdog needs the mutex to abort.
+  // Unlock first. event_record blocks if the driver's launch queue is full, and the watchdog needs the mutex to abort.
   lock.unlock();
   if (compute) Check(driver_.event_record(ready, *compute), "starting a collective");
   lock.lock();
@@ -102,8 +102,8 @@ void Communicator::Run() {
   }
 }
 
-// Aborts the collectives if the thread of Run is stuck in the driver. That can happen while XLA loads a kernel: the
-// driver then blocks other threads until all running kernels end, and a collective that has lost a peer never ends.
+// Aborts the collectives if the thread of Run() is stuck in the driver. While XLA loads a kernel, the driver blocks
+// other threads until all running kernels end. If a running collective has lost a peer, its kernel never ends.
 void Communicator::WatchThread() {
   Lock lock(mutex_);
   while (!failure_.has_value()) {
@@ -129,7 +129,7 @@ void Communicator::Fail(const Failure& failure) {
 }
 
 void Communicator::Split(int color, nccl::Communicator* child) {
-  // The child inherits the nonblocking configuration, so one of NCCL's threads sets `*child` after this call returns.
+  // The new communicator is nonblocking like its parent, so an NCCL thread sets `*child` only after split returns.
   const nccl::Result result = nccl_.split(communicator_, color, membership_.rank, child, nullptr);
   Await(communicator_, result == nccl::kSuccess ? nccl::kInProgress : result);
   const auto since = Clock::now();
@@ -213,7 +213,7 @@ void Communicator::Call(const Launch& launch, cuda::Stream stream) {
   ThrowInvalidArgument("unknown collective");
 }
 
-// Uses grouped sends and receives, as ncclAlltoAll does internally. That function would need NCCL 2.28.
+// Uses grouped sends and receives instead of ncclAlltoAll, which does the same internally but needs NCCL 2.28.
 nccl::Result Communicator::AllToAll(const Launch& launch, nccl::Communicator group, int rank, int ranks,
                                     cuda::Stream stream) {
   const size_t row_elements = launch.elements / (2 * ranks);

@@ -1,5 +1,5 @@
-// NCCL's communicators, their streams, and a thread that enqueues collectives in launch order. If a rank is lost, that
-// thread aborts all pending GPU waits. If that thread is blocked in the driver, a watchdog thread aborts them instead.
+// Wraps NCCL's communicators and their streams. A background thread enqueues the collectives in launch order, and
+// aborts all GPU waits if a rank is lost. If that thread is blocked in the driver, a watchdog thread aborts the waits.
 #pragma once
 
 #include <chrono>
@@ -28,8 +28,8 @@ struct Membership {
   std::chrono::milliseconds timeout;
 };
 
-// All collectives run in place. Reductions are sums, the i-th rank of a group owns shard i, and rank 0 broadcasts. An
-// all-to-all sends from the first half of its memory, and receives in the second. See communication/types.ts.
+// All collectives run in place, and reductions are sums. The i-th rank of a group owns shard i. Broadcasts come from
+// rank 0. An all-to-all sends the first half of its buffer and receives into the second. See communication/types.ts.
 enum class Collective { kAllReduce, kReduceScatter, kAllGather, kAllToAll, kBroadcast };
 
 struct Launch {
@@ -47,20 +47,19 @@ struct Launch {
 
 class Communicator {
  public:
-  // Blocks until all ranks have connected, or until ThrowIfFailed throws.
+  // Blocks until all ranks have connected or connecting has failed. Call ThrowIfFailed to check for a failure.
   Communicator(const nccl::Library& nccl, const Membership& membership);
   // Aborts the communicator. Peers that still depend on this rank fail.
   ~Communicator();
   Communicator(const Communicator&) = delete;
 
   int rank() const { return membership_.rank; }
-  // Runs the collective after all earlier launches of its stream, and after the work that is already enqueued on
-  // `compute`.
+  // Launches a collective. It runs after all earlier collectives on its stream, and after the work queued on `compute`.
   void Start(const Launch& launch, std::optional<cuda::Stream> compute);
-  // Blocks until all launches of the bucket are enqueued. Returns the event that follows the last one, or null after a
-  // failure.
+  // Blocks until all collectives of `bucket` are enqueued. Returns the CUDA event recorded after the last collective,
+  // or null after a failure.
   cuda::Event Finish(size_t bucket);
-  // Whether a bucket was started and not finished.
+  // Whether Start was called for any bucket without a matching Finish.
   bool IsBusy();
   // Throws the first failure: ABORTED with NCCL's message, CANCELLED, DEADLINE_EXCEEDED or a CUDA error.
   void ThrowIfFailed();
@@ -79,17 +78,17 @@ class Communicator {
 
   struct Channel {
     GpuPriorityStream stream;
-    // An event after each collective that is not known to have completed, oldest first.
+    // One CUDA event for each collective that may still be running, oldest first.
     std::deque<cuda::Event> pending;
   };
 
   void Run();
-  // Waits for the next launch. Returns nullopt after the polling interval.
+  // Waits for the next launch. Returns nullopt if no launch arrives within the polling interval.
   std::optional<Queued> Next();
   void Enqueue(const Queued& queued);
   void Call(const Launch& launch, cuda::Stream stream);
   nccl::Result AllToAll(const Launch& launch, nccl::Communicator group, int rank, int ranks, cuda::Stream stream);
-  // Connects the ranks that pass the same color.
+  // Creates a child communicator of the ranks that pass the same color, like ncclCommSplit.
   void Split(int color, nccl::Communicator* child);
   // Records the first failure, and aborts the communicators.
   void Fail(const Failure& failure);
@@ -117,16 +116,16 @@ class Communicator {
   std::deque<Queued> queue_;
   bool is_connected_ = false, is_closed_ = false;
   std::optional<Failure> failure_;
-  // When the thread that enqueues collectives last checked for cancellation.
+  // The last time that the background thread checked for cancellation.
   Clock::time_point checked_;
 
-  // With two levels, collectives within a pod have their own stream, so that they overlap with those between pods.
+  // Collectives within a pod run on `local_`, so that they overlap with collectives between pods on `main_`.
   Channel main_, local_;
   GpuEvents progress_events_;
   // The last time that a collective completed, or that no collective was pending.
   Clock::time_point progressed_;
   nccl::Communicator communicator_ = nullptr;
-  // Null unless there are two levels.
+  // Null unless `membership_.ranks_per_pod` is positive.
   nccl::Communicator within_pod_ = nullptr, between_pods_ = nullptr;
 
   std::thread thread_, watchdog_;

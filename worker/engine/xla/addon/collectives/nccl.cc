@@ -7,7 +7,7 @@
 namespace hayate::nccl {
 namespace {
 
-// Older versions ignore NCCL_LAUNCH_ORDER_IMPLICIT, without which concurrent communicators can deadlock.
+// NCCL before 2.26 ignores NCCL_LAUNCH_ORDER_IMPLICIT, so concurrent communicators could deadlock.
 constexpr int kOldest = 22600;
 
 Library FindAll(const std::string& name) {

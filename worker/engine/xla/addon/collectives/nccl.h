@@ -57,8 +57,7 @@ struct Library {
 // Throws Failure FAILED_PRECONDITION if NCCL is missing or older than 2.26. A process loads only one NCCL.
 const Library& Load(const std::string& file);
 
-// Builds a Failure from NCCL's result text and last error. The last error is process-wide, so no communicator is
-// needed.
+// Builds a Failure from `result` and NCCL's last error. That error is process-wide, so no communicator is passed.
 inline Failure FailureOf(const Library& library, Result result) {
   return Failure(Code::kAborted, std::string(library.error_text(result)) + "\n" + library.last_error(nullptr));
 }

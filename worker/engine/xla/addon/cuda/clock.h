@@ -1,4 +1,4 @@
-// Measures time on a stream.
+// Measures GPU time on a CUDA stream.
 #pragma once
 
 #include <cstddef>
@@ -10,14 +10,13 @@
 
 namespace hayate {
 
-// A timing event. It is shared with the thread that will record it, so that it is not destroyed before then.
+// A CUDA timing event. Ownership is shared, so that the event stays alive until another thread has recorded it.
 using TimingEvent = std::shared_ptr<void>;
 
 class GpuClock {
  public:
   explicit GpuClock(cuda::Stream stream) : driver_(cuda::Load()), stream_(stream) {}
 
-  // Records a timing event and returns its mark id.
   size_t Mark() {
     cuda::Event event = nullptr;
     cuda::Check(driver_.event_create(&event, 0), "recording a timing event");

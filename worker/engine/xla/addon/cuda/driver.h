@@ -1,5 +1,5 @@
-// The subset of the CUDA driver API that the engine uses. Loading it lazily lets the addon build without
-// the CUDA toolkit and load without a driver.
+// The subset of the CUDA driver API that the engine uses. The driver is loaded on first use. The addon can therefore be
+// built without the CUDA toolkit, and loaded without a driver.
 #pragma once
 
 #include <cstddef>
@@ -63,14 +63,13 @@ struct GpuProperties {
   size_t memory_bytes;
 };
 
-// Describes the first visible GPU.
 GpuProperties Properties();
 
 // The first visible GPU's primary context, which XLA also uses.
 Context PrimaryContext();
 void UsePrimaryContext();
 
-// The device memory that no process holds. Creates the primary context, which takes some itself.
+// Returns the free GPU memory. Creates the primary context first, and that context itself uses some memory.
 size_t FreeBytes();
 
 }  // namespace hayate::cuda

@@ -1,4 +1,3 @@
-// Side streams and events.
 #pragma once
 
 #include <cstddef>
@@ -8,7 +7,7 @@
 
 namespace hayate {
 
-// A stream with higher priority than the compute stream, because peers wait for its results.
+// A CUDA stream for collectives. It has a higher priority than the compute stream, because other ranks wait for it.
 class GpuPriorityStream {
  public:
   GpuPriorityStream();
@@ -25,7 +24,7 @@ class GpuPriorityStream {
 // A pool of reusable events.
 class GpuEvents {
  public:
-  // For `flags` see cuda/driver.h.
+  // `flags` are CUDA event flags, such as kEventDisableTiming in cuda/driver.h.
   explicit GpuEvents(unsigned flags) : driver_(cuda::Load()), flags_(flags) {}
   ~GpuEvents();
   GpuEvents(const GpuEvents&) = delete;

@@ -1,4 +1,4 @@
-// Implements NativeAllReduce of install/xla/addon-api.ts.
+// Implements the NativeAllReduce interface, which is declared in install/xla/addon-api.ts.
 #include <cstring>
 
 #include "node/call.h"

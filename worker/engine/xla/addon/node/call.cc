@@ -26,7 +26,7 @@ const char* NameOf(Code code) {
 
 Napi::Error ErrorOf(Napi::Env env, Code code, const std::string& message) {
   Napi::Error error = Napi::Error::New(env, message);
-  // Unchecked, because setting a property fails in a terminating worker thread.
+  // Ignore the returned status, because setting a property fails while a worker thread is terminating.
   napi_set_named_property(env, error.Value(), "code", Napi::String::New(env, NameOf(code)));
   return error;
 }

@@ -16,14 +16,13 @@
 
 namespace hayate {
 
-// The native state behind a JavaScript client object.
 struct ClientState {
   explicit ClientState(Plugin& plugin) : client(plugin) {}
 
   Client client;
   // GPU only.
   std::optional<GpuClock> clock;
-  // Declared last, so that it is destroyed first: it must abort before the client's destructor waits for the GPU.
+  // Declared last to be destroyed first. Collectives must be aborted before the client's destructor waits for the GPU.
   std::optional<GpuAllReduce> all_reduce;
 };
 
@@ -46,7 +45,7 @@ struct Call {
   double number(size_t at) const { return info[at].As<Napi::Number>().DoubleValue(); }
   bool flag(size_t at) const { return info[at].As<Napi::Boolean>().Value(); }
   std::string text(size_t at) const { return info[at].As<Napi::String>().Utf8Value(); }
-  // The memory of any typed array, which may be backed by a SharedArrayBuffer.
+  // Returns the memory of the typed array in argument `at`. The array may be backed by a SharedArrayBuffer.
   template <typename T = char>
   std::span<T> span(size_t at) const {
     auto array = info[at].As<Napi::Uint8Array>();
@@ -69,12 +68,11 @@ struct Call {
 // Rethrows the current exception as a JavaScript error whose `code` is the name of a status code.
 [[noreturn]] void RethrowToJavaScript(Napi::Env env);
 
-// Adds functions to a JavaScript object.
 struct Exports {
   Napi::Object object;
   ClientSlot* slot = nullptr;
 
-  // `Body` is a lambda without captures that takes a Call.
+  // Adds a function to `object`. `Body` is a lambda that takes a Call and captures nothing.
   template <typename Body>
   void Add(const char* name, Body) const {
     object.Set(name, Napi::Function::New<Invoke<Body>>(object.Env(), name, slot));

@@ -7,7 +7,7 @@
 namespace hayate {
 namespace {
 
-// Reads an element type and a shape from two arguments.
+// Reads an element type from the JavaScript argument at index `at`, and a shape from the next argument.
 BufferType BufferTypeAt(Call call, size_t at) {
   constexpr std::pair<const char*, PJRT_Buffer_Type> kTypes[] = {
       {"f32", PJRT_Buffer_Type_F32},  {"bf16", PJRT_Buffer_Type_BF16}, {"i32", PJRT_Buffer_Type_S32},

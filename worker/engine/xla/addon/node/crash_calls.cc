@@ -1,6 +1,6 @@
-// Implements reportCrashes of install/xla/addon-api.ts.
-// The signal handler allocates nothing, since the heap may be corrupt. Unwinding and symbol lookup are not
-// async-signal-safe, and may hang or crash. So the message is saved before each frame, and an alarm ends the process.
+// Implements reportCrashes of install/xla/addon-api.ts, which writes a native stack trace to the termination message.
+// The signal handler allocates nothing, since the heap may be corrupt. Unwinding and symbol lookup may hang or crash in
+// a signal handler. So the message is saved after each stack frame, and an alarm ends the process if the handler hangs.
 #include <dlfcn.h>
 #include <execinfo.h>
 #include <fcntl.h>
@@ -25,7 +25,7 @@ struct {
   // v8::TryHandleWebAssemblyTrapPosix, or null.
   bool (*handle_wasm_trap)(int, siginfo_t*, void*);
   std::atomic<int> first_signal;
-  // Kubernetes keeps 4 KiB of a termination message.
+  // The pod's termination message. Kubernetes truncates it at 4 KiB.
   char json[4000];
   size_t size;
 } crash;
@@ -49,7 +49,7 @@ void PrintOffset(const void* address, const void* base) {
   Print({digits, std::to_chars(digits, std::end(digits), offset, 16).ptr});
 }
 
-// Prints the library, the offset that addr2line takes, and the symbol if it is exported.
+// Prints a stack frame: its library, its offset for addr2line, and its symbol name if the symbol is exported.
 void PrintFrame(const void* address) {
   Dl_info found{};
   Print("\n  at ");
@@ -70,7 +70,7 @@ void Save(int file) {
   crash.size -= 2;
 }
 
-// `trampoline` is the signal handler's return address. The frames that follow it are those of the crash.
+// Writes the crash report. The stack trace starts after `trampoline`, which is the signal handler's return address.
 void Report(int number, const void* trampoline) {
   const int file = open(crash.file->c_str(), O_WRONLY | O_CREAT | O_TRUNC, 0666);
   AppendJson(R"({"class":"killed","reason":"Crashed","rank":)");
@@ -92,9 +92,9 @@ void Report(int number, const void* trampoline) {
 }
 
 void OnCrash(int number, siginfo_t* info, void* context) {
-  // Let V8 handle the SIGSEGV of an out-of-bounds access in WebAssembly, which it turns into a RuntimeError.
+  // An out-of-bounds access in WebAssembly also raises SIGSEGV. Let V8 turn that signal into a RuntimeError.
   if (number == SIGSEGV && crash.handle_wasm_trap != nullptr && crash.handle_wasm_trap(number, info, context)) return;
-  // The threads of a pool often crash together. Only the first reports.
+  // Several threads often crash together. Only the first thread writes a report, and later threads block here.
   if (int none = 0; !crash.first_signal.compare_exchange_strong(none, number)) {
     while (true) pause();
   }
@@ -103,7 +103,8 @@ void OnCrash(int number, siginfo_t* info, void* context) {
   Report(number, __builtin_return_address(0));
   signal(number, SIG_DFL);
   raise(number);
-  // PID 1 in a container survives raise(). A hardware fault recurs on return and kills it. Otherwise, exit here.
+  // PID 1 in a container survives raise(). After a hardware fault, returning repeats the fault and kills the process.
+  // If the signal was sent by software, exit explicitly.
   if (info->si_code <= 0) _exit(128 + number);
 }
 
@@ -112,7 +113,7 @@ void ReportCrashes(const std::string& termination_log, int rank) {
   crash.rank = new std::string(std::to_string(rank));
   crash.handle_wasm_trap = reinterpret_cast<decltype(crash.handle_wasm_trap)>(
       dlsym(RTLD_DEFAULT, "_ZN2v829TryHandleWebAssemblyTrapPosixEiP9siginfo_tPv"));
-  // Call backtrace once now, because its first call loads the unwinder, which allocates.
+  // Call backtrace once now. Its first call allocates memory, which would be unsafe in the signal handler.
   void* frame;
   backtrace(&frame, 1);
   struct sigaction action{};

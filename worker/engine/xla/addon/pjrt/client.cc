@@ -21,7 +21,7 @@ Client::~Client() {
   try {
     for (void* const memory : pinned_) PJRT_CALL(plugin, Client_DmaUnmap, .client = plugin.client, .data = memory);
   } catch (const Failure&) {
-    // After a device failure, every driver call fails.
+    // Ignore the error, because every driver call fails after a device failure.
   }
 }
 
@@ -128,7 +128,7 @@ void Client::Destroy(Id buffer) {
 
 void* Client::Address(Id id) {
   PJRT_Buffer* const buffer = Lookup(buffers_, id, "buffer");
-  // The CPU plugin allocates outputs only when their execution starts.
+  // On CPUs, wait for the buffer, because the plugin allocates an output only when its execution starts.
   if (!plugin.is_gpu) AwaitReady(id);
   return PJRT_CALL(plugin, Buffer_OpaqueDeviceMemoryDataPointer, .buffer = buffer).device_memory_ptr;
 }

@@ -35,13 +35,13 @@ class Client {
   Id Deserialize(std::string_view bytes);
   const Executable& executable(Id id);
   void Unload(Id executable);
-  // The outputs have consecutive ids. Returns the first.
+  // Returns the id of the first output. The outputs have consecutive ids.
   Id Execute(Id executable, std::span<const double> parameters);
-  // Waits for all executions. Their errors surface in downloads.
+  // Waits for all executions. If an execution failed, the error is reported when its output is downloaded.
   void Synchronize();
 
   Id Upload(const void* data, const BufferType& type);
-  // Takes uninitialized bytes from XLA's pool.
+  // Allocates an uninitialized buffer from XLA's memory pool.
   Id Allocate(int64_t bytes);
   // Wraps device memory that the caller owns.
   Id View(void* address, const BufferType& type);
@@ -49,7 +49,7 @@ class Client {
   Id Download(Id buffer, std::span<char> target);
   bool Arrived(Id transfer);
   void Wait(Id transfer);
-  // Throws the error of the execution that produces the buffer.
+  // Waits until the buffer is computed. If the execution that computes the buffer failed, throws its error.
   void AwaitReady(Id buffer);
   void Destroy(Id buffer);
   void* Address(Id buffer);
@@ -72,7 +72,7 @@ class Client {
   std::unordered_map<Id, PJRT_Buffer*> buffers_;
   std::unordered_map<Id, Event> transfers_;
   std::vector<void*> pinned_;
-  // The executions in flight. Only the CPU tracks them, since it has no stream to synchronize with.
+  // The executions in flight. They are tracked only on a CPU, which has no stream to synchronize with.
   std::deque<Event> executions_;
 };
 

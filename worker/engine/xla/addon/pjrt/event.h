@@ -5,7 +5,6 @@
 
 namespace hayate {
 
-// Owns a PJRT_Event.
 class Event {
  public:
   Event(const Plugin& plugin, PJRT_Event* event) : plugin_(plugin), event_(event) {}
@@ -14,7 +13,7 @@ class Event {
   Event& operator=(const Event&) = delete;
 
   bool IsReady() const { return PJRT_CALL(plugin_, Event_IsReady, .event = event_).is_ready; }
-  // Throws the operation's error.
+  // Blocks until the event is ready. Throws Failure if the event's operation has failed.
   void Await() const { PJRT_CALL(plugin_, Event_Await, .event = event_); }
   void AwaitIgnoringError() const {
     try {

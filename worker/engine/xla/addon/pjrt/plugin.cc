@@ -108,8 +108,8 @@ void Plugin::Check(PJRT_Error* error) const {
   throw failure;
 }
 
-// PJRT_Device_ClearMemoryStats is newer than the header in the CPU plugin's wheel. PJRT_Api is append-only, so the
-// function's offset is stable.
+// Calls PJRT_Device_ClearMemoryStats by its offset in PJRT_Api, because the header in the CPU plugin's wheel is too old
+// to declare it. The offset is stable, because PJRT_Api is append-only.
 void Plugin::ClearMemoryStats() const {
   struct Args {
     size_t struct_size;
@@ -123,7 +123,7 @@ void Plugin::ClearMemoryStats() const {
   try {
     if (clear != nullptr) Invoke(clear, Args{sizeof(Args), nullptr, device});
   } catch (const Failure&) {
-    // Not every allocator can clear its statistics.
+    // Ignore the error, because not every allocator can clear its statistics.
   }
 }
 

@@ -18,19 +18,19 @@ struct Padded {
 
 // The memory from which XLA allocates on a GPU.
 struct Pool {
-  // The pool's share of the GPU's memory, or 0 to open the CPU.
+  // The pool's share of the GPU's memory. 0 selects the CPU instead of a GPU.
   float memory_fraction;
   // Whether the pool takes its whole share at once. Otherwise it grows in regions of doubling size.
   bool is_fixed;
 };
 
-// A plugin with a client for its first device. Creating the client takes seconds on a GPU, so all threads share it, and
-// it lives until the process exits.
+// A PJRT plugin and the client for its first device. Creating a client takes seconds on a GPU, so all threads share one
+// client until the process exits.
 class Plugin {
  public:
   // The first call in a process determines the pool. Later calls ignore `pool`.
   static Plugin& Open(const std::string& file, Pool pool);
-  // A plugin for compiling without a driver: it has no client. `target_config` is a GpuTargetConfigProto as text.
+  // Loads a plugin without a client, to compile without a GPU driver. `target_config` is a text GpuTargetConfigProto.
   static Plugin& Describe(const std::string& file, const std::string& target_config);
 
   // Throws `error`, if any, as a Failure.
@@ -43,7 +43,7 @@ class Plugin {
     return padded.value;
   }
 
-  // Does nothing if the plugin does not support it.
+  // Does nothing if the plugin cannot clear its memory statistics.
   void ClearMemoryStats() const;
 
   const bool is_gpu;
@@ -51,7 +51,7 @@ class Plugin {
   PJRT_Client* client = nullptr;
   PJRT_Device* device = nullptr;
   PJRT_TopologyDescription* topology = nullptr;
-  // Null until the stream probe has run.
+  // The CUDA stream that XLA computes on. Null until warmUpGpu (pjrt/gpu.ts) has found the stream.
   std::atomic<cuda::Stream> compute_stream{nullptr};
 
  private:
@@ -59,7 +59,7 @@ class Plugin {
   void CreateClient(Pool pool);
 };
 
-// Loads a plugin without opening a device. Throws Failure FAILED_PRECONDITION if it is incompatible.
+// Loads a plugin without opening a device. Throws Failure FAILED_PRECONDITION if the plugin is incompatible.
 const PJRT_Api* LoadPjrtApi(const std::string& file, bool is_gpu);
 
 // Null if the plugin lacks the extension.

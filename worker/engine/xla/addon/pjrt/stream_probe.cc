@@ -9,7 +9,7 @@
 namespace hayate {
 namespace {
 
-// The ABI of pjrt_c_api_ffi_extension.h, which no wheel contains.
+// These structs mirror pjrt_c_api_ffi_extension.h, because no Python wheel ships that header.
 struct RegisterHandlerArgs {
   size_t struct_size;
   const char* target;

@@ -1,5 +1,5 @@
-// PJRT does not expose XLA's compute stream, but passes it to FFI handlers. The custom call `hayate_stream_probe`
-// records it.
+// PJRT has no API that returns XLA's compute stream, but XLA passes the stream to FFI handlers. The custom call
+// `hayate_stream_probe` is an FFI handler that records the stream.
 #pragma once
 
 #include "cuda/driver.h"
@@ -9,8 +9,8 @@ namespace hayate {
 
 PJRT_Error* RegisterStreamProbe(const PJRT_Extension_Base* ffi_extension);
 
-// Returns XLA's compute stream, as the probe recorded it. Throws Failure unless the probe ran on this thread. That
-// proves that Execute enqueues its work before it returns, which the ordering of events relies on.
+// Returns the compute stream that `hayate_stream_probe` recorded. Throws Failure if the probe did not run on this
+// thread. This check proves that PJRT's Execute enqueues its work before returning. CUDA event ordering relies on that.
 cuda::Stream TakeProbedStream();
 
 }  // namespace hayate

@@ -17,7 +17,7 @@ export type EpilogueInputs = Inputs<never, 'bias' | 'preluActivationWeights'>;
 
 export type EpilogueAttrs = { activation?: backend_util.Activation; leakyreluAlpha?: number };
 
-/** Applies a fused kernel's bias and activation. XLA fuses the bias only if it has the same type as the product. */
+/** Applies a fused kernel's bias and activation. The bias is cast to the product's type, or XLA would not fuse it. */
 export function epilogue(product: Tensor, inputs: EpilogueInputs, attrs: EpilogueAttrs): Tensor {
   const x = inputs.bias === undefined ? product : add(product, convert(inputs.bias, product.type));
   const { activation = 'linear', leakyreluAlpha = 0.2 } = attrs;
@@ -27,7 +27,6 @@ export function epilogue(product: Tensor, inputs: EpilogueInputs, attrs: Epilogu
   return { relu, relu6, elu, sigmoid }[activation](x);
 }
 
-/** See tfjs/kernels/elementwise.ts. */
 export function reluGrad({ dy, dy2, y }: Inputs<'dy' | 'y', 'dy2'>, { limit }: { limit?: number } = {}): Tensor {
   const isPositive = compare(y, '>', 0);
   const isActive = limit === undefined ? isPositive : and(isPositive, compare(y, '<', limit));

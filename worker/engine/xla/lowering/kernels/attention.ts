@@ -33,7 +33,7 @@ import { perRow, softmax, softmaxStatistics } from './softmax.ts';
 type AttentionInputs = Inputs<'q' | 'k' | 'v', 'mask' | 'positions' | 'sinks'>;
 type AttentionAttrs = { causal: boolean; scale: number; window?: number; maxDocuments?: number };
 
-/** The score of a hidden key. It is a finite power of two, so that cuDNN's online softmax rescales it exactly. */
+/** The attention score of a masked key. A finite power of two lets cuDNN's online softmax rescale it exactly. */
 const maskedScore = -(2 ** 41);
 
 /** The query index minus the key index. The last two axes of `shape` are the queries and the keys. */
@@ -41,14 +41,14 @@ function distances({ builder }: Tensor, shape: readonly number[]): Tensor {
   return sub(builder.iota(shape, shape.length - 2), builder.iota(shape, shape.length - 1));
 }
 
-/** From positions [B, T], builds a bias [B, T, T] that hides the keys of earlier documents from each query. */
+/** Builds a bias [B, T, T] for packed sequences from the positions [B, T]. It masks the keys of earlier documents. */
 function documentBias(positions: Tensor): Tensor {
   const shape = [...positions.shape, sizeOf(positions, 1)];
   const isVisible = compare(distances(positions, shape), '<=', broadcast(positions, shape, [0, 1]));
   return select(isVisible, 0, positions.builder.constant(maskedScore, 'f32'));
 }
 
-/** Adds a bias to the operands. A sliding window becomes part of the bias, because cuDNN does not take both. */
+/** Adds a bias to the operands. A sliding window is merged into the bias, since cuDNN rejects a bias with a window. */
 function withBias(operands: AttentionOperands, bias: Tensor): AttentionOperands {
   const { q, k, window } = operands;
   if (window === undefined) return { ...operands, bias };
@@ -69,8 +69,8 @@ function hasVisibleKeys({ q, k, causal, window }: AttentionOperands, mask: Tenso
 }
 
 /**
- * Turns the key mask into a bias. cuDNN's gradients are wrong for a query whose keys are all masked. Such a query is
- * left unmasked instead, and `zeroEmptyQueries` discards its output and its gradient.
+ * Turns the key mask into a bias. If all keys of a query are masked, cuDNN computes wrong gradients. That query is
+ * therefore left unmasked, and `zeroEmptyQueries` zeroes its output and its gradient.
  */
 function applyMask({ q, k, v, mask, positions }: AttentionInputs, attrs: AttentionAttrs, choice: AttentionChoice) {
   const { causal, scale, window, maxDocuments } = attrs;
@@ -97,12 +97,12 @@ function choose(inputs: AttentionInputs, attrs: AttentionAttrs, context: Context
   return choice;
 }
 
-/** Splits the query heads by key head: [B, T, H, D] to [B, T, Hkv, G, D]. */
+/** Groups the query heads that share a key head, G per group: [B, T, H, D] becomes [B, T, Hkv, G, D]. */
 function groupHeads(x: Tensor, k: Tensor): Tensor {
   return reshape(x, x.shape.toSpliced(2, 1, sizeOf(k, 2), sizeOf(x, 2) / sizeOf(k, 2)));
 }
 
-/** Float32 of shape [B, Hkv, G, T, S]. */
+/** Returns the masked attention scores in float32, with the shape [B, Hkv, G, T, S] for T queries and S keys. */
 function scoresOf({ q, k, bias, causal, window, scale }: AttentionOperands, precision: Precision): Tensor {
   const scaled = mul(einsum('bthgd,bshd->bhgts', groupHeads(q, k), k, precision, 'f32'), scale);
   const { shape } = scaled;
@@ -121,7 +121,7 @@ function plainAttention(operands: AttentionOperands, precision: Precision): Tens
   return [reshape(y, q.shape), reshape(add(maximum, log(total)), [sizeOf(q, 0), sizeOf(q, 2), sizeOf(q, 1)])];
 }
 
-/** Recomputes the probabilities from logSumExp, as in FlashAttention-2 (Dao, 2023). */
+/** The backward pass without cuDNN. Recomputes the probabilities from logSumExp, as in FlashAttention-2 (Dao, 2023). */
 function plainAttentionGrad(operands: AttentionOperands, backward: BackwardOperands, precision: Precision): Tensor[] {
   const { q, k, v, scale } = operands;
   const dy = groupHeads(backward.dy, k);
@@ -138,8 +138,8 @@ function plainAttentionGrad(operands: AttentionOperands, backward: BackwardOpera
 }
 
 /**
- * Corrects the output and logSumExp of an attention for `sinks`, one logit per head. A sink only enlarges the softmax's
- * denominator. Given the corrected results, the ordinary backward pass computes exact gradients of q, k and v.
+ * Applies attention sinks to the output and logSumExp. A sink is one extra logit per head that only enlarges the
+ * softmax's denominator. With the adjusted results, the ordinary backward pass computes exact gradients of q, k and v.
  */
 function withSinks([y, logSumExp]: [Tensor, Tensor], sinks: Tensor): Tensor[] {
   const ofQueries = broadcast(f32(sinks), logSumExp.shape, [1]);
@@ -149,7 +149,7 @@ function withSinks([y, logSumExp]: [Tensor, Tensor], sinks: Tensor): Tensor[] {
   return [mul(f32(y), broadcast(shareOfKeys, y.shape, [0, 1, 2])), total];
 }
 
-/** The sum of −p · (dy · y) over all queries, where p is the probability of the sink. */
+/** The gradient of the attention sinks: the sum of −p · (dy · y) over all queries. p is the sink's probability. */
 function sinksGrad(sinks: Tensor, { y, dy, logSumExp }: BackwardOperands): Tensor {
   const probabilities = exp(sub(broadcast(f32(sinks), logSumExp.shape, [1]), logSumExp));
   const delta = transpose(sum(mul(f32(dy), f32(y)), [3]), [0, 2, 1]);

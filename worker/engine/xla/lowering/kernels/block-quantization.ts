@@ -34,9 +34,9 @@ const shiftRightSigned = binary('shift_right_arithmetic');
 
 const wordBits = 32;
 const magnitudeMask = 0x7fff_ffff;
-/** Adding this to a small float32 rounds it to the nearest integer, which ends up in the sum's low bits. */
+/** Adding this offset to a small float32 value leaves the nearest integer in the low bits of the sum. */
 const roundingOffset = 1.5 * 2 ** 23;
-/** The rounding error is measured on every 17th block. A prime stride does not keep hitting the same columns. */
+/** The rounding error is measured on every 17th block. A prime stride avoids sampling the same columns repeatedly. */
 const errorSampleStride = 17;
 
 function bitcast(x: Tensor, type: ElementType): Tensor {
@@ -49,7 +49,7 @@ function largestLevel(bits: QuantizedBits): number {
 
 /** The scale of each block. The input is [rows, blocks, 64], and the result is [rows, blocks, 1]. */
 function scalesOf(blocks: Tensor, bits: QuantizedBits): Tensor {
-  // Compare magnitudes by their bits as integers, so that NaN is the maximum on every platform.
+  // Compare the bits of the magnitudes as integers, so that NaN is the maximum on every platform.
   const largest = bitcast(reduce('max', and(bitcast(blocks, 'i32'), magnitudeMask), [2]), 'f32');
   const exact = div(largest, largestLevel(bits));
   // Use reduce_precision, because XLA would optimize away a conversion to bfloat16 and back.
@@ -58,14 +58,14 @@ function scalesOf(blocks: Tensor, bits: QuantizedBits): Tensor {
   return reshape(scales, [...scales.shape, 1]);
 }
 
-/** The nearest level of each value, as the low bits of an i32. */
+/** Quantizes each value to an integer of `bits` bits, which is returned in the low bits of an i32. */
 function levelsOf(blocks: Tensor, scales: Tensor, bits: QuantizedBits): Tensor {
   const scaled = div(blocks, select(compare(scales, '>', 0), scales, 1));
   const limit = largestLevel(bits);
   return and(bitcast(add(clamp(scaled, -limit, limit), roundingOffset), 'i32'), 2 ** bits - 1);
 }
 
-/** The sums of the squared rounding errors and of the squared values, over a sample of the blocks. */
+/** Returns the sum of squared rounding errors and the sum of squared values, for a sample of the blocks. */
 function roundingSums(blocks: Tensor, scales: Tensor, bits: QuantizedBits): Tensor {
   const sampleOf = (x: Tensor) =>
     slice(x, [0, 0, 0], x.shape.with(1, Math.ceil(sizeOf(x, 1) / errorSampleStride)), [1, errorSampleStride, 1]);
@@ -77,7 +77,7 @@ function roundingSums(blocks: Tensor, scales: Tensor, bits: QuantizedBits): Tens
   return stack([sum(square(errors)), sum(square(values))], 0);
 }
 
-/** Encodes each row of `x`, [rows, elements]. Returns the words, [rows, words], and the {@link roundingSums}. */
+/** Quantizes `x`, [rows, elements]. Returns packed 32-bit words, [rows, words], and the {@link roundingSums}. */
 function quantize({ x }: Inputs<'x'>, { bits }: { bits: QuantizedBits }): Tensor[] {
   const [rows, elements] = x.shape as [number, number];
   const count = blockCount(elements);
@@ -102,7 +102,6 @@ function quantize({ x }: Inputs<'x'>, { bits }: { bits: QuantizedBits }): Tensor
   return [bitcast(words, 'f32'), roundingSums(blocks, scales, bits)];
 }
 
-/** Decodes each row of `x`, [rows, words], to [rows, elements]. */
 function dequantize({ x }: Inputs<'x'>, { bits, elements }: { bits: QuantizedBits; elements: number }): Tensor {
   const rows = sizeOf(x, 0);
   const count = blockCount(elements);
@@ -121,5 +120,5 @@ function dequantize({ x }: Inputs<'x'>, { bits, elements }: { bits: QuantizedBit
   return sliceAxis(values, 1, 0, elements);
 }
 
-/** See engine/block-quantization.ts. Words have the type f32, like the buffers of collectives. */
+/** engine/block-quantization.ts describes the format. The packed words are typed f32, like all collective buffers. */
 export const blockQuantizations: Lowerings = { QuantizeBlocks: quantize, DequantizeBlocks: dequantize };

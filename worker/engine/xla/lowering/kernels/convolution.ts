@@ -21,14 +21,14 @@ import { type EpilogueAttrs, type EpilogueInputs, epilogue } from './activation.
 import type { Context, Inputs, Lowering, Lowerings } from './lowering.ts';
 import { backwardPadding, forwardPadding, spatialAxes } from './spatial.ts';
 
-/** One way to convolve NHWC images with an HWIO filter, and its gradients. The caller reshapes the results. */
+/** Computes a convolution of NHWC images with an HWIO filter, and both gradients. The caller reshapes the results. */
 interface Algorithm {
   forward: (x: Tensor, filter: Tensor) => Tensor;
   inputGradient: (dy: Tensor, filter: Tensor) => Tensor;
   filterGradient: (x: Tensor, dy: Tensor) => Tensor;
 }
 
-/** The forms that XLA's ConvRewriter maps to cuDNN's forward, backward-data and backward-filter convolutions. */
+/** Emits convolutions that XLA's ConvRewriter maps to cuDNN's forward, backward-data and backward-filter kernels. */
 function direct(window: Window, groups: number, precision: Precision): Algorithm {
   const type = operandType(precision);
   const strides = [window.strideHeight, window.strideWidth];
@@ -71,7 +71,7 @@ function direct(window: Window, groups: number, precision: Precision): Algorithm
   };
 }
 
-/** If the windows tile the image, as in a patch embedding, the convolution is a matmul. */
+/** Computes a convolution as a matmul. The filter windows must tile the image exactly, as in a patch embedding. */
 function patchMatMul(window: Window, precision: Precision): Algorithm {
   const { batchSize, outHeight, outWidth, outChannels, filterHeight } = window;
   const bands = batchSize * outHeight;
@@ -88,10 +88,10 @@ function patchMatMul(window: Window, precision: Precision): Algorithm {
   };
 }
 
-/** Tensor cores need a multiple of this many channels. */
+/** Tensor cores need the number of channels to be a multiple of this value. */
 const channelAlignment = 8;
 
-/** Turns a strided convolution of few channels, such as RGB, into an unstrided one that suits tensor cores. */
+/** Rewrites a strided convolution with few channels, such as RGB, to stride 1 with more channels for tensor cores. */
 function spaceToDepth(window: Window, precision: Precision): Algorithm {
   const { batchSize, inChannels, outChannels, filterShape } = window;
   const [height, width] = spatialAxes(window);

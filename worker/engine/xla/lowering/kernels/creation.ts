@@ -38,14 +38,14 @@ function arange(
   { builder }: Context,
 ): Tensor {
   const { start, stop, dtype } = attrs;
-  // TensorFlow.js counts down if the step is left at its default.
+  // As in TensorFlow.js, count down if `stop` is below `start` and the step has its default of 1.
   const step = stop < start && attrs.step === 1 ? -1 : attrs.step;
   return sequence(builder, start, step, Math.max(0, Math.ceil((stop - start) / step)), dtype);
 }
 
 const shiftRight = binary('shift_right_logical');
 
-/** See nf4.ts. `shape` is `[inputs, outputs]`, or that of a stack of experts. */
+/** Unpacks NF4 weights (see nf4.ts). `shape` is `[inputs, outputs]`, or has three axes for stacked expert weights. */
 function dequantizeNf4({ x }: Inputs<'x'>, { shape }: { shape: Shape }, { builder }: Context): Tensor {
   const blocks = nf4Blocks(shape);
   const wordsPerBlock = nf4BlockSize / 8;
@@ -63,7 +63,7 @@ function murmurFinalizer(word: Tensor): Tensor {
   return fold(mul(fold(mul(fold(word, 16), 0x85ebca6b), 13), 0xc2b2ae35), 16);
 }
 
-/** The values of {@link fillUniform} for the key in one row of `keys`, [n, 2]. */
+/** Generates the same values as {@link fillUniform}. The random key is row `attrs.row` of `keys`, which is [n, 2]. */
 function randomUniform(
   { keys }: Inputs<'keys'>,
   attrs: { row: number; shape: Shape; min: number; width: number },
@@ -75,7 +75,7 @@ function randomUniform(
   return add(mul(f32(shiftRight(hash, 8)), attrs.width / 2 ** 24), attrs.min);
 }
 
-/** Inverse transform sampling. As in TensorFlow.js, the samples for a seed differ between backends. */
+/** Uses inverse transform sampling. As in TensorFlow.js, a seed gives different samples on different backends. */
 function multinomial(
   { logits }: Inputs<'logits'>,
   attrs: { numSamples: number; seed: number; normalized?: boolean },

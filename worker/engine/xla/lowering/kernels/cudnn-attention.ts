@@ -9,10 +9,10 @@ import type { PackedDocuments } from './packed-documents.ts';
 /** q is [B, T, H, D]; k and v are [B, S, Hkv, D]. `bias` is added to the scaled scores and broadcasts to [B, T, S]. */
 export type AttentionOperands = Inputs<'q' | 'k' | 'v'> & {
   bias: Tensor | undefined;
-  /** Confines causal attention to each packed document without a bias. Only the cuDNN kernel supports this. */
+  /** Keeps causal attention within each document of a packed sequence, without needing a mask. Requires cuDNN. */
   documents?: PackedDocuments;
   causal: boolean;
-  /** A causal query attends to at most this many keys, including its own. */
+  /** The sliding window of causal attention: each token attends to at most this many tokens, including itself. */
   window: number | undefined;
   scale: number;
 };
@@ -50,7 +50,7 @@ function dotDimensions(lhsContracting: number, rhsContracting: number, lhsHeads:
 /** Returns y and logSumExp. */
 export function cudnnAttention(attention: AttentionOperands): Tensor[] {
   const { q, k, documents } = attention;
-  // If there are too many documents, make the output NaN. cuDNN would silently leave their outputs uninitialized.
+  // If a sample packs too many documents, make the output NaN. cuDNN would leave the extra documents uninitialized.
   const v = documents ? select(documents.overflows(), NaN, attention.v) : attention.v;
   const operands = [...[q, k, v].map(bf16), ...biasOperands(attention), ...documentOperands(attention)];
   const sequences = sizeOf(q, 0) * (documents?.perSample ?? 1);
@@ -77,11 +77,11 @@ export function cudnnAttentionGrad(
     bf16(y),
     ...documentOperands(attention),
   ];
-  // With a GPU, XLA replaces the empty workspace by the one that cuDNN asks for.
+  // With a GPU, XLA asks cuDNN for the workspace size, so pass 0. When compiling without a GPU, compute the size here.
   const workspaceBytes = isDeviceless ? cudnnWorkspaceBytes({ q, k }, documents?.perSample ?? 1) : 0;
   const results = [...[q, k, v].map(headsFirst), workspace(workspaceBytes)];
   return customCall('SoftmaxBackward', attention, operands, results, {
-    // Set this flag on every call. XLA would set it on only one of several equal calls, and fail on the others.
+    // Set this flag on every call. XLA itself would set it on only one of several identical calls, and then fail.
     ...(deterministic && { force_deterministic: true }),
     bmm1_grad_gemm1_dot_dimension_numbers: dotDimensions(2, 1, 1),
     bmm1_grad_gemm2_dot_dimension_numbers: dotDimensions(3, 1, 1),
@@ -91,8 +91,8 @@ export function cudnnAttentionGrad(
 }
 
 /**
- * The configuration is XLA's CudnnfMHABackendConfig, an unstable interface: retest it with each new plugin.
- * @param types of the results, followed by that of the workspace, which is not returned
+ * Calls cuDNN attention through XLA's CudnnfMHABackendConfig. The interface is unstable: retest it after XLA updates.
+ * @param types the result types, followed by the workspace's type. The workspace is not returned.
  */
 function customCall(
   pass: string,

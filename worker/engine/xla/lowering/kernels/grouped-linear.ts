@@ -29,30 +29,30 @@ import type { Context, Inputs, Lowerings } from './lowering.ts';
 
 /*
  * Builds the grouped matmul from ordinary ops, because XLA's `ragged_dot` would multiply each token with every matrix.
- * An assignment pairs a token with one of its k matrices, and is an index into `groups`. Assignments are sorted by
- * group and cut into blocks; see grouped-blocks.ts. A CPU loops over the blocks in use. A GPU multiplies all blocks at
- * once, because a loop of unknown length would wait for the host in each iteration.
+ * Each token is routed to k matrices. An assignment is one token-matrix pair, given as an index into `groups`. The
+ * assignments of one matrix form a group, and each group is cut into blocks (see grouped-blocks.ts). A CPU loops over
+ * the blocks in use. A GPU multiplies all blocks at once, because a dynamic loop would wait for the host repeatedly.
  */
 
 interface Sorted {
-  /** The assignments in the order of their groups. */
+  /** The indices of all token-matrix pairs, sorted by matrix. */
   order: Tensor;
-  /** For each group, its range of `order`. */
+  /** For each matrix, the index in `order` where its token-matrix pairs start. */
   starts: Tensor;
   sizes: Tensor;
 }
 
-/** Sorts the assignments by group. The builder emits equal ops once, so a layer's matmuls share one sort. */
+/** Sorts token-matrix pairs by matrix. Identical ops are emitted only once, so a layer's matmuls share one sort. */
 function sortByGroup(groups: Tensor, numGroups: number): Sorted {
   const groupOf = reshape(groups, [elementsOf(groups.shape)]);
   const sizes = sum(oneHotMask(groupOf, numGroups), [0]);
   return { order: argsort(groupOf), starts: sub(scan('sum', sizes, 0), sizes), sizes };
 }
 
-/** Blocks of assignments. Both tensors have the shape `[blocks, rows]`, or `[rows]` for a single block. */
+/** Blocks of token-matrix pairs. Both tensors have the shape `[blocks, rows]`, or `[rows]` for a single block. */
 interface Blocks {
   assignments: Tensor;
-  /** False for the rows that pad a block. Their entries in `assignments` are arbitrary valid indices. */
+  /** False for padding rows. For a padding row, `assignments` holds an arbitrary valid index. */
   isUsed: Tensor;
 }
 
@@ -63,13 +63,12 @@ function blocksAt(order: Tensor, firstPositions: Tensor, groupEnds: Tensor, bloc
   return { assignments: materialize(gather(order, [positions])), isUsed: compare(positions, '<', column(groupEnds)) };
 }
 
-/** The rows of `x` for some assignments. If `x` is 2D, all `k` assignments of a token share one row. */
+/** Gathers the row of `x` for each token-matrix pair. If `x` is 2D, all `k` pairs of a token share one row. */
 function rowsOf(x: Tensor, k: number, assignments: Tensor): Tensor {
   if (x.shape.length === 2) return gather(x, [div(assignments, k)]);
   return gather(reshape(x, [sizeOf(x, 0) * k, sizeOf(x, -1)]), [assignments]);
 }
 
-/** Like {@link rowsOf}, with zeros for padding. */
 function usedRowsOf(x: Tensor, k: number, { assignments, isUsed }: Blocks): Tensor {
   return select(column(isUsed), rowsOf(x, k, assignments), 0);
 }
@@ -77,15 +76,14 @@ function usedRowsOf(x: Tensor, k: number, { assignments, isUsed }: Blocks): Tens
 type LinearInputs = Inputs<'x' | 'weights' | 'groups'>;
 type GradientInputs = Inputs<'x' | 'dy' | 'groups'>;
 
-/** A nonempty group, as seen inside the loop over all groups. */
 interface Group {
   index: Tensor;
   inner: Capture;
-  /** Reduces over the group's blocks: starts from `initial`, and passes each result of `body` to the next call. */
+  /** Folds over this group's blocks like `Array.reduce`, starting from `initial`. */
   forEachBlock(initial: Tensor, body: (block: Blocks, carried: Tensor, inner: Capture) => Tensor): Tensor;
 }
 
-/** Reduces over the nonempty groups in order: starts from `initial`, and passes each result of `body` to the next. */
+/** Folds over the nonempty groups in order like `Array.reduce`, starting from `initial`. */
 function forEachGroup(
   groups: Tensor,
   numGroups: number,
@@ -100,7 +98,7 @@ function forEachGroup(
     const index = dynamicRow(inner(usedFirst), at);
     const start = dynamicRow(inner(starts), index);
     const size = dynamicRow(inner(sizes), index);
-    // If the remaining rows fill more than half of a large block, they get a whole large block.
+    // Round to the nearest number of large blocks. Any remaining rows go into small blocks.
     const largeCount = div(add(size, Math.ceil(large / 2) - 1), large);
     const inLarge = min(mul(largeCount, large), size);
     const runs = [
@@ -135,7 +133,7 @@ function linearOnCpu(
     return group.forEachBlock(before, ({ assignments, isUsed }, current, inner) => {
       const equation = transposed ? 'ri,io->ro' : 'ri,oi->ro';
       const product = einsum(equation, rowsOf(inner(x), k, assignments), inner(matrix), precision, 'f32');
-      // Scatter padding out of bounds, which drops it. A CPU scatters sequentially, so the sums are deterministic.
+      // Padding rows get an out-of-bounds index, so the scatter drops them. On a CPU, scatter-add is deterministic.
       const targets = select(isUsed, sums ? div(assignments, k) : assignments, rows);
       return scatter(current, [targets], product, add);
     });
@@ -160,9 +158,9 @@ function gradientOnCpu({ x, dy, groups }: GradientInputs, numGroups: number, { p
 interface GpuLayout {
   first: Blocks;
   extra: Blocks;
-  /** The group of each extra block, `[maxExtraBlocks]`. */
+  /** A group that overflows its first block gets extra blocks. This holds each one's group, `[maxExtraBlocks]`. */
   groupOfExtra: Tensor;
-  /** The row that holds each assignment, if all groups' first blocks and then all extra blocks are concatenated. */
+  /** For each token-matrix pair, its row in the concatenation of the blocks in `first` and `extra`. */
   slots: Tensor;
 }
 
@@ -205,7 +203,7 @@ function linearOnGpu(
     return reshape(products, [elementsOf(assignments.shape), sizeOf(products, 2)]);
   };
   const products = [multiply(first, weights), multiply(extra, gather(convert(weights, type), [groupOfExtra]))];
-  // A gather and a sum undo the permutation, since a scatter-add is not deterministic on GPUs.
+  // Restore the token order with a gather and a sum, because a scatter-add is not deterministic on GPUs.
   const y = gather(concatenate(products, 0), [slots]);
   return sums ? sum(y, [1]) : y;
 }
@@ -215,7 +213,7 @@ function gradientOnGpu({ x, dy, groups }: GradientInputs, numGroups: number, { p
   const { first, extra, groupOfExtra } = layOutForGpu(groups, numGroups);
   const multiply = (blocks: Blocks) =>
     einsum('bro,bri->boi', usedRowsOf(dy, k, blocks), rowsOf(x, k, blocks.assignments), precision);
-  // A matmul adds up the blocks of each group, in a fixed order.
+  // Sum the extra blocks of each group with a matmul, so that the order of the additions is fixed.
   const ofExtra = einsum('bg,boi->goi', oneHotMask(groupOfExtra, numGroups), multiply(extra), precision);
   return add(multiply(first), ofExtra);
 }

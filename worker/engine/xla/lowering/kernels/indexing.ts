@@ -20,7 +20,7 @@ import {
 import { isFloat, widen } from '../stablehlo/types.ts';
 import { axisOf, type Inputs, type Lowerings } from './lowering.ts';
 
-/** A gather. An executable cannot throw, so an out-of-bounds index gives NaN, as in JAX, which fails the step. */
+/** XLA executables cannot throw, so an out-of-bounds index gives NaN, as in JAX. The NaN then fails the step. */
 function gatherV2({ x, indices }: Inputs<'x' | 'indices'>, attrs: { axis: number; batchDims?: number }): Tensor {
   const axis = axisOf(attrs.axis, x.shape.length);
   const batchDims = axisOf(attrs.batchDims ?? 0, indices.shape.length);
@@ -43,7 +43,7 @@ function scatterUpdate({ tensor, indices, updates }: Inputs<'tensor' | 'indices'
   return scatter(widen(tensor), coordinates, updates, (_, update) => update);
 }
 
-/** Counts along the last axis. Empty `weights` mean 1. */
+/** Counts the values along the last axis. If `weights` is empty, each value has the weight 1. */
 function bincount({ x, weights }: Inputs<'x' | 'weights'>, attrs: { size: number; binaryOutput?: boolean }): Tensor {
   const { builder, type } = widen(weights);
   const isWeighted = elementsOf(weights.shape) > 0 && !attrs.binaryOutput;
@@ -53,7 +53,6 @@ function bincount({ x, weights }: Inputs<'x' | 'weights'>, attrs: { size: number
   return attrs.binaryOutput ? min(counts, 1) : counts;
 }
 
-/** Booleans of shape [...indices.shape, depth]. */
 export function oneHotMask(indices: Tensor, depth: number): Tensor {
   const rank = indices.shape.length;
   const shape = [...indices.shape, depth];

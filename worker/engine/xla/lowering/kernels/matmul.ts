@@ -26,14 +26,14 @@ function matMul(inputs: Inputs<'a' | 'b'> & EpilogueInputs, attrs: MatMulAttrs, 
   const ofMatrices = (x: Tensor, w: Tensor) => {
     if (context.platform === 'cuda' || left !== 'mk' || right !== 'nk' || !isMuchLarger(w, x))
       return einsum(`${left},${right}->mn`, x, w, precision);
-    // Compute (W · xᵀ)ᵀ, since XLA on CPUs would first transpose W for x · Wᵀ. The barrier keeps XLA from undoing this.
+    // For x · Wᵀ, XLA on CPUs would transpose the large W. Compute (W · xᵀ)ᵀ, behind an optimization barrier.
     return transpose(materialize(einsum('nk,mk->nm', w, x, precision)), [1, 0]);
   };
   const product =
     isMatrix(b) && (isMatrix(a) || !attrs.transposeA)
       ? ofMatrices(asMatrix(a), asMatrix(b))
       : einsum(`b${left},b${right}->bmn`, asBatch(a), asBatch(b), precision);
-  // A reshape between the dot and its bias could hide the cuBLAS epilogue from XLA.
+  // If possible, add the bias before reshaping. A reshape in between could keep XLA from fusing the bias into cuBLAS.
   const isPerColumn = [bias, preluActivationWeights].every((x) => x === undefined || x.shape.length <= 1);
   return reshape(epilogue(isPerColumn ? product : reshape(product, shape), inputs, attrs), shape);
 }

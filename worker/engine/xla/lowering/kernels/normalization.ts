@@ -42,8 +42,8 @@ function channelSums(a: Tensor, b: Tensor): [Tensor, Tensor] {
 }
 
 /**
- * Mean and biased variance by channel. The one-pass formula E[x²] − E[x]² loses precision if the mean is large, so the
- * first sample is subtracted from float32 input. For bf16 input, rounding causes the larger error anyway.
+ * Mean and biased variance by channel. The one-pass formula E[x²] − E[x]² loses precision if the mean is large, so
+ * float32 input is shifted by its first sample. bf16 input is not shifted, because its rounding error dominates.
  */
 function statistics({ x }: Inputs<'x'>, _: unknown, { precision }: Context): [Tensor, Tensor] {
   const axes = batchAxes(x);
@@ -72,7 +72,6 @@ function movingAverages(inputs: MovingStatistics & Statistics, { momentum }: Bat
   return [update(inputs.movingMean, inputs.mean), update(inputs.movingVariance, inputs.variance)];
 }
 
-/** See tfjs/kernels/batch-norm.ts. */
 function batchNormTraining(
   inputs: BatchNormInputs & MovingStatistics,
   attrs: BatchNormAttrs,
@@ -83,7 +82,7 @@ function batchNormTraining(
   return [normalize(all, attrs), ...batch, ...movingAverages(all, attrs)];
 }
 
-/** The gradient of batch normalization. If `y` is given, it includes the gradient of a ReLU clipped at `limit`. */
+/** The gradient of batch normalization. If `y` is given, also backpropagates through a ReLU clipped at `limit`. */
 function batchNormGrad(
   inputs: Inputs<'dy' | 'x' | 'gamma', 'y' | 'beta'> & Statistics,
   attrs: { epsilon: number; limit?: number },
@@ -92,8 +91,8 @@ function batchNormGrad(
   const inverse = inverseDeviation(inputs.variance, attrs.epsilon);
   const scale = mul(gamma, inverse);
   const centered = sub(f32(x), inputs.mean);
-  // The gradient makes two passes over x, and each recomputes the ReLU's mask from x. The passes apply the mask with
-  // different ops. With the same op, XLA would compute the masked gradient once and store it.
+  // The gradient reads x twice, and recomputes the ReLU's mask each time. The two passes deliberately apply the mask
+  // with different ops. With identical ops, XLA would compute the masked gradient once and keep it in memory.
   const masked = (applyMask: (margin: Tensor) => Tensor) => {
     if (y === undefined) return f32(inputs.dy);
     if (beta === undefined) return f32(reluGrad({ dy: inputs.dy, y }, attrs));
@@ -116,7 +115,7 @@ function batchNormInference(
   return add(mul(sub(f32(inputs.x), inputs.mean), scale), inputs.offset ?? 0);
 }
 
-/** The base of the denominator of local response normalization (Krizhevsky et al., 2012). */
+/** Local response normalization (Krizhevsky et al., 2012) divides `x` by this value raised to the power `beta`. */
 function lrnBase(x: Tensor, { depthRadius, bias, alpha }: LrnAttrs): Tensor {
   return add(mul(reduceNeighbors('sum', square(f32(x)), 3, depthRadius, depthRadius), alpha), bias);
 }

@@ -32,7 +32,7 @@ interface State {
   corrections: [Tensor, Tensor];
 }
 
-/** The amount to subtract from the variable, followed by the new slots. */
+/** The amount to subtract from the variable, followed by the new optimizer state tensors (slots). */
 type Update = [Tensor, ...Tensor[]];
 
 const squaredNormOf = (x: Tensor) => sum(square(f32(x)));
@@ -80,9 +80,10 @@ function updateRule(state: State, step: UpdateStep): Update {
 }
 
 /**
- * The formulas of tfjs/optimizer.ts in float32. Returns the variable and its slots. `scalars` holds the per-step
- * values: the learning rate, the gradient scale and both bias corrections. `squaredNorm` is of the unscaled gradients.
- * A non-finite gradient makes its element of the variable NaN, so that it can be detected without a reduction.
+ * Applies the formulas of tfjs/optimizer.ts in float32. Returns the new variable and its optimizer state (`slots`).
+ * `scalars` holds the learning rate, the gradient scale and Adam's two bias corrections. `squaredNorm` is the squared
+ * gradient norm before scaling. If a gradient element is not finite, the variable's element becomes NaN. The failure
+ * can then be detected without a reduction.
  */
 function applyOptimizer(
   inputs: Inputs<'variable' | 'gradient' | 'scalars', 'squaredNorm'> & { slots?: Tensor[] },
@@ -100,7 +101,7 @@ function applyOptimizer(
   if (step.clipValue !== undefined) gradient = clamp(gradient, -step.clipValue, step.clipValue);
   if (step.l2) gradient = add(gradient, mul(variable, step.l2));
   const [change, ...newSlots] = updateRule({ slots, gradient, learningRate, corrections }, step);
-  // Add the decay to the change. The factor 1 − learningRate × weightDecay would lose too many digits in float32.
+  // Subtract the weight decay. Multiplying by 1 − learningRate × weightDecay would lose too many digits in float32.
   const decay = step.weightDecay ? mul(variable, mul(learningRate, step.weightDecay)) : 0;
   return [select(finite(unclipped), sub(variable, add(change, decay)), NaN), ...newSlots];
 }

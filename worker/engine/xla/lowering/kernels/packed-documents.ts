@@ -17,19 +17,19 @@ import {
 import { convert } from '../stablehlo/types.ts';
 
 /**
- * The documents of a batch [B, T] in cuDNN's ragged layout. cuDNN sees B · M sequences of at most T tokens: the
- * documents of all samples in their order, and then empty ones.
+ * Describes the packed documents of a batch [B, T] in cuDNN's ragged layout. M is the maximum number of documents per
+ * sample. cuDNN sees B · M sequences of at most T tokens: all documents in order, followed by empty sequences.
  */
 export class PackedDocuments {
-  /** M, the most documents per sample. It is at least 2, because XLA takes 1 to mean that nothing is packed. */
+  /** M, the maximum number of documents per sample. It is at least 2, because XLA treats 1 as not packed. */
   readonly perSample: number;
   readonly #count: number;
-  /** Each token's document, [B, T]. */
+  /** The index of each token's document, [B, T]. */
   readonly #documentOf: Tensor;
-  /** The index of each document's first token among all tokens, [B · (M + 1)]. It is B · T for empty documents. */
+  /** The flat index of each document's first token, [B · (M + 1)]. Empty documents have the index B · T. */
   readonly #starts: Tensor;
 
-  /** @param positions [B, T], and 0 where a document starts */
+  /** @param positions each token's position in its document, [B, T] */
   constructor(positions: Tensor, maxDocuments: number) {
     const { builder, shape } = positions;
     const [batchSize, length] = shape as [number, number];
@@ -41,7 +41,7 @@ export class PackedDocuments {
     this.#starts = sum(compare(documentOf, '<', builder.iota([this.#count + batchSize, 1], 0)), [1]);
   }
 
-  /** Whether the batch has more than B · M documents, so that cuDNN would skip some. A scalar. */
+  /** Returns a scalar that is true if the batch has more than B · M documents. cuDNN would skip the extra documents. */
   overflows(): Tensor {
     const tokens = sizeOf(this.#documentOf, 0) * sizeOf(this.#documentOf, 1);
     return reshape(compare(sliceAxis(this.#starts, 0, this.#count, 1), '<', tokens), []);
@@ -53,12 +53,12 @@ export class PackedDocuments {
     return reshape(sub(ends!, starts!), [sizeOf(this.#documentOf, 0), this.perSample]);
   }
 
-  /** The offset at which each document starts in the flattened `x`, [B, T, H, D]. The result is [B, M + 1]. */
+  /** Returns the element offset of each document in `x`, with shape [B, M + 1]. `x` has the shape [B, T, H, D]. */
   offsetsIn(x: Tensor): Tensor {
     return reshape(mul(this.#starts, sizeOf(x, 2) * sizeOf(x, 3)), [sizeOf(x, 0), this.perSample + 1]);
   }
 
-  /** Converts softmax statistics from per document, [B · M, H, T], to the smaller form per sample, [B, H, T]. */
+  /** Converts softmax statistics from the per-document layout [B · M, H, T] to the per-sample layout [B, H, T]. */
   toSamples(statistics: Tensor): Tensor {
     const { builder, shape } = this.#documentOf;
     const tokens = reshape(builder.iota([shape[0]! * shape[1]!], 0), shape);

@@ -27,7 +27,7 @@ import { reluGrad } from './activation.ts';
 import type { Inputs, Lowering, Lowerings } from './lowering.ts';
 import { backwardPadding, forwardPadding, imageStrides, type SpatialAxis, spatialAxes, taps } from './spatial.ts';
 
-/** Larger windows use XLA's loops, because unrolling them compiles slowly. */
+/** Windows with up to this many elements are unrolled. Larger windows use XLA's loops, which compile faster. */
 const maxUnrolledTaps = 25;
 
 const isUnrolled = (window: Window) => window.filterHeight * window.filterWidth <= maxUnrolledTaps;
@@ -37,7 +37,7 @@ function sliding(window: Window): SlidingWindow {
   return { sizes: [1, window.filterHeight, window.filterWidth, 1], strides: imageStrides(window), padding };
 }
 
-/** The number of elements of each window that are not padding: [outHeight, outWidth, 1]. */
+/** Counts the elements of each window, excluding padding. The result has shape [outHeight, outWidth, 1]. */
 function windowCounts(builder: Builder, window: Window): Tensor {
   const [rows, columns] = spatialAxes(window).map(({ input, output, filter, stride, before }) =>
     range(output).map((at) => Math.min(input, at * stride - before + filter) - Math.max(0, at * stride - before)),
@@ -67,7 +67,7 @@ function maxPool({ x }: Inputs<'x'>, attrs: KernelAttrs): Tensor {
   return reduceWindow('max', x, sliding(window));
 }
 
-/** The maximum of each window, and the entry of `labels` for the first position in the window with that maximum. */
+/** Returns each window's maximum and the label of its position. If several positions tie, the first position wins. */
 function firstMaximum(x: Tensor, window: Window, labels: readonly Tensor[]): { value: Tensor; label: Tensor } {
   return taps(x, window, -Infinity)
     .map((value, at) => ({ value, label: broadcast(labels[at] as Tensor, value.shape) }))
@@ -86,8 +86,8 @@ function maxPoolWithArgmax({ x }: Inputs<'x'>, attrs: { includeBatchInIndex?: bo
 }
 
 /**
- * The gradient of max pooling, without a scatter, which would need atomics or run serially. Each input element looks at
- * the few windows that cover it, and sums the gradients of the windows in which it is the first maximum.
+ * The gradient of max pooling. It avoids a scatter, which would need atomics or run serially. Instead, each input
+ * element checks the few windows that cover it. If it is a window's first maximum, it receives that window's gradient.
  */
 function gatherGradient(x: Tensor, dy: Tensor, window: Window, hasRelu: boolean): Tensor {
   const { builder } = x;
@@ -121,7 +121,7 @@ function gatherGradient(x: Tensor, dy: Tensor, window: Window, hasRelu: boolean)
 }
 
 function scatterGradient(x: Tensor, dy: Tensor, window: Window): Tensor {
-  // Pad explicitly, because select_and_scatter does not always select the first maximum if it pads by itself.
+  // Pad explicitly. With its built-in padding, select_and_scatter does not always select the first maximum.
   const padded = pad(f32(x), sliding(window).padding, -Infinity);
   const attributes = windowAttributes({ ...sliding(window), padding: x.shape.map(() => [0, 0]) });
   const dx = x.builder.op('select_and_scatter', [padded, f32(dy), x.builder.constant(0, 'f32')], padded, attributes, [

@@ -19,7 +19,7 @@ import {
 import { widen } from '../stablehlo/types.ts';
 import { axisOf, type Inputs, type Lowering, type Lowerings } from './lowering.ts';
 
-/** Max calls its axes `reductionIndices`. */
+/** The attributes of a reduction kernel. The Max kernel has `reductionIndices` instead of `axis`. */
 type ReductionAttrs = { axis?: number | number[]; reductionIndices?: number | number[]; keepDims?: boolean };
 
 function reduction(formula: (x: Tensor, axes: number[]) => Tensor): Lowering {
@@ -30,7 +30,7 @@ function reduction(formula: (x: Tensor, axes: number[]) => Tensor): Lowering {
   };
 }
 
-/** The index of the first extremum. */
+/** Lowers ArgMin or ArgMax. If several elements tie, the lowest index wins. */
 function argExtremum(relation: '<' | '>'): Lowering {
   return reduction((x, axes) => {
     const operands = [widen(x), x.builder.iota(x.shape, axes[0] as number)];

@@ -56,7 +56,7 @@ function resize(method: Method): Lowering {
     }, images);
 }
 
-/** Multiplies by the transposed interpolation matrices, which is deterministic, unlike a scatter. */
+/** Computes the gradient with transposed interpolation matrices. Unlike a scatter, a matmul is deterministic. */
 function resizeGrad(method: Method): Lowering {
   return ({ images, dy }: Inputs<'images' | 'dy'>, attrs: Sampling, { builder, precision }) => {
     const matrix = (axis: number) => {
@@ -64,7 +64,7 @@ function resizeGrad(method: Method): Lowering {
       const selector = (name: keyof Sample) => oneHotMask(field(builder, samples, name), sizeOf(images, axis));
       return lerp(selector('low'), selector('high'), stack([field(builder, samples, 'weight')], 1));
     };
-    // Materialize the transposes. If XLA fuses them into Triton matmuls, some of those fail without autotuning.
+    // Keep XLA from fusing the transposes into Triton matmuls, because some fused matmuls fail without autotuning.
     const permuted = (x: Tensor, axes: Shape) => materialize(transpose(x, axes));
     const rows = einsum('yh,ynxc->hnxc', matrix(1), permuted(dy, [1, 0, 2, 3]), precision);
     return einsum('xw,xnhc->nhwc', matrix(2), permuted(rows, [2, 1, 0, 3]), precision);

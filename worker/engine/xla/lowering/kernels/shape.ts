@@ -36,10 +36,10 @@ function split({ x }: Inputs<'x'>, attrs: Axis & { numOrSizeSplits: number | num
   });
 }
 
-/** An Unpack with this many slices is taken to feed an unrolled loop. */
+/** An Unpack with at least this many slices is assumed to be the input of an unrolled loop, such as an RNN. */
 const minLoopLength = 8;
 
-/** Unstacks a tensor. For a loop, it hides the slice offsets from XLA, so that all iterations share their kernels. */
+/** Unstacks a tensor. With many slices, it hides their offsets from XLA, so that loop iterations share kernels. */
 function unpack({ value }: Inputs<'value'>, attrs: Axis, { builder }: Context): Tensor[] {
   const axis = axisOf(attrs.axis, value.shape.length);
   if (sizeOf(value, axis) < minLoopLength) return unstack(value, axis);
@@ -91,21 +91,21 @@ function broadcastArgs({ s0, s1 }: Inputs<'s0' | 's1'>): Tensor {
   return select(compare(aligned(s0), '==', 1), aligned(s1), aligned(s0));
 }
 
-/** The row of a matrix at a scalar `index` that is in range. */
+/** Returns row `index` of the matrix `x`. `index` is a scalar and must be in range. */
 function rowOf({ x, index }: Inputs<'x' | 'index'>): Tensor {
   const shape = x.shape.with(0, 1);
   const start = [index, x.builder.constant(0, 'i32')];
   return x.builder.op('dynamic_slice', [x, ...start], { shape, type: x.type }, { slice_sizes: shape });
 }
 
-/** Replaces the row of `x` at `index` with `row`, of shape `[1, columns]`. It runs in place if `x` is donated. */
+/** Replaces row `index` of `x` with `row`, which has the shape `[1, columns]`. Runs in place if `x` is donated. */
 function updateRow(
   { x, row, index }: Inputs<'x' | 'row' | 'index'>,
   _: unknown,
   { platform, builder }: Context,
 ): Tensor {
   if (platform !== 'cpu') return builder.op('dynamic_update_slice', [x, row, index, builder.constant(0, 'i32')], x);
-  // Update `x` as a flat vector, which is how it is stored. Otherwise XLA's CPU plugin would copy it twice.
+  // Update `x` as a flat vector, because it is stored flat. Otherwise XLA's CPU plugin would copy `x` twice.
   const [whole, part] = [x, row].map((each) => reshape(each, [elementsOf(each.shape)])) as [Tensor, Tensor];
   return reshape(builder.op('dynamic_update_slice', [whole, part, mul(index, part.shape[0]!)], whole), x.shape);
 }

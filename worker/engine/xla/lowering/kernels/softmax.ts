@@ -22,12 +22,12 @@ import { f32, isFloat } from '../stablehlo/types.ts';
 import { oneHotMask } from './indexing.ts';
 import type { Inputs, Lowerings } from './lowering.ts';
 
-/** Broadcasts one value for each row along the last axis of `like`. */
+/** Broadcasts `values`, which has one value per row, along the last axis to the shape of `like`. */
 export function perRow(values: Tensor, like: Tensor): Tensor {
   return broadcast(values, like.shape, range(values.shape.length));
 }
 
-/** Along the last axis: the maximum, and the sum of exp(x − maximum). */
+/** Returns the maximum of each row, and each row's sum of exp(x − maximum). Rows lie along the last axis. */
 export function softmaxStatistics(x: Tensor): [Tensor, Tensor] {
   const axes = [x.shape.length - 1];
   const maximum = reduce('max', f32(x), axes);
@@ -51,7 +51,6 @@ function logLikelihoods(logits: Tensor, labels: Tensor): Tensor {
   return select(inBounds(labels, sizeOf(logits, 1)), logSoftmax(logits, selected), 0);
 }
 
-/** See tfjs/kernels/softmax-cross-entropy.ts. */
 function crossEntropy({ logits, labels, mask }: Inputs<'logits' | 'labels', 'mask'>): Tensor {
   const losses = negate(logLikelihoods(logits, labels));
   return mean(mask === undefined ? losses : select(reshape(mask, losses.shape), losses, 0), [0]);

@@ -12,7 +12,7 @@ export interface SpatialAxis {
   stride: number;
   dilation: number;
   before: number;
-  /** The padding that the last window reads. Negative if that window ends before the input does. */
+  /** The padding after the input that the last window covers. Negative if the last window ends inside the input. */
   after: number;
 }
 
@@ -34,7 +34,7 @@ export function forwardPadding(window: Window): Padding {
   return spatialAxes(window).map(({ before, after }) => [before, Math.max(0, after)]);
 }
 
-/** The padding of the output gradient, after dilation by the stride, for computing the gradient of the input. */
+/** The padding for computing the input gradient. It applies to the output gradient after dilation by the stride. */
 export function backwardPadding(window: Window): Padding {
   return spatialAxes(window).map(({ extent, before, after }) => [extent - 1 - before, extent - 1 - after]);
 }
@@ -43,14 +43,14 @@ export function imageStrides(window: Window): Shape {
   return [1, window.strideHeight, window.strideWidth, 1];
 }
 
-/** The NHWC offset of each filter tap, in row-major order. */
+/** The NHWC offset of each position in the filter, in row-major order. */
 export function tapOffsets(window: Window): Shape[] {
   return range(window.filterHeight).flatMap((row) =>
     range(window.filterWidth).map((column) => [0, row * window.dilationHeight, column * window.dilationWidth, 0]),
   );
 }
 
-/** For each filter tap, the element of `x` that it reads in every window: [n, outHeight, outWidth, channels]. */
+/** For each filter position, returns the elements of `x` that it reads, as [n, outHeight, outWidth, channels]. */
 export function taps(x: Tensor, window: Window, padValue: number): Tensor[] {
   const padded = pad(x, [[0, 0], ...forwardPadding(window)], padValue);
   const shape = window.outShape.with(3, window.inChannels);

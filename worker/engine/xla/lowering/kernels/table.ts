@@ -17,7 +17,7 @@ import { shapes } from './shape.ts';
 import { softmaxes } from './softmax.ts';
 import { warps } from './warp.ts';
 
-/** The lowerings of the kernels of TensorFlow.js, of tfjs/kernels and of the segment planner, by kernel name. */
+/** Maps each kernel name to its StableHLO lowering. Covers TensorFlow.js kernels and Hayate's own kernels. */
 export const lowerings: ReadonlyMap<string, Lowering> = new Map(
   [
     activations,

@@ -33,7 +33,7 @@ function identityGrid(builder: Builder, shape: Shape): Grid {
   return { batch: builder.iota(shape, 0), y: builder.iota(shape, 1, 'f32'), x: builder.iota(shape, 2, 'f32') };
 }
 
-/** One column of per-image parameters, shaped to broadcast over a grid. */
+/** Takes one column of `table`, which has a row per image. The result broadcasts to [n, height, width]. */
 function parameter(table: Tensor, column: number): Tensor {
   return stack([sliceAxis(f32(table), 1, column, 1)], 2);
 }
@@ -126,5 +126,4 @@ function transform(
   return select(stack([compare(projection, '!=', 0)], 3), pixels, attrs.fillValue);
 }
 
-/** Kernels that sample images at computed coordinates. */
 export const warps: Lowerings = { CropAndResize: cropAndResize, RotateWithOffset: rotate, Transform: transform };

@@ -1,6 +1,6 @@
 import type { ElementType, TensorType } from '../../../computation.ts';
 
-/** An SSA value. Ops that read it are appended to its builder. */
+/** An SSA value in StableHLO. Ops that read the value are appended to `builder`. */
 export interface Tensor extends TensorType {
   readonly builder: Builder;
   readonly name: string;
@@ -12,7 +12,7 @@ export type Attributes = Readonly<Record<string, string | number | readonly numb
 /** Writes one block of StableHLO (https://openxla.org/stablehlo/spec) in MLIR's generic syntax. */
 export class Builder {
   readonly #prefix: string;
-  /** Result names by op text. All ops are pure, so equal ops are emitted once. */
+  /** Maps the text of an op to the name of its result. All ops are pure, so identical ops are emitted only once. */
   readonly #names = new Map<string, string>();
   readonly #lines: string[] = [];
 
@@ -20,7 +20,7 @@ export class Builder {
     this.#prefix = prefix;
   }
 
-  /** A builder for a nested region. Its names get another prefix, because this block's names are also visible there. */
+  /** Returns a builder for a nested region. It uses a new name prefix, because a region also sees the outer names. */
   nested(): Builder {
     return new Builder(`${this.#prefix}n`);
   }
@@ -29,7 +29,7 @@ export class Builder {
     return types.map(({ shape, type }, index) => ({ builder: this, name: `${this.#prefix}p${index}`, shape, type }));
   }
 
-  /** Appends an op with one result. A `kind` without a dialect is taken from `stablehlo`. */
+  /** Appends an op with one result. If `kind` names no dialect, the dialect is `stablehlo`. */
   op(
     kind: string,
     operands: readonly Tensor[],
@@ -73,18 +73,16 @@ export class Builder {
     return this.op('broadcast_in_dim', [constant], { shape, type }, { broadcast_dimensions: [] });
   }
 
-  /** Each element's index along `axis`. */
   iota(shape: readonly number[], axis: number, type: ElementType = 'i32'): Tensor {
     return this.op('iota', [], { shape, type }, { iota_dimension: axis });
   }
 
-  /** The text of the block, ending in `terminator`. */
   finish(terminator: string, results: readonly Tensor[]): string {
     return [...this.#lines, opText(terminator, results, [], {}, [])].join('\n');
   }
 }
 
-/** The text of a function of scalars, such as the body of a reduction. */
+/** Returns the MLIR text of a region that takes scalars, such as the body of a reduction. */
 export function region(types: readonly ElementType[], body: (...scalars: Tensor[]) => Tensor | Tensor[]): string {
   const builder = new Builder('%r');
   const parameters = builder.parameters(types.map((type) => ({ shape: [], type })));

@@ -6,7 +6,7 @@ import { add, compare, reshape } from './ops.ts';
 /** Makes a tensor from outside a loop usable in its body. */
 export type Capture = (outer: Tensor) => Tensor;
 
-/** A loop that passes a value, starting with `initial`, through `body` `count` times. Indices are i32 scalars. */
+/** Runs `body` `count` times. `carried` starts as `initial`, and is then the previous result. `index` is an i32. */
 export function forLoop(
   count: Tensor,
   initial: Tensor,
@@ -26,14 +26,12 @@ export function forLoop(
 
 const startOfRow = (x: Tensor, index: Tensor) => [index, ...x.shape.slice(1).map(() => x.builder.constant(0, 'i32'))];
 
-/** `x[index]`. */
 export function dynamicRow(x: Tensor, index: Tensor): Tensor {
   const shape = x.shape.with(0, 1);
   const row = x.builder.op('dynamic_slice', [x, ...startOfRow(x, index)], { ...x, shape }, { slice_sizes: shape });
   return reshape(row, x.shape.slice(1));
 }
 
-/** `x` with `row` in place of `x[index]`. */
 export function withDynamicRow(x: Tensor, index: Tensor, row: Tensor): Tensor {
   return x.builder.op('dynamic_update_slice', [x, reshape(row, x.shape.with(0, 1)), ...startOfRow(x, index)], x);
 }

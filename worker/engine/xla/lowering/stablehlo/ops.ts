@@ -4,7 +4,7 @@ import { elementsOf } from '../../../tensor.ts';
 import { type Attributes, dimensionNumbers, region, type Tensor } from './builder.ts';
 import { convert, f32, widen, widestType } from './types.ts';
 
-/** A number takes the type of the other operand, which must be a tensor. */
+/** An operand of a binary op. If one operand is a number, the other must be a tensor, which sets the element type. */
 export type Operand = Tensor | number;
 
 export function broadcastShape(a: Shape, b: Shape): Shape {
@@ -82,7 +82,7 @@ export function select(condition: Tensor, onTrue: Operand, onFalse: Operand): Te
   return a.builder.op('select', [broadcast(convert(condition, 'i1'), a.shape), a, b], a);
 }
 
-/** The precision of the operands of matmuls and convolutions. They always accumulate in float32. */
+/** The precision of the operands of matmuls and convolutions. Accumulation is always in float32. */
 export type Precision = 'float32' | 'tf32' | 'bfloat16';
 
 export function operandType(precision: Precision): ElementType {
@@ -126,8 +126,8 @@ export function einsum(
 }
 
 /**
- * Indexes `x` with one index tensor per axis in `axes`. The index tensors have one shape, which replaces those axes in
- * the result, at the position of the first. Indices are clamped.
+ * Indexes `x` with one index tensor per axis in `axes`. All index tensors must have the same shape. In the result, the
+ * indexed axes are removed, and that shape is inserted at `axes[0]`. Out-of-range indices are clamped.
  */
 export function gather(x: Tensor, indices: readonly Tensor[], axes = range(indices.length)): Tensor {
   const { shape: indexShape } = indices[0] as Tensor;
@@ -145,7 +145,7 @@ export function gather(x: Tensor, indices: readonly Tensor[], axes = range(indic
   });
 }
 
-/** Combines `updates` into `x` at `indices`, one for each leading axis of `x`. Skips indices that are out of bounds. */
+/** Combines `updates` into `x`. `indices` has one tensor per leading axis of `x`. Out-of-range indices are skipped. */
 export function scatter(
   x: Tensor,
   indices: readonly Tensor[],
@@ -214,7 +214,6 @@ export function reverse(x: Tensor, dimensions: readonly number[]): Tensor {
   return x.builder.op('reverse', [x], x, { dimensions });
 }
 
-/** `shape` is that of the result. */
 export function slice(x: Tensor, begin: Shape, shape: Shape, strides: Shape = shape.map(() => 1)): Tensor {
   if (x.shape.join() === shape.join()) return x;
   const end = shape.map((size, axis) => (begin[axis] as number) + (size - 1) * (strides[axis] as number) + 1);
@@ -259,7 +258,7 @@ export function pad(x: Tensor, padding: Padding, value = 0, dilations: Shape = [
   });
 }
 
-/** Stores `x` in memory, which keeps XLA from recomputing it in each of its consumers. */
+/** Forces XLA to store `x` in memory, instead of recomputing `x` in every op that uses it. */
 export function materialize(x: Tensor): Tensor {
   return x.builder.op('optimization_barrier', [x], x);
 }
@@ -281,7 +280,7 @@ export function reduce(reducer: Reducer, x: Tensor, axes: readonly number[]): Te
   return reduceTogether([x], [identity], axes, combine)[0] as Tensor;
 }
 
-/** Reduces several tensors of one shape in one pass. `combine` receives two lists, each with a scalar per tensor. */
+/** Reduces several tensors of the same shape in one pass. For tensors a and b, `combine` receives (a1, b1, a2, b2). */
 export function reduceTogether(
   tensors: readonly Tensor[],
   identities: readonly number[],
@@ -309,7 +308,7 @@ export function mean(x: Tensor, axes: readonly number[]): Tensor {
   return div(sum(f32(x), axes), elementsOf(axes.map((axis) => sizeOf(x, axis))));
 }
 
-/** One entry for each axis of the operand. */
+/** A window for `reduce_window`. Each field has one entry per axis of the operand. */
 export interface SlidingWindow {
   sizes: Shape;
   strides: Shape;
@@ -340,7 +339,7 @@ export function reduceNeighbors(reducer: Reducer, x: Tensor, axis: number, befor
   return reduceWindow(reducer, x, { sizes: ones.with(axis, before + 1 + after), strides: ones, padding });
 }
 
-/** An inclusive scan. XLA rewrites this form to take linear time. */
+/** An inclusive scan, such as a cumulative sum. XLA rewrites this `reduce_window` to take linear time. */
 export function scan(reducer: Reducer, x: Tensor, axis: number): Tensor {
   return reduceNeighbors(reducer, x, axis, sizeOf(x, axis) - 1, 0);
 }
