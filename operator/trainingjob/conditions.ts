@@ -28,7 +28,7 @@ export function isBetweenAttempts(status: TrainingJobStatus): boolean {
  * Whether the last attempt ended because some of its pods were refused or could not be scheduled. For a job in Kueue,
  * the result stays true until the job has released its quota.
  */
-export function hasGivenUp(status: TrainingJobStatus): boolean {
+export function endedForLackOfPods(status: TrainingJobStatus): boolean {
   const reason = conditionOf(status, 'Restarting')?.reason;
   return isBetweenAttempts(status) && (reason === 'PartiallyScheduled' || reason === 'PodsRefused');
 }

@@ -27,7 +27,7 @@ import { networkPolicyName } from './desired/network-policy.ts';
 import { atCurrentSize } from './desired/size.ts';
 import { withNodeLoss } from './failure/lost-nodes.ts';
 import { withLoweredBudget } from './failure/memory-retries.ts';
-import type { Poll, Testimony } from './failure/testimony.ts';
+import type { Poll, PollAnswer } from './failure/poll-answers.ts';
 import { type Shortage, waitingJobs } from './gang/waiting-jobs.ts';
 import { attemptOf } from './restart.ts';
 
@@ -89,7 +89,7 @@ export interface Observed {
   /** Set while rank 0 tokenizes text or downloads weights. */
   preparation: Omit<NonNullable<TrainingJobStatus['preparation']>, 'time'> | undefined;
   /** The answers that workers have given to the operator's polls in this attempt. */
-  testimonies: readonly Testimony[];
+  pollAnswers: readonly PollAnswer[];
   /** If rank 0's pod was seen to succeed, the attempt that created it. The pod may be gone by now. */
   succeededAttempt?: number | undefined;
   nowMs: number;
@@ -108,7 +108,7 @@ export interface Caches {
 }
 
 /** What the workers last told the operator. This data is kept only in memory. See status/progress.ts. */
-export interface Heard {
+export interface WorkerReports {
   report?: WorkerReport | undefined;
   poll?: Poll | undefined;
   success?: { uid: string; attempt: number } | undefined;
@@ -118,7 +118,7 @@ export interface Heard {
 export function observe(
   key: string,
   caches: Caches,
-  { report, poll, success }: Heard,
+  { report, poll, success }: WorkerReports,
   nowMs: number,
   timeLeft: TimeLeft,
 ): Observed | undefined {
@@ -138,12 +138,12 @@ export function observe(
   const nodes = caches.nodes?.availability === 'served' ? caches.nodes.store : undefined;
   const written = trainingJobStatus.safeParse(stored.status ?? {});
   const isPollCurrent = poll?.uid === uid && poll.attempt === written.data?.attempt;
-  const testimonies = isPollCurrent ? poll.testimonies : [];
+  const pollAnswers = isPollCurrent ? poll.pollAnswers : [];
   // Sort by name so that plans are deterministic.
   const owned = caches.pods
     .indexed(key)
     .filter(isOwned)
-    .map((pod) => withNodeLoss(pod, nodes, written.data ?? {}, testimonies))
+    .map((pod) => withNodeLoss(pod, nodes, written.data ?? {}, pollAnswers))
     .sort((a, b) => (a.metadata.name < b.metadata.name ? -1 : 1));
   const pods = owned.filter((pod) => !isStandby(pod) && !isReservation(pod));
   const service = caches.services.get(key);
@@ -174,7 +174,7 @@ export function observe(
     service: service !== undefined && isOwned(service) ? service : undefined,
     networkPolicy: policy !== undefined && isOwned(policy) ? policy : undefined,
     report: own !== undefined && !isOfStartup(own) ? reported(own) : undefined,
-    testimonies,
+    pollAnswers,
     preparation: own && preparationIn(own),
     compilation: own?.compilation && { ...own.compilation, attempt: own.job.attempt },
     succeededAttempt: success?.uid === uid ? success.attempt : undefined,

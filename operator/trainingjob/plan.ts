@@ -10,7 +10,7 @@ import { deleteStaleReservations, reserveNodes } from './elastic/reservations.ts
 import { isShrinking, resizeIfDue } from './elastic/resize.ts';
 import { createStandbyPods, deleteStaleStandbyPods } from './elastic/standby.ts';
 import { obeyKueue, obeyKueueWhileIgnored } from './kueue/admission.ts';
-import { keepOutcome } from './kueue/finalizer.ts';
+import { keepRank0Pod } from './kueue/finalizer.ts';
 import { offerOfQueue } from './kueue/partial-admission.ts';
 import type { Observed } from './observe.ts';
 import {
@@ -79,7 +79,7 @@ const stages: Readonly<Record<string, Stage>> = {
 };
 
 /** These stages run after {@link stages}. Unlike `stages`, they run even if the job is invalid or being deleted. */
-const cleanupStages = [keepOutcome, deleteStaleStandbyPods, deleteStaleReservations, deleteOrphans];
+const cleanupStages = [keepRank0Pod, deleteStaleStandbyPods, deleteStaleReservations, deleteOrphans];
 
 /** These stages run after the plan's actions were executed, and change only the status and the events. */
 const outcomeStages = [yieldUnlessShrinking, reportLostNodes, reportWorkerWarnings, reportWait, countGoodput];

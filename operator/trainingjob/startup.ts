@@ -82,7 +82,7 @@ type Obstacle = Exclude<Wait, { leftMs: number }> | { for: 'Pod'; message: strin
 
 /** Returns the first obstacle to startup. After `recheckMs`, a wait that is still normal would count as an obstacle. */
 function findObstacle(observed: Observed, members: readonly Member[]): { obstacle?: Obstacle; recheckMs: number } {
-  const { status, testimonies } = observed;
+  const { status, pollAnswers } = observed;
   const { attempt = 0, avoidedNodes } = status;
   const avoiding = avoidedNodes?.required ? `; avoiding ${avoidedNodes.names.join(', ')} after recent failures` : '';
   const describe = (pod: string, problem: string) => `attempt ${attempt}: ${pod} is waiting: ${problem}`;
@@ -101,7 +101,7 @@ function findObstacle(observed: Observed, members: readonly Member[]): { obstacl
       return { obstacle: { for: subject, message: describe(pod.metadata.name, problem + avoiding) }, recheckMs };
     recheckMs = Math.min(recheckMs, leftMs);
   }
-  const { pod = '', outage } = testimonies.find((each) => each.outage !== undefined) ?? {};
+  const { pod = '', outage } = pollAnswers.find((each) => each.outage !== undefined) ?? {};
   // Report an outage only once all workers run. Until then, a failed DNS lookup may just mean that a pod is not up yet.
   if (outage === undefined || !members.every((member) => hasRun(member.pod))) return { recheckMs };
   const isNewDnsOutage = outage.service === 'DNS' && status.waiting?.for !== 'DNS';

@@ -24,7 +24,7 @@ export interface Observed {
  * Whether a broken network link could have caused the failure that `rank` reports. A rank that reports itself as lost
  * also counts. A CPU rank sends such a report when a peer times out on it, and that report may reach rank 0 first.
  */
-export function mayBeOfNetwork({ class: cause, blamedRank }: Abort, rank: number): boolean {
+export function mayBeNetworkFailure({ class: cause, blamedRank }: Abort, rank: number): boolean {
   if (cause === 'peerLost') return blamedRank === undefined || blamedRank === rank;
   return cause === 'allReduceTimeout' || cause === 'networkFailed';
 }

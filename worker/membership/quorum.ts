@@ -2,7 +2,7 @@ import { type FailureClass, isFailure } from '@hayate/crds/exit-codes.ts';
 import { describeSlowest, type GroupStartup, startupPhases } from '@hayate/crds/worker-config.ts';
 import type { LinkConstants } from '../communication/types.ts';
 import { rankNames } from '../format.ts';
-import { blame, linkCheckMs, mayBeOfNetwork } from './blame.ts';
+import { blame, linkCheckMs, mayBeNetworkFailure } from './blame.ts';
 import type { CoordinatorMessage, MemberMessage } from './channel.ts';
 import type {
   Abort,
@@ -354,7 +354,7 @@ function failed(group: Group, quorum: Quorum, rank: number, failure: Abort, nowM
   // If the blamed rank has stopped sending heartbeats, skip the link check. Its silence already explains the failure.
   const silentMs = nowMs - (joined.get(failure.blamedRank ?? rank)?.lastSeenMs ?? nowMs);
   const isSilent = silentMs > 3 * heartbeatIntervalMs(group.worldSize, group.heartbeatTimeoutMs);
-  if (isSilent || !mayBeOfNetwork(failure, rank)) return conclude(group, quorum, failure, nowMs);
+  if (isSilent || !mayBeNetworkFailure(failure, rank)) return conclude(group, quorum, failure, nowMs);
   const deadlineMs = nowMs + linkCheckMs.total;
   return advance({ phase: 'diagnosing', joined, failure, deadlineMs }, { $case: 'checkLinks', value: {} });
 }

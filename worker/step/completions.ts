@@ -47,7 +47,7 @@ export class Completions {
   /** Completes the prompts, or returns undefined if there are none or the job stops. No all-reduce may be in flight. */
   async generate(isStopped: () => boolean): Promise<Completion[] | undefined> {
     this.#planned ??= await this.#evaluator.whileCompiling(plan(this.#training));
-    if (this.#planned === undefined) return void (await this.#evaluator.awaitOthers(isStopped));
+    if (this.#planned === undefined) return void (await this.#evaluator.serveAllGathers(isStopped));
     const { tokenizer, prompts, maxNewTokens, decoder } = this.#planned;
     const deadlineMs =
       this.#training.sharding.kind === 'Full' ? this.#clock() + 1000 * maxFullyShardedSeconds : Infinity;
@@ -83,7 +83,7 @@ export class Completions {
           }
         }
       }
-      if (!(await this.#evaluator.awaitOthers(isStopped))) return undefined;
+      if (!(await this.#evaluator.serveAllGathers(isStopped))) return undefined;
     } finally {
       close();
     }

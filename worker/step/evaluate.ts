@@ -99,19 +99,19 @@ export class Evaluator {
       opened?.close();
       await pass.chunks.return?.();
     }
-    return (await this.awaitOthers(isStopped)) ? [...totals.values()] : undefined;
+    return (await this.serveAllGathers(isStopped)) ? [...totals.values()] : undefined;
   }
 
   /**
    * Call before each forward pass. If weights are sharded, a pass needs all ranks, so the ranks agree whether to stop.
-   * @returns whether to run the pass. If it always returned true, call {@link awaitOthers} after the last pass.
+   * @returns whether to run the pass. If it always returned true, call {@link serveAllGathers} after the last pass.
    */
   joinBatch(isStopped: () => boolean): boolean {
     return !this.#vote(true, isStopped()).isStopped;
   }
 
   /** If weights are sharded, keeps joining all-gathers until every rank is out of batches. False if a rank stopped. */
-  async awaitOthers(isStopped: () => boolean): Promise<boolean> {
+  async serveAllGathers(isStopped: () => boolean): Promise<boolean> {
     const { evaluation } = this.#options;
     for (; ; await turn()) {
       const vote = this.#vote(false, isStopped());

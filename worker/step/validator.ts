@@ -58,7 +58,7 @@ export function openValidator(
     // any validation could be the last.
     if (options.completions === undefined || (step > 0 && step < steps && options.patience === undefined)) return;
     const isStopped = () => stopAfter() !== undefined;
-    if (rank > 0) return void (await evaluator.awaitOthers(isStopped));
+    if (rank > 0) return void (await evaluator.serveAllGathers(isStopped));
     const samples = await completions.generate(isStopped);
     if (samples !== undefined) post({ kind: 'completions', step, samples });
   };
@@ -84,5 +84,5 @@ export function openValidator(
     await evaluator.begin();
     if (trainer.completedSteps > 0 ? isDue(trainer.completedSteps) : options.onStart) await run();
   };
-  return { begin, isDue, run, cancel: () => evaluator.awaitOthers(() => true), close: () => evaluator.close() };
+  return { begin, isDue, run, cancel: () => evaluator.serveAllGathers(() => true), close: () => evaluator.close() };
 }

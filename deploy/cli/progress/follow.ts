@@ -24,7 +24,7 @@ export interface FollowedJob {
   state: JobState;
   gone: boolean;
   /** The name of a dependency that cannot run on this machine. If it is set, this job would wait forever. */
-  strandedBy?: string;
+  unrunnableDependency?: string;
 }
 
 export interface FollowOptions {
@@ -50,8 +50,8 @@ const pollMs = 500;
 export async function followJobs(options: FollowOptions): Promise<FollowedJob[]> {
   const followed = options.jobs.map((job): FollowedJob => ({ job, state: initialState(job), gone: false }));
   const changed = new AbortController();
-  const isAbandoned = ({ state, strandedBy }: FollowedJob) =>
-    strandedBy !== undefined || options.isUnrecoverable(state);
+  const isAbandoned = ({ state, unrunnableDependency }: FollowedJob) =>
+    unrunnableDependency !== undefined || options.isUnrecoverable(state);
   const hasEnded = (entry: FollowedJob) => entry.gone || isFinished(entry.state.phase) || isAbandoned(entry);
   const take = (entry: FollowedJob, seen: { state: JobState; events: JobEvent[] }) => {
     entry.state = seen.state;
@@ -86,7 +86,7 @@ export async function followJobs(options: FollowOptions): Promise<FollowedJob[]>
     for (const other of followed) {
       if (hasEnded(other) || other.state.namespace !== namespace) continue;
       if (!dependencyNames(other.job.spec).includes(name)) continue;
-      other.strandedBy = name;
+      other.unrunnableDependency = name;
       const ending = reported.then(() => end(other));
       draining.push(ending);
       strandDependents(other, ending);

@@ -19,13 +19,13 @@ export interface JobResult {
 }
 
 export function resultOf(
-  { job, state, gone, strandedBy }: FollowedJob,
+  { job, state, gone, unrunnableDependency }: FollowedJob,
   seconds: number,
   ranks: FinalReport[],
 ): JobResult {
   const failed = job.status?.conditions?.find((c) => c.type === 'Failed' && c.status === 'True');
   const unrecoverable = unrecoverableFailure(state);
-  const stranded = strandedBy && `the job depends on job ${strandedBy}, which failed`;
+  const stranded = unrunnableDependency && `the job depends on job ${unrunnableDependency}, which failed`;
   const message = gone ? 'the job was deleted' : (failed?.message ?? unrecoverable?.message ?? stranded ?? '');
   const ended = isFinished(state.phase) ? state : { ...state, phase: 'Failed' as const };
   return { state: ended, seconds, message, ranks };
@@ -55,7 +55,7 @@ export function reportLines(result: JobResult, shown: (path: string) => string =
     // If the job finished before its dataset summaries were printed, show the summaries here.
     ...(state.data ? [] : (first.data ?? [])).map((message, at) => row(at === 0 ? 'datasets' : '', message)),
     ...dataRows(ranks),
-    ...startRows(state, first),
+    ...initialWeightsRows(state, first),
     ...validationRows(state, first),
     ...completionRows(first),
     row('weights', weightsText(first, ranks)),
@@ -104,7 +104,7 @@ function dataRows(ranks: readonly FinalReport[]): string[] {
 }
 
 /** Formats the messages about the initial weights. If the run has already printed them, repeats only the first. */
-function startRows(state: JobState, { initialWeights = [] }: FinalReport): string[] {
+function initialWeightsRows(state: JobState, { initialWeights = [] }: FinalReport): string[] {
   const messages = state.initialWeights === undefined ? initialWeights : initialWeights.slice(0, 1);
   return messages.map((message, at) => row(at === 0 ? 'start' : '', message));
 }

@@ -138,9 +138,9 @@ export function canGrow(status: TrainingJobStatus): boolean {
 
 /** How many workers the job may try to add. Without Kueue, this is the number of running standby (placeholder) pods. */
 function roomForMoreWorkers(observed: Observed, job: Job, offer: QueueOffer | undefined): number {
-  const { status, pods, standby, nodes, testimonies } = observed;
+  const { status, pods, standby, nodes, pollAnswers } = observed;
   // Do not grow while the workers may be unable to save their checkpoint.
-  if (isTrue(status, 'CheckpointOverdue') || testimonies.some(({ outage }) => outage !== undefined)) return 0;
+  if (isTrue(status, 'CheckpointOverdue') || pollAnswers.some(({ outage }) => outage !== undefined)) return 0;
   // Do not grow while a worker is on a cordoned or lost node, since its new pod could not return to that node.
   const isClosed = (pod: Pod) => nodes?.get(`/${pod.spec.nodeName}`)?.spec?.unschedulable || lossOfPodNode(pod, nodes);
   if (pods.filter(isActive).some(isClosed)) return 0;

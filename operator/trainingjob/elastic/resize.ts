@@ -10,7 +10,7 @@ import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import {
   conditionOf,
-  hasGivenUp,
+  endedForLackOfPods,
   hasTrained,
   isBetweenAttempts,
   isFinished,
@@ -53,7 +53,7 @@ function withSizeDecision(observed: Observed, job: Job, plan: Plan, offer: Queue
   const decision = decideSize(sizeFacts(observed, job, offer));
   const endsAttempt = isBetweenAttempts(plan.status) && !isBetweenAttempts(observed.status);
   // If `plan` would end the attempt because some pods are missing, shrink the job to its available pods instead.
-  const releasesPods = endsAttempt && hasGivenUp(plan.status);
+  const releasesPods = endsAttempt && endedForLackOfPods(plan.status);
   if (releasesPods && decision.state === 'Short') return report(resize(observed, job, decision));
   // If the attempt or the job ends for any other reason, do not resize.
   if (endsAttempt || isFinished(plan.status)) return plan;

@@ -62,7 +62,7 @@ const inconclusiveCauses: ReadonlySet<string> = new Set<CauseClass>([
  * Returns the nodes with a recent image, storage or data failure, which may not be the node's fault. New pods prefer
  * other nodes but may still use these nodes, so the job never waits or shrinks to avoid them.
  */
-export function doubtedNodes(status: TrainingJobStatus, nowMs: number): AvoidedNodes {
+export function softAvoidedNodes(status: TrainingJobStatus, nowMs: number): AvoidedNodes {
   const failures = recentFailures(status, nowMs).filter((each) => inconclusiveCauses.has(each.class));
   const names = [...new Set(failures.flatMap(({ node }) => node ?? []))];
   return names.length === 0 ? undefined : { names, required: false };

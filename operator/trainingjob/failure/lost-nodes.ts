@@ -6,7 +6,7 @@ import { isBetweenAttempts, isTrue } from '../conditions.ts';
 import { isStandby } from '../desired/labels.ts';
 import { hasFailedAdmission, hasVanished, isShuttingDown, withoutAge } from '../kubernetes-messages.ts';
 import { attemptOf, indexOf, isDisruption } from '../restart.ts';
-import { hasAnswered, seemsToTrain, type Testimony } from './testimony.ts';
+import { hasAnswered, type PollAnswer, seemsToTrain } from './poll-answers.ts';
 
 const lossReasons = ['NodeDeleted', 'NodeShutdown', 'NodeUnreachable', 'NodeNotReady', 'NodeRestarted'] as const;
 
@@ -90,15 +90,15 @@ export function withNodeLoss(
   pod: Pod,
   nodes: Cache<Node> | undefined,
   job: TrainingJobStatus,
-  testimonies: readonly Testimony[],
+  pollAnswers: readonly PollAnswer[],
 ): Pod {
   const { conditions = [] } = pod.status ?? {};
   const current = lossOfPodNode(pod, nodes);
   const isInGroup = !isStandby(pod) && attemptOf(pod) === podAttemptOf(job, indexOf(pod)) && !hasEnded(pod);
   const mayBeUp = isInGroup && (current?.reason === 'NodeUnreachable' || current?.reason === 'NodeNotReady');
   const isRunning = isTrue(job, 'Running');
-  if (mayBeUp && !isRunning && !isBetweenAttempts(job) && hasAnswered(testimonies, pod.metadata.name)) return pod;
-  if (mayBeUp && isRunning && seemsToTrain(testimonies)) {
+  if (mayBeUp && !isRunning && !isBetweenAttempts(job) && hasAnswered(pollAnswers, pod.metadata.name)) return pod;
+  if (mayBeUp && isRunning && seemsToTrain(pollAnswers)) {
     const { deletionTimestamp: _, ...metadata } = pod.metadata;
     return {
       ...pod,

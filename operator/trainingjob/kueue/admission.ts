@@ -15,7 +15,7 @@ import {
 import {
   accepted,
   conditionOf,
-  hasGivenUp,
+  endedForLackOfPods,
   isBetweenAttempts,
   isFinished,
   isTrue,
@@ -343,7 +343,7 @@ function wait(queueing: Queueing, problem: Problem): Plan {
   const { overdue, ...removal } = removePods(observed, job, pods);
   // Clear `startTime`, so that time in the queue does not count toward activeDeadlineSeconds.
   const { startTime: _, ...kept } = status;
-  const returnsAdmission = hasGivenUp(status);
+  const returnsAdmission = endedForLackOfPods(status);
   const waiting = {
     ...kept,
     ...(status.attempt && { restarts: { counted: 0, nextTime: timestamp(nowMs), ...status.restarts } }),
@@ -352,7 +352,7 @@ function wait(queueing: Queueing, problem: Problem): Plan {
   };
   const next = completeStatus(observed, waiting, [
     accepted,
-    // Change the reason to Queued. Otherwise `hasGivenUp` stays true, and the job also gives up its next admission.
+    // Set the reason Queued. Otherwise `endedForLackOfPods` stays true, and the job also gives up its next admission.
     ...(returnsAdmission
       ? [{ type: 'Restarting', status: true, reason: 'Queued', message: problem.message } as const]
       : []),

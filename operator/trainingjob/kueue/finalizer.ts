@@ -18,7 +18,7 @@ function finalizersPatch({ metadata: { resourceVersion, finalizers = [] } }: Pod
  * finalizer is removed once the job's result is stored, or the operator stops waiting for the job's pods. Without it, a
  * restarted operator could miss the result, and the job would queue for all its GPUs again.
  */
-export function keepOutcome(observed: Observed, plan: Plan): Plan {
+export function keepRank0Pod(observed: Observed, plan: Plan): Plan {
   const { job, status, pods, deleting } = observed;
   const isStopping = job && !deleting && !isFinished(status) && isBetweenAttempts(status);
   // If this plan finishes the job, keep the finalizer until the next reconcile, when the new status is stored.

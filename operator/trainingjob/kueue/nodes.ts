@@ -1,6 +1,6 @@
 import { hostnameLabel, type Pod } from '../../kube/core.ts';
 import { assignedHostnames, trueCondition, type Workload } from '../../kube/kueue.ts';
-import { conditionOf, hasGivenUp, isBetweenAttempts } from '../conditions.ts';
+import { conditionOf, endedForLackOfPods, isBetweenAttempts } from '../conditions.ts';
 import { type Plan, withRequeue } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { nodesToAvoid, nodesWithRecurringFaults } from '../failure/avoided-nodes.ts';
@@ -76,7 +76,7 @@ export function onUsableNodes(observed: Observed, job: Job, workload: Workload, 
 
 function placementStateOf(observed: Observed, job: Job, workload: Workload): PlacementState {
   const { status, pods, nowMs } = observed;
-  if (hasGivenUp(status)) return { state: 'GivenUp' };
+  if (endedForLackOfPods(status)) return { state: 'GivenUp' };
   if (hasOutgrown(observed, job, workload)) return { state: 'Outgrown' };
   const assigned = assignedHostnames(workload);
   if (assigned === undefined) return { state: 'Unpinned' };
@@ -194,7 +194,7 @@ function failIfUnschedulable(observed: Observed, job: Job, plan: Plan): Plan {
   if (isBetweenAttempts(observed.status)) return plan;
   const pod = observed.pods.find((each) => isActive(each) && schedulingFailureOf(each)?.blamesNodes);
   // If the plan would give up the whole admission, first try to replace only this node, which costs less.
-  const isOverdue = hasGivenUp(plan.status);
+  const isOverdue = endedForLackOfPods(plan.status);
   if (pod === undefined || (isBetweenAttempts(plan.status) && !isOverdue)) return plan;
   const node = nodeNameOf(observed, pinnedHostname(pod));
   const waitMs = Math.min(pinnedWaitMs, (job.spec.limits.startupSeconds * 1000) / 2);

@@ -16,7 +16,7 @@ import { desiredPod } from '../desired/pod.ts';
 import { desiredService, serviceRepair } from '../desired/service.ts';
 import { canShrinkInstead } from '../elastic/facts.ts';
 import { onReservedNode } from '../elastic/reservations.ts';
-import { capacityWaitMs, doubtedNodes, needsAvoidedNodes, withAvoidedNodes } from '../failure/avoided-nodes.ts';
+import { capacityWaitMs, needsAvoidedNodes, softAvoidedNodes, withAvoidedNodes } from '../failure/avoided-nodes.ts';
 import { lossOfPodNode, nodeLossDetectionMs } from '../failure/lost-nodes.ts';
 import { withRecoveredBudget } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
@@ -106,7 +106,7 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
     if (status.credentials === undefined) return restartForCredentials(observed, job);
     const replacement = replacementOf(observed, job, group, index);
     const pod = withAvoidedNodes(podOf(job, status, index, attempt, settings, replacement), status.avoidedNodes);
-    const steered = onReservedNode(withAvoidedNodes(pod, doubtedNodes(status, observed.nowMs)), observed);
+    const steered = onReservedNode(withAvoidedNodes(pod, softAvoidedNodes(status, observed.nowMs)), observed);
     create.push({ kind: 'createPod', pod: withCredentials(steered, status.credentials) });
   }
 

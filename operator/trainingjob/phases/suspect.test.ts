@@ -1,16 +1,16 @@
 import assert from 'node:assert/strict';
-import type { Testimony } from '../failure/testimony.ts';
+import type { PollAnswer } from '../failure/poll-answers.ts';
 import { runningCluster } from '../testing/simulated-cluster.ts';
 
 /** The failure of a job with a worker on each of `nodes`. A number is the rank that the worker has lost. */
 function failureAfter(nodes: string, answers: readonly (number | 'silent')[]) {
   const cluster = runningCluster({ workers: { replicas: nodes.length } });
-  const testimonies = answers.map((answer, index): Testimony => {
+  const pollAnswers = answers.map((answer, index): PollAnswer => {
     const pod = `vgg-w${index}-a1`;
     cluster.pod(pod).spec.nodeName = nodes[index]!;
     return answer === 'silent' ? { pod, isSilent: true } : { pod, lostPeer: { rank: answer, message: 'silent' } };
   });
-  cluster.testify(...testimonies);
+  cluster.testify(...pollAnswers);
   cluster.reconcile();
   cluster.nowMs += 10_000;
   cluster.reconcile();

@@ -6,7 +6,7 @@
 import { publishedPort } from '@hayate/crds/host-ports.ts';
 import type { Pod } from '../../kube/core.ts';
 import type { Job } from '../desired/labels.ts';
-import type { Testimony } from '../failure/testimony.ts';
+import type { PollAnswer } from '../failure/poll-answers.ts';
 import type { Observed } from '../observe.ts';
 import { attemptOf, hasStarted, indexOf, podTermination, type Termination } from '../restart.ts';
 
@@ -15,7 +15,7 @@ export const kubeletDelayMs = 10_000;
 const dnsCacheMs = 30_000;
 
 /** A report that the worker `from` has no contact with the worker `to`. */
-interface Accusation {
+interface UnreachableReport {
   from: Pod;
   to: Pod;
   message: string;
@@ -36,14 +36,14 @@ export function unresponsiveWorker(
   members: readonly Pod[],
 ): { termination: Termination; leftMs: number } | undefined {
   const { nowMs, timeLeft } = observed;
-  const testimonyOf = (pod: Pod) => observed.testimonies.find((each) => each.pod === pod.metadata.name);
-  const losses = lossesOfPeers(observed, job, members, testimonyOf);
-  const accusations = losses.length > 0 ? losses : failedCalls(observed, job, members, testimonyOf);
-  if (accusations.length === 0) return undefined;
+  const pollAnswerOf = (pod: Pod) => observed.pollAnswers.find((each) => each.pod === pod.metadata.name);
+  const losses = lossesOfPeers(observed, job, members, pollAnswerOf);
+  const unreachableReports = losses.length > 0 ? losses : failedCalls(observed, job, members, pollAnswerOf);
+  if (unreachableReports.length === 0) return undefined;
 
-  const { pod, isCertain } = suspectOf(accusations, testimonyOf);
-  const against = accusations.find(({ to }) => to === pod);
-  const { message } = against ?? accusations.find(({ from }) => from === pod)!;
+  const { pod, isCertain } = suspectOf(unreachableReports, pollAnswerOf);
+  const against = unreachableReports.find(({ to }) => to === pod);
+  const { message } = against ?? unreachableReports.find(({ from }) => from === pod)!;
   const reason = losses.length > 0 ? 'Unresponsive' : 'Unreachable';
   const explained = isCertain ? message : `${message}; the workers accuse each other, so no node is blamed`;
   const termination = {
@@ -58,11 +58,11 @@ export function unresponsiveWorker(
   return { termination, leftMs };
 }
 
-type TestimonyOf = (pod: Pod) => Testimony | undefined;
+type PollAnswerOf = (pod: Pod) => PollAnswer | undefined;
 
-function lossesOfPeers({ status }: Observed, job: Job, members: readonly Pod[], testimonyOf: TestimonyOf) {
-  return members.flatMap((from): Accusation[] => {
-    const { lostPeer, attempt } = testimonyOf(from) ?? {};
+function lossesOfPeers({ status }: Observed, job: Job, members: readonly Pod[], pollAnswerOf: PollAnswerOf) {
+  return members.flatMap((from): UnreachableReport[] => {
+    const { lostPeer, attempt } = pollAnswerOf(from) ?? {};
     if (lostPeer === undefined || attempt !== status.attempt) return [];
     const to = members.find((pod) => indexOf(pod) === Math.floor(lostPeer.rank / job.spec.workers.processesPerWorker));
     return to === undefined ? [] : [{ from, to, message: lostPeer.message, lostRank: lostPeer.rank }];
@@ -70,23 +70,28 @@ function lossesOfPeers({ status }: Observed, job: Job, members: readonly Pod[], 
 }
 
 /** Collects the failures of workers to make a first connection to a peer. Peers that have not started are ignored. */
-function failedCalls({ status }: Observed, job: Job, members: readonly Pod[], testimonyOf: TestimonyOf): Accusation[] {
+function failedCalls(
+  { status }: Observed,
+  job: Job,
+  members: readonly Pod[],
+  pollAnswerOf: PollAnswerOf,
+): UnreachableReport[] {
   const started = members.filter(hasStarted);
   const podsAt = (addresses: readonly string[]) =>
     started.filter((pod) => addresses.includes(controlAddressOf(pod, job)));
-  const calls = started.flatMap((from): Accusation[] => {
-    const { reachability, attempt } = testimonyOf(from) ?? {};
+  const calls = started.flatMap((from): UnreachableReport[] => {
+    const { reachability, attempt } = pollAnswerOf(from) ?? {};
     if (reachability === undefined || attempt !== status.attempt) return [];
     const unreached = podsAt(reachability.unreached);
     return unreached.map((to) => ({ from, to, message: describeCalls(from, unreached, podsAt(reachability.reached)) }));
   });
   // A worker left over from the previous attempt only waits for connections, and may be slow to accept them. So it
   // accuses a new worker only if the new worker does not answer polls, or reports that it cannot connect.
-  const waiting = started.filter((pod) => (testimonyOf(pod)?.attempt ?? Infinity) < (status.attempt ?? 0));
+  const waiting = started.filter((pod) => (pollAnswerOf(pod)?.attempt ?? Infinity) < (status.attempt ?? 0));
   const replacements = started.filter((pod) => attemptOf(pod) === status.attempt);
   const missedCalls = waiting.flatMap((from) =>
     replacements
-      .filter((to) => testimonyOf(to)?.isSilent || calls.some((call) => call.from === to && call.to === from))
+      .filter((to) => pollAnswerOf(to)?.isSilent || calls.some((call) => call.from === to && call.to === from))
       .map((to) => ({ from, to, message: `it has started, but has not reached ${from.metadata.name}; ${advice}` })),
   );
   return [...calls, ...missedCalls];
@@ -101,20 +106,23 @@ function describeCalls(from: Pod, unreached: readonly Pod[], reached: readonly P
 }
 
 /** Picks the worker with the most evidence against it. A tie blames the higher rank, to keep rank 0 and its volume. */
-function suspectOf(accusations: readonly Accusation[], testimonyOf: TestimonyOf): { pod: Pod; isCertain: boolean } {
+function suspectOf(
+  unreachableReports: readonly UnreachableReport[],
+  pollAnswerOf: PollAnswerOf,
+): { pod: Pod; isCertain: boolean } {
   const evidenceAgainst = (pod: Pod) => {
-    const { isSilent = false, reachability } = testimonyOf(pod) ?? {};
-    const disputes = accusations.filter(({ from, to }) => from === pod || to === pod);
+    const { isSilent = false, reachability } = pollAnswerOf(pod) ?? {};
+    const disputes = unreachableReports.filter(({ from, to }) => from === pod || to === pod);
     const opponents = disputes.map(({ from, to }) => (from === pod ? to : from));
     // Opponents that share another node count only once, because one network fault on that node affects them all.
     const votes = opponents.map(({ spec, metadata }) =>
       spec.nodeName === pod.spec.nodeName ? metadata.name : spec.nodeName,
     );
     const reachesNobody = !reachability?.reached.length;
-    const isUncontested = accusations.every(({ from }) => from !== pod);
+    const isUncontested = unreachableReports.every(({ from }) => from !== pod);
     return [Number(isSilent), new Set(votes).size, Number(reachesNobody), Number(isUncontested)];
   };
-  const candidates = [...new Set(accusations.flatMap(({ from, to }) => [from, to]))].map((pod) => ({
+  const candidates = [...new Set(unreachableReports.flatMap(({ from, to }) => [from, to]))].map((pod) => ({
     pod,
     evidence: evidenceAgainst(pod),
   }));
@@ -123,5 +131,5 @@ function suspectOf(accusations: readonly Accusation[], testimonyOf: TestimonyOf)
     b.evidence.map((each, at) => each - a.evidence[at]!).find((difference) => difference !== 0) ?? 0;
   const [first, second] = candidates.sort((a, b) => compare(a, b) || indexOf(b.pod) - indexOf(a.pod));
   const isTied = second !== undefined && compare(first!, second) === 0;
-  return { pod: first!.pod, isCertain: !isTied || testimonyOf(first!.pod)?.isSilent === true };
+  return { pod: first!.pod, isCertain: !isTied || pollAnswerOf(first!.pod)?.isSilent === true };
 }

@@ -6,7 +6,7 @@
 import { serviceUnavailable } from '@hayate/crds/waiting.ts';
 import type { Pod } from '../../kube/core.ts';
 import { hasTrained } from '../conditions.ts';
-import { doubtedNodes } from '../failure/avoided-nodes.ts';
+import { softAvoidedNodes } from '../failure/avoided-nodes.ts';
 import { isPullError } from '../kubernetes-messages.ts';
 import type { Observed } from '../observe.ts';
 import { attemptOf, hasRun, podTermination, stuckContainer, type Termination } from '../restart.ts';
@@ -54,15 +54,15 @@ function containerFault({ status, nowMs }: Observed, pod: Pod, members: readonly
   // older pod may have pulled its image before a registry outage.
   const witness = others.find((other) => !isPullError(reason) || attemptOf(other) === attemptOf(pod));
   if (witness) return { ...fault, class: 'nodeUnfit', message: `${message}; it runs on node ${witness.spec.nodeName}` };
-  const hasTriedElsewhere = doubtedNodes(status, nowMs)?.names.includes(pod.spec.nodeName!);
+  const hasTriedElsewhere = softAvoidedNodes(status, nowMs)?.names.includes(pod.spec.nodeName!);
   return others.length === 0 || hasTriedElsewhere ? undefined : { ...fault, class: 'imageUnavailable' };
 }
 
-function storageFault({ testimonies }: Observed, pod: Pod, members: readonly Pod[]): Fault | undefined {
-  const testimonyOf = ({ metadata }: Pod) => testimonies.find((each) => each.pod === metadata.name);
-  const { outage, reachesStorage } = testimonyOf(pod) ?? {};
+function storageFault({ pollAnswers }: Observed, pod: Pod, members: readonly Pod[]): Fault | undefined {
+  const pollAnswerOf = ({ metadata }: Pod) => pollAnswers.find((each) => each.pod === metadata.name);
+  const { outage, reachesStorage } = pollAnswerOf(pod) ?? {};
   if (outage?.service !== 'Storage' || reachesStorage !== false) return undefined;
-  const witness = members.find((other) => areApart(pod, other) && testimonyOf(other)?.reachesStorage);
+  const witness = members.find((other) => areApart(pod, other) && pollAnswerOf(other)?.reachesStorage);
   const message = `${outage.message}; node ${witness?.spec.nodeName} reaches the storage`;
   return witness && { class: 'nodeUnfit', reason: 'StorageUnreachable', message, afterMs: storageRetriesMs };
 }
@@ -74,7 +74,7 @@ function storageFault({ testimonies }: Observed, pod: Pod, members: readonly Pod
 function faultOfOnlyNode({ job, status, nowMs }: Observed, pod: Pod, members: readonly Pod[]): Fault | undefined {
   const { waiting } = status;
   if (waiting?.for !== 'Registry' && waiting?.for !== 'Storage') return undefined;
-  const hasTriedElsewhere = doubtedNodes(status, nowMs)?.names.includes(pod.spec.nodeName!);
+  const hasTriedElsewhere = softAvoidedNodes(status, nowMs)?.names.includes(pod.spec.nodeName!);
   if (!hasTrained(status) || hasTriedElsewhere || members.some((other) => areApart(pod, other))) return undefined;
   const kind = waiting.for === 'Registry' ? 'imageUnavailable' : 'storage';
   const afterMs = 1000 * job!.spec.limits.startupSeconds;

@@ -24,10 +24,10 @@ export function endAttempt(observed: Observed, job: Job, cause: Termination): Pl
   // Some exits do not count as new failures. While failed workers are being replaced, a surviving worker may time out,
   // or a new worker may have a different program or image. During a service outage, a worker may lose its peers.
   const isPeerLost = termination.class === 'peerLost';
-  const hasGivenUp = isRecovering(status)
+  const endedForLackOfPods = isRecovering(status)
     ? isPeerLost || termination.class === 'configuration'
     : isPeerLost && hasTrained(status) && isSharedService(status.waiting?.for);
-  if (hasGivenUp) return abandonRecovery(observed, job, `${termination.pod}: ${termination.message}`);
+  if (endedForLackOfPods) return abandonRecovery(observed, job, `${termination.pod}: ${termination.message}`);
   const { counted, recovered = 0, uncounted = 0 } = { counted: 0, ...status.restarts };
   const memory = decideMemoryRetry(termination, job, status);
   const decision = decideRestart(

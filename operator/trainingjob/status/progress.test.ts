@@ -99,8 +99,8 @@ describe('ReportReader', () => {
         { pod: 'w0', ...(isSilent && { isSilent }) },
         { pod: 'w1', lostPeer },
       ];
-      assert.partialDeepStrictEqual(reader.poll('n/vgg')?.testimonies, expected);
-      assert.equal(reader.poll('n/vgg')?.testimonies[0]?.isSilent, isSilent);
+      assert.partialDeepStrictEqual(reader.poll('n/vgg')?.pollAnswers, expected);
+      assert.equal(reader.poll('n/vgg')?.pollAnswers[0]?.isSilent, isSilent);
     }
   });
 

@@ -6,7 +6,7 @@ import type { Clock } from '../../kube/clock.ts';
 import type { Pod } from '../../kube/core.ts';
 import { controllerOf } from '../../kube/object.ts';
 import type { ReportSource } from '../decision.ts';
-import type { Poll, Testimony } from '../failure/testimony.ts';
+import type { Poll, PollAnswer } from '../failure/poll-answers.ts';
 import { attemptOf, indexOf, terminationMessageOf, workerState } from '../restart.ts';
 
 export interface ReportReaderOptions {
@@ -114,8 +114,8 @@ export class ReportReader {
     const delayMs = Math.min(maxPollMs, Math.max(minPollMs, this.#followed.size * pollMsPerJob));
     followed.cancel = this.#options.clock.after(delayMs, () => void this.#ask(key, followed, source));
 
-    const testimonies = answers.map((answer) => testimonyOf(answer, followed));
-    const poll = { uid: source.uid, attempt: source.attempt, testimonies };
+    const pollAnswers = answers.map((answer) => pollAnswerOf(answer, followed));
+    const poll = { uid: source.uid, attempt: source.attempt, pollAnswers };
     const isNewPoll = !isDeepStrictEqual(poll, followed.poll);
     followed.poll = poll;
     followed.missed = new Set(answers.flatMap(({ pod, hasAnswered }) => (hasAnswered ? [] : pod)));
@@ -141,14 +141,14 @@ async function askWorker({ pod, address, port }: Worker, uid: string): Promise<A
 }
 
 /**
- * Extracts a worker's testimony from its answer: what the worker says about its peers and its storage. A busy worker
- * may miss one poll, so its previous testimony is kept until it misses a second poll.
+ * Extracts what a worker's report says about its peers and its storage. A busy worker may miss one poll, so its
+ * previous answer is kept until it misses a second poll.
  */
-function testimonyOf({ pod, hasAnswered, report }: Answer, { poll, missed }: Followed): Testimony {
+function pollAnswerOf({ pod, hasAnswered, report }: Answer, { poll, missed }: Followed): PollAnswer {
   const { lostPeer, reachability, outage, reachesStorage } = report ?? {};
   if (hasAnswered) return { pod, attempt: report?.job.attempt, lostPeer, reachability, outage, reachesStorage };
   if (missed?.has(pod)) return { pod, isSilent: true };
-  return poll?.testimonies.find((previous) => previous.pod === pod) ?? { pod };
+  return poll?.pollAnswers.find((previous) => previous.pod === pod) ?? { pod };
 }
 
 /** Parses a report. Returns undefined if the report is for another job or attempt, or if its step is out of range. */

@@ -295,7 +295,10 @@ export class BusyQueue {
       }
       const bound = this.jobs.flatMap((each) => each.livePods.map(({ spec }) => ({ node: spec.nodeName, each })));
       // A reservation repels pods with another job name, but all simulated jobs have the same name.
-      const ofOtherJob = { ...pod, metadata: { ...pod.metadata, labels: { ...pod.metadata.labels, [labels.job]: '' } } };
+      const ofOtherJob = {
+        ...pod,
+        metadata: { ...pod.metadata, labels: { ...pod.metadata.labels, [labels.job]: '' } },
+      };
       const others = this.jobs.filter((each) => each !== job);
       const repelling = others.flatMap(({ reservations }) => reservations).filter((each) => repels(each, ofOtherJob));
       const node = this.nodes.list().find(({ metadata: { name } }) => {

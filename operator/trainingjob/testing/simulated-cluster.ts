@@ -11,7 +11,7 @@ import { isFinished, isTrue } from '../conditions.ts';
 import type { Action, Plan } from '../decision.ts';
 import { Delays } from '../delays.ts';
 import { isReservation } from '../desired/labels.ts';
-import type { Poll, Testimony } from '../failure/testimony.ts';
+import type { Poll, PollAnswer } from '../failure/poll-answers.ts';
 import type { GangIntegration } from '../gang/scheduler.ts';
 import { shortageIndex } from '../gang/waiting-jobs.ts';
 import { type Caches, type Observed, observe, type StoredJob } from '../observe.ts';
@@ -144,9 +144,9 @@ export class SimulatedCluster {
   }
 
   /** Sets what the workers have told the operator in the current attempt. Rank 0 is first. */
-  testify(...testimonies: Testimony[]): void {
+  testify(...pollAnswers: PollAnswer[]): void {
     const { attempt = 0 } = this.status;
-    this.poll = { uid: 'job-1', attempt, testimonies: testimonies.map((each) => ({ attempt, ...each })) };
+    this.poll = { uid: 'job-1', attempt, pollAnswers: pollAnswers.map((each) => ({ attempt, ...each })) };
   }
 
   /** Forgets what the operator keeps only in memory. */

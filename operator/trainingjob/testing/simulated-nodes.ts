@@ -5,7 +5,7 @@ import { configVariable, type WorkerConfig } from '@hayate/crds/worker-config.ts
 import { hasEnded, type Node, type Pod } from '../../kube/core.ts';
 import { Store } from '../../kube/store.ts';
 import { isReservation, isStandby } from '../desired/labels.ts';
-import type { Testimony } from '../failure/testimony.ts';
+import type { PollAnswer } from '../failure/poll-answers.ts';
 import type { Observed } from '../observe.ts';
 import { capacityFor, selectsNode } from '../placement/competition.ts';
 import { isActive } from '../placement/membership.ts';
@@ -70,8 +70,8 @@ interface Process {
   /** On rank 0: how long all workers have been with it. */
   completeSeconds: number;
   isTraining: boolean;
-  lostPeer?: Testimony['lostPeer'];
-  outage?: Testimony['outage'];
+  lostPeer?: PollAnswer['lostPeer'];
+  outage?: PollAnswer['outage'];
   exitCode?: number;
 }
 
@@ -374,7 +374,7 @@ export class SimulatedNodes extends SimulatedCluster {
   }
 
   /** Only rank 0 uses the storage, and only the workers of a new group use DNS. */
-  #outageOf(process: Process, isNew: boolean): Testimony['outage'] {
+  #outageOf(process: Process, isNew: boolean): PollAnswer['outage'] {
     if (process.index === 0 && !this.#reachesStorage(process)) return { service: 'Storage', message: 'ETIMEDOUT' };
     const usesDns =
       isNew && process.index > 0 && !process.config.replacement && process.attempt === process.config.job.attempt;
@@ -417,7 +417,7 @@ export class SimulatedNodes extends SimulatedCluster {
   #askWorkers(): void {
     const { reportSource } = this.requested;
     if (reportSource === undefined) return;
-    const testimonies = reportSource.workers.map(({ pod }): Testimony => {
+    const pollAnswers = reportSource.workers.map(({ pod }): PollAnswer => {
       const process = this.#live().find((each) => each.pod === pod && this.#hasNetwork(each));
       const isSilent = process === undefined && this.#missedPolls.has(pod);
       if (process === undefined) this.#missedPolls.add(pod);
@@ -438,8 +438,8 @@ export class SimulatedNodes extends SimulatedCluster {
       };
     });
     const { uid, attempt } = reportSource;
-    this.poll = { uid, attempt, testimonies };
-    if (!this.#processes.get(testimonies[0]!.pod)?.isTraining) return;
+    this.poll = { uid, attempt, pollAnswers };
+    if (!this.#processes.get(pollAnswers[0]!.pod)?.isTraining) return;
     // The step stays, since each change costs a reconcile.
     const timeToFirstStep = { loading: this.startSeconds };
     this.report = { job: { uid, attempt }, step: 1, totalSteps: 100_000, engine: 'xla', timeToFirstStep };

@@ -22,23 +22,23 @@ export function foldRepeats(graph: Graph, count: number): Graph | undefined {
   ];
 
   // Maps each value of a removed layer to the corresponding value in the last kept repetition.
-  const standIns = new Map<ValueId, ValueId>();
+  const keptValues = new Map<ValueId, ValueId>();
   // Maps each node of the last kept repetition to the corresponding node in the original graph's last repetition. If
   // the kept node reads a removed value, it uses the corresponding node's input instead.
-  const twins = new Map<Node, Node | undefined>();
+  const nodesInLastPeriod = new Map<Node, Node | undefined>();
   for (let layer = gapStart - period; layer < gapStart; layer++) {
     const kept = valuesOf(layer);
     for (let copy = layer + period; copy <= layer + gapLayers; copy += period) {
       const removed = valuesOf(copy);
       if (removed.length !== kept.length) return undefined;
-      removed.forEach((id, at) => standIns.set(id, kept[at]!));
+      removed.forEach((id, at) => keptValues.set(id, kept[at]!));
     }
-    nodesOf.get(layer)?.forEach((node, at) => twins.set(node, nodesOf.get(layer + gapLayers)?.[at]));
+    nodesOf.get(layer)?.forEach((node, at) => nodesInLastPeriod.set(node, nodesOf.get(layer + gapLayers)?.[at]));
   }
-  const standIn = (id: ValueId) => standIns.get(id) ?? id;
+  const standIn = (id: ValueId) => keptValues.get(id) ?? id;
   const rewire = (node: Node) => {
-    const ofTwin = inputsOf(twins.get(node) ?? node);
-    const ids = inputsOf(node).map((id, at) => (standIns.has(id) ? standIn(ofTwin[at]!) : id));
+    const ofTwin = inputsOf(nodesInLastPeriod.get(node) ?? node);
+    const ids = inputsOf(node).map((id, at) => (keptValues.has(id) ? standIn(ofTwin[at]!) : id));
     return mapInputs(node, () => ids.shift()!);
   };
 
@@ -52,7 +52,7 @@ export function foldRepeats(graph: Graph, count: number): Graph | undefined {
     editor.append(rewired);
   }
   const variables = graph.variables.filter((variable) => !isRemoved(variable));
-  if (variables.some(({ localGradient }) => standIns.has(localGradient))) return undefined;
+  if (variables.some(({ localGradient }) => keptValues.has(localGradient))) return undefined;
   return editor.finish({
     variables: variables.map((variable, index) => ({ ...variable, index, layer: renumber(variable.layer) })),
     ...(graph.loss !== undefined && { loss: standIn(graph.loss) }),

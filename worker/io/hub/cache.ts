@@ -73,9 +73,7 @@ export class HubCache {
   ): Promise<string> {
     const blob = join('blobs', file.oid);
     const create = async () => {
-      const path = await this.#create(blob, (partial) =>
-        download(partial).then(() => verify(file, partial, onBusy)),
-      );
+      const path = await this.#create(blob, (partial) => download(partial).then(() => verify(file, partial, onBusy)));
       if (isSha256(file.oid)) await this.addNote(`${file.oid}.verified`, versionOf(path));
     };
     await mkdir(this.#writable('blobs'), { recursive: true });

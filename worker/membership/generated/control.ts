@@ -171,7 +171,7 @@ export interface PeerInfo {
     | undefined;
   /** The IP addresses of NCCL's socket interfaces. Empty if the all-reduce uses `host`. */
   readonly ncclHosts: readonly string[];
-  /** The same for all ranks on a node. Unset on CPUs, where each worker counts as a node. */
+  /** The same for all ranks on a node. Unset on CPUs, where each rank counts as a node. */
   readonly node?:
     | string
     | undefined;

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { Termination } from '../../errors/termination.ts';
-import { diagnose, type Evidence, explainFailure } from './diagnosis.ts';
+import { diagnose, explainFailure, type NetworkFacts } from './diagnosis.ts';
 import type { RdmaHost } from './host.ts';
 
 const info = (text: string) => `w0:41:77 [0] NCCL INFO ${text}`;
@@ -12,7 +12,7 @@ const connected = (name: string, nodes = 2) => [
 ];
 const adapter = { name: 'mlx5_0', isActive: true, isEfa: false };
 const host: RdmaHost = { hasDevice: true, adapters: [adapter], hasVerbs: true, memlockBytes: Infinity };
-const evidence = (changes: Partial<Evidence>): Evidence => {
+const evidence = (changes: Partial<NetworkFacts>): NetworkFacts => {
   return {
     rank: 3,
     workers: 2,
@@ -27,7 +27,7 @@ const evidence = (changes: Partial<Evidence>): Evidence => {
 
 describe('diagnose', () => {
   it('accepts RDMA, a single node, and sockets in a pod without an RDMA device', () => {
-    const cases: [Partial<Evidence>, string, number][] = [
+    const cases: [Partial<NetworkFacts>, string, number][] = [
       [{ log: connected('AWS Libfabric'), requireRdma: true }, 'AWS Libfabric', 2],
       [{ log: connected('Socket', 1), requireRdma: true }, 'Socket', 1],
       [{ host: { ...host, hasDevice: false } }, 'Socket', 2],
@@ -39,7 +39,7 @@ describe('diagnose', () => {
 
   it('warns of sockets beside an RDMA device with the likely cause, or fails if RDMA is required', () => {
     const after = (...lines: string[]) => ({ log: [...lines, ...connected('Socket')] });
-    const causes: [Partial<Evidence>, RegExp][] = [
+    const causes: [Partial<NetworkFacts>, RegExp][] = [
       [{ settings: { NCCL_NET: 'Socket' } }, /NCCL_NET=Socket is set/],
       [{ settings: { NCCL_IB_DISABLE: '1' } }, /NCCL_IB_DISABLE is set/],
       [{ settings: { NCCL_IB_DISABLE: '0', NCCL_IB_HCA: 'mlx4' } }, /NCCL_IB_HCA=mlx4 .*found: mlx5_0/],

@@ -8,7 +8,7 @@ import type { RdmaHost } from './host.ts';
 import type { NcclSettings } from './nccl-log.ts';
 
 /** What a rank knows about its network after NCCL has connected, or has failed to connect. */
-export interface Evidence {
+export interface NetworkFacts {
   rank: number;
   /** The number of worker pods. If NCCL's log does not state the number of nodes, this number is used instead. */
   workers: number;
@@ -34,7 +34,7 @@ export interface Diagnosis {
 const minMemlockBytes = 2 ** 30;
 
 /** Checks which network NCCL uses on a connected rank, and returns any warnings or a failure. */
-export function diagnose(evidence: Evidence): Diagnosis {
+export function diagnose(evidence: NetworkFacts): Diagnosis {
   const { rank, host, requireRdma } = evidence;
   const name = lastMatch(evidence, /Using network (.+)/) ?? 'unknown';
   const nodes = nodesOf(evidence);
@@ -62,7 +62,7 @@ export function diagnose(evidence: Evidence): Diagnosis {
 }
 
 /** Lists the active RDMA adapters that NCCL's log names. If the log names none, lists all active adapters. */
-export function activeAdapters(evidence: Evidence): string[] {
+export function activeAdapters(evidence: NetworkFacts): string[] {
   const { name: network, nodes } = diagnose(evidence).network;
   if (nodes === 1 || network === 'Socket') return [];
   const listed = lastMatch(evidence, /NET\/IB : Using(.+)/);
@@ -74,7 +74,7 @@ export function activeAdapters(evidence: Evidence): string[] {
  * If NCCL's log shows the root cause of `failure` on this rank, returns that cause. Otherwise returns `failure`. NCCL's
  * own error message has only the last warning, which is often just a symptom.
  */
-export function explainFailure(failure: Termination, evidence: Evidence): Termination {
+export function explainFailure(failure: Termination, evidence: NetworkFacts): Termination {
   const mayBeOfNccl = failure.blamedRank === undefined && ncclClasses.has(failure.class);
   return (mayBeOfNccl ? localCause(evidence) : undefined) ?? failure;
 }
@@ -87,7 +87,7 @@ const ncclClasses = new Set<FailureClass>([
   'allReduceTimeout',
 ]);
 
-function localCause(evidence: Evidence): Termination | undefined {
+function localCause(evidence: NetworkFacts): Termination | undefined {
   const { rank, host, log, settings } = evidence;
   const denied = log.find((line) => line.includes('NCCL WARN') && memlockFailure.test(line));
   if (denied !== undefined && host.memlockBytes < Infinity) {
@@ -103,7 +103,7 @@ function localCause(evidence: Evidence): Termination | undefined {
 }
 
 /** Detects a network plugin that the user named but NCCL could not load. NCCL logs this only at level INFO. */
-function missingPlugin(evidence: Evidence): Termination | undefined {
+function missingPlugin(evidence: NetworkFacts): Termination | undefined {
   const plugin = evidence.settings['NCCL_NET_PLUGIN'];
   if (!plugin || plugin.toLowerCase() === 'none' || hasPlugin(evidence)) return undefined;
   const detail = lastMatch(evidence, /(NET\/Plugin: (?!Loaded|Plugin name).+|External network plugin .+)/);
@@ -112,12 +112,12 @@ function missingPlugin(evidence: Evidence): Termination | undefined {
   return { class: 'engineMissing', reason: 'NcclPluginMissing', message };
 }
 
-function hasPlugin({ log }: Evidence): boolean {
+function hasPlugin({ log }: NetworkFacts): boolean {
   return log.some((line) => /Loaded net plugin|Successfully loaded external network plugin/.test(line));
 }
 
 /** Explains why NCCL does not use RDMA, and what to change. Of several causes, reports the one that NCCL hits first. */
-function likelyCause(evidence: Evidence): string {
+function likelyCause(evidence: NetworkFacts): string {
   const { settings, host } = evidence;
   const names = host.adapters.map(({ name }) => name).join(', ');
   if (settings['NCCL_NET']?.toLowerCase() === 'socket') return 'NCCL_NET=Socket is set; remove it';
@@ -143,7 +143,7 @@ function likelyCause(evidence: Evidence): string {
   return "NCCL found no usable adapter; check that the image has the adapter's provider (ibverbs-providers) and, for RoCE, that the pod is attached to the adapter's network";
 }
 
-function nodesOf(evidence: Evidence): number {
+function nodesOf(evidence: NetworkFacts): number {
   return Number(lastMatch(evidence, /nNodes (\d+)/) ?? evidence.workers);
 }
 
@@ -151,7 +151,7 @@ function misconfigured(reason: string, message: string): Termination {
   return { class: 'configuration', reason, message };
 }
 
-function lastMatch({ log }: Evidence, pattern: RegExp): string | undefined {
+function lastMatch({ log }: NetworkFacts, pattern: RegExp): string | undefined {
   return pattern.exec(log.findLast((line) => pattern.test(line)) ?? '')?.[1]?.trim();
 }
 

@@ -2,12 +2,12 @@ import { randomUUID } from 'node:crypto';
 import { hostname, networkInterfaces, tmpdir } from 'node:os';
 import path from 'node:path';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
-import type { Evidence } from './diagnosis.ts';
+import type { NetworkFacts } from './diagnosis.ts';
 import { readNcclSettings, readNodeId, readRdmaHost, socketHosts, socketInterface } from './host.ts';
 import { logVariables, NcclLog, userLogWriter } from './nccl-log.ts';
 
 /** Returns the current facts about this rank's network, such as NCCL's settings and log. */
-export type Fabric = () => Evidence;
+export type Fabric = () => NetworkFacts;
 
 /**
  * Configures NCCL through `process.env`, and follows NCCL's log until the process exits. Call this function before NCCL

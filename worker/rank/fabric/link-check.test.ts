@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { setImmediate } from 'node:timers/promises';
 import * as fc from 'fast-check';
 import { blame } from '../../membership/blame.ts';
-import type { Evidence } from './diagnosis.ts';
+import type { NetworkFacts } from './diagnosis.ts';
 import { LinkCheck } from './link-check.ts';
 
 const timeout = { class: 'allReduceTimeout', message: 'the all-reduce did not complete' };
@@ -37,7 +37,7 @@ async function verdict(
   }));
   let probes = 0;
   const checks = table.map((_, rank) => {
-    const fabric = (): Evidence => {
+    const fabric = (): NetworkFacts => {
       const adapters = ['mlx5_0', 'mlx5_1', 'mlx5_2'].map((name) => {
         return { name, isEfa: false, isActive: !cluster.down?.includes(`${nodeOf(rank)}.${name}`) };
       });

@@ -125,7 +125,7 @@ export function patchObject(backend: Backend, request: WriteRequest, mediaType: 
   const document = live as unknown as JsonObject;
   const patched = patchDocument(document, mediaType, body);
   if (!isObject(patched)) throw badRequest('the patch leaves no object');
-  return updateObject(backend, request, live, readObject(unversioned(patched, live, body), request));
+  return updateObject(backend, request, live, readObject(preparePatched(patched, live, body), request));
 }
 
 export function patchDocument(document: JsonObject, mediaType: string, body: Json): Json {
@@ -146,7 +146,7 @@ function isStrategic(patch: Json): boolean {
 }
 
 /** Prepares a patched object for the update. The update is unconditional unless the patch has a resourceVersion. */
-function unversioned(patched: JsonObject, live: KubeObject, body: Json): JsonObject {
+function preparePatched(patched: JsonObject, live: KubeObject, body: Json): JsonObject {
   const metadata = isObject(patched['metadata']) ? patched['metadata'] : {};
   // If the patch removed `uid` or `creationTimestamp`, restore them.
   const { uid, creationTimestamp } = live.metadata;
