@@ -24,7 +24,7 @@ import { withBaseModelAdvice } from './state/base-model.ts';
 import { Downloads } from './state/downloads.ts';
 import { gracePeriodMs } from './state/job-storage.ts';
 import { trainingDigest } from './state/restore.ts';
-import { requireSharedStorage } from './state/shard-group.ts';
+import { allAgree, requireSharedStorage } from './state/shard-group.ts';
 import { withFiniteMetrics } from './telemetry/report.ts';
 import { afterGroupFailure, mayBeSecondary, terminated, terminationOf, WorkerError } from './termination.ts';
 
@@ -236,8 +236,8 @@ function stepEventHandler(
           identity,
         });
       case 'checkpointProposal':
-        return void failure.race(shards!.allGather('checkpoint', String(event.isReady))).then(
-          (answers) => compute.answerProposal(!answers.includes('false')),
+        return void failure.race(allAgree(shards!, 'checkpoint', event.isReady)).then(
+          (isAgreed) => compute.answerProposal(isAgreed),
           () => {},
         );
       case 'checkpoint':

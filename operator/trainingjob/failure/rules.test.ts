@@ -337,10 +337,8 @@ function simulate(events: Event[], isElastic: boolean, spec: object): void {
     const taken = jobs[1 - at]!.pods.list().map(({ spec }) => spec.nodeName);
     const lacksNodes = isElastic && nodes.every((node) => broken.has(node) || taken.includes(node));
     const { class: cause, node: failedOn = '' } = job.status.failures?.[0] ?? {};
-    const hasSpareNode = site.nodes.list().some(({ metadata: { name } }) => {
-      const isUsed = taken.includes(name) || job.pods.list().some(({ spec }) => spec.nodeName === name);
-      return !broken.has(name) && !isUsed;
-    });
+    const used = [...taken, ...job.pods.list().map(({ spec }) => spec.nodeName)];
+    const hasSpareNode = !isElastic || nodes.some((node) => !broken.has(node) && !used.includes(node));
     // Rule 3: without a node to try instead, a node that lacks the Hub cannot be told from an outage of the Hub.
     const waitsForHub = cause === 'dataUnavailable' && broken.get(failedOn) === 'noHub' && !hasSpareNode;
     assert.ok(job.step > steps[at]! || lacksNodes || waitsForHub, `no progress: ${JSON.stringify(job.status)}`);

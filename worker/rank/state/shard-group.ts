@@ -41,6 +41,11 @@ export interface ShardGroup extends ShardWriters {
 
 export type PieceExchange = Pick<ShardGroup, 'allGather' | 'receivers' | 'peers' | 'targets'>;
 
+/** Resolves to true if `agrees` is true on every rank. All ranks must call it concurrently. */
+export async function allAgree({ allGather }: ShardGroup, channel: string, agrees: boolean): Promise<boolean> {
+  return !(await allGather(channel, String(agrees))).includes('false');
+}
+
 interface ShardOptions {
   group: Group;
   retained: Retained;
