@@ -300,11 +300,11 @@ function simulate(events: Event[], isElastic: boolean, spec: object): void {
         for (const name of avoidedNodes?.names ?? [])
           assert.ok(everBroken.has(name) || killedOn.has(name), `${name} is healthy`);
         if (everBroken.size + killedOn.size === 0) assert.deepEqual(sizesOf(job), []);
-        // Rule 4: a job that grows is back on its nodes once its new pods have been tried.
+        // Rule 4: a job that grows is back on its healthy nodes once its new pods have been tried.
         if ((size?.replicas ?? 0) > (before[at]!.size ?? Infinity)) beforeGrowth.set(job, before[at]!.nodes);
         if (phase !== 'Running' && waiting?.for !== 'Workers') continue;
         for (const node of beforeGrowth.get(job) ?? [])
-          assert.ok(job.workerNodes.includes(node), `${node} was given up`);
+          assert.ok(job.workerNodes.includes(node) || broken.has(node), `${node} was given up`);
         beforeGrowth.delete(job);
       }
     }
@@ -334,14 +334,16 @@ function simulate(events: Event[], isElastic: boolean, spec: object): void {
   const steps = jobs.map(({ step }) => step);
   advance(100);
   for (const [at, job] of jobs.entries()) {
-    const taken = jobs[1 - at]!.pods.list().map(({ spec }) => spec.nodeName);
-    const lacksNodes = isElastic && nodes.every((node) => broken.has(node) || taken.includes(node));
-    const { class: cause, node: failedOn = '' } = job.status.failures?.[0] ?? {};
-    const used = [...taken, ...job.pods.list().map(({ spec }) => spec.nodeName)];
-    const hasSpareNode = !isElastic || nodes.some((node) => !broken.has(node) && !used.includes(node));
-    // Rule 3: without a node to try instead, a node that lacks the Hub cannot be told from an outage of the Hub.
-    const waitsForHub = cause === 'dataUnavailable' && broken.get(failedOn) === 'noHub' && !hasSpareNode;
-    assert.ok(job.step > steps[at]! || lacksNodes || waitsForHub, `no progress: ${JSON.stringify(job.status)}`);
+    const isTaken = (node: string) => jobs[1 - at]!.pods.list().some(({ spec }) => spec.nodeName === node);
+    const usableNodes = () => (isElastic ? nodes.filter((node) => !broken.has(node) && !isTaken(node)).length : Infinity);
+    // Rule 3: without another node to try, a fault of one node looks like an outage of the registry or the Hub. See
+    // "Known limits" in docs/concepts/failure-model.md.
+    const hasNoNodeToTry = usableNodes() < pair.replicas;
+    if (hasNoNodeToTry && job.status.waiting?.for === 'Registry') advance((2 * maxWaitMs) / 1000 + 200);
+    const { class: cause, node = '' } = job.status.failures?.[0] ?? {};
+    const waitsForHub = hasNoNodeToTry && cause === 'dataUnavailable' && broken.get(node) === 'noHub';
+    const isExcused = usableNodes() === 0 || waitsForHub;
+    assert.ok(job.step > steps[at]! || isExcused, `no progress: ${JSON.stringify(job.status)}`);
   }
 }
 

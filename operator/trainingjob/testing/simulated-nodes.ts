@@ -67,6 +67,8 @@ interface Process {
   /** The rank 0 that it has joined, and for how long they have not heard from each other. */
   leader?: Process | undefined;
   silentSeconds: number;
+  /** How long the worker has waited for the replacement of a lost peer. */
+  waitedSeconds?: number;
   /** On rank 0: how long all workers have been with it. */
   completeSeconds: number;
   isTraining: boolean;
@@ -343,6 +345,8 @@ export class SimulatedNodes extends SimulatedCluster {
     const live = this.#live();
     for (const process of live) {
       process.ageSeconds += 1;
+      process.waitedSeconds = process.lostPeer ? (process.waitedSeconds ?? 0) + 1 : 0;
+      if (process.waitedSeconds > process.config.startupSeconds) process.exitCode = exitCodes.peerLost;
       const isNew = process.leader === undefined && process.lostPeer === undefined;
       process.outage = this.#outageOf(process, isNew);
       const isIsolated = process.config.worldSize === 1 && !this.#hasNetwork(process);
