@@ -33,7 +33,6 @@ const versioned = globSync(
 const versionPattern =
   /(?<=\bhayate(?:-[a-z-]+)?[:-]|hayate --version |^(?:appV|v)ersion: )\d+\.\d+\.\d+(?:-[a-z]+\.\d+)?/gm;
 
-/** The contents of each generated file, keyed by its path in the repository. */
 export const chartFiles: Record<string, string> = {
   ...Object.fromEntries(versioned.map((file) => [file, current(file).replace(versionPattern, version)])),
   ...Object.fromEntries(dashboards),

@@ -32,7 +32,6 @@ function describe(node: unknown, schema: Schema, isRoot: boolean): void {
   }
 }
 
-/** Formats a description with each sentence on a new line, wrapped to fit 120 columns when indented. */
 function comment(description: string): string {
   return description
     .split(/(?<=\.) /)

@@ -11,7 +11,7 @@ export interface CelRule {
 export interface Rule<Value> extends CelRule {
   /** The same check as `rule`, in TypeScript. Unset if `rule` reads `oldSelf`, which only an API server has. */
   holds?: (value: Value) => boolean;
-  /** The fields that `holds` reads. If these fields are valid, `holds` runs even if other fields are invalid. */
+  /** A schema of the fields that `holds` reads. If they are valid, `holds` runs even if other fields are invalid. */
   reads?: z.ZodType;
 }
 

@@ -71,7 +71,6 @@ const fields = z.object({
     ),
 });
 
-/** `spec.checkpoint` of a TrainingJob. */
 export const checkpoint = withRules(
   fields,
   {

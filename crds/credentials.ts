@@ -18,7 +18,7 @@ export const credentialsMount = {
   digestVariable: 'HAYATE_CERTIFICATE_SHA256',
 } as const;
 
-/** The DNS name in every job's certificate. It is never resolved: the certificate itself identifies the job. */
+/** The DNS name in every job's certificate. No worker looks it up, since peers are identified by the certificate. */
 export const tlsServerName = 'worker.hayate.invalid';
 
 export const credentialsReference = z.object({
@@ -27,7 +27,7 @@ export const credentialsReference = z.object({
 });
 export type CredentialsReference = z.output<typeof credentialsReference>;
 
-/** Hashes the whole PEM file, because a second certificate appended to the file would be trusted too. */
+/** Hashes the whole PEM file, to detect an appended certificate. TLS would trust every certificate in the file. */
 export function certificateDigest(certificate: string): string {
   return createHash('sha256').update(certificate).digest('hex');
 }

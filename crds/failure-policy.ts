@@ -98,7 +98,6 @@ export const failurePolicy = z
     forceDeleteAfterSeconds: 120,
   });
 
-/** An entry of `status.failures`. */
 export const failure = z.object({
   attempt: z.int32(),
   class: z.string().max(64),

@@ -3,7 +3,6 @@ import { z } from 'zod';
 export const goodputStates = ['Queued', 'Starting', 'Training', 'Recovering', 'Suspended'] as const;
 export type GoodputState = (typeof goodputStates)[number];
 
-/** `status.goodput` of a TrainingJob. */
 export const goodput = z
   .object({
     queuedSeconds: z.int(),

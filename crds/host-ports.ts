@@ -12,7 +12,6 @@ export type HostPorts = Readonly<Record<number, number>>;
 /** Environment variable with a local pod's {@link HostPorts} as JSON. */
 export const hostPortsVariable = 'HAYATE_HOST_PORTS';
 
-/** Key of the pod annotation whose value is the host port of `containerPort`. */
 export function hostPortAnnotation(containerPort: number | string): string {
   return `hayate.dev/host-port-${containerPort}`;
 }

@@ -4,12 +4,12 @@ function localAddresses(): string[] {
   try {
     return Object.values(networkInterfaces()).flatMap((entries = []) => entries.map(({ address }) => address));
   } catch {
-    // Listing the interfaces needs a netlink socket, which some sandboxes deny.
+    // Report no addresses if listing the interfaces fails. Listing needs a netlink socket, which some sandboxes deny.
     return [];
   }
 }
 
-/** The address that binds all interfaces. `::` accepts both IP families, but needs a kernel with IPv6. */
+/** Returns the address that binds all interfaces: `::` (both IP families) if the host has IPv6, otherwise `0.0.0.0`. */
 export function wildcardAddress(addresses = localAddresses()): string {
   return addresses.some((address) => address.includes(':')) ? '::' : '0.0.0.0';
 }

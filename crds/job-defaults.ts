@@ -3,7 +3,6 @@ import { checkpoint, volumeName, volumePath } from './checkpoint.ts';
 import { containerFields, defaultWorkerName, podFields } from './pod-template.ts';
 import { scheduling } from './scheduling.ts';
 
-/** `status.defaults` of a TrainingJob. */
 export const jobDefaults = z.object({
   checkpoint: z
     .object({
@@ -100,7 +99,7 @@ export function withJobDefaults<S extends Spec>(spec: S, defaults: JobDefaults |
   if (defaults === undefined) return spec;
   const { queueName } = defaults;
   const own: Template = spec.workers.template ?? {};
-  // In both pod templates, the first container is the worker. Give both containers one name, so that they are merged.
+  // The worker is the first container of each pod template. Containers are merged by name, so give both the same name.
   const name = own.spec?.containers?.[0]?.name ?? defaultWorkerName;
   const withWorker = ({ spec: pod, ...rest }: Template) => {
     const [worker, ...sidecars] = pod?.containers ?? [];

@@ -19,7 +19,7 @@ export const managedByImmutable: CelRule = {
   fieldPath: '.managedBy',
 };
 
-/** Whether another controller manages the job. `spec` is not validated, because such a job may be invalid. */
+/** Whether another controller manages the job. Accepts any `spec`, so that it can be called before validation. */
 export function isManagedExternally(spec: unknown): boolean {
   return ((spec as { managedBy?: unknown } | undefined)?.managedBy ?? ownController) !== ownController;
 }

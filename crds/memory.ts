@@ -42,7 +42,7 @@ const memoryRetry = z.object({
 });
 export type MemoryRetry = z.output<typeof memoryRetry>;
 
-/** The most entries in `status.memoryRetries`. An elastic job can add two entries for each number of workers. */
+/** The maximum length of `status.memoryRetries`. Each worker count of an elastic job can add two entries. */
 export const maxMemoryRetryEntries = 16;
 
 export const memoryRetries = z

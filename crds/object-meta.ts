@@ -7,7 +7,6 @@ export interface OwnerReference {
   blockOwnerDeletion?: boolean;
 }
 
-/** The subset of meta/v1 ObjectMeta that Hayate reads. */
 export interface ObjectMeta {
   name: string;
   namespace?: string;

@@ -10,7 +10,6 @@ export const podResources = z.strictObject({
   cpus: z.number().optional(),
   /** The worker container's memory limit, or else its request. */
   memoryBytes: z.number().optional(),
-  /** See {@link mayShareStorage}. */
   hasSharedStorage: z.boolean().optional(),
 });
 export type PodResources = z.output<typeof podResources>;
@@ -40,7 +39,7 @@ export function podResourcesOf(spec: Spec): PodResources {
 
 /**
  * Whether the pods may share the checkpoint directory. Returns false only if the spec rules out sharing, as with an
- * emptyDir. A webhook can still add a shared volume, so the workers check again at startup.
+ * emptyDir. Even then, an admission webhook may add a shared volume, so the workers test for sharing at startup.
  */
 export function mayShareStorage(spec: Spec): boolean {
   const { workers, checkpoint } = spec;

@@ -139,8 +139,8 @@ export const containerFields =
   );
 
 /**
- * Finds fields outside a pod template's `spec`, and misspelled or misplaced pod and container fields. Other unknown
- * fields are left to the API server, because they may come from a newer Kubernetes version.
+ * Finds top-level template fields other than `metadata` and `spec`, and misspelled or misplaced pod and container
+ * fields. Other unknown fields are left to the API server, because they may come from a newer Kubernetes version.
  */
 export function unknownFields(template: unknown): PodProblem[] {
   const { metadata: _, spec, ...others } = fieldsOf(template);
@@ -151,7 +151,6 @@ export function unknownFields(template: unknown): PodProblem[] {
   return [...outside, ...unknownPodFields(spec)];
 }
 
-/** Finds misspelled or misplaced fields in a pod spec and its containers. */
 export function unknownPodFields(spec: unknown): PodProblem[] {
   const pod = fieldsOf(spec);
   const containerProblems = (['initContainers', 'containers'] as const).flatMap((list) =>

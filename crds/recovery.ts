@@ -16,7 +16,7 @@ interface Attempts {
   recovery?: Recovery | undefined;
 }
 
-/** The number of the last attempt that created all pods, instead of replacing some. It identifies the process group. */
+/** The last attempt that created all pods. It identifies the process group, which survives when a pod is replaced. */
 export function groupAttemptOf(status: Attempts): number {
   return status.recovery?.groupAttempt ?? status.attempt ?? 0;
 }
@@ -30,8 +30,8 @@ export function podAttemptOf(status: Attempts, index: number): number {
 export const replacement = z.strictObject({
   groupAttempt: z.int().min(1),
   /**
-   * The running workers that this pod must tell about the new attempt. The first replacement pod gets all addresses,
-   * and every other pod gets one. The list takes at most 50 KiB, so it fits in an environment variable (128 KiB).
+   * The addresses of the running workers that this pod must tell about the new attempt. The first replacement pod tells
+   * all workers, and any further pod tells one. At most 50 KiB, so the list fits in an environment variable (128 KiB).
    */
   survivors: z.array(z.string()).min(1),
   /** The address of rank 0, if its pod kept running. */

@@ -61,9 +61,9 @@ export class Redactor {
 }
 
 function secretsIn(name: string, value: string): string[] {
-  // Split names such as apiKey or api-key into words. With envFrom, a Secret's keys become variable names.
+  // A Secret's keys become variable names through envFrom, so a name may be apiKey or api-key. Split it into words.
   const words = name.replace(/(?<=[a-z])(?=[A-Z])|[.-]/g, '_');
-  // A badly encoded Secret may contain a line break and be printed in pieces, so mask each piece too.
+  // If a secret contains a stray line break, it may be printed in pieces. So mask each piece as well as the whole.
   if (secretName.test(words) && name !== credentialsFile) return [value.trim(), ...value.split(/\s+/)];
   // Variables such as HTTPS_PROXY may hold a URL without a scheme.
   const url = URL.parse(/_proxy$/i.test(name) && !value.includes('://') ? `http://${value}` : value);

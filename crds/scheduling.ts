@@ -21,7 +21,6 @@ export const schedulingWhileSuspended: CelRule = {
   fieldPath: '.scheduling',
 };
 
-/** `status.scheduling` of a TrainingJob. */
 export const schedulingStatus = z
   .object({
     waitingFor: z.enum(['Nodes', 'Quota']).optional(),

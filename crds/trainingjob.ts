@@ -329,7 +329,7 @@ export const progress = z.object({
   time,
 });
 
-/** `status.observedGeneration` of a new job. Without it, kstatus would consider a job without a status healthy. */
+/** Initial `status.observedGeneration`. Without it, tools that use kstatus would report a new job as healthy. */
 export const unobserved = -1;
 
 export const trainingJobStatus = z.object({

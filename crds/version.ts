@@ -13,12 +13,10 @@ export function compatibilityWith(other: string): 'same' | 'compatible' | 'incom
   return mine?.[1] === theirs?.[1] && distance <= 1 ? 'compatible' : 'incompatible';
 }
 
-/** Error message for an unsupported version skew between operator and worker. */
 export function versionAdvice(operator: string): string {
   return `the operator is Hayate ${operator} and this worker's image ${version}: run the worker from an image of version ${operator}, or update the operator to ${version} with helm upgrade`;
 }
 
-/** Returns a copy of `document` without the fields that `schema` rejects as unknown. */
 export function withoutUnknownFields(schema: z.ZodType, document: unknown): unknown {
   const copy = structuredClone(document);
   for (const issue of schema.safeParse(document).error?.issues ?? []) {

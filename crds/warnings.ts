@@ -36,7 +36,7 @@ export interface Warning {
   message: string;
 }
 
-/** The current attempt's warnings, at most one per reason. `reason` is a string, since newer workers add reasons. */
+/** The attempt's warnings, one per reason. `reason` is not an enum, because a newer worker may send new reasons. */
 export const reportedWarnings = z.array(z.object({ reason: z.string(), message: z.string() }));
 export type ReportedWarning = z.output<typeof reportedWarnings>[number];
 

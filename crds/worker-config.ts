@@ -54,7 +54,6 @@ export const workerConfig = z.strictObject({
   replacement: replacement.optional(),
   /** The last step and last checkpoint of earlier attempts, from the job status. Used to detect lost progress. */
   reached: z.strictObject({ step: z.int(), checkpointStep: z.int() }).optional(),
-  /** The pod's terminationGracePeriodSeconds, if the template sets it. */
   gracePeriodSeconds: z.int().optional(),
   /** The pod's resources. If unset, the planner assumes enough host memory and shared storage. */
   pod: podResources.optional(),
@@ -78,7 +77,7 @@ export function parseRank(text: string): number | undefined {
   }
 }
 
-/** `ignored` lists the unknown fields that were dropped. They come from an operator of a different version. */
+/** An operator of a different version may send unknown fields. They are dropped and listed in `ignored`. */
 export type ParsedConfig = { ok: true; config: WorkerConfig; ignored: string[] } | { ok: false; problems: string[] };
 
 /**
@@ -145,7 +144,7 @@ const validation = z.object({
 });
 export type ReportedValidation = z.output<typeof validation>;
 
-/** The `validation` field in rank 0's log. The CLI reads the log, because /status has only the latest validation. */
+/** A validation result in rank 0's log. The CLI reads results from the log, since /status has only the latest. */
 export const loggedValidation = validation.extend({ isBest: z.boolean() });
 export type LoggedValidation = z.output<typeof loggedValidation>;
 
@@ -156,7 +155,7 @@ const validations = {
   stoppedEarly: z.string().optional(),
 };
 
-/** Starts the first `initialWeights` message if the weights match the model poorly. The operator strips the prefix. */
+/** A prefix for the first `initialWeights` message if the weights match poorly. The operator strips the prefix. */
 export const weightMismatchPrefix = 'WARNING: ';
 
 /** Messages that say how well the initial weights match the model. Rank 0 sets them after loading the weights. */
@@ -194,7 +193,7 @@ const transfer = z.object({
   bytes: z.int(),
   totalBytes: z.number(),
   kind: z.enum(['checkpoint', 'broadcast', 'export']).optional(),
-  /** Set while the weights are hashed. It is a separate field because operator 0.5 rejects an unknown `kind`. */
+  /** Set while the weights are hashed. This is not a value of `kind`, because operator 0.5 rejects unknown kinds. */
   isVerifying: z.boolean().optional(),
   remainingSeconds: z.int().optional(),
 });
@@ -256,7 +255,6 @@ export const workerReport = z.object({
   modelFlopsUtilization: z.number().optional(),
   gradientNorm: z.number().optional(),
   stepSeconds: z.number().optional(),
-  /** Estimated time until the last step. */
   remainingSeconds: z.number().optional(),
   exposedCommunicationSeconds: z.number().optional(),
   straggler: straggler.optional(),
@@ -381,7 +379,7 @@ export const finalReport = z.object({
   weightsDigest: z.string(),
   /** Directory of the trained model on rank 0's volume or in S3. */
   model: z.string().optional(),
-  /** Set by rank 0 for a Hugging Face model. */
+  /** Describes a fine-tuned Hugging Face model. Only rank 0 sets this field. */
   fineTuned: z.object({ isAdapter: z.boolean(), isCausal: z.boolean() }).optional(),
   /** The text that the model generated for the first prompt, before training and most recently. */
   completion: z.object({ prompt: z.string(), before: z.string().optional(), after: z.string() }).optional(),
@@ -401,10 +399,7 @@ export const finalReport = z.object({
     bytesByCollective: z.record(z.string(), z.number()),
     bucketsByCollective: z.record(z.string(), z.number()),
     exposedSeconds: z.number(),
-    /**
-     * Lower bound on the mean step time, from measured compute and link times. See
-     * `stepTimeBounds` in worker/rank/telemetry/report.ts.
-     */
+    /** Lower bound on the mean step time. See `stepTimeBounds` in worker/rank/telemetry/report.ts. */
     limits: z
       .object({
         stepLowerBoundSeconds: z.number(),

@@ -111,7 +111,7 @@ export function readFlags(argv: string[], env: NodeJS.ProcessEnv): Flags | 'help
   };
 }
 
-/** Validates --job-defaults on a minimal job. A mistake then fails the operator's rollout, and not every new job. */
+/** Tests --job-defaults on a minimal job, so that a mistake stops the operator's startup instead of every new job. */
 function parseJobDefaults(json: string): JobDefaults {
   const { data: defaults, error } = strictJobDefaults.safeParse(JSON.parse(json));
   if (error !== undefined)
@@ -120,7 +120,8 @@ function parseJobDefaults(json: string): JobDefaults {
     );
   const training = { program: { builtin: 'mnist' }, globalBatchSize: 1, steps: 1 };
   const spec = withJobDefaults(trainingJobSpec.parse({ workers: { replicas: 1 }, training }), defaults);
-  // Defaults must not request GPUs, because the API server validates a job's GPU settings without its defaults.
+  // The API server checks a job's GPU settings before these defaults are applied. A GPU request in the defaults would
+  // bypass those checks, so reject it.
   if (deviceOf(spec.workers) === 'gpu')
     throw new Error('--job-defaults must not request GPUs; set workers.resourceName in each GPU job');
   const checked = validateTrainingJob({ apiVersion, kind: resource.kind, metadata: { name: 'job' }, spec });

@@ -10,7 +10,6 @@ export interface HealthOptions {
   metrics: () => Promise<{ contentType: string; text: string }>;
 }
 
-/** Serves the read-only endpoints /metrics, /healthz and /readyz. */
 export async function serveHealth(options: HealthOptions): Promise<Server> {
   const server = createServer((request, response) => {
     void respond(request.url ?? '', options).then(({ code, contentType, text }) => {

@@ -53,7 +53,6 @@ export interface ControllerOptions extends ControllerSettings {
   log: Log;
   metrics: OperatorMetrics;
   problems: Problems;
-  /** True for a namespace that another operator manages. */
   isForeign: (namespace: string) => boolean;
 }
 
@@ -67,7 +66,7 @@ export interface Controller {
 const concurrency = 8;
 /** Every job is reconciled again after this time, in case an event was missed. */
 const resyncMs = 10 * 60_000;
-/** Requeue delay for a job that another operator manages. That operator may be uninstalled later. */
+/** How often to check a job that another operator manages. If that operator is uninstalled, the job is taken over. */
 const foreignRequeueMs = 15_000;
 
 /** Watches TrainingJobs and their pods, services and network policies, and reconciles a job on every change. */

@@ -47,7 +47,10 @@ export function watchJobs(
   }
 }
 
-/** Caches the result of `compute` until the next microtask. A scrape is synchronous, so it calls `compute` once. */
+/**
+ * Caches the result of `compute` until the next microtask. A Prometheus scrape collects all metrics synchronously, so
+ * all metrics of one scrape share a single call of `compute`.
+ */
 function oncePerScrape<T>(compute: () => T): () => T {
   let value: T | undefined;
   return () => {

@@ -26,7 +26,7 @@ const preflightRetryMs = 3000;
 /** How often a cluster-wide leader checks which namespaces are managed by other operators. */
 const releasePollMs = 5000;
 
-/** Lets this process reconcile jobs only after its preflight checks pass, and if no other operator manages the jobs. */
+/** Allows this process to reconcile jobs once its preflight checks pass and no other operator manages the jobs. */
 export class Leadership {
   readonly #options: LeadershipOptions;
   #election: LeaderElection | undefined;
@@ -53,7 +53,6 @@ export class Leadership {
     return this.#election?.leadsForMs() ?? Number.POSITIVE_INFINITY;
   }
 
-  /** True for a namespace that another operator manages. */
   isForeign(namespace: string): boolean {
     return this.#otherReleases?.manages(namespace) ?? false;
   }
@@ -73,8 +72,8 @@ export class Leadership {
       this.#state = 'standby';
       this.#election = this.#candidate(lease);
       if (!(await this.#election.acquire(signal))) break;
-      // Check again, because another Helm release of the operator may have started at the same time. Each release now
-      // holds its own Lease, so at least one of the two detects the conflict.
+      // Check for conflicts again, because another Helm release of the operator may have started at the same time. Both
+      // releases check after they acquire their own Lease, so at least one release sees the other's Lease.
       if (!(await this.#isBlocked())) {
         log.info({ lease }, 'acquired leadership');
         this.#watchOtherReleases();

@@ -23,7 +23,7 @@ export interface OperatorOptions extends ControllerSettings {
   metricsHost?: string;
   clock?: Clock;
   log: Log;
-  /** Aborts startup, such as the wait for the lease. `startOperator` still resolves, and `close` can be called. */
+  /** Cancels the startup, such as the wait for the lease. `startOperator` then still resolves, and `close` works. */
   signal?: AbortSignal;
 }
 

@@ -3,7 +3,7 @@ import type { Clock } from './kube/clock.ts';
 import { type Lease, leaseResource, type ObservedLease } from './kube/leader/lease.ts';
 import { keyOf } from './kube/object.ts';
 
-/** The label that marks operator leases, and the annotation that holds a release's watched namespace. */
+/** `component` labels every operator's lease. The annotation `watches` holds the operator's watched namespace. */
 const component = { label: 'hayate.dev/component', value: 'operator' };
 const watches = 'hayate.dev/watches';
 const allNamespaces = '*';
@@ -31,7 +31,7 @@ export interface OtherReleasesOptions {
 export class OtherReleases {
   readonly #options: OtherReleasesOptions;
   #seen = new Map<string, ObservedLease>();
-  /** Maps the namespace that each running release watches to the key of that release's lease. */
+  /** Has one entry per running release. It maps the watched namespace to the key of the release's lease. */
   #running = new Map<string, string>();
 
   constructor(options: OtherReleasesOptions) {

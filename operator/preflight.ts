@@ -50,7 +50,8 @@ async function crdProblem({ client, namespace }: PreflightOptions): Promise<stri
   const { group, version, kind } = resource;
   const document = await client.read(`/openapi/v3/apis/${group}/${version}`).catch(async (error: unknown) => {
     if (!isNotFound(error)) throw error;
-    // Either the CRD is missing or the server does not publish OpenAPI. Listing jobs throws if the CRD is missing.
+    // Either the CRD is missing or the server does not publish OpenAPI. To tell which, list the jobs. That request
+    // throws only in the first case.
     await client.list(jobResource, { namespace, limit: 1 });
     return {};
   });
@@ -63,7 +64,6 @@ async function crdProblem({ client, namespace }: PreflightOptions): Promise<stri
   return [`the cluster's ${kind} CRD is older than this operator and would drop the fields ${some}; ${howToInstall}`];
 }
 
-/** Paths of the fields in `expected` that `served` would drop. */
 export function missingFields(expected: StructuralSchema, served: StructuralSchema, path = ''): string[] {
   if (served['x-kubernetes-preserve-unknown-fields'] === true) return [];
   const items =

@@ -30,5 +30,4 @@ export class Problems {
   }
 }
 
-/** The operator's logger. It writes one JSON line per state transition. */
 export type Log = Pick<Logger, 'debug' | 'info' | 'warn'>;

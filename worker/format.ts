@@ -1,4 +1,3 @@
-/** Formats bytes with three significant digits and binary units. */
 export function formatBytes(bytes: number): string {
   const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
   let value = bytes;

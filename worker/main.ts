@@ -54,7 +54,7 @@ process.on('SIGTERM', () => {
   stopping.abort();
 });
 process.on('SIGINT', () => {
-  // Ctrl-C reaches the whole process group. If a parent such as the local kubelet manages this process, ignore it.
+  // Ctrl-C also reaches a managing parent, such as the local kubelet. If there is one, let it stop this worker.
   if (!environment.parentOnStdin) stopping.abort();
 });
 if (environment.parentOnStdin) {
@@ -132,7 +132,10 @@ function exit(message: string, code: number): never {
   exitProcess(code);
 }
 
-/** Exits the process. If file I/O hangs, process.exit would wait forever, so execve is used to kill the I/O threads. */
+/**
+ * Exits the process. process.exit waits for file I/O, which may hang forever. So if any I/O is pending, execve replaces
+ * this process with a program that exits at once with `code`.
+ */
 function exitProcess(code: number): never {
   if (process.getActiveResourcesInfo().some((name) => /^(FSReq|CloseReq)/.test(name)))
     process.once('exit', () => process.execve?.(process.execPath, ['node', '-e', `process.exit(${code})`], {}));

@@ -6,7 +6,6 @@ import * as stat from '@grafana/grafana-foundation-sdk/stat';
 import * as table from '@grafana/grafana-foundation-sdk/table';
 import * as timeseries from '@grafana/grafana-foundation-sdk/timeseries';
 
-/** The data source selected at the top of the dashboard. */
 export const datasource = { type: 'prometheus', uid: '${datasource}' };
 
 interface Panel {
@@ -23,7 +22,6 @@ interface Panel {
   noValue?: string;
   /** Maps a legend to a fixed colour, for series that have the same colour in every panel. */
   colors?: Readonly<Record<string, string>>;
-  /** Warning (orange) and critical (red) thresholds. */
   warnAt?: readonly [orange: number, red?: number];
 }
 
@@ -98,7 +96,6 @@ export function statPanel(
   return builder;
 }
 
-/** A time series panel. Use `stacked` if the series add up to a meaningful total. */
 export function timeSeriesPanel(panel: Panel & { stacked?: boolean; max?: number }): timeseries.PanelBuilder {
   const builder = fill(new timeseries.PanelBuilder(), panel, 8, 'range');
   builder

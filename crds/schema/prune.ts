@@ -49,8 +49,8 @@ export const objectMeta: StructuralSchema = {
 };
 
 /**
- * Returns a copy of `value` without the fields that `schema` does not declare. The paths of the removed fields, such as
- * `spec.a[0].b`, are appended to `unknown`. Declared fields are pruned even if their parent preserves unknown fields.
+ * Returns a copy of `value` without the fields that `schema` does not declare. Appends their paths, such as
+ * `spec.a[0].b`, to `unknown`. Preserving unknown fields applies to one object only, and not to its declared children.
  */
 export function pruneFields(schema: StructuralSchema, value: unknown, path: string, unknown: string[]): unknown {
   if (Array.isArray(value)) {

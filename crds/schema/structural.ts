@@ -1,7 +1,6 @@
 import { z } from 'zod';
 import type { StructuralSchema } from './apiextensions.ts';
 
-/** A JSON schema as emitted by zod. */
 type Raw = Readonly<Record<string, unknown>>;
 
 /** JSON schema keywords that are copied unchanged, in addition to the x-kubernetes-* extensions. */
@@ -18,7 +17,7 @@ const understood = new Set([...copied, 'properties', 'items', 'additionalPropert
  */
 export function toStructural(schema: z.ZodType): StructuralSchema {
   const problems: string[] = [];
-  /** The paths of fields that have a zod refinement. A path is removed when its CEL rule is found. */
+  /** Each zod refinement needs a CEL rule. This set holds the paths of refined fields with no rule found so far. */
   const refined = new Set<string>();
   const raw = z.toJSONSchema(schema, {
     target: 'openapi-3.0',

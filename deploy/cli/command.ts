@@ -264,7 +264,7 @@ export function helpTexts(): [string, string][] {
 
 type Commands = ReturnType<typeof defineCommands>;
 
-/** Derives the name of a command's positional argument from its type, because Commander infers only the type. */
+/** Names a command's positional argument by its type, such as `files` for a list. Commander infers no names. */
 type NamedArgument<Args> = Args extends [string[]]
   ? { files: string[] }
   : Args extends [infer Value]

@@ -64,7 +64,8 @@ export async function dryRunAtSize<Task extends DryRunTask>(
 }
 
 /**
- * Shows what the dry run is doing. A terminal is updated every second after the first 2 s, and a log every 10 s.
+ * Shows what the dry run is doing. On a terminal, the progress line appears after 2 s and is redrawn every second. If
+ * stderr is not a terminal, a line is printed every 10 s.
  * @param logged matches the activities to print when stderr is not a terminal
  */
 function showProgress(name: string, logged: RegExp) {

@@ -12,7 +12,6 @@ export function count(n: number, word: string): string {
   return `${n} ${word}${n === 1 ? '' : 's'}`;
 }
 
-/** Formats a path for display: relative if it is under `cwd`, otherwise absolute. */
 export function displayPath(path: string, cwd: string): string {
   if (isS3Url(path)) return path;
   const short = relative(cwd, path) || '.';
@@ -20,8 +19,9 @@ export function displayPath(path: string, cwd: string): string {
 }
 
 /**
- * Formats the last log lines of a failed worker. If the worker logged an error, the job's report shows that error, so
- * only the training program's output is kept. Worker 0's output is omitted too, as it was streamed live.
+ * Formats the last log lines of a failed worker. If the worker logged an error, the job's report already shows that
+ * error. In that case, this function shows only what the training program printed. For worker 0, it omits that output
+ * too, because the user has already seen worker 0's output live.
  */
 export function logTail(pod: string, lines: readonly string[], path?: string): string[] {
   if (lines.length === 0) return [];
@@ -36,7 +36,6 @@ export function logTail(pod: string, lines: readonly string[], path?: string): s
   return output.length === 0 ? [`  see the log of ${source}`] : block('output', output);
 }
 
-/** Formats a table. The last column is left-aligned; the others are right-aligned. */
 export function table(rows: readonly (readonly string[])[]): string[] {
   const widths = (rows[0] ?? []).map((_, column) => Math.max(...rows.map((row) => row[column]?.length ?? 0)));
   return rows.map((row) => {

@@ -12,9 +12,10 @@ const pollMs = 500;
 export function watchLaunchers(launchers: readonly number[], onGone: () => void): () => void {
   let missed = 0;
   const timer = setInterval(() => {
-    // Check the parent chain, not just the PIDs: orphans are reparented, and PIDs can be reused.
+    // Check that each launcher is still an ancestor. A live PID is no proof, because PIDs can be reused.
     const isIntact = launchers.every((pid, i) => (i === 0 ? process.ppid : parentOf(launchers[i - 1] ?? 0)) === pid);
-    // Act only after two failed checks. If this process got the same signal as the launcher, its handler runs first.
+    // Wait for a second failed check. If a signal hit both this process and its launcher, the delay lets this process's
+    // signal handler run before `onGone`.
     missed = isIntact ? 0 : missed + 1;
     if (missed < 2) return;
     clearInterval(timer);

@@ -136,8 +136,8 @@ function directoryOf(command: ParsedCommand): string {
 }
 
 /**
- * Returns a controller that aborts on a signal or when the launcher (npx or hayate.js) exits. Under nohup, SIGHUP does
- * not abort the command. It only stops the polling of the launcher, so that the command outlives its terminal.
+ * Returns a controller that aborts on a signal, or when the launcher process (npx or hayate.js) exits. Under nohup, the
+ * command must outlive its terminal. In that case, SIGHUP aborts nothing, and the launcher is no longer watched.
  */
 function abortOnSignalOrLauncherExit(forceExit: () => void): AbortController {
   const staysUp = isUnderNohup(process.env);

@@ -26,7 +26,7 @@ export interface Manifest {
   namespace: string;
   name: string;
   object: TrainingJob;
-  /** The program's `module` or `architecture` path, if the manifest has a relative path. In `object` it is absolute. */
+  /** The program's `module` or `architecture` path as written, if it is relative. `object` has the absolute path. */
   relativeModule?: string;
   /** Names of the built-in program's parameters whose values were relative paths in the manifest. */
   localPaths?: readonly string[];
@@ -41,7 +41,7 @@ export interface ManifestFile {
 export interface Configuration extends KubeObject {
   kind: 'ConfigMap' | 'Secret';
   data?: Record<string, string>;
-  /** Plain-text values. Only a Secret has this field, because a Secret's `data` is base64-encoded. */
+  /** Only for a Secret: plain-text values, in addition to the base64-encoded values in `data`. */
   stringData?: Record<string, string>;
 }
 

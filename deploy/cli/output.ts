@@ -13,7 +13,6 @@ export interface Output {
   /** Called when a job finishes. `tail` is the log tail of the worker that failed first. */
   finished(result: JobResult, tail: readonly string[]): void;
   notice(line: string): void;
-  /** Called last, with human-readable closing lines. */
   end(lines: readonly string[], interrupted: boolean): void;
 }
 

@@ -34,7 +34,10 @@ function fieldOf({ path }: Pick<Override, 'path'>): string {
   return parts.join('').replace(/^\./, '');
 }
 
-/** Whether the override sets `field`. If it adds an object that `original` lacks, every field of that object counts. */
+/**
+ * Whether the override sets `field`. If the override creates an object that is missing from the manifest `original`,
+ * every field of the new object counts as set.
+ */
 export function isSetBy({ path }: Override, field: string, original: unknown): boolean {
   let found = original;
   const added = path.findIndex((key) => {

@@ -61,18 +61,17 @@ function startOf(pid: number): string {
   return statOf(pid)[19] ?? '';
 }
 
-/** Parent PID, or 0 if the process is not running. */
 export function parentOf(pid: number): number {
   return Number(statOf(pid)[1] ?? 0);
 }
 
-/** Fields of /proc/PID/stat, starting with the third. The second is the process name, which may contain spaces. */
+/** Returns the fields of /proc/PID/stat that follow the process name. The name is skipped, as it may have spaces. */
 function statOf(pid: number): string[] {
   const stat = readOptional(`/proc/${pid}/stat`);
   return stat.slice(stat.lastIndexOf(')') + 2).split(' ');
 }
 
-/** How many runs of `hayate start` to keep. Older runs are deleted, since they only trained the example. */
+/** How many runs of `hayate start` to keep. That command only trains an example, so older runs are safe to delete. */
 const keptRuns = 5;
 
 /** Creates and locks `<root>/runs/<kind>-<time>`. If `kind` is `start`, also deletes the oldest runs of that kind. */
@@ -95,7 +94,7 @@ export function createRunDirectory(root: string, kind: 'start' | 'run', nowMs: n
 /** Path of the shared volume, relative to a run directory of `hayate run`. */
 export const sharedVolume = '../../volume';
 
-/** Links a run to the volume that all runs and `hayate up` share, so that later jobs can find its checkpoints. */
+/** Links a run to the volume shared by all runs and `hayate up`, so that later jobs find the run's checkpoints. */
 function shareVolume(root: string, run: string): void {
   mkdirSync(join(root, 'volume'), { recursive: true });
   symlinkSync(sharedVolume, join(run, 'volume'));

@@ -25,7 +25,7 @@ export function readSavedStep(directory: string, jobUid: string): number | undef
   return steps.length === 0 ? undefined : Math.max(...steps);
 }
 
-/** Resolves symlinks in the model's path, because a later job of the same name will point them at its own model. */
+/** Resolves symlinks in the model's path. Otherwise a later job of the same name would redirect the path. */
 function withRealModelPath(report: FinalReport): FinalReport {
   const { model } = report;
   return model !== undefined && existsSync(model) ? { ...report, model: realpathSync(model) } : report;

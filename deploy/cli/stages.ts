@@ -61,7 +61,7 @@ export function adapterProblems(jobs: readonly Manifest[]): ManifestProblem[] {
 }
 
 /**
- * Sorts each job after its dependencies. If a job were created first, it would report its dependencies as missing.
+ * Sorts the jobs so that dependencies come first. A job created before its dependencies would report them as missing.
  * @param jobs must have no {@link orderProblems}
  */
 export function inDependencyOrder(jobs: readonly Manifest[]): Manifest[] {
@@ -75,7 +75,7 @@ export function inDependencyOrder(jobs: readonly Manifest[]): Manifest[] {
   return [...ordered];
 }
 
-/** Warns if a job uses an earlier job's model but different checkpoint storage, where it may not find the model. */
+/** Warns if a job may not find an earlier job's model, because the two jobs use different checkpoint storage. */
 export function storageWarnings(jobs: readonly Manifest[]): string[] {
   const checkpointOf = ({ object }: Manifest) => trainingJobSpec.parse(object.spec).checkpoint;
   const stages = jobs.flatMap((job) => earlierStages(job, jobs).map(({ earlier }) => ({ job, earlier })));
@@ -98,7 +98,7 @@ interface StandIn {
   job: Manifest;
   /** Tells the user which model replaces `job:NAME` in the dry run. Undefined if `job` is unchanged. */
   note?: string;
-  /** Whether the earlier job exports a whole model. Even then, the model used in the dry run may be a LoRA adapter. */
+  /** Whether the earlier job exports a whole model, as opposed to a LoRA adapter. */
   isWholeModel?: boolean;
 }
 

@@ -135,7 +135,7 @@ function resumeLines(
     if (step === undefined) return hasTrained(followed) ? [`${metadata.name}: stopped without a checkpoint`] : [];
     const setting = `checkpoint.resumeFrom=${metadata.name}`;
     const command = [...args, ...(args.includes(setting) ? [] : ['--set', setting])].map(shellQuote).join(' ');
-    // Print a command only for a single job, because --set applies to every job.
+    // With several jobs, advise editing the manifest instead, because --set would change all of the jobs.
     const advice = jobs.length === 1 ? `npx hayate ${command}` : `set spec.${setting.replace('=', ' to ')}${omission}`;
     return [`${metadata.name}: saved a checkpoint at step ${step}. To resume from it:`, `  ${advice}`];
   });

@@ -82,7 +82,7 @@ async function reducedSizeWarnings(
   return warnings;
 }
 
-/** Warns if the job needs shared storage and sets none. Local pods share files, but pods of a real cluster do not. */
+/** Warns if the job needs shared storage but configures none. Such a job works locally, but not on a real cluster. */
 export function clusterWarnings({ name, namespace, object }: Manifest): string[] {
   const spec = trainingJobSpec.parse(object.spec);
   const problem = sharedStorageProblem({ name, namespace, uid: 'uid', generation: 1, spec });

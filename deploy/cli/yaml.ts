@@ -25,7 +25,7 @@ export function parseYaml(text: string): ParsedDocument[] {
       JSON.stringify(value);
       return { ok: true, value, positionOf: (field) => positionOf(document, lines, field) };
     } catch (error) {
-      // toJS throws on excessive alias expansion; JSON.stringify throws on a circular alias.
+      // Aliases can cause errors: toJS throws if they expand too far, and JSON.stringify throws if they are circular.
       const { message } = error as Error;
       const why = message.startsWith('Converting circular') ? 'an alias refers to its own anchor' : message;
       return { ok: false, problems: [{ line: 1, message: why }] };

@@ -34,7 +34,6 @@ export interface Cluster {
 export interface ClusterOptions {
   /** Holds logs, reports, checkpoints and the kubeconfig. Only one cluster may use it at a time. */
   directory: string;
-  /** The API server's port. Defaults to a free one. */
   port?: number;
   /** Allocatable GPUs, as CUDA_VISIBLE_DEVICES ids. A shared GPU is listed once per worker that may use it. */
   gpus: readonly string[];

@@ -31,7 +31,6 @@ export interface WatchOptions {
   /** The server closes the watch after this time. */
   timeoutSeconds: number;
   idleMs: number;
-  /** Called when the server has accepted the watch. */
   onOpen?: () => void;
   signal: AbortSignal;
 }
@@ -52,7 +51,7 @@ export interface ClientOptions {
   userAgent?: string;
   /** Called for every request with its HTTP status, or 0 if there was no response. */
   onRequest?: (method: string, code: number) => void;
-  /** Returns how much longer this process may send writes. At 0, the client rejects them. Unlimited by default. */
+  /** Returns how much longer this replica is sure to be the leader. At 0, writes are rejected. Unlimited by default. */
   mayWriteForMs?: (() => number) | undefined;
   requestTimeoutMs?: number;
   /** Throttles every request and retry. Watches and log requests are exempt. Unlimited by default. */
@@ -321,8 +320,8 @@ export class KubeClient {
           connect: Object.fromEntries(tls),
           connectTimeout: 10_000,
           keepAliveTimeout: 30_000,
-          // Avoid HTTP/2: undici crashes the process if the agent is closed during a watch. All requests would also
-          // share one connection, which may be dead.
+          // Avoid HTTP/2 for two reasons. undici crashes the process if an HTTP/2 agent is closed during a watch. And
+          // all requests would share one connection, so a dead connection would stall them all.
           allowH2: false,
         });
         this.#tlsFingerprint = fingerprint;
@@ -375,8 +374,8 @@ const maxLineLength = 16 * 1024 * 1024;
 const types: ReadonlySet<unknown> = new Set(['ADDED', 'MODIFIED', 'DELETED', 'BOOKMARK']);
 
 /**
- * Parses a watch stream into events. Throws on a truncated or malformed line. An event is then lost, so the caller must
- * relist or resume from its last resource version.
+ * Parses a watch stream into events. Throws on a truncated or malformed line. The event on that line is lost, so the
+ * caller must relist or resume from the last resource version that it received.
  */
 async function* watchEvents<T extends KubeObject>(chunks: AsyncIterable<string>): AsyncGenerator<WatchEvent<T>> {
   let rest = '';

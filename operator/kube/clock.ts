@@ -7,7 +7,7 @@ export interface Clock {
   after(delayMs: number, run: () => void): () => void;
 }
 
-/** Maximum delay of a Node timer. A longer one would fire immediately. */
+/** Maximum delay of a Node timer. A timer with a longer delay would fire immediately. */
 const maxDelayMs = 2 ** 31 - 1;
 
 export const systemClock: Clock = {

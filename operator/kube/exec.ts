@@ -1,7 +1,6 @@
 import { Writable } from 'node:stream';
 import { Exec, KubeConfig } from '@kubernetes/client-node';
 
-/** A command that could not be run in a pod, or that failed there. */
 export class ExecError extends Error {
   override readonly name = 'ExecError';
   readonly code = 'ExecFailed';

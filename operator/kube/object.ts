@@ -14,7 +14,6 @@ export interface Resource {
   plural: string;
 }
 
-/** The `namespace/name` key used by queues and caches. */
 export function keyOf(object: KubeObject): string {
   return `${object.metadata.namespace ?? ''}/${object.metadata.name}`;
 }

@@ -50,7 +50,7 @@ export class OptionalApi<T extends KubeObject = KubeObject> implements OptionalC
     return this.#reflector.store;
   }
 
-  /** Resolves after the first list request, even if it fails, so that a broken add-on does not block unrelated jobs. */
+  /** Resolves after the first list request, even if it fails. A broken API must not delay jobs that do not use it. */
   start(): Promise<void> {
     this.#reflector.start();
     return Promise.race([this.#responded.promise, this.#reflector.waitForSync()]);

@@ -12,7 +12,7 @@ export type ReflectorInput =
   | { kind: 'advanced'; resourceVersion: string }
   /** The server ended the watch without an error. */
   | { kind: 'ended'; watchedMs: number }
-  /** `relist` is true if the watch cannot resume (410 or a malformed line). */
+  /** `relist` is true if the watch cannot resume, because the server sent 410 Gone or a malformed line. */
   | { kind: 'failed'; relist: boolean; retryAfterMs: number | undefined }
   | { kind: 'waited' }
   | { kind: 'closed' };

@@ -184,7 +184,7 @@ export class Reflector<T extends KubeObject> {
   }
 }
 
-/** Drops managedFields, which no controller reads. They take about half of an object's bytes. */
+/** Drops `managedFields`, which no controller reads. This field accounts for about half of an object's size. */
 function stripManagedFields<T extends KubeObject>(object: T): T {
   const metadata: Record<string, unknown> = { ...object.metadata };
   delete metadata['managedFields'];

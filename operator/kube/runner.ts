@@ -11,7 +11,6 @@ export interface Outcome {
 
 export type Reconcile = (key: string, signal: AbortSignal) => Promise<Outcome>;
 
-/** Values of the `result` metric label. */
 export const reconcileResults = ['success', 'requeue_after', 'error'] as const;
 export type ReconcileResult = (typeof reconcileResults)[number];
 
@@ -48,7 +47,6 @@ export class Runner {
     this.#workers = Array.from({ length: this.#options.concurrency }, () => this.#work());
   }
 
-  /** Stops starting new reconciles, and waits for the running reconciles to end. */
   async close(): Promise<void> {
     this.#stop.abort();
     this.queue.close();

@@ -15,7 +15,7 @@ export function isFinished(status: TrainingJobStatus): boolean {
   return isTrue(status, 'Succeeded') || isTrue(status, 'Failed');
 }
 
-/** Whether the job has completed a step. Before that, an apparent outage of a service may be a misconfiguration. */
+/** Whether the job has completed a step. Until it has, an apparent service outage may really be a misconfiguration. */
 export function hasTrained({ progress }: TrainingJobStatus): boolean {
   return (progress?.step ?? 0) > 0;
 }

@@ -21,7 +21,6 @@ export interface ControllerParts {
   events: Pick<EventRecorder, 'record'>;
   clock: Clock;
   settings: PlanSettings;
-  /** Called for every state transition of a job. */
   onTransition: (key: string, content: EventContent) => void;
 }
 
@@ -47,7 +46,8 @@ export function trainingJobController(parts: ControllerParts): Reconcile {
     const shouldSkip = (action: Action) => isObsolete(action, observed.stored, caches);
     const { namespace } = observed.identity;
     const act = () => execute(plan.actions, namespace, api, signal, shouldSkip);
-    // Jobs that wait for quota take turns to create pods. Otherwise each job could get only a part of the quota.
+    // Jobs that wait for quota create their pods one job at a time. Otherwise they could split the free quota among
+    // them, and no job would get enough to start.
     const retriesQuota = observed.status.scheduling?.waitingFor === 'Quota' && plan.actions.some(createsPod);
     const rejection = failure ?? (await (retriesQuota ? runSerially(namespace, act) : act()));
     const { status, events, requeueAfterMs } = planOutcome(observed, plan, rejection);
@@ -59,7 +59,6 @@ export function trainingJobController(parts: ControllerParts): Reconcile {
 
 const createsPod = ({ kind }: Action) => kind === 'createPod';
 
-/** Returns a function that runs the tasks of each key one after another. */
 function serializeByKey() {
   const lasts = new Map<string, Promise<unknown>>();
   return async <T>(key: string, task: () => Promise<T>): Promise<T> => {
@@ -103,7 +102,6 @@ async function writeStatus(observed: Observed, status: TrainingJobStatus, api: A
   try {
     await api.patchStatus(jobResource, identity.namespace, identity.name, body);
   } catch (error) {
-    // Ignore NotFound, which means that the job was deleted during this reconcile.
     if (!isNotFound(error)) throw error;
   }
 }

@@ -24,7 +24,6 @@ export interface DeletePod {
   patch?: object;
 }
 
-/** One API call. */
 export type Action =
   | { kind: 'createService'; service: Service }
   | { kind: 'patchService'; name: string; patch: object }
@@ -58,7 +57,7 @@ export interface CredentialsRequest {
   reusable: CredentialsReference | undefined;
 }
 
-/** What a job waits for. If the wait has a time limit, `leftMs` is required, and the job is reconciled after it. */
+/** What a job waits for. A wait with a time limit must set `leftMs`, and the job is reconciled after that time. */
 export type Wait =
   | { for: (typeof unboundedWaits)[number]; message: string }
   | { for: (typeof boundedWaits)[number]; message: string; leftMs: number };
@@ -72,11 +71,10 @@ export interface Plan {
   wait: Wait | 'Nothing';
   requeueAfterMs?: number;
   reportSource?: ReportSource;
-  /** If set, the Secret is requested first. On success, `status` is written with the result in `credentials`. */
+  /** If set, the workers' Secret is requested first. On success, a reference to it is added to `status.credentials`. */
   credentialsRequest?: CredentialsRequest;
 }
 
-/** Returns a copy of `plan` that reconciles the job again within `afterMs`. */
 export function withRequeue(plan: Plan, afterMs: number): Plan {
   return { ...plan, requeueAfterMs: Math.min(afterMs, plan.requeueAfterMs ?? afterMs) };
 }

@@ -56,7 +56,7 @@ export function planDependencies(observed: Observed, job: Job): Plan | undefined
   return { actions: [], status, events: isNew ? [eventOf(reason, message)] : [], wait: { for: 'Job', message } };
 }
 
-/** Returns the state of the job `name`. A success recorded in the status counts only if that job no longer exists. */
+/** Returns the state of the dependency `name`. If that job is gone, uses a success recorded in the status, if any. */
 function observeDependency(observed: Observed, name: string): Dependency {
   const stored = existingJob(observed, name);
   if (stored === undefined) {
@@ -96,7 +96,7 @@ function verdictOn(dependencies: readonly Dependency[], observed: Observed): Ver
   return { reason: 'DependenciesSucceeded', message: `${namesOf('Succeeded')} succeeded` };
 }
 
-/** Returns `job` without its TTL until all dependent jobs have recorded its result, so that it is not deleted yet. */
+/** Delays the deletion of `job` by omitting its TTL, until all jobs that wait for it have recorded its success. */
 export function withTtlDeferred({ jobs, stored }: Observed, job: Job): Job {
   const { ttlSecondsAfterFinished, ...cleanup } = job.spec.cleanup;
   if (ttlSecondsAfterFinished === undefined) return job;
@@ -105,8 +105,8 @@ export function withTtlDeferred({ jobs, stored }: Observed, job: Job): Job {
 }
 
 /**
- * Returns the keys of the jobs to reconcile after a job has changed. These are its dependents, and also its
- * dependencies, because a finished dependency may now be deleted after its TTL.
+ * Returns the keys of the jobs to reconcile after a job has changed. Jobs that wait for the changed job may now be able
+ * to start. Jobs that it depends on may now be deleted after their TTL, if it no longer needs their result.
  */
 export function affectedByDependency(change: Change<StoredJob>, jobs: Cache<StoredJob>): string[] {
   const factsOf = (job: StoredJob) => {
@@ -130,7 +130,7 @@ function awaitedBy(job: StoredJob | undefined): string[] {
   return awaitsDependencies(job.spec, statusOf(job)) ? dependencyNames(job.spec) : [];
 }
 
-/** Looks up a job by name. A job that is being deleted is ignored, since it may be about to be applied again. */
+/** Looks up a job by name. A job that is being deleted counts as missing, since the user may soon recreate it. */
 function existingJob({ jobs, identity }: Observed, name: string): StoredJob | undefined {
   const stored = jobs.get(`${identity.namespace}/${name}`);
   return stored?.metadata.deletionTimestamp ? undefined : stored;

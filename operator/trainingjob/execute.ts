@@ -73,14 +73,17 @@ async function perform(action: Action, namespace: string, api: Api): Promise<voi
   }
 }
 
-/** Creates an object unless it exists. The name must derive from the job's UID, since the owner is not checked. */
+/**
+ * Creates an object unless it exists. An existing object is assumed to belong to this job. The name must therefore
+ * derive from the job's UID.
+ */
 async function createOnce(kind: Resource, object: KubeObject, api: Api): Promise<void> {
   await api.create(kind, object).catch((error: unknown) => {
     if (!isAlreadyExists(error)) throw error;
   });
 }
 
-/** Applies a patch, and ignores a conflict: the change that caused the conflict triggers another reconcile. */
+/** Applies a patch. A conflict is ignored, because the conflicting change triggers a reconcile that tries again. */
 async function patchIfCurrent(
   kind: Resource,
   namespace: string,

@@ -42,12 +42,11 @@ export function parseSchedulingFailure(message: string): SchedulingFailure {
   };
 }
 
-/** Shortens a scheduler message by removing the long explanation of why preemption would not help. */
 export function withoutPreemption(message: string): string {
   return message.replace(/(no new claims to deallocate, )?preemption: .*$/s, '').replace(/[.\s]+$/, '');
 }
 
-/** Why a pod is unschedulable. Undefined if it is not, or if it is only waiting for preempted pods to end. */
+/** Why a pod is unschedulable. Undefined if the pod is schedulable or is only waiting for preempted pods to end. */
 export function schedulingFailureOf({ status }: Pod): SchedulingFailure | undefined {
   const scheduled = status?.conditions?.find(({ type }) => type === 'PodScheduled');
   if (scheduled?.reason !== 'Unschedulable' || status?.nominatedNodeName) return undefined;
@@ -111,7 +110,7 @@ export function hasFailedAdmission({ status }: Pod): boolean {
   return /^(OutOf|NodeAffinity$|UnexpectedAdmissionError$|TaintToleration$)/.test(status?.reason ?? '');
 }
 
-/** Whether the container vanished, as in a reboot. containerd reports exit code 255, the kubelet its own reason. */
+/** Whether the container vanished, as in a reboot. containerd and the kubelet each report this in their own way. */
 export function hasVanished({ exitCode, reason }: Terminated): boolean {
   return (exitCode === 255 && reason === 'Unknown') || reason === 'ContainerStatusUnknown';
 }
@@ -121,7 +120,6 @@ export function exceedsArgumentLimit({ exitCode, message = '' }: Terminated): bo
   return exitCode === 128 && /argument list too long|E2BIG/.test(message);
 }
 
-/** Advice for known Kubernetes messages about pods that cannot start or were evicted. */
 const known: readonly (readonly [RegExp, string])[] = [
   [
     /low on resource: (ephemeral-storage|inodes)/,
@@ -167,9 +165,9 @@ const known: readonly (readonly [RegExp, string])[] = [
   ],
   [/failed calling webhook/, 'the job continues once the webhook responds: ask the administrator to restore it'],
   [/free ports/, 'jobs that share the host network of a node need different values of communication.port'],
-  // The first match wins. Keep this entry above taints and labels, which are irrelevant if suitable nodes are full.
+  // The first match wins. If suitable nodes are full, advice on taints or labels is useless, so this entry comes first.
   [/Insufficient \S/, 'no suitable node has enough room: wait for other jobs, add nodes, or lower the requests'],
-  // Do not match the taints that Kubernetes puts on nodes that are down, because pods should not tolerate them.
+  // Kubernetes taints nodes that are down. Do not match those taints, because advice to tolerate them would be wrong.
   [
     /untolerated taint(?! \{node\.(cloudprovider\.)?kubernetes\.io\/)/,
     'add a toleration for the taint to workers.template, if the job may run there',

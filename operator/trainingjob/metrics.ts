@@ -37,7 +37,8 @@ export const jobMetrics: readonly JobMetric[] = [
     read: (job) => [[waitingSeconds(job)]],
   },
   {
-    // A gauge, because the value can fall. A scrape just before a status update credits too much time to the old state.
+    // This is a gauge, not a counter, because the value can fall. Until a state change reaches the job's status, time
+    // is still added to the old state. The status update then takes that time back.
     name: 'hayate_job_state_seconds',
     help: "Wall time since the job's creation, or since its dependencies succeeded, by state. Goodput is the fraction in the state Training.",
     labels: ['state'],

@@ -37,7 +37,6 @@ export interface StoredJob extends KubeObject {
   status?: unknown;
 }
 
-/** Rank 0's latest report, converted to status fields. */
 interface Reported {
   attempt: number;
   /** Messages on how well the initial weights match the model. Empty if this attempt did not load them. */
@@ -88,9 +87,8 @@ export interface Observed {
   compilation: (NonNullable<WorkerReport['compilation']> & { attempt: number }) | undefined;
   /** Set while rank 0 tokenizes text or downloads weights. */
   preparation: Omit<NonNullable<TrainingJobStatus['preparation']>, 'time'> | undefined;
-  /** The answers that workers have given to the operator's polls in this attempt. */
   pollAnswers: readonly PollAnswer[];
-  /** If rank 0's pod was seen to succeed, the attempt that created it. The pod may be gone by now. */
+  /** The attempt of rank 0's pod, if the operator has seen that pod succeed. Stays set after the pod is deleted. */
   succeededAttempt?: number | undefined;
   nowMs: number;
   timeLeft: TimeLeft;
@@ -139,7 +137,6 @@ export function observe(
   const written = trainingJobStatus.safeParse(stored.status ?? {});
   const isPollCurrent = poll?.uid === uid && poll.attempt === written.data?.attempt;
   const pollAnswers = isPollCurrent ? poll.pollAnswers : [];
-  // Sort by name so that plans are deterministic.
   const owned = caches.pods
     .indexed(key)
     .filter(isOwned)

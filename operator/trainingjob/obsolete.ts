@@ -3,8 +3,8 @@ import type { Action } from './decision.ts';
 import type { Caches, StoredJob } from './observe.ts';
 
 /**
- * Whether to skip `action`, because the caches changed after it was planned. For example, the job was edited or
- * deleted, or a write of the previous reconcile has reached the cache. These changes requeue the job.
+ * Whether to skip `action`, because the caches changed after it was planned. For example, the job was edited, or an
+ * earlier write has reached the cache. Skipping is safe, because each of these changes triggers another reconcile.
  */
 export function isObsolete(action: Action, job: StoredJob, { jobs, pods }: Pick<Caches, 'jobs' | 'pods'>): boolean {
   const { uid, generation, namespace = '' } = job.metadata;

@@ -193,7 +193,7 @@ function reportWait({ status: before, deleting, nowMs }: Observed, plan: Plan): 
   return 'leftMs' in wait && wait.leftMs > 0 ? withRequeue(reported, wait.leftMs) : reported;
 }
 
-/** Updates `status.goodput`. Time spent waiting for other jobs is left out, as it says nothing about the cluster. */
+/** Updates `status.goodput`. Waiting for `spec.dependsOn` is not counted, since the cluster is not at fault. */
 function countGoodput(observed: Observed, plan: Plan): Plan {
   if (awaitsDependencies(observed.stored.spec, observed.status)) return plan;
   return { ...plan, status: withGoodput(observed, plan.status) };

@@ -13,7 +13,7 @@ import { hasCurrentConfig } from './spec-change.ts';
  * undefined instead of a `Recovery`, the next attempt recreates all pods.
  */
 
-/** If a recovery has more failures than this limit, all pods are recreated, since a surviving pod may be at fault. */
+/** After more consecutive failures than this limit, all pods are recreated, since a surviving pod may be at fault. */
 const maxConsecutiveFailures = 2;
 
 /** Failure causes that do not point to one faulty pod, and so lead to recreating all pods. */
@@ -37,7 +37,6 @@ export function isRecovering(status: TrainingJobStatus): boolean {
   return status.recovery !== undefined && !isTrue(status, 'Running');
 }
 
-/** Returns the indices of the workers that get a new pod in `attempt`. */
 export function replacedIn(recovery: Recovery | undefined, attempt: number): number[] {
   return Object.entries(recovery?.podAttempts ?? {}).flatMap(([index, at]) => (at === attempt ? Number(index) : []));
 }
@@ -45,13 +44,13 @@ export function replacedIn(recovery: Recovery | undefined, attempt: number): num
 export function recoveryAfter(observed: Observed, job: Job, cause: Termination): Recovery | undefined {
   const { status, pods } = observed;
   const earlierFailures = isTrue(status, 'Running') ? 0 : (status.recovery?.consecutiveFailures ?? Infinity);
-  // Do not count outages and unfit nodes. No surviving pod caused them, and recreating all pods would lose the
-  // in-memory snapshot of the training state.
+  // Do not count failures caused by a service outage or a faulty node toward `maxConsecutiveFailures`. No surviving pod
+  // is at fault, and recreating all pods would lose the in-memory snapshot of the training state.
   const failures = earlierFailures + (isCausedByOutage(cause) || cause.class === 'nodeUnfit' ? 0 : 1);
   const isLinkDown = cause.reason === linkDown;
   if (failures > maxConsecutiveFailures || (groupCauses.has(cause.class) && !isLinkDown)) return undefined;
-  // If a node seems unreachable, replace all pods on it. The other workers report only one failed rank, and Kubernetes
-  // notices the lost node much later.
+  // If a node seems unreachable, replace all of its pods now. Otherwise only one of its pods would be replaced, because
+  // the workers report only one failed rank. Kubernetes itself notices the lost node much later.
   const isCutOff = cause.node !== undefined && (cause.class === 'unresponsive' || isLinkDown);
   const isNodeSuspect = isCutOff && pods.some(({ spec }) => spec.nodeName !== cause.node);
   const isFaulty = ({ metadata, spec }: Pod) =>
@@ -60,7 +59,7 @@ export function recoveryAfter(observed: Observed, job: Job, cause: Termination):
   return recovery && { ...recovery, consecutiveFailures: failures };
 }
 
-/** If the next attempt is about to replace pods, returns `status.recovery`, extended by pods that have failed since. */
+/** If pods are about to be replaced, returns `status.recovery`, updated to also replace any newly failed pods. */
 export function pendingRecovery(observed: Observed, job: Job): Recovery | undefined {
   return isPending(observed.status) ? keepRunningPods(observed, job) : undefined;
 }
@@ -82,7 +81,10 @@ function isPending(status: TrainingJobStatus): boolean {
   return replacedIn(status.recovery, (status.attempt ?? 0) + 1).length > 0 && !isTrue(status, 'Suspended');
 }
 
-/** Keeps only the running pods. Even a pending pod is replaced, because its config lists outdated surviving pods. */
+/**
+ * Plans a recovery that keeps the running pods and replaces all other pods. A pending pod is replaced too, because its
+ * config lists the surviving pods of an earlier attempt, and that list may be out of date.
+ */
 export function keepRunningPods({ status, pods, nowMs }: Observed, job: Job): Recovery | undefined {
   const { replicas } = job.spec.workers;
   if (job.spec.failurePolicy.restartStrategy === 'Recreate') return undefined;

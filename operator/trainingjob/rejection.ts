@@ -14,7 +14,7 @@ import { completeStatus } from './status/status.ts';
 /** Retry interval of a job that exceeds a quota. The job must poll, because no event signals that quota is free. */
 const quotaRetryMs = 30_000;
 
-/** Retry interval during an API server outage. The work queue's backoff reaches 5 minutes, longer than most outages. */
+/** Retry interval during an API server outage. The work queue's own backoff could delay a retry by 5 minutes. */
 const outageRetryMs = 10_000;
 /** A conflict or a timeout is reported once the retries have failed for this long. */
 const transientMs = 5000;

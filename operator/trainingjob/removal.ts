@@ -28,7 +28,8 @@ export function removePods(observed: Observed, job: WithFailurePolicy, pods: rea
   for (const pod of pods) {
     if (isTerminated(pod)) continue;
     const { name, uid = '', deletionTimestamp, deletionGracePeriodSeconds = 0, finalizers = [] } = pod.metadata;
-    // If a terminating pod cannot use its grace period, delete it again with a shorter period to free its resources.
+    // If a terminating pod never ran or its node is lost, a long grace period only delays freeing its resources. So
+    // delete the pod again with a shorter grace period.
     const grace = graceSeconds(observed, pod);
     const isGraceUseless = hasSilentKubelet(pod, observed.nodes) || !hasRun(pod);
     if (deletionTimestamp === undefined || (isGraceUseless && (grace ?? Infinity) < deletionGracePeriodSeconds)) {
@@ -51,7 +52,7 @@ export function removePods(observed: Observed, job: WithFailurePolicy, pods: rea
 
 export const isTerminating = ({ metadata }: Pod) => metadata.deletionTimestamp !== undefined;
 
-/** Force-deletes stuck pods left by a deleted job of the same name. On a lost node, they would keep their volumes. */
+/** Force-deletes stuck pods of a deleted job with the same name, because pods on a lost node keep their volumes. */
 export function deleteOrphans(observed: Observed, plan: Plan): Plan {
   const terminating = observed.orphans.filter(isTerminating);
   if (observed.job === undefined || terminating.length === 0) return plan;
@@ -74,7 +75,7 @@ export function waitForEnd({ timeLeft }: Observed, job: WithFailurePolicy, pod: 
 /** How long a pod may outlast its grace period before it counts as stuck. The kubelet needs time to confirm a kill. */
 const confirmationMs = 10_000;
 
-/** Whether a stuck pod may block new pods. If its node is lost, only a PersistentVolumeClaim can block new pods. */
+/** Whether a stuck pod may block new pods. A pod on a lost node can block them only by holding a volume claim. */
 function mayBlock({ nodes }: Observed, pod: Pod): boolean {
   const hasClaim = pod.spec.volumes?.some(({ persistentVolumeClaim }) => persistentVolumeClaim !== undefined) === true;
   return hasClaim || !hasSilentKubelet(pod, nodes);
@@ -84,7 +85,6 @@ function mayBlock({ nodes }: Observed, pod: Pod): boolean {
 const shortGraceSeconds = 5;
 /** Must not be 0: the pod would vanish before its devices are free, and the kubelet would reject the next pod. */
 const minGraceSeconds = 1;
-/** Kubernetes' default grace period. */
 const usualGraceSeconds = 30;
 
 /** Returns a shortened grace period if the pod has no checkpoint to save. Undefined means the pod's own period. */
@@ -110,8 +110,8 @@ function untilForceDeletionMs({ metadata }: Pod, forceAfterMs: number, timeLeft:
 
 /**
  * Whether new pods must wait for `pod`, which belongs to an earlier attempt. Waiting lets the old rank 0 save its final
- * checkpoint, and frees resources for the new pods. The wait ends with the pod's grace period. An overlap is safe,
- * because each attempt has its own connections and checkpoint directory.
+ * checkpoint, and frees resources for the new pods. The wait ends with the pod's grace period. Old and new pods may
+ * then safely run at the same time, because each attempt has its own connections and checkpoint directory.
  */
 export function isAwaited(
   { timeLeft, nodes }: Observed,

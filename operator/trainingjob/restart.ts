@@ -149,7 +149,7 @@ export function workerState(pod: Pod, nowMs: number): WorkerState {
   return { kind: 'waiting', problem: waitingProblem(pod, stuck) };
 }
 
-/** The length of a log excerpt. An event also names the pod, container and reason, and must not cut off the log. */
+/** The maximum length of a log excerpt. It leaves room for the pod, container and reason in a Kubernetes event. */
 const excerptLength = 700;
 
 function logTailOf({ message = '' }: Terminated): string | undefined {
@@ -174,7 +174,8 @@ function terminationOf(pod: Pod, terminated: Terminated, nowMs: number): Termina
   const isTooLarge = exceedsArgumentLimit(terminated);
   const kind = isTooLarge ? 'configuration' : failureClass(terminated.exitCode);
   const logTail = reported === undefined ? logTailOf(terminated) : undefined;
-  // If a signal stopped the worker, its log is irrelevant. Keep a one-line message, which may come from the node.
+  // If a signal stopped the worker, its log does not explain why, so omit the log. A single line is kept, because it
+  // may be the node's own explanation and not log output.
   const isUnrelated = (kind === 'killed' || kind === 'terminated') && logTail?.includes('\n') === true;
   const excerpt = isUnrelated ? undefined : logTail?.slice(-excerptLength);
   return {
@@ -194,7 +195,6 @@ function terminationOf(pod: Pod, terminated: Terminated, nowMs: number): Termina
   };
 }
 
-/** Termination of a worker that left no termination message. */
 export function podTermination(
   pod: Pod,
   kind: CauseClass,
@@ -222,8 +222,8 @@ const stoppedClasses: ReadonlySet<CauseClass> = new Set<CauseClass>([
 ]);
 
 /**
- * Kubernetes sets DisruptionTarget before it evicts or preempts a pod, and Kueue sets TerminationTarget. Kueue sets
- * TerminatedByKueue on a pending pod if the pod's assigned node is drained or lost.
+ * The pod conditions that indicate a disruption. Before an eviction or preemption, Kubernetes sets DisruptionTarget and
+ * Kueue sets TerminationTarget. Kueue sets TerminatedByKueue on a pending pod whose assigned node is drained or lost.
  */
 const disruptions: readonly string[] = ['DisruptionTarget', 'TerminationTarget', 'TerminatedByKueue'];
 
@@ -236,8 +236,8 @@ function disruptionOf({ status }: Pod) {
 }
 
 /**
- * If a worker was stopped from outside, takes a more specific failure class from its pod. The pod may have exceeded its
- * deadline, or been evicted, preempted, or rejected by the kubelet. A worker that failed by itself keeps its class.
+ * If a worker was stopped from outside, looks for the specific cause in its pod's status. The pod may have exceeded its
+ * deadline, or been evicted, preempted, or rejected by the kubelet. Any other termination is returned unchanged.
  */
 function withPodCause(pod: Pod, termination: Termination): Termination {
   if (!stoppedClasses.has(termination.class)) return termination;
@@ -265,7 +265,7 @@ function isStoppedByDeletion({ metadata }: Pod, { class: kind, reason, timeMs }:
   return kind === 'killed' && reason !== 'OOMKilled' && deletedMs <= timeMs;
 }
 
-/** Whether the pod has exceeded its deadline. Also compares the times, since the kubelet may set the reason late. */
+/** Whether the pod exceeded `activeDeadlineSeconds`. Checks its age too, since the kubelet may report this late. */
 function isPastDeadline({ spec, status }: Pod, { timeMs }: Termination): boolean {
   const activeSeconds = (timeMs - Date.parse(status?.startTime ?? '')) / 1000;
   return status?.reason === 'DeadlineExceeded' || activeSeconds >= (spec.activeDeadlineSeconds ?? Infinity);
@@ -307,7 +307,8 @@ function waitingProblem(pod: Pod, stuck: ReturnType<typeof stuckContainer>): str
     const { message, blamesHostPorts, blamesVolume } = parseSchedulingFailure(unscheduled.message ?? 'no node fits');
     const node = pod.spec.nodeSelector?.[hostnameLabel];
     const problem = `Unschedulable: ${node ? `it is pinned to node ${node}: ` : ''}${message}`;
-    // If the pod is pinned to a node, omit advice on GPUs, taints or labels, which may concern only other nodes.
+    // The scheduler's message covers all nodes, but a pinned pod can use only one node. So omit advice on GPUs, taints
+    // or labels, which may concern only the other nodes.
     return node && !blamesHostPorts && !blamesVolume ? problem : withAdvice(problem, pod);
   }
   if (unscheduled?.reason === 'SchedulingGated') {
@@ -335,7 +336,7 @@ function explained({ reason = '', message = '' }: { reason?: string; message?: s
 /** {@link causeDistances}, plus the classes that only the operator detects. Lower means more likely the root cause. */
 const distances: Readonly<Record<CauseClass, number>> = {
   ...causeDistances,
-  // Deleting one pod makes all workers exit as `terminated`. Prefer the deletion as root cause, even if seen later.
+  // Deleting one pod makes all workers exit as `terminated`. So rank the deletion ahead of `terminated`.
   podDeleted: 0.5,
   exitCodeUnknown: 1,
   startupTimeout: 1,

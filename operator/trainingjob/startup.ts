@@ -16,7 +16,6 @@ export interface Member {
   state: WorkerState;
 }
 
-/** State of an attempt that is not training yet. */
 export type Startup =
   /** The caller should check the attempt again after `leftMs`, which may be infinite. */
   | { kind: 'waiting'; wait: Wait; condition: DesiredCondition; leftMs: number }
@@ -25,8 +24,8 @@ export type Startup =
   | { kind: 'timedOut'; termination: Termination };
 
 /**
- * Image pull errors fail a job only after at least this time, which is enough for five pulls. If `startupSeconds` is
- * shorter, the job restarts instead.
+ * A job whose image cannot be pulled fails at its startup timeout, but only if `startupSeconds` is at least this long.
+ * This time allows five pulls. After a shorter timeout the error may be transient, so the job restarts instead.
  */
 const minImagePullSeconds = 300;
 
@@ -80,7 +79,7 @@ export function waitForScheduler(attempt: number): Wait {
 /** What keeps an attempt from starting, as reported by Kubernetes or by a worker. */
 type Obstacle = Exclude<Wait, { leftMs: number }> | { for: 'Pod'; message: string };
 
-/** Returns the first obstacle to startup. After `recheckMs`, a wait that is still normal would count as an obstacle. */
+/** Returns the first obstacle to startup. Short waits are normal and ignored, so check again after `recheckMs`. */
 function findObstacle(observed: Observed, members: readonly Member[]): { obstacle?: Obstacle; recheckMs: number } {
   const { status, pollAnswers } = observed;
   const { attempt = 0, avoidedNodes } = status;
@@ -112,7 +111,7 @@ function findObstacle(observed: Observed, members: readonly Member[]): { obstacl
 
 const isScheduled = (pod: Pod) => scheduledMs(pod) !== undefined;
 
-/** What a pod waits for. A pull error counts as a registry outage only if the job has trained with that image. */
+/** What a pod waits for. If the job has trained before, its image exists, so a pull error means a registry outage. */
 function waitCauseOf(pod: Pod, status: TrainingJobStatus): Obstacle['for'] {
   if (isScheduled(pod)) return isPullError(stuckContainer(pod)?.reason) && hasTrained(status) ? 'Registry' : 'Pod';
   if (pod.status?.conditions?.some(({ reason }) => reason === 'SchedulingGated')) return 'Queue';
@@ -192,7 +191,8 @@ function startupTimeout(observed: Observed, job: Job, members: readonly Member[]
   if (stuck !== undefined && !hasTrained(status) && startupSeconds >= minImagePullSeconds)
     return podTermination(pod, 'configuration', 'ContainerCannotStart', message, nowMs);
   const termination = podTermination(pod, 'startupTimeout', 'StartupTimeout', message, nowMs);
-  // Blame this pod's node only if a worker on another node is further along in its startup.
+  // If a worker on another node is further along in its startup, this pod's node may be at fault. Otherwise the delay
+  // is probably not specific to the node, so omit the node from the termination.
   const isAhead = (other: Member) => (state.kind === 'waiting' ? hasRun(other.pod) : isUp(other.state));
   const isCompared = members.some((other) => other.pod.spec.nodeName !== pod.spec.nodeName && isAhead(other));
   return isCompared ? termination : { ...termination, node: undefined };

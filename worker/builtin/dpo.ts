@@ -32,7 +32,8 @@ export default defineTraining<Parameters, Targets, Logits>({
   model: async (tf, parameters) => {
     const { build, isAdapter } = await openLanguageModel(parameters);
     const options = { ...(await data.describe(parameters)).shape, packed: true, ...buildOptions(parameters) };
-    // When training resumes from a LoRA adapter, do not merge it into the reference, so both models share base weights.
+    // If the starting model is a LoRA adapter, keep the adapter unmerged in the reference model. Merging would change
+    // the reference's base weights, and the policy could then no longer share them.
     const referenceLora = isAdapter && options.lora ? { ...options.lora, dropout: 0 } : undefined;
     const reference = build(tf, { ...options, lora: referenceLora });
     const policy = build(tf, options);

@@ -95,9 +95,9 @@ export const validationSchedule = ({ validationSplit, validationEverySteps, vali
 export type Split = 'training' | 'validation';
 
 /**
- * Assigns one of every `blockSize` consecutive samples to validation, so that sorted data is split evenly by class. A
- * hash picks the sample, because in periodic data a fixed offset would always hit the same class. Sample 0 is always in
- * validation.
+ * Assigns one of every `blockSize` consecutive samples to validation. Even if the data is sorted by class, each class
+ * then gets its share. A hash picks the sample within each block, because a fixed offset would always hit the same
+ * class if the classes alternate. Sample 0 is always in validation.
  * @param blockSize above 1, and not necessarily an integer
  */
 export function splitOf(index: number, blockSize = 10): Split {

@@ -50,7 +50,7 @@ async function openImageModel(parameters: Parameters) {
 
 /**
  * Returns the class names in label order, or undefined to use the subdirectory names. If the subdirectories match the
- * pretrained model's classes, returns the model's order, so that its classification head can be reused.
+ * pretrained model's classes, the model's class order is kept, so that the model's classification head can be reused.
  */
 async function classesOf(parameters: Parameters): Promise<string[] | undefined> {
   if (parameters.classes !== undefined) return parameters.classes;

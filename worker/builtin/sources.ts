@@ -79,7 +79,7 @@ export function numberRows(sources: readonly Float64Array[]): Uint32Array {
   return numbers;
 }
 
-/** This limit bounds memory: the shuffled order of an epoch takes four bytes per sample. */
+/** The maximum number of samples per epoch. It bounds memory, because shuffling takes four bytes per sample. */
 const maxSamples = 2 ** 28;
 
 /**

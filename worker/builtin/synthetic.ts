@@ -47,7 +47,7 @@ export function* syntheticImages(context: ImageContext): Generator<Batch> {
   }
 }
 
-/** Generates the distinct images and repeats the first images at the end, so that a batch can start at any offset. */
+/** Generates the distinct images and repeats the first few at the end, so that a batch never has to wrap around. */
 function ring({ parameters: { imageSize, classes }, batchSize, seed }: ImageContext) {
   const pixels = imageSize * imageSize * 3;
   const count = distinct + batchSize - 1;

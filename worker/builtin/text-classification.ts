@@ -47,7 +47,7 @@ const data = textData<Parameters>({
     const values = labelled.every((label) => names.includes(label)) ? names : indicesOf(classes);
     const classOf = corpus.labels.map((label) => {
       if (values.includes(label)) return values.indexOf(label);
-      // -1 means "unlabelled" only if every class occurs in the data. Otherwise -1 is probably the absent class.
+      // Treat -1 as "unlabelled" only if all classes occur in the data. If a class is absent, -1 may denote that class.
       if (label === noLabel && labelled.length === classes.length) return -1;
       const problem = `column ${parameters.labelColumn} of the ${options.name} has ${textOf(label)}, and not ${textOf(values)}`;
       throw new ProgramError('badBatch', `${problem}; correct it, or list all classes in classes`);

@@ -79,7 +79,7 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
       return (isSeparate ? validationData : data).flatMap(({ corpus, tokenizer, weight, suffix }, at) => {
         const offset = rowsBefore(isSeparate ? data.length + at : at);
         const includes = (row: number) => isSeparate || splitAt(offset + row) === split;
-        // A small source may have no row in the validation split.
+        // If one of several sources is so small that it has no validation rows, leave it out of validation.
         if (isHeldOut && data.length > 1 && !corpus.rows.some(includes)) return [];
         const isLeaked = (row: number) => split === 'validation' && includes(row) && isTrained(offset + row);
         const trainedRows = corpus.rowHashes.reduce((sum, _, row) => sum + Number(isLeaked(row)), 0);
@@ -113,13 +113,14 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
     return { description: { shape, labels, splitAt, hasChats }, samples };
   }
 
-  /** Caches the descriptions, because the model is traced several times. */
+  /** Caches the results of `describe`, which is called each time the model is built for tracing. */
   const descriptions = new WeakMap<P, Promise<DataDescription>>();
 
   async function describe(parameters: P): Promise<DataDescription> {
     const withoutData = async (error: unknown) => {
-      // Ignore errors, so that `hayate validate` works without the data. The program's `data` reports them later. But
-      // if a worker finds the data unavailable, throw. Otherwise its model could differ from the other workers' models.
+      // Ignore data errors, so that `hayate validate` works without the data. The program's `data` function reports the
+      // errors later. But on a worker, rethrow if the data is unavailable. The model's shape depends on the data, so
+      // this worker could otherwise build a different model than the other workers.
       if (error instanceof DataUnavailableError && configVariable in dataScope().host.env) throw error;
       const sequenceLength = parameters.sequenceLength ?? (await withinContext(maxTextLength, parameters));
       return { shape: { sequenceLength } };

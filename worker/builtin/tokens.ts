@@ -20,7 +20,7 @@ export function syntheticTokens({ sequenceLength, vocabularySize }: TokenParamet
   return { numSamples: 2 ** 16, getItem };
 }
 
-/** Reads token sequences from a file. A `.bin` file holds little-endian uint16 ids. In other files, a byte is an id. */
+/** Reads token sequences from a file. A `.bin` file holds little-endian uint16 ids. Other files hold uint8 ids. */
 export async function fileTokens(parameters: TokenParameters, file: string): Promise<IndexedDataset> {
   const { sequenceLength, vocabularySize } = parameters;
   const dataset = await tokenDataset(file, { sequenceLength, dtype: file.endsWith('.bin') ? 'uint16' : 'uint8' });

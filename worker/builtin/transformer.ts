@@ -5,7 +5,7 @@ import { applyLayers, multiHeadAttention } from '../program/layers.ts';
 
 export type Node = ReturnType<Tf['input']>;
 
-/** The defaults are the sizes that GPT-2 124M and ViT-B share. */
+/** The default sizes are the same as in GPT-2 124M and ViT-B. */
 export const transformerParameters = {
   layers: z.int().min(1).max(256).default(12),
   heads: z.int().min(1).max(256).default(12),
@@ -26,7 +26,7 @@ interface Architecture {
 export function transformer(tf: Tf, input: Node, architecture: Architecture): Node {
   const { layers, heads: numHeads, hiddenSize, causal, activation, epsilon } = architecture;
   const kernelInitializer = tf.initializers.randomNormal({ stddev: 0.02 });
-  // Keeps the variance of the residual stream independent of the depth.
+  // Scale down the output projections, so that the variance of the residual stream does not grow with the depth.
   const outputInitializer = tf.initializers.randomNormal({ stddev: 0.02 / Math.sqrt(2 * layers) });
   const norm = (name: string) => tf.layers.layerNormalization({ name, epsilon });
   let x = input;

@@ -116,7 +116,6 @@ export async function relinkBest(
   });
 }
 
-/** Streams `header`, followed by the bytes of `source` from `offset` to the end. */
 function contentOf(source: ReadableFile, offset = 0, header?: Uint8Array): Content {
   return async function* chunks() {
     if (header !== undefined) yield header;

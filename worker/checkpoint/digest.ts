@@ -34,8 +34,8 @@ export async function digestState(state: TrainingState): Promise<StateDigests> {
 }
 
 /**
- * Hashes the counters and the unsharded tensors, so that ranks can check that their copies agree. Tensors are hashed
- * with CRC-32, which is enough to detect accidents. SHA-256 would take as long as loading the weights.
+ * Hashes the counters (such as the step) and the unsharded tensors, so that ranks can check that their copies agree.
+ * Tensors use CRC-32, which detects accidental differences. SHA-256 would take as long as loading the weights.
  */
 export async function replicaDigest(state: TrainingState): Promise<string> {
   const tensors = replicated(allTensors(state));

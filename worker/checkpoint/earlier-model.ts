@@ -5,7 +5,6 @@ import { attemptDirectory, jobDirectory, jobFileName, listAttempts, listCheckpoi
 import { earlierJob, type JobFile, missingJobMessage } from './jobs.ts';
 import { readFinalReport } from './result.ts';
 
-/** The name in `job:NAME`, or undefined if `source` is a path or URL. */
 export function jobIn(source: string): string | undefined {
   return /^job:(.+)$/.exec(source)?.[1];
 }
@@ -15,12 +14,10 @@ export function modelDirectory(directory: string, { namespace, name }: Pick<JobF
   return joinLocation(directory, 'models', namespace, name);
 }
 
-/** Describes the job that wants to start from the model of an earlier job. */
 export interface EarlierModelRequest {
   /** The job's checkpoint.directory. */
   directory: string;
   job: JobFile;
-  /** False if the job only evaluates. */
   exportsModel: boolean;
 }
 
@@ -43,7 +40,7 @@ export async function finishedModel(
   if (name === job.name && exportsModel)
     return { kind: 'invalid', problem: 'this job would replace the model that it starts from; give it another name' };
   const location = modelDirectory(directory, { ...job, name });
-  // Skip the checks once this job has a checkpoint, so that rerunning the earlier job cannot make this job fail.
+  // If this job has a checkpoint, skip the checks below. Otherwise a rerun of the earlier job could fail this job.
   if ((await listCheckpoints({ directory, jobUid: job.uid }, storage)).length > 0) return { location };
 
   const latest = await earlierJob(directory, { ...job, name }, storage, startedMs);
@@ -68,7 +65,7 @@ export async function finishedModel(
   };
 }
 
-/** When a job's latest attempt started. Every attempt rewrites job.json when it starts. */
+/** When a job's latest attempt started. This is job.json's modification time, as each attempt rewrites that file. */
 async function startedMs(directory: string, jobUid: string, storage: Storage): Promise<number> {
   return (await modifiedMs(joinLocation(jobDirectory({ directory, jobUid }), jobFileName), storage)) ?? 0;
 }

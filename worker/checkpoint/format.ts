@@ -29,7 +29,7 @@ const digestEnd = lengthBytes + headerPrefix.length + 64;
 export const prefixBytes = digestEnd;
 const alignment = 64;
 const maxHeaderBytes = 64 << 20;
-/** Parses JSON with a size limit, because `initialWeights` may be an untrusted file with a valid checksum. */
+/** Parses JSON with a limit on the number of values, because a checkpoint in `initialWeights` may be untrusted. */
 const parse = (json: string) => parseBoundedJson(json, 2_000_000);
 
 const digestText = z.string().regex(/^[0-9a-f]{64}$/);
@@ -37,7 +37,7 @@ const name = z.string().min(1).max(1024);
 const shape = z.array(z.int().min(0)).max(16);
 /** The concatenated SHA-256 digests of a tensor's blocks. For a sharded tensor, the value is {@link shardedDigest}. */
 const blockDigests = z.string().regex(/^[0-9a-f]*$/);
-/** Matches a shard file's name. The group captures the main checkpoint file's name, without digest or extension. */
+/** Matches a shard file's name. The regex group captures the checkpoint's base name, such as `step-100`. */
 export const shardFilePattern = /^([\w-]{1,64})\.shard-\d+-of-\d+\.[0-9a-f]{12}\.safetensors$/;
 const shardFile = z.strictObject({ name: z.string().regex(shardFilePattern), sha256: digestText });
 /** A shard file's name and {@link shardDigest}. The shard file is in the same directory as the main checkpoint file. */
@@ -100,13 +100,12 @@ interface CheckpointExtras {
   referenced?: Layout['referenced'] | undefined;
 }
 
-/** Identifies the content of a shard file, given the digests of its tensors. */
 export function shardDigest(tensors: readonly TensorSpec[], digests: readonly string[]): string {
   const text = JSON.stringify(tensors.map(({ name }, at) => [name, digests[at]]));
   return createHash('sha256').update(text).digest('hex');
 }
 
-/** Combines the digests of all shard files. The main checkpoint file lists the result for every sharded tensor. */
+/** Combines the digests of all shard files into one digest, which serves as the digest of every sharded tensor. */
 export function shardedDigest(shardDigests: readonly string[]): string {
   return createHash('sha256').update(shardDigests.join()).digest('hex');
 }
@@ -145,7 +144,7 @@ export function encodeCheckpoint(
   return [header, ...replicated(tensors).flatMap(({ data }) => byteChunks(data))];
 }
 
-/** Returns a copy of a valid header with new digests for the frozen weights. The file's tensor data needs no change. */
+/** Returns a copy of a checkpoint header in which the digests of the frozen weights are replaced by `digests`. */
 export function withFrozenDigests(header: Buffer, layout: Layout, digests: ReadonlyMap<string, string>): Buffer {
   const { __metadata__: metadata } = parse(header.toString('utf8', lengthBytes)) as Header;
   const info = parse(metadata.hayate) as Metadata;
@@ -195,7 +194,6 @@ export function headBytes(prefix: Uint8Array): number {
   return lengthBytes + Number(header);
 }
 
-/** Decodes a checkpoint header. `bytes` is the whole file or a prefix of it. */
 export function decodeLayout(bytes: Uint8Array): Decoded<Layout> {
   if (bytes.length < prefixBytes) return invalid(`truncated: it has only ${bytes.length} bytes`);
   const headerEnd = headBytes(bytes);
@@ -215,7 +213,6 @@ export function decodeLayout(bytes: Uint8Array): Decoded<Layout> {
   }
 }
 
-/** Throws if the header is inconsistent. */
 function buildLayout(info: Metadata, entries: ReadonlyMap<string, unknown>, headerEnd: number) {
   let end = 0;
   const locate = ({ name, sha256, shape: shardedShape }: Metadata['state'][number]): TensorEntry => {

@@ -51,7 +51,7 @@ export async function writeFrozen(
 }
 
 /**
- * Opens a checkpoint's frozen weights. Their file is in the job's directory, or beside a checkpoint that was copied.
+ * Opens a checkpoint's frozen weights. Looks for their file beside the checkpoint, and then one directory higher.
  * @throws StorageError if the storage is unavailable
  */
 export async function openFrozen(

@@ -41,7 +41,6 @@ export type Predictions = z.output<typeof predictions>;
 /** Data for a run's HTML report. Stored in checkpoints, so that a resumed run continues the same curves. */
 export const historySchema = z.object({
   job: z.string(),
-  /** A built-in program's name, or the path of a module. */
   program: z.string(),
   /** Number of ranks. */
   workers: z.int().min(1),
@@ -53,12 +52,11 @@ export const historySchema = z.object({
   globalBatchSize: z.int().min(1),
   /** The tokens of all ranks in one step, including padding. */
   tokensPerStep: z.number().optional(),
-  /** Time of writing, in ISO 8601. */
   time: z.iso.datetime(),
   spans: z.array(span).max(1000),
   validations: z.array(validationResult).max(1000),
   stoppedEarly: z.string().optional(),
-  /** Warnings about what changed or was lost when the job resumed. They are stored so that restarts repeat them. */
+  /** Warnings about what changed or was lost when the job resumed. They are shown again after each later restart. */
   warnings: reportedWarnings.optional(),
   /** A summary of how the rows of each text dataset became samples. */
   data: z.array(z.string()).optional(),
@@ -73,7 +71,7 @@ export type History = z.output<typeof historySchema>;
 
 const maxResizes = 100;
 
-/** Returns the resizes in `earlier`. If the run resumes with a different number of `ranks`, adds a resize at `step`. */
+/** Returns the list of resizes in `earlier`. If `ranks` differs from `earlier.workers`, appends a resize at `step`. */
 export function resizesAfter(earlier: History | undefined, step: number, ranks: number): History['resizes'] {
   if (earlier === undefined || earlier.workers === ranks) return earlier?.resizes;
   return [...(earlier.resizes ?? []), { step, from: earlier.workers, to: ranks }].slice(-maxResizes);

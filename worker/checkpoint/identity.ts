@@ -12,7 +12,7 @@ import type { Counters } from './state.ts';
 interface Rule {
   /** How messages name the compared value, for example "the seed". */
   what: string;
-  /** The message for a change. Set it if the old and new values, which the default message shows, are only digests. */
+  /** The message for a change. The default message shows the old and new values, so set this if they are digests. */
   change?: string;
   dataset?: 'training' | 'validation';
   /** The setting that users must check or restore if the value differs. */
@@ -44,7 +44,7 @@ const rules = {
     setting: 'the model and revision of fromPretrained',
     onResume: { refuse: 'BaseModelChanged' },
   },
-  // A changed base model only causes a warning, because full fine-tuning stores all weights in the checkpoint.
+  // A new base model only causes a warning. In full fine-tuning, a resumed job takes all weights from the checkpoint.
   baseModel: {
     what: 'the base model, whose weights are not loaded again,',
     setting: 'the model and revision of fromPretrained',
@@ -109,13 +109,12 @@ export const identitySchema = z.object({
   aspects: z.record(text, text),
   /** The version of Hayate's rules for turning text rows into tokens. Absent if the job has no text dataset. */
   encodingVersion: z.int().optional(),
-  /** The base model's files. Set if checkpoints rely on them for frozen weights. The files may move, but not change. */
+  /** The base model's files. Set if a resume reads the frozen weights from them. They may move, but not change. */
   baseFiles: z.array(baseFile).max(10_000).optional(),
   /** The base model's files that an export copies from. Set instead of `baseFiles` if checkpoints store all weights. */
   copiedFiles: z.array(baseFile).max(10_000).optional(),
   /** The name of the built-in program. Empty if the job runs the user's own program. */
   builtin: text,
-  /** The source files of the user's own program. */
   program: z.array(z.object({ file: text, sha256: text })).max(10_000),
   /** The digest of each value in `training.parameters`, by name. */
   parameters: z.record(text, text),
@@ -156,7 +155,7 @@ export interface Resumption {
   /** Set if the best validation result must be reset. The text says what has changed. */
   bestReset?: string;
   decayShift: number;
-  /** Which warning should also suggest starting a new job. Set if the training data or the program has changed. */
+  /** The warning to extend with advice to start a new job. Set if the training data or the program has changed. */
   newStageWarning?: Warning['reason'];
 }
 
@@ -242,9 +241,11 @@ function changedAspects(before: JobIdentity, now: JobIdentity) {
   const { batchSize, globalBatchSize } = before.schedule;
   if (batchSize !== now.schedule.batchSize || globalBatchSize !== now.schedule.globalBatchSize)
     ignored.add('firstBatch');
-  // If row digests exist, ignore file digests. In built-in text programs, each file digest covers both datasets' files.
+  // Prefer the digests of rows to the digests of files. In built-in text programs, a file digest covers both training
+  // and validation files, so a change to one dataset would be reported for both.
   if (isKnown('dataRows')) ignored.add('dataFiles').add('validationFiles');
-  // If only the training rows changed, treat the validation data as unchanged, even if its sample length differs.
+  // New training rows can change the sequence length, and with it the samples made from the validation rows. If the
+  // validation rows are unchanged, do not report that as a change of the validation data.
   if (differs('dataRows') && isKnown('validationRows') && !differs('validationRows'))
     ignored.add('validationSize').add('validationInputs').add('validationTargets');
 
@@ -298,7 +299,7 @@ function programChanges(before: JobIdentity, now: JobIdentity): string[] {
   ];
 }
 
-/** Lists the changed `training.parameters`. They reveal changes that no other check sees, such as to augmentation. */
+/** Lists the changed `training.parameters`. This catches changes that no digest covers, such as new augmentation. */
 export function parameterChanges(
   { parameters }: JobIdentity,
   now: JobIdentity,
@@ -315,7 +316,8 @@ export function parameterChanges(
 /**
  * Adjusts the learning rate decay of a resumed job whose total number of updates has changed. If the batch size has
  * changed, the remaining decay is spread over the remaining updates. If only the job's length has changed, the whole
- * decay is stretched, as in transformers. Otherwise, extending a finished job would keep its final learning rate.
+ * decay is stretched, as in transformers. Without stretching, a finished job that is extended would run all of its
+ * added updates at the final learning rate.
  */
 function continueDecay(
   before: JobIdentity,

@@ -22,7 +22,6 @@ import { removeOrphans } from './shard-files.ts';
  */
 
 export interface AttemptLocation {
-  /** The job's `spec.checkpoint.directory`. */
   directory: string;
   jobUid: string;
   attempt: number;
@@ -91,7 +90,8 @@ export async function beginAttempt(
 ): Promise<LaterAttempts> {
   const { attempt } = location;
   const attemptPath = attemptDirectory(location);
-  // Errors are retried if the job has written here before. In case listing fails, guess that from the attempt number.
+  // If the job has written here before, `startError` treats errors as temporary. Until the listing below succeeds,
+  // assume that the job has written here unless this is its first attempt.
   let existed = attempt > 1;
   try {
     existed = (await storage.list(jobDirectory(location))).length > 0;

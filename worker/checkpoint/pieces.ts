@@ -4,9 +4,10 @@ import type { HostTensor, Shard, TensorSpec } from '../graph/saved-model.ts';
 import { type ElementRange, rangeOf } from './shards.ts';
 
 /*
- * A piece is a run of tensor values that one rank has read and other ranks need. A rank cannot always read only its own
- * shard. A checksum covers a whole block, and each row of a PyTorch weight matrix has values of every shard. In these
- * cases, one rank reads the values and forwards them. Pieces travel down a tree, so each rank needs few connections.
+ * A rank cannot always read just its own shard from a file. A checksum may cover a block that spans several shards, and
+ * each row of a PyTorch weight matrix has values of every shard. In these cases, one rank reads the values and sends
+ * them to the other ranks. Such a run of values is called a piece. Pieces are forwarded along a tree of ranks, so that
+ * each rank needs few connections.
  */
 
 /** The ranks from `first` up to, but excluding, `end`. */
@@ -64,7 +65,7 @@ function within(piece: Piece, range: ElementRange): Piece {
 /** A buffer for converting bfloat16 to float32. It is small enough to stay in the CPU cache until it is copied out. */
 const widened = new Float32Array(2 ** 15);
 
-/** Copies a piece into `target`. Throws RangeError if it does not fit. Only float32 targets accept another dtype. */
+/** Copies a piece into `target`. Throws RangeError if it does not fit. Dtypes must match unless `target` is float32. */
 export function placePiece(piece: Piece, target: HostTensor): void {
   const { first, width, stride, offset, data } = piece;
   const start = first - rangeOf(target).first;
@@ -97,9 +98,9 @@ export interface ReadingShare {
 }
 
 /**
- * Divides the ranks into groups for loading. Each group reads all values once, and exchanges pieces only among its own
- * ranks. A group is the ranks that hold one copy of the sharded state, so with Hybrid sharding no value leaves its pod.
- * If no rank of a group can read, the group is merged into the previous group.
+ * Divides the ranks into groups for loading. The ranks of a group together hold one copy of the sharded state. Each
+ * group reads all values once, and exchanges pieces only among its own ranks. With Hybrid sharding, a group is one pod,
+ * so no value is sent between pods. If no rank of a group can read, the group is merged into the previous group.
  * @param canRead whether each rank can read the files. It must be true for rank 0.
  * @param shards the number of ranks that hold one copy
  * @returns each rank's role, or undefined for a rank that cannot read
@@ -123,7 +124,7 @@ export interface Route {
   depth: number;
 }
 
-/** Branches per level of the routing tree. With 2, ranks would open a third fewer connections but send a third more. */
+/** The routing tree's branching factor. With 2, ranks need a third fewer connections but send a third more data. */
 const fanOut = 4;
 
 /**

@@ -25,7 +25,7 @@ export function startError(error: StorageError, hasWritten: boolean): StorageErr
   return new StorageError(isPermanent ? 'unusable' : error.code, error.message, error.cause);
 }
 
-/** Throws StorageError if a checkpoint of `state` would not fit. This avoids training that cannot be saved. */
+/** Throws StorageError if `directory` has no room for a checkpoint of `state`, so the job finds out before training. */
 export async function checkFreeSpace(directory: string, state: TrainingState, storage: Storage): Promise<void> {
   const freeBytes = await storage.freeBytes(directory).catch((cause: unknown) => {
     throw storageError(directory, 'check free space', cause);

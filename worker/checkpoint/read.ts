@@ -18,10 +18,9 @@ export type ShardTask =
   | { kind: 'load'; file: string; part: 'frozen' | 'tensors' }
   | { kind: 'digest'; part: 'frozen' | 'weights'; referenced?: readonly string[] };
 
-/** Conditions that a checkpoint must meet to be used. */
 export interface CheckpointRequirements {
   jobUid: string;
-  /** The tensors to load into. Their names and shapes must match the checkpoint. A failed load also overwrites them. */
+  /** The tensors to load into. Their names and shapes must match the checkpoint. A failed load may overwrite them. */
   initial: TrainingState;
   /** The job's total steps, or a function that computes the total. A checkpoint beyond the total is not used. */
   steps: number | ((start: Pick<TrainingState, 'step' | 'samples'>) => number);
@@ -41,13 +40,13 @@ export interface CheckpointSearch {
   state: TrainingState | undefined;
   /** The newest checkpoint. `mismatch` describes how it differs from the model. */
   newest?: CheckpointFile & Pick<Layout, 'frozen' | 'referenced' | 'identity' | 'history'> & { mismatch?: string };
-  /** Set if the saved frozen weights were unusable and were recreated. Gives the reason. They must be saved again. */
+  /** If the saved frozen weights were unusable, says why. The weights were then recreated, and must be saved again. */
   frozenProblem?: string;
   /** The files that could not be used. If `isBeyondEnd` is true, the file is from a step after the job's last step. */
   skipped: readonly { file: string; reason: string; step: number; isBeyondEnd: boolean }[];
 }
 
-/** The search is repeated up to this limit if a file vanishes. An earlier attempt may still be deleting checkpoints. */
+/** The limit on searches. A search is repeated if a file vanishes, as when an earlier attempt prunes checkpoints. */
 const maxSearches = 5;
 
 /**
@@ -105,7 +104,7 @@ async function searchOnce(
       loadState({ ...opened, path: file.path }, requirements, storage),
     );
     if (read.ok) return { ...read.value, newest, skipped, hasVanishedFiles };
-    // If the checkpoint's index file is gone, the checkpoint was pruned. Pruning deletes the index before the shards.
+    // Tell a deleted checkpoint from a corrupt checkpoint by its index file, which is deleted before the shard files.
     skip(file, { ...read, isGone: (await modifiedMs(file.path, storage)) === undefined });
   }
   return { state: undefined, skipped, hasVanishedFiles };
@@ -132,7 +131,8 @@ export async function loadState(
     await Promise.allSettled([own, theirs]);
     return [await own, ...(await theirs)].find(Boolean);
   };
-  // Load the frozen weights first. If that fails, `initialize` recreates them, and also overwrites the trained weights.
+  // Load the frozen weights before the trained weights. If the frozen weights are unusable, `initialize` recreates
+  // them. That call resets all weights, so it would overwrite trained weights that were already loaded.
   const frozenProblem = await onAllRanks('frozen', loadFrozen(file.path, layout.value, frozen, storage, peers));
   if (frozenProblem !== undefined && !(await reinitializeFrozen(layout.value, requirements)))
     return { ok: false, reason: frozenProblem };

@@ -59,7 +59,10 @@ export async function writeShards(
   return { digests: entryDigests(tensors, whole, all), shards: all.map(fileOf) };
 }
 
-/** Returns one digest per tensor. Replicated tensors use `whole`. Sharded tensors share one digest of all `shards`. */
+/**
+ * Returns one digest per tensor. Each replicated tensor gets the next digest in `whole`. All sharded tensors get the
+ * same digest, which combines the digests in `shards`.
+ */
 export function entryDigests(
   tensors: readonly StateTensor[],
   whole: readonly string[],
@@ -73,7 +76,7 @@ export function entryDigests(
 /** The name of a test file. Ranks use it at startup to find out whether they share a volume. */
 export const probeName = 'probe';
 
-/** Shard files are removed concurrently. There is one per rank, and a save waits for the removal even if preempted. */
+/** Files are removed concurrently for speed: a large job has many shard files, and every save waits for the cleanup. */
 const concurrentRemovals = 16;
 
 /**
@@ -85,7 +88,7 @@ export async function removeOrphans(directory: string, storage: Storage): Promis
   const orphans = new Set(
     [...names].filter((name) => {
       const stem = shardFilePattern.exec(name)?.[1];
-      // Keep a step's shards if its index file exists. An attempt saves each step only once, so the two always match.
+      // If a step's index file exists, keep its shards. An attempt saves a step only once, so none of them are stale.
       return stem === undefined ? name.startsWith(probeName) : !(stem !== 'best' && names.has(`${stem}.safetensors`));
     }),
   );

@@ -8,7 +8,7 @@ export interface StateLayout<T extends TensorSpec = TensorSpec> {
   frozen?: readonly T[];
 }
 
-/** Up to this size, copying a training state costs almost nothing, and hashing it is faster than starting a thread. */
+/** A training state up to this size is small: copying or hashing it is too fast to be worth another thread. */
 export const smallStateBytes = 16 << 20;
 
 export function allTensors<T extends TensorSpec>({ tensors, frozen = [] }: StateLayout<T>): T[] {
@@ -78,7 +78,7 @@ export function byteChunks({ buffer, byteOffset, byteLength }: Floats, maxBytes 
   });
 }
 
-/** A tensor in a form for postMessage, which would truncate the offset and length of a typed array to 32 bits. */
+/** A tensor to send to another thread. It avoids typed arrays, whose offset and length postMessage cuts to 32 bits. */
 export interface PackedTensor extends TensorSpec {
   buffer: ArrayBufferLike;
   byteOffset: number;

@@ -31,6 +31,6 @@ export interface TrainingState extends Counters {
   tensors: readonly StateTensor[];
   /** Set on rank 0 only. */
   earlyStopping?: EarlyStoppingState | undefined;
-  /** Non-trainable weights. The compute thread omits them when it copies the state, since the main thread has them. */
+  /** Non-trainable weights. Absent in the compute thread's copies of the state, as the main thread already has them. */
   frozen?: readonly StateTensor[];
 }

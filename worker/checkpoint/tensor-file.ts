@@ -109,8 +109,8 @@ const concurrentReads = 8;
 
 /**
  * Fills each target from the stored tensor with the same name, and verifies every block. A target is a whole tensor or
- * a shard. If a block spans the shards of several ranks, one of those ranks reads it and sends the others their values.
- * A target is therefore complete only when this function has returned on all ranks.
+ * a shard. If a block spans the shards of several ranks, only one rank reads the block, and sends each other rank its
+ * part. A target is therefore complete only when this function has returned on all ranks.
  * @param peers required if a target is a shard
  * @returns the reason if a tensor is corrupt; the targets are overwritten even then
  * @throws StorageError
@@ -122,7 +122,7 @@ export async function loadTensors(
 ): Promise<string | undefined> {
   const byName = new Map(stored.map((tensor, position) => [tensor.name, { ...tensor, position }]));
   const reads: (() => Promise<unknown>)[] = [];
-  // The blocks that belong to this rank's target alone. They are read directly into it, and verified afterwards.
+  // The blocks that no other rank shares. They are read directly into their target tensor, and verified afterwards.
   const inner: (StateTensor & { block: Block })[] = [];
   try {
     for (const target of targets) {
@@ -136,7 +136,8 @@ export async function loadTensors(
           const data = target.data.subarray(block.first - range.first, block.end - range.first);
           inner.push({ name: target.name, shape: [data.length], data, block });
           reads.push(() => readBlock(block, data));
-          // Ranks that share a block take turns as its reader. Otherwise one rank would read all small tensors.
+          // Several ranks need this block, but only one rank reads it. Rotate the reader from tensor to tensor, because
+          // the same rank would otherwise read every small tensor.
         } else if (holders[source.position % holders.length] === peers!.rank) {
           const read = async () => pieceOf(target.name, await readVerified(block, block), block);
           reads.push(async () => await distribute(await read(), target, peers));
@@ -176,7 +177,7 @@ async function readVerified(
 ): Promise<Float32Array> {
   const data = buffer.subarray(0, block.end - block.first);
   await readBlock(block, data);
-  // Web Crypto hashes on another thread.
+  // Use Web Crypto, because it hashes on another thread and so does not block this thread.
   const digest = Buffer.from(await subtle.digest('SHA-256', data as Float32Array<ArrayBuffer>)).toString('hex');
   if (digest !== block.sha256) throw new CorruptError(`checksum mismatch in ${block.label}`);
   const { first, end } = overlap(block, range);

@@ -45,7 +45,8 @@ export async function writeCheckpoint(step: number, content: Content, options: W
 
 /**
  * Returns the checkpoint files to delete after a write. The newest `keep` usable files stay, ordered by attempt and
- * then by step. Files with a higher step than `written` also stay: they are corrupt or come from a stale worker.
+ * then by step. Files with a higher step than `written` are neither deleted nor counted toward `keep`. They are corrupt
+ * or come from a stale worker, so they must not displace good checkpoints.
  */
 export function superseded(
   files: readonly CheckpointFile[],

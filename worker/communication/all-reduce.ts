@@ -28,12 +28,11 @@ export interface SharedAllReduce {
 export interface AllReduce<Data = Float32Array | Uint16Array> {
   /** Buffer for the bucket's local gradients. A Uint16Array holds bfloat16. */
   outgoing(bucket: number): Data;
-  /** Starts the bucket's all-reduce. Comm threads send large buckets. All ranks must submit in the same order. */
+  /** Starts the bucket's all-reduce. All ranks must submit their buckets in the same order. */
   submit(bucket: number): void;
   /** Blocks until the bucket is reduced. Returns the wait in seconds. Throws `AllReduceError`. */
   await(bucket: number): number;
   /** Returns the gradients summed over all ranks. They are in the `outgoing` buffer, so refilling it destroys them. */
   reduced(bucket: number): Data;
-  /** Timing of the bucket's last all-reduce, or undefined if there was none. */
   transfer(bucket: number): Transfer | undefined;
 }

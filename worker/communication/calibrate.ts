@@ -8,7 +8,6 @@ export interface Probe {
   allToAll(): void;
 }
 
-/** During calibration, a rank sends to `next` and receives from `previous`. */
 interface Neighbours {
   next: number;
   previous: number;
@@ -72,8 +71,8 @@ export function calibrate(probe: Probe | undefined, worldSize: number, seconds: 
   // rank starts waiting, which would hide the latency.
   const one = median(measure(() => probe.next(1, 0), trips));
   const all = median(measure(() => probe.allToAll(), trips));
-  // With two ranks, `one` and `all` measure the same thing, so latency and overhead cannot be told apart. The cost
-  // model then needs only their combined time.
+  // With two ranks, `one` and `all` measure the same thing, so latency and overhead cannot be told apart. Count the
+  // whole time as latency. This is harmless, because for two ranks the cost model needs only the combined time.
   const overheadSeconds = Math.max(minSeconds, worldSize > 2 ? (all - one) / (worldSize - 2) / 2 : 0);
   const transfer = Math.min(...measure(stream)) - one;
   return {

@@ -41,7 +41,7 @@ export interface Endpoint {
 /** A channel is a comm thread with its own connection to each peer. More than four give no further speedup. */
 const maxChannels = 4;
 
-/** One channel per four cores, which leaves enough CPU for the engine. */
+/** Uses one channel per four cores, which leaves enough CPU for training. */
 export function defaultChannels(cores: number): number {
   return Math.max(1, Math.min(maxChannels, Math.floor(cores / 4)));
 }
@@ -53,7 +53,7 @@ export async function startChannels(options: ChannelsOptions): Promise<Channels>
   return new Channels(options, transport, mesh);
 }
 
-/** Indexes of the {@link Mesh} connections to a peer. The compute thread and each comm thread have their own. */
+/** The compute thread and each comm thread have their own {@link Mesh} connection to a peer, at these indexes. */
 const computeChannel = 1;
 const firstThreadChannel = 2;
 
@@ -219,7 +219,7 @@ export class Channels {
     await this.#terminate(opened.threads, () => opened.state.isBlocked);
   }
 
-  /** Terminates threads. A thread that is blocked on a socket wakes only when its connection is reset. */
+  /** Terminates threads. A thread cannot end while it is blocked on a socket, so this also resets the connections. */
   async #terminate(threads: readonly Worker[], areBlocked: () => boolean): Promise<void> {
     const wake = () => areBlocked() && this.#mesh.reset();
     wake();
@@ -241,7 +241,7 @@ export class Channels {
   /** Blames `suspect` for a broken connection, unless a failure report arrives first. */
   async #blameAfterGracePeriod(suspect: number): Promise<void> {
     await sleep(rootCauseTimeoutMs);
-    // The event loop may have been busy, so let it process pending messages.
+    // A failure report may be waiting in a busy event loop, so process pending messages first.
     await setImmediate();
     this.abort(peerLostError(suspect, 'it closed the connection'));
   }

@@ -11,7 +11,7 @@ export interface ChunkId {
   plan: number;
   step: number;
   bucket: number;
-  /** What the payload is. A `turn` has no payload: rank 0 sends it to announce which bucket is reduced next. */
+  /** The kind of payload. A `turn` message has no payload: rank 0 sends it to announce which bucket to reduce next. */
   content: Content | 'turn';
   /** The payload's offset in elements. A `turn` message uses this field for the number of slices to reduce. */
   offset: number;
@@ -133,7 +133,7 @@ function describeMismatch(actual: Int32Array, expected: Int32Array, bucket: numb
   return `unexpected chunk in bucket ${bucket}`;
 }
 
-/** Time for the main thread to determine why a connection broke. */
+/** If a connection breaks, a thread waits this long for the main thread to find the root cause. */
 const rootCauseTimeoutMs = 5000;
 
 export interface Waiting {

@@ -32,8 +32,8 @@ export class CollectiveExecutor {
   readonly #kernel: Kernel;
 
   /**
-   * @param thread the index of the communication thread. The compute thread passes the number of such threads.
-   * @param queue the sender thread's queue, if socket buffers are small; see transport/queued-stream.ts
+   * @param thread the index of the communication thread. The compute thread uses the index after the last such thread.
+   * @param queue if set, a sender thread takes writes from this queue and sends them. See transport/queued-stream.ts.
    */
   constructor(shared: SharedAllReduce, thread: number, queue?: Ring) {
     const { memory, arena, plan, connections } = shared;
@@ -57,7 +57,7 @@ export class CollectiveExecutor {
     });
   }
 
-  /** Executes one step of a collective algorithm. Throws `AllReduceError`. */
+  /** Executes one send, receive, add or flush operation. Throws `AllReduceError`. */
   execute(operation: Step, { bucket, first, step }: Part): void {
     if (operation.kind === 'flush') return this.chunks.flush(operation.maxPending);
     const offset = first + operation.offset;
@@ -83,7 +83,7 @@ export class CollectiveExecutor {
     const wordsAt = (start: number) => new Uint32Array(memory.buffer, start, bytes / 4);
     // This bit pattern is NaN whether it is read as one float32 or as two bfloat16 values.
     if (plan.propagatesNonFinite) return void wordsAt(address).fill(0x7fc0_7fc0);
-    // The sum is not finite. Find the ranks that sent non-finite values here, because only this rank sees all inputs.
+    // The sum is not finite. Only this rank has all inputs of the sum, so it must find out which ranks sent bad values.
     const exponents = isBfloat16 ? [0x7f80_0000, 0x7f80] : [0x7f80_0000];
     const isFinite = (source: number) =>
       exponents.every((bits) => wordsAt(source).every((word) => (word & bits) !== bits));

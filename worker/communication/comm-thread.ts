@@ -80,7 +80,7 @@ function next(): Turn | undefined {
   const urgent = state.waitFor(mostUrgent);
   if (urgent === undefined) return undefined;
   if (isFifo) {
-    // Search again: an older bucket may have been submitted during the first search, and been missed.
+    // Search again. If two buckets were submitted during the first search, it may have seen only the newer bucket.
     const oldest = mostUrgent()!;
     return { work: oldest, slices: slicesLeft(oldest) };
   }

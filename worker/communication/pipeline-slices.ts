@@ -16,8 +16,8 @@ export function* pipelineSlices(parts: readonly Part[]): Generator<{ operation: 
   for (const { offset, program } of parts) {
     const steps = program.map((operation) => ({ operation, offset }));
     const first = firstMessages(program);
-    // Never move the next slice's sends ahead of this slice's flush, or both ranks deadlock. The flush would wait for
-    // those sends, but the peer reads them only after its own flush.
+    // Only the operations after the last send or flush may be delayed. A flush waits for earlier sends to finish. If it
+    // ran after the next slice's sends, two ranks would deadlock: each reads those sends only after its own flush.
     const last = program.findLastIndex(({ kind }) => kind === 'send' || kind === 'flush');
     yield* steps.slice(0, first);
     yield* rest;

@@ -9,7 +9,6 @@ import { writeQueued } from './transport/queued-stream.ts';
 import { Ring } from './transport/ring.ts';
 
 export interface SenderThreadData {
-  /** Contains the same connections that the communication thread uses. */
   shared: SharedAllReduce;
   queue: SharedArrayBuffer;
   thread: number;

@@ -1,6 +1,5 @@
 import { AllReduceError, type AllReduceErrorCode } from '../errors/all-reduce-error.ts';
 
-/** A serializable {@link AllReduceError}, for other threads and ranks. */
 export interface FailureRecord {
   code: AllReduceErrorCode;
   message: string;
@@ -45,13 +44,12 @@ export function stateBytes(buckets: number): number {
 export interface Blocked {
   peer: number;
   bucket: number;
-  /** Messages sent or received by the thread so far. */
   moved: number;
 }
 
 /**
- * Synchronizes the threads of a rank through the first bytes of their shared memory. Each gradient bucket counts its
- * own steps, starting at 1 when the all-reduce is opened.
+ * Synchronizes the threads of a rank through the first bytes of their shared memory. Each gradient bucket has its own
+ * step counter. The first all-reduce of a bucket is its step 1, even if training resumes from a checkpoint.
  */
 export class SharedState {
   readonly #words: Int32Array;
@@ -64,7 +62,7 @@ export class SharedState {
     this.#text = new Uint8Array(memory, failureText, headerBytes - failureText);
   }
 
-  /** The zero-based training step at which the all-reduce was opened. Used in error messages. */
+  /** The zero-based training step of the first all-reduce. Error messages use it to report the training step. */
   get firstStep(): number {
     return Atomics.load(this.#words, words.firstStep);
   }

@@ -8,9 +8,8 @@ export interface Stall {
 }
 
 /**
- * Finds the rank that stalls an all-reduce. Most ranks wait for a peer that is itself waiting. After half the timeout,
- * each rank broadcasts which peer it waits for. After the full timeout, each rank follows this chain of peers to its
- * end.
+ * Finds the rank that stalls an all-reduce. The peer that a rank waits for is often just waiting too. So after half the
+ * timeout, each rank broadcasts which peer it waits for. After the full timeout, a rank follows this chain to its end.
  */
 export class StallDetector {
   readonly #timeoutMs: number;

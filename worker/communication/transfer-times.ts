@@ -3,7 +3,7 @@ export interface Transfer {
   /** `started` and `ended` come from the clock that times the step: {@link monotonicMs} or GPU events. */
   started: number;
   ended: number;
-  /** Time spent on this bucket, excluding preemptions. Defaults to the whole interval from `started` to `ended`. */
+  /** Time spent on this bucket, excluding pauses for more urgent buckets. Defaults to `ended - started`. */
   busyMs?: number;
   /** On a GPU, a bucket may be split into several collectives. This lists the size and timing of each collective. */
   launches?: readonly { elements: number; started: number; ended: number }[];
@@ -39,7 +39,7 @@ export class TransferTimes {
     this.#thread = thread;
   }
 
-  /** Marks the start of work on a bucket. `isFirst` is false when resuming after preemption. */
+  /** Marks the start of work on a bucket. `isFirst` is false if the work resumes after a more urgent bucket. */
   start(bucket: number, isFirst = true): void {
     const at = this.#at(this.#thread, bucket);
     const nowMs = monotonicMs();

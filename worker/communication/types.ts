@@ -32,7 +32,7 @@ export interface BucketPart {
 
 /**
  * A buffer that is all-reduced as a unit. It holds the gradients of adjacent layers, or part of one large gradient.
- * `layer` is the lowest layer in the bucket. Lower layers have priority, because the forward pass needs them first.
+ * `layer` is the bucket's earliest layer. Earlier layers are reduced first, as the next forward pass needs them first.
  */
 export interface Bucket {
   id: number;
@@ -49,7 +49,7 @@ export interface Bucket {
   level?: Level | undefined;
   /** The number of ranks that take part in the collective. Set only if {@link phase} is set. */
   shards?: number | undefined;
-  /** Buckets with the same region share one buffer. A bucket must be awaited and read before the next is filled. */
+  /** Buckets with the same `region` number share one buffer, so each must be read before the next bucket is filled. */
   region?: number;
   /** How often the collective runs per step, on average. Defaults to 1. */
   repeats?: number;
@@ -96,7 +96,6 @@ export interface LinkConstants {
   betaSecondsPerByte: number;
   /** Inverse intra-host bandwidth. Absent if there is only one kind of link. */
   localBetaSecondsPerByte?: number | undefined;
-  /** Reduction time per incoming byte. */
   gammaSecondsPerByte: number;
   /** CPU seconds to send or receive a message. */
   overheadSeconds: number;
@@ -127,7 +126,7 @@ export interface AllReducePlan extends Ranks {
   fixedChunkBytes?: number | undefined;
   /** Maximum message size on CPUs. */
   chunkBytes: number;
-  /** Large buckets are reduced in slices of this size, so that an urgent bucket can go in between. Default: 4 MiB. */
+  /** Large buckets are reduced in slices of this size. An urgent bucket can run between two slices. Default: 4 MiB. */
   sliceBytes?: number;
   /** If set, a non-finite sum does not fail a CPU all-reduce. All ranks receive NaN instead, as GPU ranks always do. */
   propagatesNonFinite?: boolean;

@@ -35,8 +35,8 @@ export async function fewestRanks(planner: Planner): Promise<number | undefined>
   const peakAt = async (worldSize: number) => {
     const other = planner.with({ ranks: { worldSize, ranksPerPod: Math.min(worldSize, ranksPerPod) } });
     const estimate = await other.estimator.estimate(worldSize === 1 ? { ...smallest, sharding: 'None' } : sharded);
-    // With more ranks, NCCL takes more memory and the budget shrinks. The search needs a fixed budget, so add the
-    // difference to the peak.
+    // With more ranks, NCCL takes more memory and the budget shrinks. `smallestWorldSize` compares every peak with the
+    // original budget, so add the lost bytes to the peak instead.
     const lostBytes = budgetBytes - other.machine.deviceBytes;
     return estimate!.deviceBytes + lostBytes;
   };
@@ -81,7 +81,8 @@ export async function fewerPods(planner: Planner, chosen: Candidate): Promise<Fe
   for (let pods = 1; pods * ranksPerPod < worldSize; pods++) {
     const stepsFactor = worldSize / (pods * ranksPerPod);
     const secondsToBeat = best?.updateSeconds ?? updateSeconds(chosen);
-    // Skip pod counts that cannot be faster. Even without an optimizer update, a step takes at least half as long.
+    // Skip pod counts that cannot be faster. With fewer pods, each update needs `stepsFactor` times as many steps. Each
+    // step takes at least half of its current compute time, even if the step skips the optimizer update.
     const minComputeSeconds = (stepsFactor * chosen.computeSeconds) / 2;
     if (!Number.isInteger(stepsFactor) || minComputeSeconds > secondsToBeat) continue;
     const gradientAccumulationSteps = stepsFactor * steps;
@@ -112,7 +113,7 @@ export async function withInt4(planner: Planner, chosen: Candidate): Promise<Can
   return isWorthIt && canRun(candidate, machine) ? candidate : undefined;
 }
 
-/** Explains why the job has no runnable plan, and suggests remedies. `best` is the plan that comes closest. */
+/** Explains why the job has no runnable plan, and suggests remedies. `best` is the plan that is closest to running. */
 export async function explainRefusal(planner: Planner, best: Candidate, isEstimate: boolean): Promise<string> {
   const { machine, capacityBytes } = planner;
   const { deviceBytes: budgetBytes } = machine;

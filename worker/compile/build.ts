@@ -63,7 +63,6 @@ export interface BuildRequest extends PlannerOptions {
   onTraced?: (traced: TracedTraining) => void;
 }
 
-/** Derives options of a {@link BuildRequest} from a job's spec and its number of ranks. */
 export function buildOptionsOf(
   { training, memory, communication, pod }: Pick<WorkerConfig, 'training' | 'memory' | 'communication' | 'pod'>,
   ranks: { worldSize: number; ranksPerPod: number },
@@ -96,7 +95,6 @@ export interface CompiledTraining {
   graph: Graph;
   /** The traced graph, with one node per kernel. */
   captured: Graph;
-  /** Human-readable notes on how the step was compiled. */
   notes: readonly string[];
   ignoredSettings: readonly string[];
   optimizer: OptimizerOptions;
@@ -104,7 +102,7 @@ export interface CompiledTraining {
   optimizerCosts: readonly string[];
   data: DataSource;
   buckets: readonly Bucket[];
-  /** Set if a loss term's denominator, such as its number of unmasked tokens, varies with the batch. */
+  /** Computes each loss term's denominator, such as its number of unmasked tokens. Unset if all are constant. */
   counts: CountPlan | undefined;
   /** The all-reduce bucket in which ranks agree to skip a step with non-finite values. Set if skipping is enabled. */
   skipVote: Bucket | undefined;
@@ -115,7 +113,7 @@ export interface CompiledTraining {
   machine: Machine;
   /** A breakdown of the GPU's memory. Set if the plan allocates from a GPU memory pool. */
   memoryAccount: MemoryAccount | undefined;
-  /** The best sharded and unsharded plans, for checking the choice at another bandwidth. Set on rank 0 only. */
+  /** The best sharded and unsharded plans. Rank 0 compares them again once it has measured the network bandwidth. */
   shardingComparison: ShardingComparison | undefined;
   strategy: Strategy;
   sharding: PlannedSharding;
@@ -129,7 +127,6 @@ export interface CompiledTraining {
   validation?: { evaluation: EvaluationPlan; monitor: Monitor };
 }
 
-/** The parts of a training program that are needed to compute the initial state. */
 export type TracedTraining = Pick<CompiledTraining, 'initializers' | 'model'>;
 
 export type PlannedTraining = Omit<CompiledTraining, 'request' | 'data' | 'countEngine'>;
@@ -254,7 +251,7 @@ export function hostBytes(planned: PlannedTraining, worldSize: number): number {
 export function hostMemoryProblem(planned: PlannedTraining, pod: PodResources | undefined): string | undefined {
   const { worldSize, ranksPerPod } = planned.machine;
   const neededBytes = ranksPerPod * hostBytes(planned, worldSize);
-  // Warn only if the pod is too small even without `runtimeBytes`, which is a generous estimate.
+  // `runtimeBytes` (Node.js and native libraries) is a generous estimate. Leave it out here, to avoid false warnings.
   if (neededBytes - ranksPerPod * runtimeBytes[planned.device] <= (pod?.memoryBytes ?? Infinity)) return undefined;
   return (
     `a pod needs about ${formatBytes(neededBytes)} of host memory, but has ${formatBytes(pod!.memoryBytes!)}, ` +
@@ -262,7 +259,6 @@ export function hostMemoryProblem(planned: PlannedTraining, pod: PodResources | 
   );
 }
 
-/** Summarizes the compiled training program for the main thread and the other ranks. */
 export async function describeTraining(training: CompiledTraining): Promise<BuildSummary> {
   const { request, captured: graph, optimizer } = training;
   // Predicting the peak memory of stock TensorFlow.js needs another trace. Only rank 0 reports it, so others skip it.

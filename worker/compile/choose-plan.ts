@@ -28,7 +28,6 @@ interface Choice {
 }
 
 interface ChosenPlan extends CompiledPlan, Omit<Choice, 'reservedForBytes' | 'autotuningBytes'> {
-  /** The size of the GPU memory pool, if a pool was reserved for the plan. */
   poolBytes?: number | undefined;
   isStored?: true;
 }
@@ -57,7 +56,7 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
       const { reservedForBytes, autotuningBytes, ...choice } = JSON.parse(Buffer.from(stored).toString()) as Choice;
       const poolBytes = request.reservePool?.(reservedForBytes, autotuningBytes);
       plan = { ...choice, ...(await compile(choice.strategy)), poolBytes, isStored: true };
-      // The stored choice may no longer fit, since another version of XLA may need more memory.
+      // Use the stored choice only if it still fits. It may come from another XLA version that needed less memory.
       if (plan.peakBytes <= machine.deviceBytes) {
         // If this rank's pool is too small, fail by calling reservePool again, which throws. A new search is not an
         // option, because all ranks must run the same plan.
@@ -77,7 +76,10 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
   }
 }
 
-/** If a plan does not fit the pool due to fragmentation, its peak counts as the memory limit times this factor. */
+/**
+ * Fragmentation can keep a plan from fitting the memory pool although its peak is below the limit. The plan's peak is
+ * then taken to be the limit times this factor, so that the search looks for a smaller plan.
+ */
 const fragmentedExcess = 1.02;
 const maxOverestimate = 1.25;
 

@@ -22,7 +22,7 @@ import { type ModelledUpdate, timeOfUpdate, type WeightedUpdate } from './update
  */
 
 interface Sample {
-  /** The peak live bytes of each phase (see {@link peaksByPhase}). The peaks grow with depth at different rates. */
+  /** The peak live bytes of each phase (see {@link peaksByPhase}). Each phase's peak is extrapolated separately. */
   peaks: ReadonlyMap<string, number>;
   residentBytes: number;
   hostBytes: number;
@@ -72,7 +72,6 @@ export class Estimator {
     };
   }
 
-  /** Returns the input that `timeOfUpdate` needs to time a strategy. The model must be able to use the strategy. */
   async updates(strategy: Strategy): Promise<WeightedUpdate[]> {
     return updatesOf((await this.#samplesOf(strategy))!);
   }
@@ -189,9 +188,9 @@ function uniformStrategies(strategy: Strategy): { strategy: Strategy; weight: nu
 }
 
 /**
- * The peak memory of each phase. A phase is the forward or backward work of one layer. From the first repeated layer
- * on, layers are numbered from the end of the model. A phase thus has the same name at every depth. The first repeated
- * segment is left out, because it differs from all later segments.
+ * Returns the peak memory of each phase. A phase is the forward or backward work of one layer. The repeated layers and
+ * all later layers are numbered from the end of the model, so that phase names match between models of different
+ * depths. The first segment of repeated layers is left out, because it differs from all later segments.
  */
 function peaksByPhase(graph: Graph, plan: Plan, nodeBytes: (node: Node) => number, forwardSegments: number) {
   const repeats = graph.repeats!;

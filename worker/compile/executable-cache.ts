@@ -86,7 +86,10 @@ function inObjectStore(directory: string, storage: Storage): Entries {
   };
 }
 
-/** Uses the file system instead of `Storage`, to read safely while a file is replaced and to record each file's use. */
+/**
+ * Bypasses `Storage` and uses the file system directly. This keeps a read safe while another process replaces the file.
+ * It also lets each read update the file's mtime, which eviction uses to find the least recently used entries.
+ */
 function inDirectory(directory: string, maxBytes: number): Entries {
   return {
     async read(file) {

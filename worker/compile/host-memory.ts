@@ -29,12 +29,13 @@ interface State {
 export function stateHostBytes(state: State, { worldSize, ranksPerPod, device, precision }: Machine): number {
   const layout = stateLayout(state);
   const { stored, referenced } = splitFrozen(layout.frozen ?? [], [...state.baseWeights]);
-  // Count the in-memory snapshot on every rank. At most two ranks hold it, but all pods have the same memory request.
+  // At most two ranks hold the in-memory snapshot. Count it for every rank anyway, since all pods request equal memory.
   const snapshotBytes = worldSize === 1 || shardCount(layout) ? 0 : totalBytes(layout.tensors);
   const typed = referenced.map((each) => ({ ...each, isBfloat16: precision === 'bfloat16' && each.shape.length > 1 }));
   // On a GPU, count the staged weights twice, because XLA copies them into page-locked memory before the transfer.
   const loadBytes = (device === 'gpu' ? 2 : 1) * stagingBytes(planRounds(typed));
-  // To export sharded weights, rank 0 holds one whole tensor at a time. Spread that memory over the pod's ranks.
+  // To export sharded weights, rank 0 holds one whole tensor at a time. A pod needs that memory only once, and this
+  // estimate is per rank, so divide by the ranks per pod.
   const largestBytes = allTensors(state.initializers).reduce((most, each) => Math.max(most, totalBytes([each])), 0);
   const exportBytes = hasShardedWeights(layout) ? Math.ceil(largestBytes / ranksPerPod) : 0;
   const heldBytes = totalBytes([...layout.tensors, ...stored]);
@@ -47,7 +48,7 @@ interface Step {
   sharding: PlannedSharding;
   device: 'cpu' | 'gpu';
   optimizer: OptimizerOptions;
-  /** Whether batches are loaded one optimizer update ahead, to count their tokens. See step/loss-scales.ts. */
+  /** Whether batches are loaded one optimizer update early, because the loss is divided by their total token count. */
   countsAhead: boolean;
 }
 

@@ -49,7 +49,6 @@ export function stateLayout(
   });
 }
 
-/** Fills the tensors of `state` with their initial values, in parallel. Leaves the `skipped` tensors unchanged. */
 export async function initializeState(
   initializers: StateInitializers,
   state: TrainingState,

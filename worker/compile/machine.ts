@@ -34,7 +34,7 @@ export interface Speeds {
   segmentSeconds: number;
   /** The fixed overhead of each collective in sharded training. On a CPU, this is the time to wake up threads. */
   collectiveSeconds: number;
-  /** The time to load a batch and report progress between steps. It is 0 on a GPU, where it overlaps with compute. */
+  /** The time to load a batch and report progress between steps. It is 0 on a GPU, which keeps computing meanwhile. */
   stepSeconds: number;
 }
 
@@ -49,7 +49,6 @@ export interface MachineOptions extends MemoryOptions {
   sharding?: ShardingKind | 'Auto' | undefined;
 }
 
-/** The network that is assumed by default: ordinary Ethernet. */
 const defaultLink = { bitsPerSecond: 25e9, latencySeconds: 50e-6 };
 
 /** The fraction of a GPU's published peak speed that kernels reach. Fitted to the H200 times in docs/benchmarks.md. */
@@ -83,7 +82,7 @@ export function machineOf(
     deviceBytes: options.budgetBytes ?? Infinity,
     // By default, assume that a node has at least as much host memory as GPU memory.
     hostBytes: memoryBytes ?? ranksPerPod * (gpu?.memoryBytes ?? Infinity),
-    // `Full` sharding needs shared storage, so assume that it exists. The operator and the workers check this.
+    // If the user chose `Full` sharding, assume the shared storage that it needs. The operator and workers verify it.
     hasSharedStorage: hasSharedStorage || options.sharding === 'Full',
     // Assume at least one core per rank. A CPU request is only a minimum, so a rank usually gets a whole core.
     speeds: gpu ? gpuSpeeds(gpu, precision) : cpuSpeeds(Math.max(1, cpus / ranksPerPod)),

@@ -21,11 +21,10 @@ import { scalesWithBatch, withMicroBatchAccumulation, withWholeFeeds } from './r
 import { type ModelledUpdate, updateOperations } from './update-operations.ts';
 
 export interface PlannerOptions extends SearchOptions, MachineOptions {
-  /** The job's `communication.algorithm` setting. */
   algorithm?: string;
   compilation?: CompileOptions;
   onEstimate?: () => void;
-  /** Called before a strategy is compiled. If the result does not fit in memory, it is called for the next strategy. */
+  /** Called before each strategy is compiled. Several strategies may be compiled until one fits in memory. */
   onCompile?: (sharding: PlannedSharding) => void;
 }
 

@@ -32,7 +32,7 @@ export function planCounts(graph: Graph, gradients: readonly Bucket[], isSingleM
   return { graph, schedule: steady, terms, isSingleMean, bucket };
 }
 
-/** Plans the bucket whose all-reduce counts the ranks that saw a non-finite value. See step/step-skipper.ts. */
+/** Plans a one-element bucket. Its all-reduce counts the ranks that saw a non-finite value. See step-skipper.ts. */
 export function planSkipVote(earlier: readonly Bucket[]): Bucket {
   return { id: earlier.length, layer: 1, elements: 1, parts: [], holdsCounts: true };
 }

@@ -30,7 +30,7 @@ export interface DecodingRequest extends Pick<CompletionOptions, 'model' | 'maxN
   promptLength: number;
 }
 
-/** Limits the KV cache. The cache is in host memory, and must fit in `runtimeBytes` (see host-memory.ts). */
+/** The size limit of the KV cache. The cache is in host memory, and must fit in the host's `runtimeBytes` reserve. */
 const maxCacheBytes = { cpu: 2 ** 29, gpu: 2 ** 31 };
 
 /**
@@ -93,7 +93,7 @@ function fastestShape(
   return { batchSize: prompts, chunkLength, maxLength: promptLength + maxNewTokens };
 }
 
-/** The most rows of logits that validation holds at once. The memory budget has room for these rows in decoding too. */
+/** The most rows of logits that validation holds at once. Decoding may hold as many without exceeding the budget. */
 function headRowsOf(training: CompiledTraining): number {
   const { request, validation } = training;
   const { batchSize, lossChunks } = validation?.evaluation ?? { ...request, lossChunks: 1 };
@@ -115,7 +115,7 @@ async function traceDecoding(training: CompiledTraining, { model }: DecodingRequ
 
 const isModelError = (error: unknown) => error instanceof GraphError || error instanceof ProgramError;
 
-/** Used as the loss function, but returns the token id predicted at `position`, a one-hot `[1, length]` tensor. */
+/** Returns the token id predicted at `position`, a one-hot `[1, length]` tensor. It takes the place of the loss. */
 const nextToken: LossFunction = (tf, position, logits) => {
   // Take the argmax of every row before selecting the position, so that the output head can run in chunks.
   const tokens = tf.cast(tf.argMax(logits, -1), 'float32');

@@ -14,7 +14,7 @@ export interface EvaluationPlan extends EvaluationGraph {
   /** The traced graph, with one node per kernel. In contrast, `graph` may have one node per compiled segment. */
   captured: Graph;
   schedule: Schedule;
-  /** Only the all-gathers of `schedule`. A rank without batches runs them, because its peers need its weight shards. */
+  /** The all-gathers of `schedule`. A rank with no batches still runs them, since its peers need its weight shards. */
   idle: Schedule | undefined;
   /** Maps the ids of frozen weights, shards and buffers in this graph to their ids in the training graph. */
   shared: ReadonlyMap<ValueId, ValueId>;
@@ -40,7 +40,7 @@ export async function traceEvaluation(
   return { graph: withRepeatsOf(trained, graph), metrics };
 }
 
-/** Copies `repeats` from the training graph to `graph`, which must be another forward pass of the same model. */
+/** Copies `repeats`, which marks identical layers, from the training graph to another graph of the same model. */
 export function withRepeatsOf({ repeats, layerCount }: Graph, graph: Graph): Graph {
   return repeats && graph.layerCount === layerCount ? { ...graph, repeats } : graph;
 }

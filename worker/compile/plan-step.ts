@@ -21,7 +21,6 @@ import { segmentTraining } from './segments/segments.ts';
 
 export interface StepOptions {
   recycling: boolean;
-  /** The world size is 1, so there is no all-reduce. */
   singleRank?: boolean;
   /** If positive, even a single rank collects its gradients in buckets, to check that they are finite. */
   maxSkippedSteps?: number | undefined;
@@ -45,7 +44,6 @@ export interface StepOptions {
 /** A training step with a fixed execution order. With XLA, compile its nodes before calling `plan`. */
 export interface OrderedStep {
   graph: Graph;
-  /** The nodes of `graph` that run. */
   nodes: readonly Node[];
   buckets: readonly Bucket[];
   sharding: PlannedSharding;
@@ -115,7 +113,8 @@ export function segmentedStep(
   const { worldSize = 1, ranksPerPod = 1 } = ranks ?? {};
   const sharding = { ...plannedSharding(captured, kind, ranks), ...(quantizedBits && { quantizedBits }) };
   const hasMicroBatches = microBatches * (optimizer.gradientAccumulationSteps ?? 1) > 1;
-  // If each rank has the whole weights, an all-gather needs no communication. Then always regather them for backward.
+  // If each rank keeps a full copy of the weights, gathering them needs no communication. In that case, always free the
+  // gathered weights after the forward pass, and gather them again for the backward pass.
   const regathered = sharding.frozenShards === 1 ? 1 : (options.regathered ?? 0);
   // On GPUs, do not limit the bucket size here. schedule/launches.ts splits buckets at run time, using measured times.
   const maxBucketBytes = bucketSizes?.maxBytes ?? (device === 'gpu' ? 2 ** 40 : defaultMaxBucketBytes);
@@ -147,7 +146,6 @@ export function segmentedStep(
   return { graph, nodes, buckets, sharding, gathers, recomputation: step.recomputation, secondsOf, plan };
 }
 
-/** Determines which tensors a kind of sharding splits, and into how many shards. */
 export function plannedSharding(captured: Graph, kind: ShardingKind, ranks: PodRanks | undefined): PlannedSharding {
   if (kind === 'None') return { kind, shards: 1, frozenShards: 1, weights: new Set() };
   const frozenShards = workingShards(kind, ranks);
@@ -174,7 +172,7 @@ function constraintBytes(graph: Graph, bytesOf: PlanTarget['bytesOf'], recycling
   );
 }
 
-/** Plans the graph of a weight constraint, such as max-norm. It overwrites one variable, without communication. */
+/** Plans a weight constraint such as max-norm. A constraint overwrites one variable and needs no communication. */
 export function planConstraint(graph: Graph, nodeBytes: (node: Node) => number, recycling: boolean): Plan {
   return planStep({ graph, nodeBytes, buckets: [], optimizerSlots: 0, singleRank: true, recycling });
 }

@@ -27,7 +27,6 @@ export interface PlanTarget {
   gpu?: GpuModel | undefined;
   /** Undefined for CPUs, and if the memory is unlimited. */
   memory?: GpuMemory | undefined;
-  /** True if `bytesOf` returns estimates instead of sizes that the engine reports. */
   isEstimate?: boolean;
 }
 
@@ -43,7 +42,7 @@ export function targetOf(engine: Engine): PlanTarget {
 export interface MemoryOptions {
   /** The limit for a rank's predicted peak memory. By default there is no limit. */
   budgetBytes?: number | undefined;
-  /** The budget that the job would have with another number of ranks. NCCL's memory depends on that number. */
+  /** Returns the budget for a given number of ranks. The budget varies, because NCCL's own memory use varies. */
   budgetBytesOn?: (ranks: Ranks) => number;
   /** The job's `memory.budget` setting. Unlike `budgetBytes`, it is not capped at the GPU's capacity. */
   requestedBudgetBytes?: number | undefined;
@@ -55,13 +54,12 @@ export interface MemoryOptions {
   reservePool?: ((peakBytes: number, autotuningBytes?: number) => number) | undefined;
 }
 
-/** A plan's predicted peak, and the size of the GPU memory pool that was reserved for it. */
 export interface PoolSizes {
   peakBytes: number;
   poolBytes: number;
 }
 
-/** Minimum size of the GPU memory pool. At startup, XLA autotunes a tiny convolution with 64 MiB of red zones. */
+/** The minimum pool size. It leaves room for the 64 MiB of guard buffers that XLA's autotuner allocates at startup. */
 const minPoolBytes = 128 * 2 ** 20;
 
 /**
@@ -146,7 +144,6 @@ export function nodeBytes(engine: Engine, graph: Graph): (node: Node) => number 
   return oncePerNode((node) => engine.runBytes(node, valueOf));
 }
 
-/** Bytes of a node's outputs, excluding engine-specific temporaries. */
 export function outputBytes(graph: Graph): (node: Node) => number {
   return ({ outputs }) => outputs.reduce((sum, id) => sum + (graph.values[id] as Value).bytes, 0);
 }

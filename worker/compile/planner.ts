@@ -33,7 +33,6 @@ export class Planner {
   readonly builder: PlanBuilder;
   readonly estimator: Estimator;
   readonly search: ShardingSearch;
-  /** The reason why the batch cannot be split into micro-batches. Undefined if it can be split. */
   readonly microBatchObstacle: string | undefined;
   readonly ignoredSettings: readonly string[];
   readonly #requested: PlanRequest;

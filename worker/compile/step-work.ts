@@ -25,7 +25,7 @@ export function stepWork(graph: Graph, gpu: string | undefined, precision: Engin
   });
   const model = gpu === undefined ? undefined : gpuModelOf(gpu);
   return {
-    // Take the maximum and not the sum, since position and segment ids describe the same tokens.
+    // Take the largest input and not the sum, since token ids, position ids and segment ids describe the same tokens.
     ...(sequences.length > 0 && { tokens: Math.max(...sequences) }),
     modelFlops: graph.nodes.reduce((sum, node) => sum + 2 * modelMacs(graph, node), 0),
     ...(model && { peakFlopsPerSecond: model.flopsPerSecond[precision] }),

@@ -22,14 +22,13 @@ export interface BuildSummary {
   /** Undefined on CPUs. */
   memoryAccount?: MemoryAccount | undefined;
   gradientAccumulationSteps: number;
-  /** Notes for the user on what the planner chose for this rank's device, and on what the optimizer options cost. */
+  /** Notes for the user about the planner's choices for this device, and about the cost of the optimizer's options. */
   choices: readonly string[];
-  /** The buckets to all-reduce. The gradient buckets come first, in layer order, followed by any bucket of counts. */
+  /** The buckets to all-reduce: the gradient buckets in layer order, and then any bucket for token or other counts. */
   buckets: readonly Bucket[];
   /** Whether all gradients must be reduced before any weight is updated, as with clipping by global norm. */
   awaitsAll: boolean;
   sharding: ShardingKind;
-  /** The weights and optimizer state that this rank holds. */
   layout: StateLayout;
   bfloat16Weights: ReadonlySet<string>;
   hasInitialWeights: boolean;
@@ -41,7 +40,7 @@ export interface BuildSummary {
   layers: number;
   parameters: number;
   stepWork?: StepWork;
-  /** Training samples of all ranks, if the program declares their number. */
+  /** The total number of training samples across all ranks, if the program declares it. */
   datasetSize?: number | undefined;
   /** The estimated time of each layer, as a fraction of the step time. */
   work: readonly Layer[];

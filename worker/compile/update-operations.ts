@@ -21,7 +21,10 @@ export interface ModelledUpdate {
   operations: readonly Operation[];
 }
 
-/** The update of one shallow version of the model. The weighted sum approximates the full model. See estimator.ts. */
+/**
+ * A deep model's update time is extrapolated from copies of the model that have fewer layers. This is the update of one
+ * such copy, with its weight in the extrapolation. See estimator.ts.
+ */
 export interface WeightedUpdate {
   weight: number;
   update: ModelledUpdate;
@@ -43,7 +46,7 @@ export function timeOfUpdate(terms: readonly WeightedUpdate[], machine: Machine)
     waitedSeconds += weight * predictUpdate(operations, plan, constants).waitedSeconds;
     if (terms.length > 1) linkSeconds += weight * predictUpdate(scaled(operations, 0), plan, constants).seconds;
   }
-  // Extrapolation can underestimate the waiting time. It is at least the transfer time minus the compute time.
+  // An extrapolated wait can be too short. The true wait is at least the transfer time minus the compute time.
   return { computeSeconds, exposedSeconds: Math.max(0, waitedSeconds, linkSeconds - computeSeconds) };
 }
 
@@ -73,7 +76,7 @@ export function updateOperations(
   const { graph, plan, buckets, gradientAccumulationSteps: steps, isDrained } = planned;
   const betweenSteps: Operation = { kind: 'between', layer: 0, seconds: nominalSeconds + speeds.stepSeconds };
   const bucketLayers = buckets.map(({ layer }) => layer);
-  // A GPU copies nothing, since it runs its collectives in place.
+  // Only a CPU copies gradients for its collectives. A GPU runs collectives in place.
   const copySecondsPerByte = device === 'cpu' ? 2 / speeds.memoryBytesPerSecond : 0;
   const nodeSeconds = graph.nodes.map((node) => secondsOf(node, speeds));
   const operationsOf = (event: Event): Operation[] => {
@@ -105,7 +108,7 @@ export function updateOperations(
   ];
 }
 
-/** Returns how the timeline labels an event. Undefined if the event belongs to the activity before it. */
+/** Returns an event's activity on the timeline, such as `forward`. Undefined if the previous activity continues. */
 export function activityOf(
   event: Event,
   { graph, bucketLayers }: { graph: Graph; bucketLayers: readonly number[] },

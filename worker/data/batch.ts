@@ -7,7 +7,6 @@ import { isPixels, normalized, type Preprocessing } from '../program/pixels.ts';
 import { isTfDataset, tfDataBatches } from './elements.ts';
 import { type DataPart, rejectUnknownKeys } from './samples.ts';
 
-/** Iterates over a program's batches. Errors thrown by the program are wrapped in a {@link ProgramError}. */
 export async function* batchesOf(
   part: DataPart,
   dataset: IterableDataset | TfDataset,
@@ -82,10 +81,6 @@ export function feedsOf(specs: readonly FeedSpec[], batch: Batch, which: string)
   return feeds;
 }
 
-/**
- * Yields a message if the structure of `x` or `y` does not match the model. Also yields a message if this batch has
- * `sampleWeight`, but the first batch did not.
- */
 function* problemsOfParts(feeds: readonly FeedSpec[], batch: Batch): Iterable<string> {
   for (const part of ['x', 'y'] as const) {
     const own = feeds.filter((feed) => feed.part === part);
@@ -130,7 +125,7 @@ function problemsOf(feed: FeedSpec, data: unknown): string[] {
     const wrong = `${name} has ${data.length} values, but shape [${shape.join(', ')}] needs ${elements}`;
     return [wrong + adviceOn(feed, data.length / elements)];
   }
-  // Labels of 2 or -1 make the loss unbounded. Accept labels slightly outside [0, 1], which scaling can produce.
+  // Labels should be in [0, 1], but scaling can push them slightly outside. So reject only labels at or beyond -1 or 2.
   const outside = feed.isProbability && data.find((label) => label <= -1 || label >= 2);
   if (outside !== undefined) {
     const advice = 'number two classes 0 and 1, or for more, write sparseSoftmaxCrossEntropy';

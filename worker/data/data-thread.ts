@@ -36,9 +36,8 @@ export class DataThread implements DataSource {
   /** For each pending read, a function that restarts its timeout. */
   readonly #restarts = new Set<() => void>();
   #hasExited = false;
-  /** Buffer of a drained queue, reused for the next validation pass. */
+  /** The memory of the last validation pass's batch queue. The next validation pass reuses it. */
   #spare: SharedArrayBuffer | undefined;
-  /** Resolves with the first error. */
   readonly #failed = Promise.withResolvers<Error>();
 
   private constructor(request: OpenRequest, timeouts: DataTimeouts) {
@@ -61,7 +60,6 @@ export class DataThread implements DataSource {
     return thread.#withTimeout(thread.#opened.promise, timeouts.openMs, 'its first batch');
   }
 
-  /** See `ProgramData.fingerprint`. */
   fingerprint(): Promise<DataFingerprint> {
     this.#thread.postMessage('fingerprint');
     const failed = this.#failed.promise.then((error) => Promise.reject(error));

@@ -27,7 +27,6 @@ export interface DataFingerprint {
   validation: DatasetFingerprint | undefined;
   /** Digest of this rank's first batch, if the program shards its data itself. */
   firstBatch: string;
-  /** Digest of the tokenizers' vocabularies. */
   tokenizer: string;
   /** A warning, set if the program's randomness may give ranks identical batches or leak validation samples. */
   randomnessProblem: string | undefined;
@@ -39,7 +38,7 @@ export interface DataFingerprint {
 
 export const unknownSamples: SampleDigests = { inputs: '', targets: '' };
 
-/** The number of samples in a digest. It is small, since each sample is read twice and may need a decode or request. */
+/** The number of samples in a digest. It is small, because each sample is read twice and reads may be slow. */
 const probedSamples = 16;
 
 export function digestBatches(batches: readonly (Batch | undefined)[]): SampleDigests {

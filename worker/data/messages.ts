@@ -23,10 +23,9 @@ export type ToData =
   | { kind: 'training'; specs: readonly FeedSpec[]; shard: DataShard & StepRange; queue: BatchQueue }
   | { kind: 'validationData'; specs: readonly FeedSpec[]; shard: DataShard; queue: BatchQueue };
 
-/** Data thread → compute thread. On an error, the data thread sends `failed` before it marks the batch queue failed. */
+/** Data thread → compute thread. On an error, the data thread first sends `failed`, then marks the queue as failed. */
 export type FromData =
   | { kind: 'opened'; example: Example | undefined; samples: number | undefined; isSharded: boolean }
-  /** Sent when the compute thread requests a fingerprint of the data. */
   | { kind: 'fingerprint'; fingerprint: DataFingerprint }
   | { kind: 'progress'; progress: DataProgress }
   | { kind: 'warning'; message: string }

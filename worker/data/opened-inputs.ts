@@ -7,7 +7,7 @@ import { crc32 } from 'node:zlib';
  * The dataset that a program returns may not reveal its files, because programs wrap, split and concatenate datasets.
  */
 
-/** Dataset functions register `files` and `tokenizer`. The built-in text programs also register each split's `rows`. */
+/** The kind of a registered input. Only the built-in text programs register `rows`, once for each split. */
 type Kind = 'files' | 'tokenizer' | 'rows';
 
 /** The inputs that this thread has opened. Undefined on threads that compute no fingerprint. */

@@ -68,7 +68,6 @@ export class ProgramData implements DataSource {
   readonly #randomness: Randomness;
   /** The iterator started by `open`, reused by the first call to `training`. */
   #opened: { first: Batch; rest: BatchGenerator } | undefined;
-  /** Cached result of validation.data, if it can be iterated repeatedly. */
   #validationData: Dataset | undefined;
 
   private constructor(
@@ -121,7 +120,7 @@ export class ProgramData implements DataSource {
     return this.#dataset instanceof ShardedDataset;
   }
 
-  /** Returns summaries of the text datasets opened so far. Their number is limited to fit into a job's status. */
+  /** Returns summaries of the text datasets opened so far. The list is truncated to fit into the job's status. */
   get summaries(): DataSummary[] {
     const all = [...this.#scope.summaries.values()];
     return all.filter(({ warning }, at) => at <= 2 * maxSources || warning !== undefined).slice(0, 3 * maxSources);
@@ -181,7 +180,7 @@ export class ProgramData implements DataSource {
     });
   }
 
-  /** Whether training and validation data start with equal inputs, which suggests that they share random numbers. */
+  /** Whether training and validation data start with equal inputs, as if both were generated from the same seed. */
   async #beginsLikeValidation(): Promise<boolean> {
     const first = this.#opened?.first ?? this.example;
     const training = isMapStyle(this.#dataset) ? this.#dataset : first && [first];

@@ -8,7 +8,6 @@ export interface PreparedBatch {
   feeds: readonly HostData[];
 }
 
-/** Dtype and shape of one tensor of a full batch. */
 export interface TensorSpec {
   dtype: DType;
   shape: readonly number[];
@@ -40,7 +39,7 @@ export type QueueOutcome = Exclude<(typeof ends)[number], 'open'>;
 /** A queue holds at least three batches: one in use, one ready, and one being written. */
 const minSlots = 3;
 const maxSlots = 64;
-/** Target size of a queue. Many small batches fit, so the two threads need not wake each other at every step. */
+/** Target size of a queue. It fits many small batches, so the writer and reader rarely need to wake each other. */
 const defaultBytes = 4 << 20;
 
 const aligned = (part: TensorSpec) => Math.ceil(((part.preprocessing ? 1 : 4) * elementsOf(part.shape)) / 64) * 64;
@@ -94,7 +93,7 @@ export async function writeBatches(
   }
 }
 
-/** Marks the queue as done or failed, and wakes the reader. If the writer is terminated, another thread calls this. */
+/** Marks the queue as done or failed, and wakes the reader. Also call it if the writer's thread exits early. */
 export function closeQueue(queue: BatchQueue, end: QueueOutcome): void {
   Atomics.store(queue.counters, ended, ends.indexOf(end));
   notifyReader(queue);

@@ -5,7 +5,7 @@ import { infoOf } from './dataset-info.ts';
 import { checkMapStyle, gather, isMapStyle } from './samples.ts';
 import { ShardedDataset } from './shards/sharded-dataset.ts';
 
-/** The indices of each subset in the whole dataset, keyed by `getItem`. Error messages report these indices. */
+/** Maps a subset's `getItem` to the indices of its samples in the whole dataset. Error messages use these indices. */
 export const originalIndices = new WeakMap<IndexedDataset['getItem'], Uint32Array>();
 
 /**

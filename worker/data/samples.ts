@@ -99,7 +99,7 @@ export function rejectUnknownKeys(
 
 const maxReplacements = 100;
 
-/** A dataset that can restrict which samples replace a corrupt sample. This helps if random access is expensive. */
+/** A dataset that can limit where a corrupt sample's replacement comes from, to avoid expensive random reads. */
 export interface SampleSource extends IndexedDataset {
   /** Returns the indices that may replace the corrupt sample at `index`. Must be pure. Default: all indices. */
   replacementRange?: (
@@ -143,7 +143,7 @@ export async function loadSample(
   );
 }
 
-/** Reads a sample for inspection. If the sample is corrupt, returns undefined and leaves the error to training. */
+/** Reads a sample for inspection. Returns undefined for a corrupt sample, which is reported when training reads it. */
 export async function peekSample(data: IndexedDataset, index: number): Promise<Batch | undefined> {
   try {
     return await data.getItem(index, generator(0, index));

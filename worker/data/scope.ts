@@ -25,12 +25,12 @@ export interface Host {
 }
 
 /**
- * A number is the count of rows tokenized so far. `reading` reports any other progress. `waiting` means that loading is
- * blocked on an operation that has its own timeout.
+ * The progress of loading data. A number is the count of rows tokenized so far, and `reading` reports any other
+ * progress. `waiting` means that loading is blocked on an operation that has its own timeout.
  */
 export type DataProgress = number | 'reading' | 'waiting';
 
-/** Context for dataset functions such as `imageFolder`. Programs do not pass it, so it is kept in AsyncLocalStorage. */
+/** Context for dataset functions such as `imageFolder`. They get it from AsyncLocalStorage, not from an argument. */
 export interface DataScope {
   host: Host;
   /** Skips a corrupt sample while files are streamed or indexed. In `getItem`, throw SampleError instead. */
@@ -40,7 +40,6 @@ export interface DataScope {
   progress: (progress: DataProgress) => void;
   /** One summary for each text dataset, even if the dataset is opened several times. */
   summaries: Map<string, DataSummary>;
-  /** See {@link sharedAcrossThreads}. */
   shared: Map<string, unknown>;
   /** Class names, indexed by label. They come from the first dataset that defines classes. */
   classes?: readonly string[] | undefined;
@@ -83,8 +82,9 @@ export function dataScope(): DataScope {
 }
 
 /**
- * Computes a value, such as an index, once per rank. Each loader thread runs the program's `data` function again, and
- * gets a structured clone of the value. Put large values in a SharedArrayBuffer. Await an async `create`'s result.
+ * Computes a value, such as an index, only once per rank. Each loader thread runs the program's `data` function again.
+ * In those threads, this function skips `create` and returns a structured clone of the value. To avoid copies, put
+ * large values in a SharedArrayBuffer. If `create` is async, await the result.
  */
 export function sharedAcrossThreads<T>(key: string, create: () => T): T | Awaited<T> {
   const { shared } = dataScope();

@@ -5,7 +5,7 @@ import type { FeedSpec } from './batch.ts';
 import type { PreparedBatch } from './queue.ts';
 
 export interface DataShard extends Pick<DataContext<unknown>, 'rank' | 'worldSize' | 'batchSize' | 'seed'> {
-  /** Defaults to `worldSize` × `batchSize`. With a smaller value, each step is padded with a repeated sample. */
+  /** Defaults to `worldSize` × `batchSize`. If it is smaller, a repeated sample fills the rest of each batch. */
   globalBatchSize?: number;
   /** How many streams of samples a sharded dataset interleaves. */
   dataStreams?: number | undefined;

@@ -46,13 +46,13 @@ async function serveData(): Promise<void> {
   });
 }
 
-/** Reports a hang in the program's `data`. `beforeExit` fires if the event loop empties before the first batch. */
+/** If the program's `data` awaits a promise that never settles, the event loop empties and `beforeExit` fires. */
 process.once('beforeExit', () =>
   failed(new ProgramError('threw', 'data of the training program waits for a promise that never settles')),
 );
 serveData().catch(failed);
 
-/** Drops the input x, which may be large. A `tf.data` element keeps x, since tracing needs it to count the samples. */
+/** Drops the input `x`, which may be large. A `tf.data` batch keeps `x`, whose length gives the number of samples. */
 function withoutInput(example: Example): Example {
   return example.isElement === true ? example : { ...example, x: new Float32Array() };
 }

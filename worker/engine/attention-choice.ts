@@ -7,14 +7,17 @@ export interface AttentionTarget extends Omit<EngineSettings, 'device'> {
   computeCapability: number;
   /** The error message, if cuDNN has already refused to compile the attention. */
   cudnnRefusal?: string | undefined;
-  /** Set if XLA compiles without a GPU. XLA then cannot ask cuDNN how large a workspace cuDNN needs. */
+  /** Set if XLA compiles without a GPU. XLA then cannot query the size of cuDNN's workspace. */
   isDeviceless?: boolean;
 }
 
 /** `q` is [B, T, H, D] and `k` is [B, S, Hkv, D]. `mask` hides keys, and `positions` separates packed documents. */
 export type AttentionShapes = Record<'q' | 'k', TensorType> & Partial<Record<'mask' | 'positions', TensorType>>;
 
-/** The chosen attention kernel. cuDNN masks keys with a `bias` on the scores, or skips them with document `offsets`. */
+/**
+ * The chosen attention kernel. To hide keys, cuDNN either adds a `bias` to the attention scores, or uses the `offsets`
+ * at which packed documents start to skip the keys of other documents.
+ */
 export type AttentionChoice =
   | { kernel: 'cudnn'; masking: 'none' | 'bias' | 'offsets' }
   | { kernel: 'plain'; reason: string };
@@ -44,7 +47,7 @@ export function chooseAttention(
   if (computeCapability < 8)
     return plain(`it needs compute capability 8.0, and this GPU has ${computeCapability.toFixed(1)}`);
   if (precision !== 'bfloat16') return plain('it needs training.precision BFloat16');
-  // The cuDNN frontend's backward pass supports head sizes above 128 only on Hopper. JAX also allows them on Blackwell.
+  // Follow the cuDNN frontend, whose backward pass allows head sizes above 128 only on Hopper. JAX is less strict.
   const maxHeadSize = isHopper ? 256 : 128;
   if (headSize % 8 !== 0 || headSize > maxHeadSize)
     return plain(`the head size must be a multiple of 8 and at most ${maxHeadSize}, but is ${headSize}`);

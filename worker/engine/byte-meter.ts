@@ -1,4 +1,3 @@
-/** Tracks the current and peak size of live buffers. */
 export class ByteMeter {
   live = 0;
   peak = 0;

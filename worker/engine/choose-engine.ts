@@ -9,7 +9,6 @@ export interface EngineOverrides {
   device: string | undefined;
 }
 
-/** Settings from the job spec. */
 export interface EngineRequest {
   device: EngineSettings['device'];
   precision: WorkerConfig['training']['precision'];
@@ -17,7 +16,6 @@ export interface EngineRequest {
   gradientPrecision?: WorkerConfig['communication']['gradientPrecision'];
 }
 
-/** On success, the selected engine and why it was selected. On failure, the kind of failure and all problems found. */
 export type EngineChoice =
   | { ok: true; engine: EngineName; settings: EngineSettings; reason: string; warnings: readonly string[] }
   | { ok: false; class: 'configuration'; problems: readonly string[] }
@@ -77,7 +75,6 @@ function ignoredWarning(engine: EngineName, field: string): string {
   return `engine ${engine} ignores ${field}; only XLA implements it (see npx hayate install --help)`;
 }
 
-/** Reports environment variables that conflict with a GPU request. */
 function contradictions(overrides: EngineOverrides, request: EngineRequest): string[] {
   const problems: string[] = [];
   if (overrides.device === 'cpu') {

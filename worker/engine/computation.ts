@@ -39,6 +39,6 @@ export interface Computation {
   results: readonly number[];
   /** In-place updates through buffer donation: `value` overwrites the parameter at position `parameter`. */
   updates: readonly { parameter: number; value: number }[];
-  /** Set if all ranks run this computation on equal inputs and need bit-identical results, even without determinism. */
+  /** Set if all ranks must get bit-identical results from equal inputs. Forces deterministic compilation. */
   isReplicated?: boolean;
 }

@@ -27,7 +27,8 @@ export function warmUpCollectives(allReduce: DeviceAllReduce, buckets: readonly 
 }
 
 /**
- * Checks that the GPU has room for the XLA executables. The driver allocates their memory only when they first run.
+ * Checks that the GPU has room for the XLA executables. The driver allocates their memory only when they first run, so
+ * without this check a lack of memory would not show until training starts.
  * @throws EngineError `outOfMemory` if less than `executablesBytes` is free
  */
 export function requireRoomForExecutables({ executablesBytes }: MemoryAccount, pool: MemoryPool): void {
@@ -40,7 +41,7 @@ export function requireRoomForExecutables({ executablesBytes }: MemoryAccount, p
 
 /** The all-reduce sizes to measure: 4 KiB to 256 MiB. For larger sizes, time is nearly proportional to size. */
 const sizesBytes = Array.from({ length: 9 }, (_, at) => 4096 * 4 ** at);
-/** Larger sizes are skipped once an all-reduce takes this long, because latency is then negligible. */
+/** Once an all-reduce takes this long, its latency is negligible, so larger sizes need not be measured. */
 const longSeconds = 0.015;
 const rounds = 3;
 /** How many all-reduces are timed back to back, as in training. An untimed all-reduce first synchronizes the ranks. */

@@ -8,7 +8,8 @@ chainOps();
 // Suppresses TensorFlow.js's suggestion to install tfjs-node.
 core.env().set('PROD', true);
 
-// By default, `shuffle` is seeded from the clock, which differs between ranks. Use Math.random, which does not.
+// By default, `shuffle` is seeded from the clock, so each rank would shuffle differently. Take the seed from
+// Math.random instead, which Hayate seeds identically on all ranks.
 const shuffle = Reflect.get(data.Dataset.prototype, 'shuffle');
 data.Dataset.prototype.shuffle = function (bufferSize, seed, reshuffleEachIteration) {
   return shuffle.call(this, bufferSize, seed || String(Math.random()), reshuffleEachIteration);

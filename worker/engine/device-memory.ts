@@ -18,7 +18,6 @@ export interface Ranks {
   ranksPerPod: number;
 }
 
-/** The memory that is reserved for the CUDA driver's allocations outside XLA's memory pool. */
 export interface Allowances {
   /** The CUDA context, with the kernels and handles of cuBLAS and cuDNN. */
   contextBytes: number;
@@ -33,7 +32,6 @@ export interface MemoryAccount extends Allowances {
   poolBytes: number;
   /** The predicted peak within the pool. */
   peakBytes: number;
-  /** The part of `peakBytes` that is used by collective communication buffers. */
   collectiveBytes: number;
 }
 
@@ -60,7 +58,7 @@ const allowances = {
   communicator: { share: 0.03, maxBytes: 1.5 * gib },
 };
 
-/** The result depends only on the job's spec and the GPU model, so that all ranks and restarts get the same plan. */
+/** The allowances depend only on the job's spec and the GPU model, so that all ranks and restarts get the same plan. */
 export function allowancesOf({ totalBytes }: GpuMemory, ranks: Ranks): Allowances {
   const bytesOf = ({ share, maxBytes }: typeof allowances.context) => Math.ceil(Math.min(share * totalBytes, maxBytes));
   return {
@@ -70,7 +68,7 @@ export function allowancesOf({ totalBytes }: GpuMemory, ranks: Ranks): Allowance
   };
 }
 
-/** Several pods with several ranks each may need three communicators: all ranks, within a pod, and between pods. */
+/** With several pods of several ranks, there may be three communicators: global, within a pod, and between pods. */
 function maxCommunicators({ worldSize, ranksPerPod }: Ranks): number {
   if (worldSize === 1) return 0;
   return ranksPerPod > 1 && worldSize > ranksPerPod ? 3 : 1;
@@ -86,7 +84,6 @@ export function capacityOf(gpu: GpuMemory, ranks: Ranks, freeBytes = Infinity): 
   return Math.min(gpu.limitBytes ?? Infinity, availableBytes - executablesBytes - communicatorsBytes);
 }
 
-/** The budget if `memory.budget` is not set. */
 export function defaultBudgetOf(gpu: GpuMemory, ranks: Ranks): number {
   return Math.min(capacityOf(gpu, ranks), Math.floor(0.9 * gpu.totalBytes));
 }
@@ -106,9 +103,10 @@ export function autotuningBytesOf(operandSizes: readonly number[], resultSizes: 
 const maxPoolHeadroom = { bytes: 2 * gib, share: 1 / 8 };
 
 /**
- * The size of XLA's memory pool: the planned peak plus headroom. The headroom takes at most half of the spare memory,
- * because the driver may also need more than was estimated. A small job leaves most of the GPU to other processes.
- * @param autotuningBytes the memory to autotune the plan's largest op. The pool holds nothing else during compilation.
+ * The size of XLA's memory pool: the planned peak plus headroom. The headroom takes at most half of the spare memory.
+ * The other half stays outside the pool, in case the driver needs more than was estimated.
+ * @param autotuningBytes the memory to autotune the plan's largest op. It is a minimum size and is not added to the
+ * peak, because the pool holds nothing else during compilation.
  */
 export function poolBytesOf(plannedBytes: number, capacityBytes: number, autotuningBytes = 0): number {
   if (plannedBytes >= capacityBytes) return capacityBytes;
@@ -117,7 +115,6 @@ export function poolBytesOf(plannedBytes: number, capacityBytes: number, autotun
   return Math.max(usualBytes, Math.min(autotuningBytes, capacityBytes));
 }
 
-/** Splits the GPU's memory by use. The parts add up to the total. */
 export function partsOf(account: MemoryAccount) {
   const { totalBytes, poolBytes, peakBytes, collectiveBytes } = account;
   const { contextBytes, executablesBytes, communicatorsBytes } = account;

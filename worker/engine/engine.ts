@@ -27,7 +27,6 @@ export type Transfer = number;
 
 export interface Transfers {
   arrived(transfer: Transfer): boolean;
-  /** Blocks until the copy completes. */
   wait(transfer: Transfer): void;
 }
 
@@ -124,11 +123,10 @@ export interface Compiler {
 /** The memory from which XLA allocates on a GPU. A process has one pool, until it exits. */
 export interface MemoryPool {
   readonly gpu: GpuMemory;
-  /** The GPU's memory that no process holds. */
   freeBytes(): number;
   /**
    * Allocates the pool as one contiguous region, unless the process already has a pool. Call this before using the
-   * engine. Without this call, the pool grows in regions of doubling size, which is unsuitable for a planned step.
+   * engine. Otherwise the pool grows in separate regions of doubling size, and no tensor can span two regions.
    * @returns the size of the process's pool
    */
   reserve(bytes: number): number;
@@ -140,7 +138,6 @@ export interface DeviceMemory {
   /** Highest `inUse` since {@link Diagnostics.resetPeak}. */
   peak: number;
   limit: number;
-  /** The largest single allocation. */
   largest: number;
   /** The bytes that XLA's memory pool has allocated from the CUDA driver. */
   reserved: number;
@@ -219,7 +216,7 @@ export interface DeviceAllReduce {
    */
   start(collective: DeviceCollective, tensor: Handle, isTimed?: boolean): TimedTransfer | undefined;
   /**
-   * Makes later GPU executions wait for the bucket's collectives. The host and direct copies to the host do not wait.
+   * Makes later GPU executions wait for the bucket's collectives. It blocks neither the host nor device-to-host copies.
    * @param isTimed whether the wait counts towards {@link waitedSeconds}
    */
   join(bucket: number, isTimed?: boolean): void;

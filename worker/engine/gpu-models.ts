@@ -8,7 +8,7 @@ export interface GpuModel {
   /** The memory size that CUDA reports, rounded down. */
   memoryBytes: number;
   memoryBytesPerSecond: number;
-  /** The one-way bandwidth between GPUs. This is NVLink's if NVLink connects all GPUs of a node, otherwise PCIe's. */
+  /** The one-way bandwidth between GPUs: over NVLink if NVLink connects all GPUs of a node, and otherwise over PCIe. */
   linkBytesPerSecond: number;
   /** The peak throughput, without sparsity and with float32 accumulation. */
   flopsPerSecond: Readonly<Record<EngineSettings['precision'], number>>;

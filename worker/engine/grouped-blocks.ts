@@ -18,7 +18,10 @@ export interface GpuBlocking {
 /** With fewer rows per block, copying the weights for a block would take longer than the block's matmul. */
 const minGpuBlockRows = 256;
 
-/** Makes a block half the mean group size. A GPU also multiplies unused blocks, so it processes 1.5 times `rows`. */
+/**
+ * Sets the block size to half the mean group size. The groups' first blocks then have room for half of `rows`, and the
+ * extra blocks for all of `rows`. A GPU also multiplies empty blocks, so it processes about 1.5 times `rows`.
+ */
 export function gpuBlocking(rows: number, numGroups: number): GpuBlocking {
   const blockRows = aligned(Math.max(rows / numGroups / 2, minGpuBlockRows), rows);
   // In the worst case, all rows go to one group, and the first blocks of all other groups stay empty.
@@ -34,7 +37,6 @@ export function cpuBlockRows(rows: number, numGroups: number): { large: number; 
   return { large, small: aligned(large / 4, rows) };
 }
 
-/** The dimensions of a GroupedLinear or GroupedLinearGrad kernel. */
 export interface GroupedMatMul {
   /** The number of tokens times k, where k is the number of groups per token. */
   rows: number;
@@ -57,13 +59,12 @@ export function groupedMatMulOf(
   return { rows, numGroups: numGroups!, features: [height!, width!], inputFeatures, isGradient };
 }
 
-/** The compute and memory costs of a grouped matmul on XLA. */
 export interface BlockedWork {
   /** Multiply-accumulates, including padding. On a CPU, this assumes a balanced routing. */
   macs: number;
-  /** The total elements in temporary copies of rows and weights. A CPU copies only one large and one small block. */
+  /** The total elements in temporary copies of rows and weights. A CPU needs copies of only two blocks at a time. */
   temporaries: number;
-  /** The part of `temporaries` that is a copy of each operand. On a GPU, matmuls share the copy of a common operand. */
+  /** The elements of `temporaries` that are copies of `weights` and of `x`. Matmuls on a GPU can share such copies. */
   sharedCopies: { weights: number; x: number };
 }
 

@@ -35,7 +35,6 @@ interface Kernels {
   ) => void;
 }
 
-/** Node's type declarations lack `WebAssembly`. */
 declare const WebAssembly: {
   Module: new (bytes: Uint8Array) => object;
   Instance: new (module: object) => { exports: Kernels };

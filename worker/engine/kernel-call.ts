@@ -8,7 +8,6 @@ export interface KernelCall {
   outputs: readonly number[];
 }
 
-/** Maps each input tensor of a call, preserving names and lists. */
 export function mapInputs<From, To>(
   { inputs }: { inputs: Readonly<Record<string, From | readonly From[]>> },
   of: (tensor: From) => To,

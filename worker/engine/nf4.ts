@@ -74,7 +74,6 @@ export function quantizeNf4(values: Float32Array): Float32Array {
   return new Float32Array(packed.buffer);
 }
 
-/** The inverse of {@link quantizeNf4}. Fills and returns `values`. */
 export function dequantizeNf4(packed: Float32Array, values: Float32Array): Float32Array {
   const { dequantize, floats, maxima, codes, tableAt } = kernelWith(nf4Levels);
   const words = new Uint32Array(packed.buffer, packed.byteOffset, packed.length);

@@ -34,14 +34,14 @@ export function ofType(data: HostData, dtype: DType): HostData {
 const filledBuffers = new Map<number, WeakRef<ArrayBuffer>>();
 
 /**
- * Returns `length` bytes that all equal `value`, for an upload. The caller must not modify them, because all callers
- * share one buffer. With a new array for each tensor, V8 would collect its whole heap every few tensors.
+ * Returns `length` bytes that all equal `value`, for an upload. Do not modify the bytes: all callers share one buffer.
+ * The buffer is shared because allocating a large array per tensor would trigger frequent full garbage collections.
  */
 export function filledBytes(length: number, value: number): Uint8Array<ArrayBuffer> {
   let buffer = filledBuffers.get(value)?.deref();
   if (buffer === undefined || buffer.byteLength < length) {
     buffer = new ArrayBuffer(length);
-    // A new buffer is zero already, and takes no memory until it is written.
+    // Skip filling with zeros. A new buffer is already zero, and takes no physical memory until it is written.
     if (value !== 0) new Uint8Array(buffer).fill(value);
     filledBuffers.set(value, new WeakRef(buffer));
   }

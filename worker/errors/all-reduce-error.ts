@@ -10,7 +10,6 @@ export type AllReduceErrorCode =
   | 'portInUse'
   | 'transportMissing';
 
-/** Maps each error code to the worker's failure class (crds/exit-codes.ts). */
 export const allReduceClasses = {
   peerLost: 'peerLost',
   allReduceTimeout: 'allReduceTimeout',

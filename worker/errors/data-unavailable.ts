@@ -1,6 +1,6 @@
 import { ProgramError } from './program-error.ts';
 
-/** A data source is slow or unreachable. Unlike other data errors, this error restarts the job even if it recurs. */
+/** A data source is slow or unreachable. The job restarts even if this error recurs, unlike with other data errors. */
 export class DataUnavailableError extends ProgramError {
   readonly blamedRank: number | undefined;
   /** Set if a remote service does not answer. The job then retries for as long as the outage lasts. */

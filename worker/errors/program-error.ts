@@ -55,7 +55,6 @@ export function asProgramError(part: string, error: unknown): ProgramError {
   });
 }
 
-/** Returns a hint if `error` is an ENOENT for a relative path, and '' otherwise. */
 export function adviceOnPath(error: unknown): string {
   if (!isNativeError(error)) return '';
   const { code, path }: NodeJS.ErrnoException = error;

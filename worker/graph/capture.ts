@@ -41,12 +41,12 @@ import { Recording } from './recording.ts';
 
 export interface CapturedTraining {
   graph: Graph;
-  /** Initial values by variable index, determined by the seed. Large weights initialized later have placeholders. */
+  /** Seeded initial values, by variable index. A large weight may have a placeholder and be initialized later. */
   initial: Float32Array[];
   /** The model's topology and frozen weights, for checkpoints and exports. */
   described: DescribedModel;
   objective: Objective;
-  /** Computes a batch's count for each loss term, such as its number of tokens. Unset if no term needs `lossScale`. */
+  /** Computes the denominators of the loss terms, such as a batch's token count. Unset if no term needs `lossScale`. */
   countGraph: Graph | undefined;
   /** Whether the loss is one mean, without further terms or regularizers. */
   isSingleMean: boolean;
@@ -62,7 +62,8 @@ export async function captureTraining<P>(request: CaptureRequest<P>): Promise<Ca
   try {
     return await captureStep(request, false);
   } catch (error) {
-    // Trace again and record stack traces, so that the error points to a line of the program. Recording them is slow.
+    // Trace again with stack traces, so that the error points to a line of the program. The first run omits the stack
+    // traces, because recording them is slow.
     if (error instanceof GraphError && error.code === 'noGradient') await captureStep(request, true);
     throw error;
   }
@@ -92,7 +93,8 @@ async function captureStep<P>(request: CaptureRequest<P>, keepsStacks: boolean):
     const loss = recording.valueOf(run.result.loss);
     const trainable = recording.weights.filter((weight) => weight.trainable);
     const sources = trainable.map(({ value }) => value);
-    // Decompose 3D and indexing ops here too. A custom gradient may use them, but some engines have no such kernels.
+    // Some engines lack kernels for 3D and indexing ops. A custom gradient may use these ops, so replace them with
+    // simpler ops in the backward pass too.
     const gradients = backend.record(recording, () => {
       if (onlyEvaluates) return zeroGradients(recording, sources);
       using _kernels = decompose({ ...ops3d, ...indexing });
@@ -193,7 +195,6 @@ export async function captureDecoding<P>(
   });
 }
 
-/** Selects the variables in `trained` that the recorded forward pass uses. */
 function usedVariables(recording: Recording, trained: readonly Variable[]): Variable[] {
   const weights = new Map(recording.weights.toReversed().map((weight) => [weight.name, weight]));
   return trained.flatMap((variable) => {
@@ -263,7 +264,6 @@ function inputFeeds<P>({ model, recording }: Session, { batchSize, example }: Ca
   return { list, tensors };
 }
 
-/** Adds a graph input (feed) for each target of the loss, in order. */
 function feedTargets({ recording }: Session, { targets }: Objective, { list }: Feeds): Tensor[] {
   return targets.map(({ shape, dtype, ...feed }) => {
     const tensor = recording.feed(shape, dtype);
@@ -274,7 +274,6 @@ function feedTargets({ recording }: Session, { targets }: Objective, { list }: F
 
 const decompositions = { ...ops3d, ...indexing, ...workarounds, Einsum: einsum };
 
-/** Runs `body`, recording its ops on the TensorFlow.js tape and its kernels in `recording`. */
 function forward<T>(session: Session, body: () => T): { result: T; tape: TapeNode[] } {
   const { backend, recording, seed } = session;
   const engine = tf.engine() as unknown as TapeEngine;
@@ -384,7 +383,7 @@ function constantOf(values: Float32Array): Tensor {
   return new Set(values).size === 1 ? tf.scalar(values[0] as number) : tf.tensor1d(values);
 }
 
-/** Sets `numEmbeddings` on each graph input that passes indices to an embedding or `tf.gather`, even via a reshape. */
+/** Sets `numEmbeddings` on each graph input that indexes an embedding or `tf.gather`, directly or after a reshape. */
 function withEmbeddingSizes(graph: Graph): Graph {
   const sizes = new Map<ValueId, number>();
   const limit = (value: ValueId, size: number) => sizes.set(value, Math.min(size, sizes.get(value) ?? size));

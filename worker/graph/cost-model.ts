@@ -57,7 +57,7 @@ export function macCount(graph: { values: readonly { shape: readonly number[] }[
     return (matmuls * elementsOf(shapeOf(inputs['q'])) * (shapeOf(inputs['k'])[1] ?? 1)) / (attrs['causal'] ? 2 : 1);
   }
   if (!/Conv2[dD]/.test(kernel)) return 0;
-  // Each output element is a dot product with its channel's filter. Each gradient costs as much as the forward pass.
+  // A convolution computes one dot product per output element. Each of its gradients takes the same number of MACs.
   const result = inputs['dy'] === undefined ? output : shapeOf(inputs['dy']);
   const filter = inputs['filter'] === undefined ? output : shapeOf(inputs['filter']);
   const channels = (attrs['dataFormat'] === 'NCHW' ? result[1] : result.at(-1)) ?? 1;

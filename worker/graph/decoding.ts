@@ -65,8 +65,8 @@ export function supportsCache(model: LayersModel): boolean {
 }
 
 /**
- * Makes a model accept `chunkLength` tokens at a time. The model cannot simply be built for that length, because
- * LongRoPE's frequencies depend on the full sequence length.
+ * Changes a model's Reshape layers to accept `chunkLength` tokens at a time. The model must first be built for the full
+ * sequence length, because the rotary frequencies of LongRoPE depend on that length.
  */
 export function resizeToChunks(model: LayersModel, chunkLength: number): void {
   for (const layer of leafLayers(model).filter((each) => each.getClassName() === 'Reshape'))
@@ -80,7 +80,7 @@ export class CacheRecorder implements DecodingCache {
   readonly positions: Tensor;
   readonly isToken: Tensor;
   readonly feeds: Feed[] = [];
-  /** The graph outputs that update the cache. They follow the graph's first output, the next tokens. */
+  /** The graph outputs that update the cache. They come after output 0, which holds the predicted tokens. */
   readonly outputs: ValueId[] = [];
   readonly entries: CacheEntry[] = [];
   readonly #recording: Recording;

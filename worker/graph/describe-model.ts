@@ -17,8 +17,8 @@ export interface DescribedModel {
 }
 
 /**
- * Reads the model's topology and initial weights, so call it before the model runs. Returns a function that builds the
- * model description for checkpoints. That function treats every weight that is not in `variables` as frozen.
+ * Reads the model's topology and initial weights. Call it before the model runs and changes its weights. Returns a
+ * function that builds the model description for checkpoints. Weights that are not in `variables` count as frozen.
  */
 export function describeModel<P>(
   model: LayersModel,

@@ -3,14 +3,14 @@ import { GraphError } from '../errors/graph-error.ts';
 import type { RandomInput } from './graph.ts';
 
 /**
- * Infers the distribution of `sample`. It draws standard uniform and standard normal values with the same seed, and
- * `sample` must be an affine transform of either draw. Runs on the current backend.
+ * Infers the distribution of `sample`, a random tensor that was drawn with `seed`. Draws standard uniform and standard
+ * normal values with the same seed, and finds the draw that `sample` is an affine transform of.
  */
 export function distributionOf(sample: Float32Array, seed: number): RandomInput['distribution'] {
   const shape = [sample.length];
   const uniform = fit(sample, tf.randomUniform(shape, 0, 1, 'float32', seed));
   const normal = fit(sample, tf.randomNormal(shape, 0, 1, 'float32', seed));
-  // A sample of one or two values fits both distributions. Choose the fit with fewer digits, as a user would write it.
+  // A sample of one or two values fits both distributions. Prefer parameters with fewer digits: users pick round ones.
   const isNormal = normal !== undefined && (uniform === undefined || digits(normal) < digits(uniform));
   if (isNormal) return { kind: 'normal', mean: normal.offset, stddev: normal.factor };
   if (uniform !== undefined) return { kind: 'uniform', min: uniform.offset, max: uniform.offset + uniform.factor };

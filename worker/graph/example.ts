@@ -7,7 +7,7 @@ import type { ModelMetadata } from './saved-model.ts';
 export interface Example extends Batch {
   /** True if the example is an element of a `tf.data` dataset. It may then have any number of samples. */
   isElement?: boolean;
-  /** The number of samples. Set if the data thread has dropped `x`, which normally determines the number. */
+  /** The number of samples. It is normally derived from `x`, so it is set only if the data thread has dropped `x`. */
   samples?: number;
   metadata?: ModelMetadata;
 }

@@ -77,8 +77,8 @@ const activation: FusionRule = (_graph, node, soleProducer) => {
 };
 
 /**
- * Fuses a max pooling gradient with the gradient of the preceding ReLU. The ReLU masks a window's gradient if and only
- * if the window's maximum is 0.
+ * Fuses a max pooling gradient with the gradient of the preceding ReLU. The ReLU zeroes a window's gradient only if the
+ * window's maximum is 0, so the pooling gradient can apply that mask itself.
  */
 const poolingGradient: FusionRule = (_graph, node, soleProducer) => {
   if (node.kernel !== 'ReluGrad' || node.attrs['limit'] !== undefined) return undefined;
@@ -135,8 +135,9 @@ const normalizationRelu: FusionRule = (graph, node, soleProducer) => {
   if (node.kernel !== 'Relu') return undefined;
   const replaced = soleProducer(node.inputs['x'] as ValueId);
   if (replaced?.kernel !== 'BatchNormTraining' || replaced.outputs[0] !== node.inputs['x']) return undefined;
-  // Fusing discards the tensor before the ReLU. If the normalization's gradient has no input `y`, the backward pass
-  // still needs that tensor, so do not fuse. With a residual, fusing is safe, because a separate ReluGrad runs first.
+  // Fusing discards the tensor before the ReLU. If the normalization's gradient does not read the ReLU's output `y`,
+  // the backward pass still needs the discarded tensor, so do not fuse. A normalization with a residual can always be
+  // fused, because a separate ReluGrad node handles its ReLU.
   const isPlain = graph.nodes.some(({ inputs }) => inputs['mean'] === replaced.outputs[1] && inputs['y'] === undefined);
   if (isPlain && replaced.inputs['residual'] === undefined) return undefined;
   const outputs = [node.outputs[0] as ValueId, ...replaced.outputs.slice(1)];

@@ -57,9 +57,7 @@ export interface Variable {
 export interface Constant {
   value: ValueId;
   data: Float32Array | Int32Array | Uint8Array;
-  /**
-   * The name of the frozen weight that this constant holds, if any. A resumed run replaces `data` with saved values.
-   */
+  /** Set if the constant is a frozen weight: the weight's name. A resumed run replaces `data` with saved values. */
   weight?: string;
 }
 
@@ -88,7 +86,7 @@ export type Resident = { value: ValueId } & (
 export interface RandomInput {
   value: ValueId;
   distribution: { kind: 'uniform'; min: number; max: number } | { kind: 'normal'; mean: number; stddev: number };
-  /** For activation checkpointing: the index of another random input. This input gets the same random numbers. */
+  /** Set for a recomputed op: the index of the original op's random input, whose random numbers are reused. */
   repeats?: number;
 }
 
@@ -104,7 +102,7 @@ export interface Feed {
   preprocessing?: Preprocessing;
   /** Set for the class indices of a built-in loss. */
   labels?: { classes: number; ignoreIndex: number | undefined };
-  /** True if the tensor holds the labels of an unmasked, unweighted sigmoid cross-entropy, which are probabilities. */
+  /** True if the tensor holds probabilities: the labels of a sigmoid cross-entropy without a mask or weights. */
   isProbability?: true;
   /** If the tensor holds indices such as token ids: the number of rows in the smallest table that they index. */
   numEmbeddings?: number;
@@ -170,12 +168,10 @@ export function inputsOf(node: Pick<Node, 'inputs'>): ValueId[] {
   return ids;
 }
 
-/** The graph's inputs that come from the data loader. */
 export function batchFeeds(graph: Pick<Graph, 'feeds'>): Feed[] {
   return graph.feeds.filter((feed) => feed.part !== 'sampleMask' && feed.part !== 'lossScale');
 }
 
-/** Returns the values in `sources`, and all values that depend on them directly or indirectly. */
 export function dependentsOf(nodes: readonly Node[], sources: readonly { value: ValueId }[]): Set<ValueId> {
   const reached = new Set(sources.map(({ value }) => value));
   for (const node of nodes) {

@@ -47,7 +47,6 @@ export function rejectUntrackedWeights(recording: Recording): void {
   );
 }
 
-/** Prefixes errors thrown inside a layer with the layer's name. */
 export function addLayerNameToErrors(model: LayersModel): void {
   for (const layer of leafLayers(model)) {
     const call = layer.call.bind(layer);

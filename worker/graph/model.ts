@@ -27,7 +27,7 @@ export interface CaptureRequest<P> {
   example?: Example | undefined;
   /** Records attention layers as Attention and AttentionGrad kernels, which only the XLA engine has. */
   fusedAttention?: boolean;
-  /** Set if the job has `steps: 0`. The training step is then traced with zero gradients, only to lay out weights. */
+  /** Set if the job has `steps: 0`. The training step never runs, so it is traced with zeros in place of gradients. */
   onlyEvaluates?: boolean;
   /** Whether large weights are initialized at once (`sampled`, the default) or later (`deferred`). */
   largeWeights?: LargeWeights;
@@ -108,7 +108,7 @@ export function outputsOf(model: LayersModel, predictions: readonly { shape: rea
   return predictions.map(({ shape }, index) => ({ name: model.outputNames[index] ?? `output${index}`, shape }));
 }
 
-/** Maps each weight's current `dataId` to its name and layer. Names do not depend on other models in the process. */
+/** Maps each weight's current `dataId` to its name and layer. */
 export function weightOrigins(model: LayersModel): Map<object, WeightOrigin> {
   const origins = new Map<object, WeightOrigin>();
   const taken = new Set<string>();

@@ -27,7 +27,7 @@ export interface Partition {
 const maxForwardSegments = 8;
 /** The minimum work per segment, in the units of `nodeCost`. With smaller segments, a GPU would wait for the host. */
 const minGpuSegmentCost = 1e9;
-/** A CPU is about this much slower than a GPU, so even a much smaller model is worth cutting into segments. */
+/** A CPU is about this many times slower than a GPU. The minimum work per segment is that much lower on a CPU. */
 export const cpuSlowdown = 20;
 /** The graph is cut only where at most this many activations are live. This rules out cuts inside an unrolled RNN. */
 const maxLiveValues = 8;
@@ -43,7 +43,7 @@ const minRepeatedBlocks = 28;
  * only about 1 % of a segment's time, and larger segments would only take longer to compile.
  */
 const repeatedSegmentCost = { gpu: 1e11, cpu: 1e7 };
-/** Two cuts are equally good if their live bytes differ by less than this factor. Small tensors then do not matter. */
+/** Two cuts count as equally good if their live bytes differ by less than this factor, e.g. by a small tensor. */
 const narrowTolerance = 1.1;
 
 /**
@@ -65,7 +65,8 @@ export function partition(graph: Graph, count = segmentCount(graph)): Partition 
   let segment = 0;
   for (const node of forward) {
     segmentOf[node.id] = segment;
-    // A value's last forward use sets its entry, so tied weights and skip connections do not delay the backward pass.
+    // A backward node that reads a value must wait for the backward segment of the value's last forward use. Waiting
+    // for the segment of the first use would make tied weights and skip connections delay the backward pass.
     for (const id of [...inputsOf(node), ...node.outputs]) readableFrom.set(rootOf(graph, id), 2 * middle - segment);
     if (cuts.has(node)) segment += 1;
   }
@@ -83,8 +84,8 @@ export function segmentCount(graph: Graph, slowdown = 1): number {
 }
 
 /**
- * Sets `graph.repeats` if the model has many identical layers. The segment size, compile time and planning time then do
- * not depend on the model's depth.
+ * Sets `graph.repeats` if the model has many identical layers. These layers are then cut into identical segments of a
+ * fixed size, so that compile time and planning time do not grow with the model's depth.
  * @param signatures see `layerSignatures`
  */
 export function withRepeats(graph: Graph, signatures: readonly string[]): Graph {
@@ -102,7 +103,6 @@ export function repeatedSegmentCount(graph: Graph, repeats: Repeats, device: 'cp
   return Math.max(1, Math.round(blocks / 2 ** Math.max(1, Math.ceil(Math.log2(needed)))));
 }
 
-/** Returns the number of residual blocks per segment, as a power of two, so that there are about `count` segments. */
 export function blocksPerSegment(repeats: Repeats, count: number): number {
   return 2 ** Math.max(0, Math.round(Math.log2((repeats.blocks * repeats.count) / count)));
 }
@@ -151,19 +151,20 @@ function isInLastPeriod({ after: { layer } }: Cut, { firstLayer, period, count }
   return Math.floor((layer - firstLayer) / period) === count - 1;
 }
 
-/** Finds the cuts between residual blocks. These have the fewest live bytes: in a transformer, the residual stream. */
+/** Finds the cuts between residual blocks. Few bytes are live there: in a transformer, only the residual stream. */
 function blockEnds(possible: readonly Cut[], run: Run): Cut[] {
   const inPeriod = possible.filter((cut) => isInLastPeriod(cut, run));
   const narrowestBytes = inPeriod.reduce((least, { liveBytes }) => Math.min(least, liveBytes), Infinity);
   const narrow = possible.filter(({ liveBytes }) => liveBytes <= narrowTolerance * narrowestBytes);
-  // Keep only one cut between two consecutive matmuls. The embedding and the final norm must stay outside the blocks.
+  // Several candidate cuts may lie between two consecutive matmuls. Keep only the first, so that the final norm stays
+  // outside the last block.
   const neighbours = Map.groupBy(narrow, ({ contractions }) => contractions);
-  // Before the first matmul, take the last cut with the fewest live bytes, so that all blocks start alike.
+  // Before the first matmul, keep the last of the smallest cuts, so that the embedding stays outside the first block.
   const firstOf = (cuts: Cut[]) => cuts.findLast(({ liveBytes }) => liveBytes <= narrowestBytes) ?? cuts.at(-1)!;
   return [...neighbours].map(([contractions, cuts]) => (contractions === 0 ? firstOf(cuts) : cuts[0]!));
 }
 
-/** Cuts before, after and at intervals between the repeated blocks. Layers outside the blocks are cut by their cost. */
+/** Cuts around the repeated blocks, and after every few blocks. The remaining layers are cut by {@link chooseCuts}. */
 function cutsBetweenBlocks(possible: readonly Cut[], repeats: Repeats, count: number): Set<Node> {
   const ends = blockEnds(possible, repeats);
   const stride = blocksPerSegment(repeats, count);
@@ -176,7 +177,7 @@ function cutsBetweenBlocks(possible: readonly Cut[], repeats: Repeats, count: nu
   return new Set([...chooseCuts(before, segmentCost), ...between, ...chooseCuts(possible, segmentCost, last.cost)]);
 }
 
-/** Chooses cuts greedily. Of the cuts 0.75 to 1.5 × `segmentCost` ahead, takes the cut with the fewest live bytes. */
+/** Cuts greedily. Each segment costs 0.75 to 1.5 × `segmentCost`, and ends where the fewest bytes are live. */
 function chooseCuts(possible: readonly Cut[], segmentCost: number, startCost = 0): Set<Node> {
   const chosen = new Set<Node>();
   for (let start = startCost; ; ) {
@@ -190,8 +191,8 @@ function chooseCuts(possible: readonly Cut[], segmentCost: number, startCost = 0
 }
 
 /**
- * If a layer has more than twice the trained weights of an average segment, gives the layer its own segment. A dense
- * layer of AlexNet is an example. It computes little, so its large all-reduce can then start early.
+ * If a layer has more than twice the trained weights of an average segment, gives the layer its own segment. The
+ * layer's large all-reduce can then start without waiting for other layers. An example is a dense layer of AlexNet.
  */
 function isolateLargeLayers(graph: Graph, possible: readonly Cut[], count: number): Set<Node> {
   const trained = graph.variables.filter(({ kind }) => kind === 'trained');

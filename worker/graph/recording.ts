@@ -19,7 +19,6 @@ export interface WeightOrigin {
   isQuantized?: boolean;
 }
 
-/** A weight that the program read during capture. */
 export interface RecordedWeight extends WeightOrigin {
   value: ValueId;
   /** The weight cast to its declared dtype, as the program sees it. All weights are stored as float32. */
@@ -121,7 +120,6 @@ export class Recording implements Recorder {
     return this.tensor(id, shape, dtype);
   }
 
-  /** Creates a placeholder for a batch tensor. */
   feed(shape: readonly number[], dtype: DType): Tensor {
     return this.tensor(this.addValue(shape, dtype, 0), shape, dtype);
   }
@@ -136,7 +134,8 @@ export class Recording implements Recorder {
     const origin = this.origins.get(dataId);
     const type = supported(dtype, 'a constant');
     if (origin !== undefined) {
-      // Record a frozen weight only once per name, so that a reference model shares it with the trained model.
+      // If a frozen weight of this name is already recorded, reuse it. A reference model, as in DPO, thus shares its
+      // frozen weights with the trained model.
       const same = origin.trainable ? undefined : this.weights.find(({ name }) => name === origin.name);
       this.ids.set(dataId, same?.read ?? this.addWeight(origin, values, shape, type));
       return;
@@ -297,7 +296,6 @@ function withoutNulls(attrs: KernelAttrs): KernelAttrs {
   return Object.fromEntries(Object.entries(attrs).filter(([, value]) => value !== undefined && value !== null));
 }
 
-/** The dtypes to cast a kernel's inputs and result to. */
 interface Conversion {
   inputs: DType;
   result?: DType;
@@ -317,7 +315,6 @@ const numericKernels = words(
 const floatAccumulatingKernels = words('BatchMatMul UnsortedSegmentSum');
 /** Kernels that do not support booleans but should return booleans for boolean inputs. */
 const booleanKernels = words('BatchToSpaceND Diag Max Min MirrorPad Multiply Reverse Select SpaceToBatchND');
-/** Kernels that combine elements of several tensors. */
 const joining = words('Concat Select');
 
 /** Index and mask inputs, which are never cast. */

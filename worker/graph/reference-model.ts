@@ -8,7 +8,7 @@ export interface PretrainedParts {
   /** The trained model's info, plus the weights unique to the reference model. Unset without Hugging Face models. */
   info: PretrainedInfo | undefined;
   referenceLayers: ReadonlySet<Layer>;
-  /** The names of the frozen weights that both models share. With LoRA, the reference model needs no extra memory. */
+  /** The names of the frozen weights that both models share and that are stored once, such as LoRA's base weights. */
   shared: ReadonlySet<string>;
 }
 
@@ -38,7 +38,7 @@ export function pretrainedParts(model: LayersModel): PretrainedParts {
   );
   const mappings = new Map(policy.weights.map((mapping) => [mapping.name, mapping]));
   const isShared = (mapping: WeightMapping) => frozen.has(mapping.name) && isSame(mapping, mappings.get(mapping.name));
-  // QLoRA leaves `modulesToSave` unquantized. Do the same in the reference, so that both models start out equal.
+  // QLoRA leaves `modulesToSave` unquantized. Leave them unquantized in the reference too, so both models start equal.
   const isQlora = policy.weights.some(({ quantized }) => quantized !== undefined);
   const own = reference.weights
     .filter((mapping) => !isShared(mapping))

@@ -1,6 +1,6 @@
 import { type Graph, inputsOf, type Node, type Repeats, type ValueId } from './graph.ts';
 
-/** Layers count as repeated if they occur at least this often. Estimates then extrapolate from fewer layers. */
+/** Layers count as repeated if they occur at least this often. Their cost is then extrapolated from a few repeats. */
 const minCount = 3;
 
 /**

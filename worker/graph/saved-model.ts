@@ -33,7 +33,6 @@ export interface SavedModel {
   /** All weights in layer order, with their checkpoint names and their tf.layers names. */
   weights: readonly { name: string; layersName: string }[];
   metadata?: ModelMetadata | undefined;
-  /** Set for a Hugging Face model. */
   pretrained?: PretrainedInfo | undefined;
 }
 
@@ -41,7 +40,6 @@ export interface SavedModel {
 export interface ModelMetadata {
   /** Class names by label. */
   classes?: readonly string[];
-  /** The `metadata` of the training dataset. */
   dataset?: Readonly<Record<string, unknown>>;
   /** The preprocessing of each image input, keyed as in the batch's `x`. If `x` is a single array, the key is `x`. */
   preprocessing?: Readonly<Record<string, Preprocessing>>;

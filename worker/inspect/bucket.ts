@@ -12,7 +12,7 @@ export type BucketCheck =
   | { outcome: 'unchecked'; reason: string };
 
 const timeoutMs = 5000;
-/** The S3 errors that the workers would get too. Other errors, such as AccessDenied, may depend on the network. */
+/** S3 errors that the workers would get too. Other errors, such as AccessDenied, may be specific to this machine. */
 const definiteAnswers = /^(NoSuchBucket|InvalidAccessKeyId|SignatureDoesNotMatch)\b/;
 const awsKeyId = /^A[KS]IA/;
 
@@ -21,7 +21,7 @@ export async function checkBucket(directory: string, variables: Variables): Prom
   if (!isS3(directory)) return { outcome: 'usable' };
   const keyId = variables['AWS_ACCESS_KEY_ID'];
   if (!keyId) return { outcome: 'unchecked', reason: "the manifest does not name the workers' credentials" };
-  // A non-AWS access key needs an endpoint. Without one, skip the check: the cluster's job defaults may still add it.
+  // A non-AWS access key needs an endpoint URL. If none is set, skip the check, because the cluster may still add one.
   if (!endpointOf(variables) && !awsKeyId.test(keyId))
     return { outcome: 'unchecked', reason: 'the manifest does not name its endpoint' };
   try {

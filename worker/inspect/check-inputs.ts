@@ -16,7 +16,6 @@ import type { DataContext, TrainingProgram } from '../program/define.ts';
 import { initialWeightsSource } from '../program/pretrained.ts';
 
 export interface InputCheck {
-  /** Messages about skipped checks. */
   skipped: readonly string[];
   /** A summary of how the rows of each text dataset became samples. */
   data?: readonly DataSummary[];
@@ -99,7 +98,7 @@ async function checkWeights(
       source,
     );
   };
-  // Only a relative path must be readable here. An absolute path or a URL may be reachable only from the workers.
+  // If an absolute path or a URL is unreachable from this machine, skip the check. The workers may still reach it.
   const isExternal = isAbsolute(source) || URL.canParse(source);
   if (!isExternal) await check();
   const noWeights = isExternal ? await unavailableReason(check) : undefined;

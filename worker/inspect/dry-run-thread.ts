@@ -56,7 +56,8 @@ const run: DryRun = {
   onActivity: (activity) => post({ activity }),
 };
 if (task.kind === 'plan') allowMissingWeights();
-// A dry run has no rank 0 to look up model folders. Do it on this thread, whose environment has the pod's S3 settings.
+// In a real job, rank 0 answers all threads' questions about model folders. A dry run has no rank 0, so answer them on
+// this thread. Its environment has the pod's S3 settings.
 answerOwnQuestions({
   async describeFolder(name) {
     const folder = await describeFolder(name, earlierModelRequestOf(request));

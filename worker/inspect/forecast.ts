@@ -9,10 +9,9 @@ import type { Planner } from '../compile/planner.ts';
 import { timeOfUpdate } from '../compile/update-operations.ts';
 import { DryRunError, type Forecast, type Scaling, type ScalingOptions, type TradeOff } from './prediction.ts';
 
-/** A job counts as limited by memory if it computes this many times longer than it would with unlimited memory. */
+/** A job counts as limited by memory if unlimited memory would speed up its computation by more than this factor. */
 const minMemorySlowdown = 1.1;
 
-/** Predicts how fast a planned job runs on its machine, and what limits it. */
 export async function forecast(planner: Planner, planned: PlannedTraining): Promise<Forecast> {
   const { machine, search, target, request } = planner;
   const { worldSize, ranksPerPod, link, device, deviceBytes } = machine;

@@ -2,7 +2,6 @@ import { type VisibleDevice, visibleDevices } from '../engine/install/cuda/gpu-s
 import { findGpus } from '../engine/install/machine.ts';
 import { sharedGpuEnvironment } from '../engine/xla/nccl/shared-gpu.ts';
 
-/** GPU configuration of a local cluster. */
 export interface OfferedGpus {
   /** Names for CUDA_VISIBLE_DEVICES. A GPU that several ranks share is listed several times. */
   gpus: readonly string[];

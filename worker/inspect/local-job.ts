@@ -34,7 +34,6 @@ export interface DryRunListeners {
 }
 
 export interface DryRun extends DryRunRequest, DryRunListeners {
-  /** The environment variables that a worker would have. */
   env: Env;
 }
 
@@ -108,7 +107,6 @@ function instrument(program: TrainingProgram, onRunning: DryRun['onRunning']): T
   return Object.fromEntries(parts) as TrainingProgram;
 }
 
-/** Returns the path of the training program's module, or undefined for a built-in program. */
 export function moduleOf({ job, env, cwd }: DryRun): string | undefined {
   return moduleFile(job.spec.training.program, programDirectory(env, cwd));
 }

@@ -20,14 +20,13 @@ export function stepOf(file: string): number | 'best' | undefined {
 }
 
 /**
- * Opens the model of a checkpoint. The file must exist until the model is exported.
+ * Opens the model of a checkpoint. Its tensors are read lazily, so the file must exist until the model is exported.
  * @throws StorageError if the checkpoint is unreadable or corrupt
  */
 export async function loadModel(file: string, base?: BaseOptions): Promise<CheckpointModel> {
   return await readModel(file, defaultStorage, baseOpener(base));
 }
 
-/** Whether an error of {@link loadModel} or {@link exportModel} says that the checkpoint is damaged. */
 export function isDamaged(error: unknown): error is StorageError {
   return error instanceof UnusableCheckpointError;
 }
@@ -38,7 +37,6 @@ export async function isStored(file: string): Promise<boolean> {
 
 /** Access to files on another machine. Each call has a high latency. */
 interface RemoteFiles {
-  /** Undefined if the file is absent. */
   sizeOf: (file: string) => Promise<number | undefined>;
   read: (file: string, offset: number, bytes: number) => Promise<Uint8Array>;
 }

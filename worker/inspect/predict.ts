@@ -93,7 +93,7 @@ async function predictOn({ target, ...device }: Device, run: DryRun, options: Pl
   };
 }
 
-/** Returns options that store executables in the cache that local runs use, so that a later run need not compile. */
+/** Returns compile options that use the executable cache of local runs, so that a later run need not compile again. */
 function compileOptions({ job, env, onActivity }: DryRun): CompileOptions {
   return {
     store: openExecutableCache(defaultCacheDirectory(env), (message) => console.error(`${job.name}: ${message}`)),
@@ -128,7 +128,6 @@ function namedGpu(gpu: GpuModel, { job, env }: DryRun): Device {
   }
 }
 
-/** Applies HAYATE_GPU_MEMORY_LIMIT_MIB to a simulated GPU, just as the engine applies it to a real GPU. */
 function withMemoryLimit(target: PlanTarget, env: Env): PlanTarget {
   const { name, memoryBytes } = target.gpu!;
   const limitMib = gpuMemoryLimitMib(env);

@@ -25,7 +25,6 @@ export function earlierModelRequestOf({ job: { name, namespace, spec }, volume }
 export interface PlanOptions {
   /** The GPU model to plan for. It overrides both the GPU that the job requests and the GPU of this machine. */
   gpu?: GpuModel | undefined;
-  /** Overrides the assumed properties of the job's network. */
   link?: LinkOverrides | undefined;
   /** Whether to compare the plan with its alternatives and with stock TensorFlow.js, which takes much longer. */
   isVerbose?: boolean | undefined;
@@ -33,7 +32,6 @@ export interface PlanOptions {
   scaling?: ScalingOptions | undefined;
 }
 
-/** Predicted memory of one rank, and its engine settings. */
 export interface Prediction {
   name: string;
   namespace: string;
@@ -61,7 +59,6 @@ export interface Prediction {
   baseBytes: number;
   /** Unset on CPUs. */
   memoryAccount?: MemoryAccount | undefined;
-  /** Description of the operation at which the peak occurs. */
   peakAt: string;
   /** Host memory to request for one rank. */
   hostBytes: number;
@@ -95,7 +92,6 @@ export interface Forecast extends UpdateTime {
   isBandwidthAssumed: boolean;
   /** What would speed up a job that waits for the network. */
   advice: string | undefined;
-  /** Set if the job would be faster on fewer pods. */
   fewerPods: FewerPods | undefined;
   /** The estimate with `communication.quantization: Int4`. Set only if that plan fits in memory and is much faster. */
   withInt4?: Candidate | undefined;
@@ -106,7 +102,6 @@ export interface Forecast extends UpdateTime {
   podMemoryBytes: number | undefined;
 }
 
-/** Estimates of how memory can be traded for time. */
 export interface TradeOff {
   /** Alternative plans, sorted by decreasing peak memory. Times are relative to the first plan. */
   plans: readonly { peakBytes: number; relativeTime: number; description: string; isChosen: boolean }[];

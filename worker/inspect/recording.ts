@@ -24,7 +24,7 @@ export interface StepAnalysis extends Recording {
 
 export type DelayCause = keyof DelayBreakdown['causes'];
 
-/** Explains why a step took longer than its lower bound, by cause and by bucket. */
+/** Explains why a step took longer than its theoretical minimum. Breaks the delay down by cause and by bucket. */
 export function analyzeRecording({ timeline, step }: Recording): StepAnalysis {
   const buckets = step.buckets.map((_, id) => ({
     layers: bucketLabel(timeline, id),
@@ -39,7 +39,6 @@ function aheadOf(buckets: readonly ReducedBucket[], id: number): number[] {
   return buckets.flatMap((other, at) => (at !== id && other.startMs < startMs && other.endMs > readyMs ? [at] : []));
 }
 
-/** Writes a step in the Chrome trace event format. */
 export function writeTrace(file: string, { timeline, step }: Recording): void {
   writeFileSync(file, JSON.stringify(traceOf(timeline, step)));
 }

@@ -113,7 +113,7 @@ function allowedBy(term: readonly Requirement[]): { models: GpuModel[]; unknown:
   const common = mentioned.filter(
     (model) => recognized.every(({ models }) => models.includes(model)) && term.every((each) => hasMemory(model, each)),
   );
-  // A node must meet all requirements. If one requirement allows only known GPUs, no unknown GPU can be selected.
+  // Requirements are ANDed. If any requirement lists only known GPUs, it rules out the unknown values of the others.
   const isClosed = named.some(({ unknown }) => unknown.length === 0);
   return {
     models: common.length > 0 ? common : mentioned,

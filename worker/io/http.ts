@@ -125,7 +125,7 @@ async function send(
   return { response, address: (isDirect ? response.socket?.remoteAddress : undefined) ?? host };
 }
 
-/** Decompresses the body. Object stores ignore Accept-Encoding if a file was uploaded in compressed form. */
+/** Decompresses the body. The request asks for no compression, but object stores may still send a compressed file. */
 function decoded(response: IncomingMessage): Readable {
   const encoding = response.headers['content-encoding']?.toLowerCase() ?? '';
   if (!/^((x-)?gzip|deflate|br)$/.test(encoding)) return response;

@@ -27,7 +27,7 @@ export function confine(file: string, folder = path.dirname(file)): string {
   throw new OutsideFolderError(`${file} is a link to ${real}, which is outside ${folder}; ${advice}`);
 }
 
-/** Returns the `blobs` folders of a Hugging Face cache. They are not resolved, so `blobs` cannot link elsewhere. */
+/** Returns the `blobs` folders of a Hugging Face cache. Links are not resolved, so a linked `blobs` is not trusted. */
 function cacheBlobs(folder: string): string[] {
   const [, repository] = /^(.*\/(?:models|datasets)--[^/]+)\/snapshots(?:\/|$)/.exec(folder) ?? [];
   return repository === undefined ? [] : [path.join(repository, 'blobs'), path.join(repository, '../blobs')];

@@ -63,7 +63,7 @@ function matches(entry: string, url: URL): boolean {
   return `.${host}`.endsWith(`.${pattern.replace(/^\*?\.|\.$/g, '')}`);
 }
 
-/** Where the AWS SDKs, OpenSSL, Python's requests and curl look for CA bundles. Node reads NODE_EXTRA_CA_CERTS. */
+/** The CA bundle variables of the AWS SDKs, OpenSSL, Python's requests and curl. By default, Node ignores them. */
 const bundleVariables = ['AWS_CA_BUNDLE', 'SSL_CERT_FILE', 'REQUESTS_CA_BUNDLE', 'CURL_CA_BUNDLE'];
 const trusted = new Set<string>();
 
@@ -100,7 +100,6 @@ export function agentFor(url: URL, env: Env = process.env): http.Agent {
   return agent;
 }
 
-/** If a TLS or proxy error needs a configuration change, returns advice on what to change. */
 export function settingsAdvice(error: unknown): string | undefined {
   const { code, statusCode } = (error ?? {}) as { code?: unknown; statusCode?: number };
   if (/SELF_SIGNED|UNABLE_TO_(GET_ISSUER|VERIFY)/.test(String(code)))
@@ -115,7 +114,7 @@ const metadataServices = '169.254.169.254,[fd00:ec2::254]';
 
 /**
  * Makes `fetch` and `node:https` on this thread follow the proxy and CA variables, as Python's requests does. An
- * invalid setting is only a warning here, because most programs send no request.
+ * invalid variable causes only a warning, because most training programs send no requests and are not affected.
  */
 export function applyNetworkSettings(env: Env, warn: (message: string) => void): void {
   try {

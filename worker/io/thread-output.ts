@@ -20,8 +20,8 @@ export function writeOutputDirectly(env: NodeJS.ProcessEnv): void {
 }
 
 /**
- * Writes all bytes synchronously. The main thread makes pipes non-blocking, so a write to a full pipe is retried. If
- * the reader is gone, the output is dropped, as `console` does.
+ * Writes all bytes synchronously. Node makes pipes non-blocking, so a write to a full pipe fails with EAGAIN and must
+ * be retried. If the pipe's reader is gone, the output is dropped, as `console` does.
  */
 export function writeAll(fd: number, bytes: Buffer): void {
   for (let written = 0; written < bytes.length; ) {

@@ -29,7 +29,6 @@ export class MeanLoss {
   }
 }
 
-/** Combines the partial sums of all ranks into global validation metrics. */
 export function aggregateMetrics(ranks: readonly (readonly MetricSum[])[]): Record<string, number> {
   return Object.fromEntries(
     sumStatistics(ranks).flatMap(({ name, formula, matrix }) =>

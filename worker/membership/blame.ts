@@ -5,7 +5,7 @@
 import { rankNames } from '../format.ts';
 import type { Abort, LinkReport } from './generated/control.ts';
 
-/** `probe` limits one connection test, with time for TCP to resend a SYN. `total` limits the wait for all results. */
+/** `probe` is the timeout of one connection test, which allows one SYN retry. `total` is the timeout of all tests. */
 export const linkCheckMs = { probe: 2500, total: 4000 };
 
 /** What rank 0 knows about a rank. */
@@ -21,8 +21,8 @@ export interface Observed {
 }
 
 /**
- * Whether a broken network link could have caused the failure that `rank` reports. A rank that reports itself as lost
- * also counts. A CPU rank sends such a report when a peer times out on it, and that report may reach rank 0 first.
+ * Whether a broken network link could have caused the failure that `rank` reports. This includes a rank that reports
+ * itself as lost. On CPUs, a rank does that when a peer tells it that the peer has timed out waiting for it.
  */
 export function mayBeNetworkFailure({ class: cause, blamedRank }: Abort, rank: number): boolean {
   if (cause === 'peerLost') return blamedRank === undefined || blamedRank === rank;
@@ -36,7 +36,8 @@ export function blame(failure: Abort, members: readonly Observed[]): Abort {
   if (fault !== undefined)
     return { ...fault, class: 'networkFailed', message: `${fault.message}. The first error was: ${message}` };
   if (blamedRank !== undefined || cause === 'peerLost') return failure;
-  // Blame a silent rank. A lost node looks like a broken link if the all-reduce fails before the heartbeat timeout.
+  // If a rank's heartbeats are overdue, blame that rank. Its node is probably lost, and the all-reduce has merely
+  // failed before the heartbeat timeout expired.
   const silent = members.find(({ isSilent }) => isSilent)?.rank;
   if (silent !== undefined && (cause === 'networkFailed' || cause === 'allReduceTimeout')) {
     const text = `rank ${silent} has stopped sending heartbeats, and ${message}`;
@@ -55,7 +56,6 @@ type Fault = Omit<Abort, 'class'>;
 
 const advice = 'check the adapters, cables, switch ports and firewalls';
 
-/** Identifies a rank's node. If the node is unknown, the rank counts as a node of its own. */
 const nodeOf = ({ rank, node }: Observed) => node ?? rank;
 
 function downAdapter(members: readonly Observed[]): Fault | undefined {
@@ -77,7 +77,7 @@ function downAdapter(members: readonly Observed[]): Fault | undefined {
  * node is blamed only if it is the only node that all failed probes have in common. That needs at least three nodes.
  */
 function cutLink(members: readonly Observed[]): Fault | undefined {
-  // Probes to nodes that sent no link report are ignored, because those nodes are down rather than cut off.
+  // A node that sent no test results is down rather than cut off, so ignore the failed probes to that node.
   const alive = new Map(members.filter(({ links }) => links !== undefined).map((each) => [each.rank, nodeOf(each)]));
   const probes = members
     .flatMap(({ rank: from, links }) => links?.unreachable.map(({ rank: to, host }) => ({ from, to, host })) ?? [])

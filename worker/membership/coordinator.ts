@@ -46,20 +46,18 @@ export interface CoordinatorOptions {
   onStraggler?: ((straggler: Straggler | undefined) => void) | undefined;
   /** Returns the commit of a model that all ranks must use. By default, each rank keeps the commit it proposes. */
   pinRevision?: ((name: string, commit: string | undefined) => Promise<string | undefined>) | undefined;
-  /** See `Member.describeModel`. Must not reject. */
+  /** Answers another rank with a JSON description of a model's folder. Must not reject. */
   describeFolder?: ((name: string) => Promise<string>) | undefined;
-  /** See `Member.describeModel`. Must not reject. */
+  /** Answers another rank with a JSON list of a model's weights. Must not reject. */
   listWeights?: ((request: string) => Promise<string>) | undefined;
   readTokens?: ((range: TokenRange) => Promise<AsyncIterable<Uint8Array> | undefined>) | undefined;
   onWarning?: ((warning: Warning) => void) | undefined;
 }
 
-/** The requests that another rank can send to rank 0 about the files of a model. */
 export type ModelQuestion = 'describeFolder' | 'listWeights';
 
 export type TokenRange = Omit<TokenRequest, 'hello'>;
 
-/** The functions that the coordinator calls to send messages to one rank, or to disconnect that rank. */
 interface Connection {
   send: (message: CoordinatorMessage) => void;
   close: () => void;
@@ -91,7 +89,7 @@ export class Coordinator {
   #validation: { step: number; byRank: Map<number, readonly MetricSum[]> } = { step: -1, byRank: new Map() };
   /** The values received so far for each unfinished all-gather, by channel name and then by rank. */
   readonly #gathers = new Map<string, Map<number, string>>();
-  /** The pending requests for rank 0's tokenized data or executables. Each request is identified by its hello. */
+  /** Pending requests for rank 0's tokenized data or executables, each identified by its sender's hello message. */
   readonly #blockedCalls = new Set<Hello>();
   #advances = 0;
   #quorum: Quorum = emptyQuorum;
@@ -137,7 +135,7 @@ export class Coordinator {
     this.#executables.resolve(entries);
   }
 
-  /** The startup progress of all ranks, for rank 0's /status. Progress extends the operator's startup deadline. */
+  /** The startup progress of all ranks. The operator reads it from /status and extends its deadline on progress. */
   get startup(): GroupStartup {
     return { advances: this.#advances, ...lateRanks(this.#group, this.#quorum, this.#waitingRanks())?.slowest };
   }
@@ -240,8 +238,8 @@ export class Coordinator {
   }
 
   /**
-   * Sends `message` to all ranks, or a heartbeat if there is no message. New training losses are sent first, because
-   * `message` may trigger a checkpoint.
+   * Sends `message` to all ranks, or a heartbeat if there is no message. New training losses are sent first in a
+   * heartbeat. If `message` triggers a checkpoint, the ranks then already have those losses.
    */
   #broadcast(message?: CoordinatorMessage): void {
     const value = this.#losses.take();

@@ -15,7 +15,6 @@ import {
   type TokenRequest,
 } from './generated/control.ts';
 
-/** A rank's control connection to rank 0. */
 export interface Link {
   send: (message: MemberMessage) => void;
   /** Copies rank 0's training state into `targets`, in order. Rejects if the total sizes differ. */
@@ -33,7 +32,6 @@ export interface LinkOwner {
   onClosed: (reason: string) => void;
 }
 
-/** Connects rank 0 to its own coordinator, within the process. */
 export function localLink(coordinator: Coordinator, owner: LinkOwner): Link {
   const end = coordinator.accept({
     send: (message) => queueMicrotask(() => owner.onMessage(message)),
@@ -54,7 +52,7 @@ const connectMs = 5000;
 /** The size limit of a protocol buffer, and therefore of a serialized executable. */
 export const maxExecutableBytes = 2 ** 31;
 
-/** The size limit for rank 0's description of a model folder. It allows for all of the small files, in base64. */
+/** The size limit for rank 0's description of a model folder, which includes the folder's small files in base64. */
 const maxFolderBytes = 256 << 20;
 
 /** Connects to rank 0 at `address` (ip:port) over mutual TLS. Calls `onClosed` on failure. */

@@ -46,7 +46,6 @@ export interface MemberOptions extends DialOptions {
   /** Called with the global mean loss of each step. The final loss arrives before {@link Member.done} returns. */
   onLoss: (loss: number, step: number) => void;
   onStop: (stop: Stop) => void;
-  /** Called once all ranks have reported their validation metrics. */
   onValidationDecision: (decision: ValidationDecision) => void;
   /** Returns this rank's startup progress for each heartbeat. Returns undefined once the rank is training. */
   startup?: () => RankStartup | undefined;
@@ -68,7 +67,7 @@ const maxBlameMs = 3000;
 /** A rank's client for rank 0's control protocol. Call the methods in declaration order. Requests wait for `join`. */
 export class Member {
   readonly #options: MemberOptions;
-  /** Never rejects. On a rejection, a thread that waits for rank 0's executable would needlessly compile its own. */
+  /** Never rejects. A rejection would fail `fetchExecutable`, and this rank would then compile its step needlessly. */
   readonly #joined = Promise.withResolvers<Link>();
   readonly #table = Promise.withResolvers<readonly PeerInfo[]>();
   readonly #constants = Promise.withResolvers<LinkConstants>();
@@ -150,7 +149,7 @@ export class Member {
     return await this.orEnd(link.fetchTokens({ hello: this.#options.hello, ...range }));
   }
 
-  /** Fetches an executable once rank 0 has compiled its step. Resolves to undefined if rank 0 has none for `key`. */
+  /** Waits until rank 0 has compiled its step, then fetches the executable `key`. Undefined if rank 0 lacks it. */
   async fetchExecutable(key: string): Promise<Uint8Array | undefined> {
     const link = await this.#joined.promise;
     const entry = await this.orEnd(link.fetchExecutable({ hello: this.#options.hello, key }));
@@ -195,7 +194,6 @@ export class Member {
     return await this.orEnd(gathered);
   }
 
-  /** Records a completed step and its local loss for the next heartbeat. */
   stepped(step: number, loss: number, totals?: StepTotals): void {
     this.#totals = totals;
     this.#step = step;
@@ -239,7 +237,7 @@ export class Member {
       ? new MembershipError(parseFailureClass(cause.class), cause.message, cause.blamedRank)
       : errorForRank(cause, -1);
     if (this.#link !== undefined) {
-      // Send the current step first. Rank 0 may blame a rank that seems behind, and the last heartbeat can be 2 s old.
+      // Rank 0 may blame the rank whose step lags behind. The last heartbeat can be 2 s old, so send the current step.
       if (this.#end === undefined && !this.#left) this.#sendHeartbeat();
       if (mayLearnRootCause(cause) && this.#options.hello.worldSize > 1)
         await this.#endWithin(Math.min(maxBlameMs, 1.5 * this.#options.heartbeatTimeoutMs));
@@ -343,7 +341,7 @@ export class Member {
   }
 }
 
-/** Whether another rank may still report the root cause. After an all-reduce timeout, waiting longer is pointless. */
+/** Whether to wait for another rank to report the root cause. After an all-reduce timeout, no report is expected. */
 function mayLearnRootCause({ class: cause, blamedRank }: Abort): boolean {
   return blamedRank === undefined && cause !== 'allReduceTimeout';
 }

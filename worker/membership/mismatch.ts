@@ -25,7 +25,7 @@ export function findPeerMismatch(all: readonly PeerInfo[]): Mismatch | undefined
     ),
   ].filter((problem) => problem !== undefined);
   if (problems[0] !== undefined) return { ...problems[0], message: problems.map(({ message }) => message).join('; ') };
-  // Compare the plans last, because each of the problems above also changes the plan.
+  // Compare the plans last. Each problem above also makes the plans differ, but has a more specific message.
   const plans = all.map(({ planHash = '' }) => planHash.slice(0, 8));
   const planAdvice = 'run the same program and data in all pods, and set memory.budget if their GPUs differ in memory';
   return difference('have planned different steps', plans, planAdvice);

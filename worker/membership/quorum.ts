@@ -69,7 +69,7 @@ interface Joined {
   step: number;
   startup?: RankStartup | undefined;
   peerInfo?: PeerInfo;
-  /** Whether the rank has reported a failure. A failed rank may exit at any time. */
+  /** Whether the rank has reported a failure. If so, losing its connection is expected, and is not a new failure. */
   hasFailed?: boolean;
   links?: LinkReport;
 }
@@ -95,7 +95,7 @@ type LaterMessage = Exclude<
 export type QuorumEvent =
   | { kind: 'hello'; hello: Hello }
   | { kind: 'message'; rank: number; message: LaterMessage }
-  /** A rank asks all ranks to stop after step `afterStep`. That step is late enough for every rank to be told first. */
+  /** A rank asks all ranks to stop after step `afterStep`, which is far enough ahead to notify them all in time. */
   | { kind: 'stopRequest'; rank: number; afterStep: number }
   | { kind: 'lost'; rank: number; message: string }
   /** A periodic timeout check. `waiting` lists ranks that are only waiting for another rank, as in an all-gather. */

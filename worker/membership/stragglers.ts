@@ -2,18 +2,19 @@ import type { Straggler } from '@hayate/crds/worker-config.ts';
 import { median } from '../communication/calibrate.ts';
 import type { StepTotals } from './generated/control.ts';
 
-/** Ranks are compared over time windows. A window lasts until every rank has trained for both of these minimums. */
+/** Ranks are compared over time windows. A window ends once every rank has trained for this many seconds and steps. */
 const windowSeconds = 5;
 const windowSteps = 2;
 
-/** A rank becomes a straggler if its delay exceeds `become` × the step time, and recovers below `remain`. */
+/** Delays as fractions of the step time. A rank becomes a straggler above `become`, and recovers below `remain`. */
 const shares = { become: 0.3, remain: 0.15 };
 
 const zero: StepTotals = { steps: 0, seconds: 0, dataSeconds: 0, exposedSeconds: 0 };
 
 /**
- * Finds the rank that slows down all other ranks. All ranks have the same step time, so the detector compares each
- * rank's data time and compute time with the median. A rank must be slow in two consecutive time windows.
+ * Finds the rank that slows down all other ranks. Step times cannot reveal that rank, because all ranks wait for it. So
+ * the detector compares each rank's data time and compute time with the median. A rank is reported only if it is slow
+ * in two consecutive time windows.
  */
 export class StragglerDetector {
   readonly #latest: StepTotals[];
@@ -48,10 +49,10 @@ export class StragglerDetector {
 
 function slowest(window: readonly StepTotals[], minShare: number): Straggler | undefined {
   const perStep = (part: (totals: StepTotals) => number) => window.map((totals) => part(totals) / totals.steps);
-  // `median` takes the lower of two middle values, which lets the slower of two ranks stand out.
+  // `median` takes the lower of two middle values. With two ranks, the slower rank is thus compared with the faster.
   const stepSeconds = median(perStep(({ seconds }) => seconds));
   // Check the data time first. With a masked loss, all ranks wait for the token counts of a rank that loads its data
-  // slowly. That wait would look like compute time.
+  // slowly. That wait looks like compute time, so checking the compute time first would blame the wrong rank.
   const parts = [
     ['data', perStep(({ dataSeconds }) => dataSeconds)],
     ['compute', perStep(({ seconds, dataSeconds, exposedSeconds }) => seconds - dataSeconds - exposedSeconds)],

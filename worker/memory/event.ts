@@ -46,7 +46,6 @@ export type Event =
     }
   /** Starts the all-reduce of a full bucket. If `isDeferred` is set, the bucket belongs to the previous update. */
   | { kind: 'submit'; bucket: number; isDeferred?: true }
-  /** Copies a value to the host. */
   | { kind: 'read'; value: ValueId }
   /** Frees one value. If several values share a buffer, the buffer is freed together with the last value. */
   | { kind: 'free'; value: ValueId };

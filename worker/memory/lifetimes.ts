@@ -1,7 +1,7 @@
 import { type Graph, inputsOf, type Node, type ValueId } from '../graph/graph.ts';
 import type { Action, Event } from './event.ts';
 
-/** `first` is the index of the action that defines `value`. `last` is the index of its last use, or else `first`. */
+/** The indices of the action that defines `value` and of the last action that uses it. Equal if `value` is unused. */
 export interface Lifetime {
   value: ValueId;
   first: number;

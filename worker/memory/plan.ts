@@ -122,7 +122,7 @@ export function planMemory(variants: StepVariants, request: Omit<PlanRequest, 'b
   };
 }
 
-/** Repeats a step per micro-batch. The first repeat applies the previous step's gradients; the last reads the loss. */
+/** Repeats a step per micro-batch. Only the first repeat applies pending updates, and only the last reads the loss. */
 function repeatForMicroBatches(
   accumulating: readonly Event[],
   last: readonly Event[],
@@ -137,7 +137,7 @@ function repeatForMicroBatches(
   }).flat();
 }
 
-/** Separates the previous step's deferred updates from this step's events. */
+/** Splits `events` into `deferred` events, which apply the previous step's gradients, and `current` events. */
 function splitDeferred(
   graph: Graph,
   events: readonly Event[],
@@ -195,7 +195,6 @@ interface ReadyGradient {
   value: ValueId;
 }
 
-/** The passes of an optimizer that needs no gradient norm. */
 export const onePass: Passes = { all: [], perVariable: ['update'] };
 
 export interface ActionOptions {
@@ -228,7 +227,7 @@ export function stepActions(
   );
   const missing = new Map(buckets.map((bucket) => [bucket.id, bucket.parts.length]));
   const prepare = firstUseEmitter(graph, buckets, passes, actions);
-  // Store accumulators before marking gradients ready, because the all-reduce may overwrite a gradient in place.
+  // Handle gradient accumulators first. They must store a gradient before the all-reduce can overwrite it in place.
   const accumulatedFirst = graph.variables.toSorted(
     (a, b) => Number(b.kind === 'accumulated') - Number(a.kind === 'accumulated'),
   );
@@ -372,7 +371,6 @@ function localUpdateEmitter(
   };
 }
 
-/** Index of the last node that reads each variable. */
 function lastUses(graph: Graph, nodes: readonly Node[]): Map<ValueId, number> {
   const variables = new Set(graph.variables.map(({ value }) => value));
   const last = new Map<ValueId, number>();
@@ -395,7 +393,8 @@ export function variablesOf(buckets: readonly Bucket[]): number[] {
  */
 export function orderNodes(graph: Graph): Node[] {
   const producers = new Map(graph.nodes.flatMap((node) => node.outputs.map((id) => [id, node] as const)));
-  // If the loss is computed in chunks, keep their weight gradients in place. A delay would keep the logits alive.
+  // Do not move the weight gradients of a loss that is computed in chunks. Delaying them would keep each chunk's logits
+  // in memory for longer.
   const captured = graph.nodes.filter(({ role, chunk }) => role !== 'weightGradient' || chunk !== undefined);
   const position = new Map(captured.map((node, at) => [node.id, at]));
   const available = availableAfter(graph, producers, position);
@@ -448,12 +447,10 @@ export interface Peak {
   bytes: number;
   /** Event index, or -1 if memory never rises above its initial level. */
   event: number;
-  /** Live bytes just before `event`. */
   liveBytes: number;
 }
 
 export interface Simulation {
-  /** Live bytes after each event. */
   liveBytes: number[];
   peak: Peak;
 }

@@ -1,6 +1,5 @@
 import { type Graph, rootOf, type ValueId } from '../graph/graph.ts';
 
-/** Reference counts of buffers. A buffer is live while it has at least one handle. */
 export class RefCounts {
   readonly #graph: Graph;
   readonly #handles = new Map<ValueId, number>();

@@ -30,7 +30,6 @@ export function describeLora({ pretrained }: Pick<SavedModel, 'pretrained'>): st
   return [frozen === undefined ? trained : `${trained}; ${frozen} are frozen`];
 }
 
-/** Context for resolving the path or job name in `initialWeights`. */
 export interface WeightSourceContext {
   /** Base directory for relative paths. */
   program: string;
@@ -51,7 +50,7 @@ export async function matchPretrainedWeights(
   const job = jobIn(source);
   const location = job === undefined ? source : await exportedWeights(job, context.earlier);
   const file = await readWeights(location, context.program, baseOpener({ onProgress: onDownload }));
-  // A checkpoint stores each quantized matrix as a 1-D tensor, so do not quantize 1-D tensors again.
+  // A 1-D tensor is already quantized: checkpoints store quantized matrices in that form. Do not quantize it again.
   for (const { name, shape } of file) if (shape.length === 1) quantized.delete(name);
   return matchQuantized(layout, quantized, (each) => matchWeights(each, weights, file));
 }

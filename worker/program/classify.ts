@@ -63,8 +63,9 @@ export function failureOf(error: unknown, step: number | undefined, module?: str
 }
 
 /**
- * If a kernel rejects its arguments, the program is at fault, and a restart cannot help. CUDA errors, such as a GPU
- * falling off the bus, count as device failures instead. The native addon reports CUDA errors with the code INTERNAL.
+ * Classifies an engine error. A failed kernel usually has rejected its arguments, so the program is at fault and a
+ * restart cannot help. But a kernel failure with the code INTERNAL is a CUDA error, such as a GPU falling off the bus.
+ * That counts as a device failure.
  */
 function engineClass({ code, retryable, cause }: EngineError): Class {
   if (code !== 'kernelFailed') return engineClasses[code];

@@ -17,7 +17,7 @@ export function withLocation(message: string, error: unknown, module?: string): 
   return location === undefined ? message : `${message} (at ${location})`;
 }
 
-/** Returns the location of the innermost cause that has one. Falls back to the program field named in the message. */
+/** Returns the location of the innermost cause that has a location. Otherwise, guesses a line from the message. */
 function locationOf(error: unknown, module: string | undefined): string | undefined {
   const causes: Error[] = [];
   for (let each = error; each instanceof Error; each = each.cause) causes.unshift(each);

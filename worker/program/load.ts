@@ -14,7 +14,7 @@ import { callable, matching, optionProblems, options } from './options.ts';
 import { provideToPrograms } from './provided-packages.ts';
 import { withMathRandom } from './seeded-random.ts';
 
-/** The worker config schema guarantees that either `builtin` or `module` is set. */
+/** Where a training program comes from. Either `builtin` or `module` is always set. */
 export interface ProgramSource {
   builtin?: BuiltinName | undefined;
   /** The path of a .ts, .js or .mjs file. A relative path starts at the worker's working directory. */
@@ -61,7 +61,7 @@ export async function loadProgram(source: ProgramSource, workingDirectory: strin
   return program as TrainingProgram;
 }
 
-/** Built-in programs are loaded by URL. They use Hayate's public API, which this module must not import statically. */
+/** Built-in programs are imported dynamically, by URL. They import api.ts, which the worker itself must not import. */
 const builtins = {
   mnist: new URL('../builtin/mnist.ts', import.meta.url),
   alexnet: new URL('../builtin/alexnet.ts', import.meta.url),
@@ -103,7 +103,6 @@ function importFailure(file: string, error: unknown): ProgramError {
   );
 }
 
-/** Suggests a fix for a failed import, such as an import that works with a bundler but not in Node. */
 function adviceOn(message: string): string {
   const tensorFlow = /Cannot find (?:package|module) '(@tensorflow\/[^']+)'/.exec(message)?.[1];
   if (tensorFlow !== undefined) {

@@ -5,9 +5,7 @@ import { validationSchema } from './check-validation.ts';
 import type { TrainingProgram } from './define.ts';
 import { optionProblems } from './options.ts';
 
-/**
- * Parses training.parameters with the program's schema. Throws a {@link ConfigurationError} that lists all problems.
- */
+/** Parses training.parameters with the program's schema. Throws a {@link ConfigurationError} listing all problems. */
 export function parseParameters(program: TrainingProgram, given: Readonly<Record<string, unknown>>): unknown {
   const schema = program.parameters;
   if (schema === undefined) return given;
@@ -64,7 +62,7 @@ const otherNames = new Map([
 
 const builtinNameOf = (key: string) => otherNames.get(key.replaceAll('_', '').toLowerCase());
 
-/** Returns an error message for each key, at any depth, that the schema does not know. zod would drop it silently. */
+/** Returns an error message for each unknown key, at any depth. zod alone would silently drop unknown keys. */
 function unknownKeys({ shape, def = {} }: Schema, given: unknown, path: string): string[] {
   const { catchall, innerType = def.in, element } = def;
   if (innerType !== undefined) return unknownKeys(innerType, given, path);

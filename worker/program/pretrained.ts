@@ -21,7 +21,7 @@ export interface WeightMapping {
   otherKeys?: readonly (readonly string[])[];
   /** The keys of this weight in an adapter's file, which uses PyTorch's parameter names. Default: `keys`. */
   adapterKeys?: readonly string[];
-  /** Set if a pretrained adapter is merged into these expert weights: the keys of its `lora_A` and `lora_B` tensors. */
+  /** The keys of `lora_A` and `lora_B` in a pretrained adapter. Set only on expert weights that it is merged into. */
   updateKeys?: readonly string[];
   /** If there are several `keys`, the output size of each key's tensor. */
   units?: readonly number[];
@@ -38,7 +38,7 @@ export interface WeightMapping {
   role: 'backbone' | 'saved' | 'head' | 'newHead' | 'adapter';
   /** May be missing, so read this field with {@link originOf}. */
   origin?: Origin;
-  /** For a LoRA weight, the state dict key of the adapted weight. For experts and routers, that weight's `name`. */
+  /** The weight that this LoRA weight adapts: its state dict key, or its `name` for expert and router weights. */
   adapts?: string;
   /** The alpha / rank of a LoRA matrix. Set only if it differs from the adapter's default. */
   scale?: number;
@@ -48,17 +48,17 @@ export interface WeightMapping {
   isMerged?: boolean;
   /** Set if this weight was quantized to NF4 when the pretrained adapter was trained. */
   wasQuantized?: boolean;
-  /** Set if LoRA has untied this output head from the embedding. The head is loaded from this key of the embedding. */
+  /** If LoRA has untied this output head from the embedding, the embedding's key. The head is loaded from that key. */
   tiedTo?: string;
   /** For a tied weight, its second key. For example, a tied embedding also has the key of the output head. */
   tiedKey?: string;
   /** Set for the weights of a frozen reference copy of the model. These weights are loaded but not exported. */
   isReference?: boolean;
-  /** Set if the weight is frozen in NF4: its unquantized shape. That is `[inputs, outputs]`, or 3D for experts. */
+  /** For a weight that is frozen in NF4, the shape before quantization: `[inputs, outputs]`, or 3D for experts. */
   quantized?: readonly number[];
 }
 
-/** Returns `origin`, or infers it. It is missing in checkpoints of Hayate 0.5, and if only config.json was read. */
+/** Returns `origin`, or infers it if missing: in checkpoints of Hayate 0.5, or if only config.json was read. */
 export function originOf({ origin, role, isMerged }: WeightMapping): Origin {
   if (origin !== undefined) return origin;
   if (isMerged) return 'adapter';
@@ -96,17 +96,14 @@ export interface InitialAdapter {
   ensuresWeightTying: boolean;
 }
 
-/** The ids of the tokens whose rows are trained, in the embedding and in the output head. */
 export type TrainableTokens = Record<'embedding' | 'head', readonly number[]>;
 
 export interface AdapterSource extends ModelLocation {
   lora: InitialAdapter;
-  /** See {@link Lineage.baseFiles}. */
   baseFiles?: Lineage['baseFiles'];
   tokenIds: TrainableTokens;
 }
 
-/** The weights that training starts from: a whole model, and perhaps a LoRA adapter for it. */
 export interface PretrainedSource extends ModelLocation {
   adapter?: AdapterSource | undefined;
 }
@@ -120,7 +117,7 @@ export interface Lineage {
   otherDtypes?: StoredDtypes['others'] | undefined;
   /** Set in an adapter that was trained with QLoRA. */
   quantization?: 'nf4' | undefined;
-  /** Digests of the base model's weight files. Set if an adapter's base model is a folder, whose files can change. */
+  /** Digests that detect changes to the base model's weight files. Set if an adapter's base model is a folder. */
   baseFiles?: readonly { name: string; sha256: string }[] | undefined;
 }
 
@@ -147,7 +144,10 @@ export interface StoredDtypes {
   others: Readonly<Record<string, Dtype>>;
 }
 
-/** Whether the default export is a LoRA adapter. If any frozen weight is random, a merged model is exported instead. */
+/**
+ * Whether the default export is a LoRA adapter. An adapter omits the frozen weights, so they must come from the base
+ * model's files. If any frozen weight is random, a merged model is exported instead.
+ */
 export function exportsAdapter({ adapterConfig, weights }: PretrainedInfo): boolean {
   return adapterConfig !== undefined && weights.every((each) => each.role !== 'backbone' || originOf(each) !== 'new');
 }
@@ -161,12 +161,10 @@ export function hubBaseOf({ source, config }: PretrainedInfo): ModelLocation | u
 export interface PretrainedInfo {
   /** Undefined for random weights. */
   source: PretrainedSource | undefined;
-  /** The size of the source's weight files, if it is known. */
   weightsBytes?: number | undefined;
-  /** Set if added tokens or an adapter may make `vocab_size` differ from the row count of the stored embeddings. */
+  /** Whether the stored embeddings may be resized to `vocab_size`. Set if there are added tokens or an adapter. */
   growsEmbeddings?: boolean;
   config: Readonly<Record<string, unknown>>;
-  /** PEFT's adapter_config.json. */
   adapterConfig: Readonly<Record<string, unknown>> | undefined;
   weights: readonly WeightMapping[];
   /** The modules that a pretrained adapter's config targets. The adapter's file must have tensors for each module. */
@@ -179,7 +177,7 @@ export interface PretrainedInfo {
   copiedFrom?: readonly string[] | undefined;
   /**
    * A pretrained adapter's tensors for modules that Hayate does not train, such as a vision tower. `name` is the key in
-   * the adapter's file. The training state holds the tensors as frozen weights, so an export does not need that file.
+   * the adapter's file. Checkpoints keep these tensors as frozen weights, so the export does not read that file.
    */
   carried?: readonly { name: string; shape: readonly number[] }[] | undefined;
   /** Tokenizer and preprocessor files by name, gzipped and in base64. */
@@ -201,14 +199,13 @@ export function withNewWeights(info: PretrainedInfo): PretrainedInfo {
   return { ...info, carried: undefined, weights: info.weights.map((mapping) => ({ ...mapping, origin: 'new' })) };
 }
 
-/** The pretrained model that each layer came from. It is tracked per layer, as a program may reuse single layers. */
+/** Maps each layer to its pretrained model. Layers are the keys, since a program may reuse them in another model. */
 export const pretrainedLayers = new WeakMap<object, PretrainedInfo>();
 
 export function quantizedShapes(info: PretrainedInfo | undefined): Map<string, readonly number[]> {
   return new Map(info?.weights.flatMap(({ name, quantized }) => (quantized ? [[name, quantized]] : [])));
 }
 
-/** The files that an export copies unchanged from the pretrained model. */
 export const copiedFiles = [
   'tokenizer.json',
   'tokenizer.model',

@@ -7,7 +7,6 @@ import { provided } from './provided-packages.ts';
 import { referencesIn, stripTypesQuietly } from './references.ts';
 import { resolveAsNode, typeScriptSource } from './resolution.ts';
 
-/** A source file of a training program, with the imports and data files that it references. */
 export interface ProgramFile {
   /** The path, with symbolic links resolved. */
   file: string;
@@ -73,8 +72,8 @@ export interface SourceFile {
 }
 
 /**
- * Hashes a program's entry module and the local files that it imports. Missing files are omitted, because loading the
- * program reports them. Returns an empty list for a built-in program, unless the user gave it an `architecture` module.
+ * Hashes a program's entry module and the local files that it imports. Missing files are skipped here, and cause an
+ * error when the program is loaded. A built-in program has no files, unless the user gave it an `architecture` module.
  */
 export function sourceFiles(source: ProgramSource, workingDirectory: string): SourceFile[] {
   const module = moduleFile(source, workingDirectory);

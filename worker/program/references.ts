@@ -25,7 +25,7 @@ export function referencesIn(file: string, source: string): References {
   const code = stripTypes(file, source);
   const [imports = []] = lex(code) ?? [];
   const imported = [...imports.flatMap(constantSpecifier), ...firstArguments(code, /\bimport\.meta\.resolve\b/g)];
-  // The pattern includes a leading `...`, because the lexer would take `...require(` for a method call.
+  // Match a leading `...` too, so that it is removed. The lexer would mistake `...require(` for a method call.
   const required = firstArguments(code, /(?:\.\.\.\s*)?\brequire(?:\.resolve)?(?=\s*\()/g);
   const modules = [
     ...imported.map((specifier) => ({ reference: 'import' as const, specifier })),
@@ -49,7 +49,7 @@ export function isEsModule(file: string, source: string): boolean {
 
 type Lexed = ReturnType<typeof parse>;
 
-/** Undefined for malformed code. Node reports the syntax error, with its location, when it loads the file. */
+/** Returns undefined for malformed code. The error is dropped, because Node reports it when it loads the file. */
 function lex(code: string): Lexed | undefined {
   try {
     return parse(code);

@@ -9,7 +9,7 @@ export type Resolve = (reference: Reference, specifier: string, from: string) =>
 const scheme = 'resolved-for:';
 let isRegistered = false;
 
-/** Changes a relative specifier such as `./features.js` to `./features.ts`. TypeScript does this, but Node does not. */
+/** Maps a relative import such as `./features.js` to `./features.ts`. Unlike TypeScript, Node never tries that file. */
 export const typeScriptSource = (specifier: string): string => specifier.replace(/^(\.\.?\/.*\.[cm]?)js$/, '$1ts');
 
 export function resolveAsNode(reference: Reference, specifier: string, from: string): string | undefined {

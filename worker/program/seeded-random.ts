@@ -37,14 +37,14 @@ export async function withMathRandom<T>(
     const value = await storage.run(store, body);
     return { value, isRandom };
   } finally {
-    // Restore the original generator, because timers and sockets that `body` has started still see this store.
+    // Timers and sockets that `body` started still use `store`. Switch them back to the unseeded generator.
     store.random = original;
   }
 }
 
 /**
- * Runs `body` with the unseeded Math.random. Use it for work that happens in only some calls of the program's `data`
- * function, such as loading a library. That work would otherwise shift the seeded sequence.
+ * Runs `body` with the unseeded Math.random. Use it for work that only some calls of the program's `data` function do,
+ * such as loading a library. If that work drew seeded numbers, those calls would shuffle differently from other calls.
  */
 export function withoutSeed<T>(body: () => T): T {
   return storage.exit(body);

@@ -60,7 +60,8 @@ export class AttemptRunner {
       const attempt = { telemetry: this.#telemetry, retained, open: resources, unwind };
       const termination = await work(this.#context, attempt, build).catch(terminationOf);
       const isInvited = retained.announcements.latest.attempt > this.current;
-      // A tfjs-node rank cannot rejoin, because its addon is bound to the first thread that loads it.
+      // A tfjs-node rank cannot rejoin: rejoining starts a new compute thread, but tfjs-node's addon works only on the
+      // first thread that loaded it.
       if (termination === undefined || engine === 'node' || !mayRejoin(config, termination, isInvited))
         return await leave(termination);
 
@@ -83,7 +84,7 @@ export class AttemptRunner {
     }
   }
 
-  /** Ends the compute thread before closing its sockets, because the next attempt reuses their file descriptors. */
+  /** Ends the compute thread before closing its sockets, so that it cannot write to a reused file descriptor. */
   async #tearDown(
     { compute }: EarlyBuild,
     unwind: AsyncDisposableStack,
@@ -109,7 +110,10 @@ export class AttemptRunner {
   }
 }
 
-/** Frees unused shared memory, such as old all-reduce buffers. V8 ignores its size, and may not GC for hours. */
+/**
+ * Forces a garbage collection to free unused shared memory, such as old all-reduce buffers. V8 does not count shared
+ * memory toward its heap size, so it might otherwise not collect for hours.
+ */
 function collectGarbage(): void {
   setFlagsFromString('--expose-gc');
   runInNewContext('gc()');

@@ -47,7 +47,7 @@ export function beginAttempt(context: Context, resources: Resources, compute: Co
     startupPlan: new StartupPlanTracker(context.settings.device),
     shardServices: unwind.use(open.use(new DisposableStack())),
   };
-  // If the operator replaces a peer's pod, fail without waiting for the heartbeat timeout, unless already stopping.
+  // If the operator has replaced a peer's pod, fail at once instead of waiting for the heartbeat timeout.
   const failIfReplaced = ({ attempt: announced, rank }: Announcement) => {
     if (announced === context.config.job.attempt || attempt.stop !== undefined) return;
     const message = `rank ${rank} has a new pod in attempt ${announced}`;
@@ -89,8 +89,8 @@ export function openSaver(attempt: Attempt, directory = checkpointDirectory(atte
     watch: (step, write) => (config.rank > 0 ? write : telemetry.watchCheckpoint(step, write)),
     onFailure: attempt.failure.fail,
   });
-  // Finish pending writes before the next attempt starts, because that attempt overwrites the state buffer and blocks
-  // this attempt's writes. Close the shard services first, so that no write waits for a lost peer.
+  // Finish pending writes before the next attempt starts. That attempt overwrites the state that is being saved, and
+  // locks this attempt out of the directory. Close the shard services first, so that no write waits for a lost peer.
   attempt.unwind.defer(() => {
     attempt.shardServices.dispose();
     return saver.flush();
@@ -107,7 +107,6 @@ export class FirstFailure {
     this.#failed.promise.catch(() => {});
   }
 
-  /** Only the first call has an effect. */
   readonly fail = (error: unknown): void => {
     this.hasFailed = true;
     this.#failed.reject(error);

@@ -10,13 +10,12 @@ import { defaultCacheDirectory } from '../compile/executable-cache.ts';
 export const processVariable = 'HAYATE_PROCESS';
 
 export interface Environment {
-  /** The serialized worker config from HAYATE_CONFIG. */
   config: string | undefined;
   /** Zero-based local rank. Undefined in a single-process worker, and in the parent process that launches the ranks. */
   process: number | undefined;
   /** The address that servers bind to. */
   podIp: string;
-  /** The IP address of NCCL's default interface. It is separate from `podIp`, which is a wildcard on Kubernetes. */
+  /** The IP address of NCCL's default interface. `podIp` cannot be used for this: it is a wildcard on Kubernetes. */
   ncclIp: string | undefined;
   /** Port mapping of a local cluster, whose pods share one IP address. Undefined on Kubernetes. */
   hostPorts: HostPorts | undefined;
@@ -31,7 +30,6 @@ export interface Environment {
   /** The mount path of the job's Secret, and the expected SHA-256 of the certificate in that Secret. */
   credentialsDirectory: string | undefined;
   certificateSha256: string | undefined;
-  /** HAYATE_ENGINE. See choose-engine.ts. */
   engine: string | undefined;
   /** HAYATE_DEVICE: cpu or gpu, for jobs that do not request a GPU. */
   device: string | undefined;

@@ -2,7 +2,7 @@ import type { WorkerReport } from '@hayate/crds/worker-config.ts';
 
 type Outage = NonNullable<WorkerReport['outage']>;
 
-/** How long a failed request counts as an outage. It is longer than a retry takes, so an outage has no gaps. */
+/** How long an outage is reported after a failed request. It must be long enough to last until the next retry. */
 const outageValidMs = 60_000;
 /** How long `isPolled` stays true after a poll. The operator polls every 5 to 15 s. */
 const pollValidMs = 60_000;

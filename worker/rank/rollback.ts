@@ -40,7 +40,7 @@ export async function withNewestSnapshot(
   if (stored !== undefined) checkResumable(context, { ...counters, identity: stored }, identity);
   if (await isBestModelLost(context, counters)) {
     log.warn(`the best model, of step ${counters.earlyStopping?.best.step}, was lost with rank 0`);
-    // Prefer this job's checkpoint, if there is one, so that training reaches and saves the best model again.
+    // Resume from this job's older checkpoint, if any. Training then repeats the best step and saves that model again.
     if (restored.state.step > 0 && restored.otherJob === undefined) return restored;
   }
 
@@ -70,9 +70,9 @@ export async function withNewestSnapshot(
 }
 
 /**
- * Saves a surviving rank's in-memory snapshot as a checkpoint before the rank exits. Does nothing if an equally recent
- * checkpoint exists. An elastic job deletes its surviving pods to shrink, and would otherwise lose all steps since the
- * last checkpoint.
+ * Saves a surviving rank's in-memory snapshot as a checkpoint before the rank exits, unless an equally recent
+ * checkpoint exists. To shrink, an elastic job deletes its surviving pods, which hold the snapshots. Without this
+ * save, the job would lose all steps since the last checkpoint.
  * @throws StorageError if the write fails, or a later attempt has already started
  */
 export async function saveSnapshot(
@@ -85,7 +85,7 @@ export async function saveSnapshot(
   if (snapshot === undefined) return;
   const storage = jobStorage(context);
   const location = { directory: checkpointDirectory(context), jobUid: config.job.uid };
-  // A rank that does not share rank 0's volume finds no attempt directory, and so saves nothing.
+  // If this rank sees no attempt directories, it does not share rank 0's volume, so saving there would be useless.
   const attempts = await listAttempts(location, storage);
   const isStored = (await listCheckpoints(location, storage)).some(({ step }) => step >= snapshot.step);
   if (attempts.length === 0 || isStored || (await isBestModelLost(context, snapshot))) return;
@@ -114,9 +114,9 @@ export async function saveSnapshot(
  * checkpoint, is taken without waiting for the best model to be written.
  */
 async function isBestModelLost(context: Context, { step, earlyStopping }: StateMetadata): Promise<boolean> {
-  // If the best model is from the snapshot's own step, it is not lost: resuming repeats that step's validation.
+  // A best model from the snapshot's own step is not lost. Resuming validates that step again and saves the model.
   if (earlyStopping === undefined || earlyStopping.best.step === step) return false;
-  // Ignore a best model from step 0 (validation.onStart). It is not always stored, and resuming would not write it.
+  // A best model from step 0 (validation.onStart) never counts as lost, because that model is not always saved.
   if (earlyStopping.best.step === 0) return false;
   const storage = jobStorage(context);
   const best = await inspectBestModel(

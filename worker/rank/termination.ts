@@ -7,7 +7,6 @@ import type { Termination } from '../errors/termination.ts';
 import { StorageError, type StorageErrorCode } from '../io/storage/storage-error.ts';
 import { MembershipError } from '../membership/member.ts';
 
-/** A fatal error that carries the worker's exit status. */
 export class WorkerError extends Error {
   override readonly name = 'WorkerError';
   readonly code: string;
@@ -26,8 +25,8 @@ export function terminated(rank: number, when: string): WorkerError {
 }
 
 /**
- * Picks the termination that a rank reports after its group has failed. If this rank received SIGTERM, that takes
- * precedence over a lost peer. Then no rank reports `peerLost` when Kubernetes deletes all pods of a job.
+ * Picks the termination that a rank reports after its group has failed. A rank that received SIGTERM reports the signal
+ * instead of a lost peer. Otherwise, deleting all pods of a job would look like a `peerLost` failure.
  * @param rootCause the failure reported by the group
  */
 export function afterGroupFailure(rootCause: Termination, rank: number, receivedSigterm: boolean): Termination {
@@ -101,9 +100,9 @@ export class StartupPlanTracker {
     this.#steps += 1;
   }
 
-  /** Adds the planned sizes to an early out-of-memory failure of the engine. A full JavaScript heap does not count. */
+  /** If the engine ran out of memory in the first steps, adds the planned peak and pool size to `termination`. */
   attachTo(termination: Termination): Termination {
-    // The first weight update overlaps with the following step, so the plan is known to fit only after that step.
+    // The first weight update runs during the next step. Only after that step is the memory plan known to fit.
     const hasFitted = this.#steps > this.#stepsPerUpdate;
     if (termination.reason !== 'OutOfMemory' || hasFitted || !this.#peakBytes) return termination;
     const sizes = { peakBytes: Math.ceil(this.#peakBytes), ...(this.#poolBytes && { poolBytes: this.#poolBytes }) };

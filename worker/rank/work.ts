@@ -67,8 +67,9 @@ export async function work(
     await failure.race(group.member.join());
     void failure.watch(downloads.begin(group.member));
 
-    // Compiling takes minutes, so load the weights meanwhile. With `sharding: Full`, also check meanwhile that all
-    // ranks share their storage. With `sharding: Auto`, that check must wait for the compiled plan.
+    // Compiling takes minutes, so load the weights meanwhile. Fully sharded training needs storage that all ranks
+    // share, so check the storage now too. With `sharding: Auto`, the check runs later, once compiling has chosen the
+    // sharding.
     const isFullySharded = config.memory.sharding === 'Full';
     const probed = isFullySharded ? failure.watch(requireSharedStorage(attempt, group.member)) : undefined;
     const weights = await prepareWeights(attempt, group, downloads, build.building);
@@ -186,7 +187,7 @@ async function train(
   else if (agreed.steps > 0) log.info(`nothing to train: all ${state.step} steps are already complete`);
   attempt.validations.begin(built.monitor, state.earlyStopping);
   telemetry.started(built, { plan, constants }, state.step, agreed, rank0);
-  // Only unsharded jobs take in-memory snapshots. A sharded rank cannot finish an update or hold the whole state alone.
+  // Only unsharded jobs take in-memory snapshots, because a snapshot needs the whole updated state on a single rank.
   if (built.sharding === 'None' && retained.snapshots && !isFinished) {
     compute.keepSnapshots(retained.snapshots.bufferFor(state));
     const { snapshots } = retained;
@@ -268,7 +269,7 @@ async function finish(
   // rank 0 saves only once all ranks have reported identical weights.
   if (stopped) await Promise.race([save(), gracePeriodEnd]);
   else if (shards !== undefined && !isFinished) {
-    // With sharding, all ranks write the checkpoint together, so they must save before the barrier in `member.done`.
+    // With sharding, every rank writes a part of the checkpoint. Save now, as only rank 0 saves after `member.done`.
     const digests = await failure.race(shards.allGather('digest', weightsDigest));
     if (digests.every((digest) => digest === weightsDigest)) await failure.race(save());
   }

@@ -2,7 +2,6 @@ export interface AfterStepInputs {
   /** Completed steps, including this one. */
   step: number;
   steps: number;
-  /** This step only accumulates gradients. */
   accumulates: boolean;
   gradientAccumulationSteps: number;
   checkpointEverySteps: number;
@@ -23,9 +22,10 @@ export interface AfterStep {
 }
 
 /**
- * Decides what to do after a step. All ranks reach the same decision, except for time-based checkpoints and snapshots.
- * For those, one rank may apply its pending update early, which needs no communication. If the state is sharded, the
- * ranks agree on time-based checkpoints first.
+ * Decides what to do after a step. All ranks reach the same decision, except for time-based checkpoints and snapshots,
+ * because each rank reads its own clock. Before a rank saves, it must apply its pending optimizer update. With a
+ * replicated state, the update needs no communication, so one rank can safely apply it before the other ranks do. With
+ * a sharded state, the ranks agree on `isCheckpointTime` before they call this function.
  */
 export function afterStep(inputs: AfterStepInputs): AfterStep {
   const {
@@ -38,9 +38,10 @@ export function afterStep(inputs: AfterStepInputs): AfterStep {
     stopAfter = Infinity,
   } = inputs;
   const shouldValidate = !accumulates && isValidationStep;
-  // If a stop is pending and validation is due, stop now, as other ranks may not validate. The resumed run validates.
+  // Validation needs all ranks, but other ranks may skip it once a stop is requested. So if validation is due while a
+  // stop is pending, stop now. The resumed run then validates.
   const shouldStop = !accumulates && step < steps && (step >= stopAfter || (shouldValidate && stopAfter < Infinity));
-  // During gradient accumulation, delay a checkpoint until the next update, because it cannot store partial sums.
+  // A checkpoint cannot store partly accumulated gradients, so delay a due checkpoint until the next optimizer update.
   const isDue = step % checkpointEverySteps < gradientAccumulationSteps || inputs.isCheckpointTime === true;
   const shouldCheckpoint = !accumulates && step < steps && isDue;
   return {

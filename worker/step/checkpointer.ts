@@ -19,11 +19,10 @@ export class Checkpointer {
   /** In sharded training, the index of the all-reduce buffer that the ranks use to agree on when to checkpoint. */
   readonly #voteBucket: number | undefined;
   readonly #memorySnapshots: MemorySnapshots | undefined;
-  /** When the first step after the last checkpoint began. The time to copy a checkpoint is thus not counted. */
+  /** The start of the checkpoint interval: when the first step after the last checkpoint began. */
   #intervalStartMs: number | undefined;
   #hasSkippedCheckpoint = false;
   #isVoting = false;
-  /** The step whose state was last copied to host memory. */
   #copiedStep: number | undefined;
 
   constructor(request: RunRequest, trainer: Trainer) {
@@ -123,7 +122,7 @@ export class Checkpointer {
   #copyToHost(): TrainingState['tensors'] {
     const { weights, held, completedSteps } = this.#trainer;
     if (this.#request.stateLock === undefined) return weights.save(completedSteps).tensors;
-    // A rank that saves no checkpoint skips the optimizer state. Its weights are needed to compare ranks at the end.
+    // If this rank saves no checkpoint, copy only its weights. They are needed to check that all ranks end up equal.
     const tensors = this.saves ? held.tensors : withoutSlots(held.tensors);
     if (this.#copiedStep !== completedSteps) weights.save(completedSteps, tensors);
     this.#copiedStep = completedSteps;

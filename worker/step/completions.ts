@@ -16,7 +16,6 @@ const cutWarning =
   `sample completions were cut after ${maxFullyShardedSeconds} s, because with sharding Full, each token gathers all ` +
   'weights while every rank waits; use fewer or shorter prompts, lower maxNewTokens, or generate from the export';
 
-/** Runs one forward pass of the model for text generation, and returns the outputs. */
 type Pass = (feeds: readonly HostData[]) => HostData[];
 
 /**
@@ -44,7 +43,7 @@ export class Completions {
     this.#post = post;
   }
 
-  /** Completes the prompts, or returns undefined if there are none or the job stops. No all-reduce may be in flight. */
+  /** Completes the prompts. Returns undefined without prompts or on a stop. Call only when no all-reduce is running. */
   async generate(isStopped: () => boolean): Promise<Completion[] | undefined> {
     this.#planned ??= await this.#evaluator.whileCompiling(plan(this.#training));
     if (this.#planned === undefined) return void (await this.#evaluator.serveAllGathers(isStopped));

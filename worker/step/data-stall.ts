@@ -5,7 +5,6 @@ const warmupSteps = 10;
 const windowSteps = 20;
 const maxStallFraction = 0.2;
 
-/** Warns once if steps spend a large fraction of their time waiting for data. */
 export class DataStallDetector {
   #steps = 0;
   #sinceMs = 0;

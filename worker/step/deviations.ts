@@ -8,7 +8,7 @@ export interface MemoryStats {
   device: DeviceMemory | undefined;
 }
 
-/** The allocator rounds sizes up and holds workspaces, so warn only if it exceeds the plan by both of these margins. */
+/** Warn only if the device's peak exceeds the plan by both margins. Allocator overhead explains a smaller excess. */
 const slack = { share: 0.1, bytes: 64 * 2 ** 20 };
 
 type Kind = 'ledger' | 'device';
@@ -26,7 +26,6 @@ export class Deviations {
     this.#ledger = ledger;
   }
 
-  /** Returns a warning if measured memory differs from the plan in a way that has not been reported yet. */
   warning({ peakBytes, device }: MemoryStats): string | undefined {
     const found = new Map<Kind, string | undefined>([
       ['ledger', this.#ledgerDeviation(peakBytes)],

@@ -16,7 +16,6 @@ import { openLedger, type Weights } from './weights.ts';
 
 export interface EvaluatorOptions {
   training: CompiledTraining;
-  /** The plan for full batches. */
   evaluation: EvaluationPlan;
   weights: Weights;
   context: StepContext;
@@ -41,7 +40,6 @@ interface Pass {
 
 export class Evaluator {
   readonly #options: EvaluatorOptions;
-  /** Plans by batch size. */
   readonly #planned: Map<number, EvaluationPlan>;
   /** The pass opened by `begin`, with its first batch already read. */
   #begun: Pass | undefined;
@@ -103,14 +101,18 @@ export class Evaluator {
   }
 
   /**
-   * Call before each forward pass. If weights are sharded, a pass needs all ranks, so the ranks agree whether to stop.
-   * @returns whether to run the pass. If it always returned true, call {@link serveAllGathers} after the last pass.
+   * Call before each forward pass. Returns whether to run the pass. If weights are sharded, every pass needs all ranks,
+   * so this method returns false on all ranks once any rank has stopped. If this rank runs out of batches without being
+   * stopped, it must call {@link serveAllGathers}.
    */
   joinBatch(isStopped: () => boolean): boolean {
     return !this.#vote(true, isStopped()).isStopped;
   }
 
-  /** If weights are sharded, keeps joining all-gathers until every rank is out of batches. False if a rank stopped. */
+  /**
+   * Call when this rank is out of batches. If weights are sharded, other ranks still need this rank's shards, so it
+   * keeps joining their all-gathers until they finish too. Returns false if a rank has stopped.
+   */
   async serveAllGathers(isStopped: () => boolean): Promise<boolean> {
     const { evaluation } = this.#options;
     for (; ; await turn()) {
@@ -123,8 +125,9 @@ export class Evaluator {
   }
 
   /**
-   * Awaits a compilation that only some ranks need. If weights are sharded, the other ranks are blocked in an
-   * all-reduce. This rank keeps joining that all-reduce while it compiles, so that they do not time out.
+   * Awaits a compilation that only some ranks need. If weights are sharded, the other ranks meanwhile wait for this
+   * rank in an all-reduce. To keep them from timing out, this rank regularly joins that all-reduce and reports that it
+   * is still compiling.
    */
   async whileCompiling<T>(compiling: Promise<T>): Promise<T> {
     if (this.#options.training.gathers === undefined) return await compiling;
@@ -165,7 +168,6 @@ export class Evaluator {
     return { chunks, next: await chunks.next() };
   }
 
-  /** Binds the evaluation graph to the training weights, including frozen ones. */
   open(samples: number, planned: EvaluationPlan): Opened {
     const { graph, shared } = planned;
     const { context, weights } = this.#options;

@@ -42,9 +42,7 @@ export interface GradientReducer {
   submitCounts(bucket: number, counts: Float32Array): void;
   /** Blocks until the counts are summed over all ranks. Throws AllReduceError. */
   awaitCounts(bucket: number): Float32Array;
-  /**
-   * Throws AllReduceError if an all-reduce has failed. Call it after reading from a GPU, as the data may be invalid.
-   */
+  /** Throws AllReduceError if an all-reduce failed. Data read from a GPU is valid only if a later check passes. */
   check(): void;
   /** How long the GPU has waited for all-reduces, as measured since the previous call. */
   waitedSeconds(): number;
@@ -54,7 +52,7 @@ export interface GradientReducer {
 export class HostReducer implements GradientReducer {
   readonly clock: StepClock = {
     now: () => {
-      // `mark` waits for XLA's CPU plugin to finish. Otherwise the compute time would be attributed to the next copy.
+      // XLA's CPU plugin runs asynchronously, so wait for it with `mark`. Otherwise compute would count as copy time.
       if (this.#engine.compiler !== undefined) this.#engine.mark();
       return monotonicMs();
     },
@@ -119,7 +117,7 @@ export class HostReducer implements GradientReducer {
   }
 }
 
-/** The backward passes that are timed to choose the all-reduce order. The first three load kernels, and are skipped. */
+/** Which backward passes are timed to choose the all-reduce order. Skips the first three, which load kernels. */
 const timedPasses = { first: 3, count: 3 };
 
 /** The inputs for planning the order of the all-reduces. They are the same on all ranks. */
@@ -149,7 +147,6 @@ export class DeviceReducer implements GradientReducer {
   readonly #readySeconds: number[][] = [];
   #passes = 0;
   #order: readonly Launch[] | undefined;
-  /** The number of entries of {@link #order} that the current pass has launched. */
   #launched = 0;
 
   constructor(

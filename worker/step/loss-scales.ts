@@ -17,7 +17,7 @@ export interface ScaledBatch {
   lossWeight?: number | undefined;
 }
 
-/** An accumulation window: this rank's batches for one optimizer update, and their total count for each loss term. */
+/** This rank's batches for one optimizer update. `counts` has their number of tokens or samples per loss term. */
 interface Window {
   batches: { feeds: Feeds; firstCount: number }[];
   counts: Float32Array;
@@ -56,7 +56,7 @@ export class LossScales {
   async next(): Promise<ScaledBatch> {
     if (this.#ready.length === 0) {
       const window = this.#ahead ?? (await this.#submitWindow());
-      // The optimizer divides the gradients by the number of micro-batches on all ranks. The scale undoes this.
+      // The optimizer divides the gradients by `microBatches`. The scale includes this factor to cancel the division.
       const microBatches = this.#request.worldSize * window.batches.length;
       const scales = Array.from(this.#globalCounts(window), (count) =>
         Float32Array.of(count === 0 ? 0 : microBatches / count),

@@ -8,11 +8,14 @@ export interface SnapshotBuffer {
   step: Int32Array;
 }
 
-/** The fraction of time that a rank may spend on snapshots. Two ranks take snapshots, so training loses up to 2 %. */
+/**
+ * The fraction of time that one rank may spend on snapshots. Two ranks of a job take snapshots, and all other ranks
+ * wait for them, so training loses up to 2 %.
+ */
 const maxTimeShare = 0.01;
 /** The minimum time between snapshots. A recovery takes longer anyway, so more frequent snapshots gain nothing. */
 const minIntervalMs = 1000;
-/** The assumed speed of the first copy into the snapshot buffer. Page faults make that copy slow. */
+/** The assumed copy speed, used to schedule the first snapshot. It is low because the first copy causes page faults. */
 const firstCopyBytesPerMs = 1e6;
 
 /** Takes the in-memory snapshots of one rank. The longer a snapshot takes, the later the next snapshot is due. */

@@ -42,7 +42,6 @@ export interface StepDone {
   measuredPeakBytes: number;
   skippedSteps?: number;
   deviceMemory?: DeviceMemory;
-  /** A user-facing warning about memory. */
   warning?: string;
 }
 
@@ -53,8 +52,9 @@ export interface RunRequest {
   /** Frozen weights that are already on the device, by name. They are not in `state`. The training loop frees them. */
   uploaded?: ReadonlyMap<string, Handle> | undefined;
   /**
-   * If set, each checkpoint overwrites the tensors of `state` once this lock is free. The code that receives the
-   * checkpoint must then check for non-finite values. If unset, each checkpoint is a new copy.
+   * If set, checkpoints reuse the tensors of `state` as their buffer, and wait for this lock before overwriting them.
+   * In this mode, the receiver of a checkpoint must check it for non-finite values. If unset, each checkpoint is a new
+   * copy.
    */
   stateLock?: StateLock | undefined;
   /**
@@ -82,14 +82,12 @@ export interface RunRequest {
   reportValidation?: (measured: ValidationReport) => Promise<ValidationOutcome | undefined>;
 }
 
-/** What the training loop reports while it runs. */
 export type TrainingEvent =
   | StepDone
   /** With a `reason`, the warning also becomes a condition of the job. */
   | { kind: 'warning'; message: string; reason?: WarningReason }
   /** {@link RunRequest.snapshotBuffer} holds the state at `position`. */
   | { kind: 'memorySnapshot'; position: Omit<TrainingState, 'tensors'>; pauseSeconds: number }
-  /** The rank has entered another phase, such as its first step or a validation. */
   | { kind: 'phase'; phase: StartupPhase }
   | { kind: 'recorded'; recorded: RecordedStep }
   /** This rank's validation metrics. The training loop then waits for the outcome over all ranks. */
@@ -105,7 +103,6 @@ export interface Finished {
   kind: 'finished';
   state: TrainingState;
   loss: number | undefined;
-  /** True if a stop request ended the training loop. */
   stopped: boolean;
   /** The reason for early stopping, as a user-facing message. */
   stoppedEarly?: string | undefined;

@@ -2,7 +2,6 @@ import type { Engine } from '../engine/engine.ts';
 import { elementsOf, type Handle } from '../engine/tensor.ts';
 import type { Reading, StepContext } from './step-context.ts';
 
-/** Returns a function that reads a tensor to the host synchronously. */
 export function readNow(engine: Engine): StepContext['reader'] {
   return (handle): Reading => ({ data: engine.read(handle), transfer: 0 });
 }

@@ -7,12 +7,12 @@ import type { Event } from '../memory/event.ts';
 export interface RecordedTraining {
   graph: Graph;
   bucketLayers: readonly number[];
-  /** The IDs of the buckets that a recorded step must await. */
+  /** The IDs of the gradient buckets to record. A recording is complete only if it has timings for every ID. */
   recordedIds: readonly number[];
   /** Timing of a bucket's last all-reduce, in `clock` timestamps. */
   transferOf: (bucket: number) => Transfer | undefined;
   clock: StepClock;
-  /** Whether the step is sharded. If so, it awaits its own collectives instead of leaving them to the next step. */
+  /** Whether the step is sharded. A sharded step awaits its own collectives; otherwise the next step awaits them. */
   isSharded?: boolean;
 }
 
@@ -54,7 +54,6 @@ export class StepRecorder {
   /** When each bucket was submitted. */
   readonly #ready = new Map<number, number>();
   readonly #awaited: Awaited[] = [];
-  /** The bucket that the thread is currently blocked on. */
   #waiting: { bucket: number; needed: number } | undefined;
 
   constructor(options: RecordedTraining, step: number) {
@@ -67,7 +66,6 @@ export class StepRecorder {
     return step === this.step || this.#options.isSharded === true;
   }
 
-  /** Called before the thread executes `event`. */
   before(event: Event): void {
     const last = this.#starts.at(-1);
     const activity = activityOf(event, this.#options) ?? last ?? { kind: 'between', layer: 0 };

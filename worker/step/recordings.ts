@@ -20,18 +20,18 @@ export class Recordings {
     this.#startStep = startStep;
   }
 
-  /** Returns the recorder for the one-based `step`, if any. A recording covers one step and continues into the next. */
+  /** Returns the recorder for the one-based `step`, if any. A recording lasts until the end of the following step. */
   recorderOf(step: number): StepRecorder | undefined {
     if (this.#current === undefined && step - this.#startStep >= this.#next) {
-      // Free the timestamps of any recording that `ended` discarded. `ended` cannot free them, because running
-      // all-reduces may still write to them.
+      // `ended` may have discarded a recording, so free its timestamps now. `ended` cannot free them itself, because
+      // running all-reduces may still write timestamps at that point.
       this.#options.clock.clear();
       this.#current = { step, recorder: new StepRecorder(this.#options, step) };
     }
     return this.#current?.recorder;
   }
 
-  /** Call after each step. `isDrained` is true if no weight update overlaps the next step, e.g. before a checkpoint. */
+  /** Call after each step. `isDrained` is true if the step's weight update has finished, as before a checkpoint. */
   ended(step: number, isDrained: boolean): void {
     if (this.#current === undefined) return;
     const { step: recorded, recorder } = this.#current;

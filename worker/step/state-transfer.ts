@@ -13,7 +13,7 @@ export function padded<T extends HostTensor>({ shape, shard, data }: T): { shape
   return { shape: [length], data: copy };
 }
 
-/** Limits the bytes in flight. This is enough to keep the GPU's copy engine busy, and bounds XLA's staging memory. */
+/** Caps the bytes being copied at once, to bound XLA's staging memory. This amount still saturates the copy engine. */
 const maxInFlightBytes = 256 << 20;
 
 /** Copies tensors to the host with overlapping transfers, and waits for all of them. Drops the padding of shards. */

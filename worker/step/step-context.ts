@@ -10,12 +10,11 @@ export interface StepContext {
   engine: Engine;
   ledger: Ledger;
   optimizer: Pick<Weights, 'update' | 'average' | 'apply' | 'assign' | 'scalarsOf'>;
-  /** Applies a variable's weight constraint after its update. */
   constrain: (variable: number, step: number) => void;
   reducer: GradientReducer;
   /** Starts copying a tensor to the host. `which` numbers the copies within a step, starting at 0. */
   reader: (handle: Handle, which: number) => Reading;
-  /** Called after each operation of the step, since any operation may have blocked the thread for a while. */
+  /** Called after each operation. The trainer uses it to note promptly when the previous step ends on the device. */
   afterEvent?: () => void;
   /** Whether time spent waiting for collectives is recorded as exposed communication. True only in training steps. */
   timesWaits?: boolean;

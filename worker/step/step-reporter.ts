@@ -15,12 +15,11 @@ export interface InFlightStep {
   /** True if the step only accumulates gradients, and a later step runs the optimizer update. */
   accumulates: boolean;
   startedMs: number;
-  /** When the loss reached the host. This is recorded because the step may not be reported until the next step ends. */
+  /** When the loss reached the host. This marks the end of the step, even if the step is reported much later. */
   endedMs?: number;
   dataSeconds: number;
   exposedSeconds: number;
   loss: Reading | undefined;
-  /** See {@link ScaledBatch.lossWeight}. */
   lossWeight?: number | undefined;
   /** The squared gradient norm, which is read asynchronously after the loss. */
   squaredNorm: Reading | undefined;
@@ -52,7 +51,6 @@ export class StepReporter {
     this.#options = options;
   }
 
-  /** See {@link StepDone.loss}. */
   get loss(): number | undefined {
     return this.#loss;
   }
@@ -118,8 +116,8 @@ export class StepReporter {
   }
 
   /**
-   * Waits for the gradient all-reduce after a non-finite loss. The gradients are then non-finite too. A CPU all-reduce
-   * detects this and throws an error that names the source rank, so that all ranks report the same cause.
+   * Waits for the gradient all-reduce after a non-finite loss, to get a better error. The gradients are non-finite too,
+   * so a CPU all-reduce throws an error that names the rank at fault. All ranks then report the same cause.
    */
   #awaitAllReduce(): void {
     const { training, reducer } = this.#options;

@@ -9,10 +9,10 @@ import { trainStep } from './train-step.ts';
 import type { Weights } from './weights.ts';
 
 /**
- * Skips an optimizer step if any rank has a non-finite loss or gradient, like `torch.amp.GradScaler.step`. The ranks
- * all-reduce a flag to agree, because each rank sees only its own loss and gradient shard. With gradient accumulation,
- * all accumulated gradients are discarded. As in PyTorch, the data and the learning rate schedule still advance. Unlike
- * in PyTorch, a skipped step leaves moving averages, such as batch norm statistics, unchanged.
+ * Skips an optimizer step if any rank has a non-finite loss or gradient, like `torch.amp.GradScaler.step`. Each rank
+ * sees only its own loss and gradient shard, so the ranks all-reduce a flag to reach the same decision. A skipped step
+ * discards all accumulated gradients. As in PyTorch, the data and the learning rate schedule still advance. Unlike in
+ * PyTorch, a skipped step leaves moving averages, such as batch norm statistics, unchanged.
  */
 export class StepSkipper {
   readonly #request: RunRequest;
@@ -86,7 +86,7 @@ export class StepSkipper {
       context.reducer.reducedGradient({ bucket: id, offset: 0, length: elements }),
     );
     const nonFinite = sums.filter((sum) => !allFinite(sum));
-    // Zero the non-finite buckets. Otherwise NaN would stay forever in the padding between their gradients.
+    // Zero the non-finite buckets. Nothing overwrites the padding between gradients, so a NaN there would stay forever.
     for (const sum of nonFinite) sum.fill(0);
     return nonFinite.length === 0;
   }
@@ -111,7 +111,7 @@ export class StepSkipper {
     this.#foundNonFinite = false;
   }
 
-  /** Backs up the moving averages. Accumulation steps change them, so a skipped update must restore them. */
+  /** Backs up the moving averages. They change during gradient accumulation, so a skipped step must restore them. */
   #copyAverages(): Map<number, Float32Array> {
     const { graph, plan, request } = this.#request.training;
     const averaged = plan.accumulating ? graph.variables.filter(({ kind }) => kind === 'averaged') : [];

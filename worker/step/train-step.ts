@@ -72,7 +72,6 @@ const handlers: {
     result.read.push(reader(ledger.handleOf(value), result.read.length));
   },
 
-  // Gradients are collected in buckets. Each bucket's all-reduce overlaps with computation.
   markReady: (event, { reducer, ledger }) => reducer.markReady(event, ledger.handleOf(event.value)),
   submit: ({ bucket }, { reducer }, { isTimed }) => reducer.submit(bucket, isTimed),
 

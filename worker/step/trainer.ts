@@ -38,7 +38,7 @@ export class Trainer {
   /** The tensors of the initial state that this rank holds. */
   readonly held: TrainingState;
   readonly context: StepContext;
-  /** How long the last step waited for its all-reduce. Set only if that step drained the {@link Trainer} pipeline. */
+  /** How long the last step waited for its all-reduce. Set only if that step applied its update immediately. */
   drainMs: number | undefined;
   readonly #request: RunRequest;
   readonly #stepContext: StepContext;
@@ -55,7 +55,6 @@ export class Trainer {
   readonly #dataStalls = new DataStallDetector();
   #completedSteps: number;
   #dataMs = 0;
-  /** The gradients of the last step have not been applied yet. */
   #hasPendingUpdate = false;
   /** The step whose loss has not been read from the device yet. */
   #inFlight: InFlightStep | undefined;
@@ -106,12 +105,15 @@ export class Trainer {
     return this.#completedSteps < this.#request.steps && this.#stop === undefined;
   }
 
-  /** Ends the training loop. Pass a reason for early stopping. Without a reason, it counts as a stop request. */
+  /** Ends the training loop. With a reason, the stop counts as early stopping. Without one, it counts as requested. */
   stop(earlyStoppingReason?: string): void {
     this.#stop = { stopped: earlyStoppingReason === undefined, stoppedEarly: earlyStoppingReason };
   }
 
-  /** Trains on the next batch, and returns the tasks that are due. Applies the update early if a task needs it. */
+  /**
+   * Trains on the next batch, and returns the tasks that are due, such as a checkpoint. The optimizer update normally
+   * runs during the next step. If a task needs the updated weights, the update runs before this method returns.
+   */
   async step(dueAfter: DueAfter): Promise<AfterStep> {
     const { training, steps, checkpointEverySteps, stopAfter } = this.#request;
     const { gradientAccumulationSteps = 1 } = training.optimizer;

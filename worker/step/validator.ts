@@ -16,7 +16,10 @@ export interface Validator {
   isDue: (step: number) => boolean;
   /** Evaluates this rank's share of the validation data. Stops the trainer if the ranks then decide to stop. */
   run: () => Promise<void>;
-  /** If this rank is stopping, call this instead of `run`. With sharded weights, other ranks may wait for this rank. */
+  /**
+   * If this rank is stopping, call this instead of `run`. With sharded weights, validation needs every rank, so this
+   * function tells the other ranks to stop instead of waiting.
+   */
   cancel: () => Promise<unknown>;
   close: () => Promise<void>;
 }
@@ -54,8 +57,8 @@ export function openValidator(
   const savesBest = checkpointer.saves && (options.everySteps !== undefined || options.everyEpochs !== undefined);
   const completions = new Completions({ training, clock, post }, evaluator);
   const generate = async (step: number) => {
-    // Generate only before training and after the last step. With early stopping, generate at every validation, because
-    // any validation could be the last.
+    // Generate sample text only before training and after the last step. With early stopping, generate at every
+    // validation, because any validation could be the last.
     if (options.completions === undefined || (step > 0 && step < steps && options.patience === undefined)) return;
     const isStopped = () => stopAfter() !== undefined;
     if (rank > 0) return void (await evaluator.serveAllGathers(isStopped));
@@ -69,7 +72,8 @@ export function openValidator(
     const isStopping = () => step < steps && stopAfter() !== undefined;
     post({ kind: 'phase', phase: 'validating' });
     const measures = await evaluator.evaluate(isStopping);
-    // `measures` is undefined after a stop request. With sharded weights, all ranks agree on whether to stop.
+    // If the evaluation was stopped, `measures` is undefined, so skip generating text. With sharded weights, generating
+    // needs all ranks. They all take the same branch here, because they agreed on whether to stop.
     if (measures !== undefined) await generate(step);
     // A new best model is copied into the buffer that checkpoints use, so wait until that buffer is free. Waiting
     // cannot cause a timeout, because no all-reduce is in flight.

@@ -136,12 +136,11 @@ export class Weights {
     else compiler.overwrite(this.handleOf(variable), data);
   }
 
-  /** Casts the engine to an eager engine. The cast is safe, because XLA runs its updates in compiled code instead. */
+  /** The engine, cast to an eager engine. Not used with XLA, which updates the weights in compiled code. */
   get #eager(): EagerEngine {
     return this.#engine as EagerEngine;
   }
 
-  /** Returns the factor that turns a gradient sum over ranks and accumulation steps into a mean. */
   #gradientScale(step: number): number {
     return 1 / (this.#worldSize * this.schedule.accumulatedSteps(step));
   }

@@ -7,7 +7,6 @@ const ms = (value: number) => formatSeconds(value / 1000);
 
 const minWaitMs = 0.05;
 
-/** Formats a recorded step: its duration, the causes of delays, and the all-reduce timeline. */
 export function stepLines({ timeline, step, gap, buckets }: StepAnalysis): string[] {
   const { seconds, lowerBoundSeconds, causes: parts } = gap;
   const significant = (Object.entries(parts) as [DelayCause, number][])
@@ -41,7 +40,6 @@ export function stepLines({ timeline, step, gap, buckets }: StepAnalysis): strin
   ];
 }
 
-/** Formats one bucket of a recorded step: its layers, timing, delays, all-reduce algorithm and slowest rank. */
 export function bucketLines({ timeline, step, buckets }: StepAnalysis, id: number): string[] {
   const { collective, reason, ...size } = timeline.buckets[id]!;
   const { readyMs, startMs, endMs, neededMs, waitedMs, latest } = step.buckets[id]!;

@@ -41,7 +41,7 @@ export async function exportModels(
     const { job } = checkpoints;
     const directory = join(resolve(terminal.cwd, request.output), job);
     const shown = displayPath(directory, terminal.cwd);
-    // After the first file is written, allow overwriting, since a retry with an older checkpoint replaces that file.
+    // Once this export has written a file, allow overwriting. A retry with an older checkpoint must replace that file.
     let mayReplace = request.overwrite;
     const beforeReplacing = (names: readonly string[]) => {
       if (mayReplace) return;
@@ -70,7 +70,6 @@ export async function exportModels(
 
 const progressEveryMs = 5000;
 
-/** Returns a callback that prints the progress of a transfer, at most every 5 seconds. */
 function progressLines(job: string, terminal: Terminal): (transfer: Transfer) => void {
   const timeLeft = timeLeftEstimator(() => terminal.now());
   let shownMs = terminal.now();
@@ -99,7 +98,6 @@ function baseLocation(given: string | undefined, { cwd }: Terminal) {
   return { name: isS3Url(given) || isOnHub ? given : folder };
 }
 
-/** Opens the latest models of a local run or of a job on a cluster. */
 export async function* modelsOf(request: Source, terminal: Terminal, env: NodeJS.ProcessEnv) {
   for await (const checkpoints of checkpointsOf(request, undefined, terminal, env))
     yield { job: checkpoints.job, ...(await withNewestIntact(checkpoints, undefined, terminal, async () => {})) };
@@ -163,7 +161,7 @@ async function* checkpointsOf(
   for (const { job, files } of found) yield { job, ...(await inStorage(job, files, step)) };
 }
 
-/** Finds the job's newest local run with a checkpoint, and warns if that skips a run. Defaults to the newest run. */
+/** Finds the job's newest local run that has a checkpoint. If no run has a checkpoint, returns the newest run. */
 function latestTrainedRun(job: string, terminal: Terminal): string | undefined {
   const runs = runsOf(job, join(terminal.cwd, defaultDirectory));
   const [latest] = runs;

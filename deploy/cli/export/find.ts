@@ -112,7 +112,7 @@ function checkpointsBelow(directory: string, uid?: string): string[] {
     .map((name) => join(directory, name));
 }
 
-/** Returns the S3 directory of a finished local job. The URL is derived from the job's final report. */
+/** Returns the S3 checkpoint directory of a finished local job, derived from the model's URL in its final report. */
 function s3DirectoryOf(workDirectory: string, uid: string): string | undefined {
   const report = finalReport.safeParse(parseOptional(readOptional(join(workDirectory, 'reports/0.json')))).data;
   return /^(s3:\/\/.+\/)models\/[^/]+\/[^/]+$/.exec(report?.model ?? '')?.[1]?.concat(uid);

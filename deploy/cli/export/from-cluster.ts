@@ -44,8 +44,8 @@ type PodClient = Pick<KubeClient, 'list' | 'get' | 'create' | 'delete'>;
 
 /**
  * Gives access to the checkpoint volume of a job until `close` is called. Commands run in worker 0 while that pod is
- * alive, and afterwards in a temporary reader pod. If a pod is lost, the command runs again in a new reader pod, so
- * commands must not write.
+ * alive, and afterwards in a temporary reader pod. If a pod is lost during a command, the command is repeated in a new
+ * reader pod. Commands must therefore be read-only.
  * @throws CommandError or ApiError
  */
 export async function openVolume(
@@ -84,7 +84,7 @@ export async function openVolume(
       return await runIn(pod, command);
     } catch (error) {
       if (!isPersistent || (await isAlive(pod))) throw error;
-      // Another command may have replaced the pod meanwhile.
+      // Replace the lost pod, unless a concurrent command has already replaced it.
       if (current === used) {
         if (readers >= maxReaders) throw error;
         readers += 1;
@@ -129,7 +129,7 @@ export async function findOnVolume(run: Run, { metadata, spec }: TrainingJob, se
 
 /** True if the worker writes its checkpoints to a volume that is deleted with the pod. */
 export function hasEphemeralCheckpoints({ spec }: TrainingJob, worker: Pod): boolean {
-  // Pods of a local cluster have no mount but keep their checkpoints, so check for the mount first.
+  // Pods of a local cluster mount no volume, but their checkpoints persist. So return false if there is no mount.
   const hasVolume = worker.spec.containers[0]?.volumeMounts?.some(
     ({ mountPath }) => posix.resolve(mountPath) === volumePath,
   );

@@ -167,7 +167,7 @@ function deviceText({ settings, engine, gpu }: Prediction): string {
   return `${where}, matmul precision ${matmuls}, ${by}`;
 }
 
-/** Prefetched batches are mentioned only above this size. A smaller size is negligible for a process. */
+/** The report mentions the memory of prefetched batches only if it exceeds this size. */
 const minReportedBytes = 8 << 20;
 
 function excludedMemory({ engine, gpu, readAheadBytes }: Prediction): string[] {
@@ -179,7 +179,6 @@ function excludedMemory({ engine, gpu, readAheadBytes }: Prediction): string[] {
   return unknown;
 }
 
-/** Formats a prediction for --json. */
 export function predictionEvent(prediction: Prediction, keep = 0, minimum?: MinimumSize): object {
   const { name, settings, engine, peakBytes, baseBytes, stockPeakBytes, scaling, ...others } = prediction;
   const { allocatedBytes, reusedBytes, readAheadBytes, memoryAccount, hostBytes: _, ...rest } = others;

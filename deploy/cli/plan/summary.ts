@@ -2,7 +2,6 @@ import { formatBitRate, formatBytes, formatSeconds } from '@hayate/worker/format
 import type { Forecast, Prediction } from '@hayate/worker/inspect/prediction.ts';
 import { count, formatRoundedSeconds, memoryRequest, sentencesOf } from '../format.ts';
 
-/** Returns lines that say whether a job fits in memory, how long it takes and what its bottleneck is. */
 export function summaryLines(prediction: Prediction, forecast: Forecast): string[] {
   const { computeSeconds, exposedSeconds, fewerPods, withInt4, advice, podMemoryBytes = Infinity } = forecast;
   const { assumption } = prediction.gpu ?? {};
@@ -95,7 +94,8 @@ function fewerPodsText(
   const speedup = ((computeSeconds + exposedSeconds) / updateSeconds).toFixed(1);
   const batch = `globalBatchSize: ${(globalBatchSize * pods) / workers}`;
   const accumulation = `gradientAccumulationSteps: ${gradientAccumulationSteps}`;
-  // With a smaller batch, `steps` must grow to keep the number of updates. A job that sets `epochs` needs no change.
+  // The smaller batch needs more steps per optimizer update, so `steps` must grow to keep the number of updates. A job
+  // that sets `epochs` needs no change.
   const hasFixedSteps = steps !== undefined && duration === undefined;
   const settings = hasFixedSteps
     ? `${batch}, ${accumulation} and steps: ${(steps * workers) / pods}`

@@ -18,12 +18,11 @@ import {
 } from './job-state.ts';
 import { WorkerLog } from './worker-log.ts';
 
-/** A watched job. `gone` is true if it was deleted. */
 export interface FollowedJob {
   job: TrainingJob;
   state: JobState;
   gone: boolean;
-  /** The name of a dependency that cannot run on this machine. If it is set, this job would wait forever. */
+  /** The name of a job that this job depends on and that cannot run on this machine. This job would wait forever. */
   unrunnableDependency?: string;
 }
 
@@ -32,7 +31,7 @@ export interface FollowOptions {
   jobs: readonly TrainingJob[];
   signal: AbortSignal;
   readReport(job: TrainingJob, pod: string): Promise<WorkerReport | undefined>;
-  /** Whether to stop waiting for a job although the operator keeps trying. */
+  /** Returns true if the CLI should stop waiting for a job, even though the operator keeps restarting the job. */
   isUnrecoverable(state: JobState): boolean;
   terminal: { random(): number };
   output: {
@@ -71,7 +70,8 @@ export async function followJobs(options: FollowOptions): Promise<FollowedJob[]>
   };
   const pollRankZero = async (entry: FollowedJob) => {
     const report = await options.readReport(entry.job, rankZeroPod(entry.job));
-    // During a restart, ignore a report past step 0. It may be from the previous attempt and would hide repeated steps.
+    // During a restart, a report past step 0 may be from the previous attempt. Ignore such a report, because the CLI
+    // would otherwise not show the steps that the new attempt repeats.
     if (report === undefined || hasEnded(entry) || (entry.state.phase === 'Restarting' && report.step > 0)) return;
     // While the log streams, take validation results from the log, because a report has only the latest result.
     const shown = logs.get(entry)?.isStreaming ? { ...report, validation: undefined } : report;
@@ -81,7 +81,7 @@ export async function followJobs(options: FollowOptions): Promise<FollowedJob[]>
     await logs.get(entry)?.close(options.signal);
     options.onEnd(entry);
   };
-  /** Stops following the dependents of a job that cannot run. `reported` resolves once that job's result is printed. */
+  /** Stops following the jobs that depend on a job that cannot run. Prints their results once `reported` resolves. */
   const strandDependents = ({ state: { name, namespace } }: FollowedJob, reported: Promise<void>) => {
     for (const other of followed) {
       if (hasEnded(other) || other.state.namespace !== namespace) continue;

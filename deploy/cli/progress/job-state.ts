@@ -26,7 +26,6 @@ export interface JobState {
   initialWeights?: readonly string[];
   /** Summaries of the text datasets, once they have been printed. */
   data?: readonly string[];
-  /** Messages of the warnings that have been printed. */
   warned?: readonly string[];
   /** Step of the last printed validation. */
   validatedStep?: number;
@@ -109,7 +108,8 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
   }
   const resizes = status.elastic?.resizes ?? [];
   const { lastResize } = before;
-  // Find the last printed resize. The operator rewrites the entry of a failed scale-up, so also match any older entry.
+  // Find the newest resize that was already printed (the list is newest first). An exact match may be missing, because
+  // the operator rewrites the entry of a failed scale-up. In that case, use the first older entry.
   const printed = resizes.findIndex(
     (each) => isDeepStrictEqual(each, lastResize) || each.time < (lastResize?.time ?? ''),
   );
@@ -208,7 +208,7 @@ export function observeReport(before: JobState, jobUid: string, report: WorkerRe
 
 const warningTypes = new Set<string>([...Object.values(warningConditions), 'CheckpointOverdue', 'MemoryBudgetLowered']);
 
-/** Records unprinted warnings in `state` and returns them. Rank 0 and the job's status may report the same warning. */
+/** Returns the warnings that are not yet printed, and records them in `state` so that each is printed only once. */
 function newWarnings(state: JobState, warnings: readonly ReportedWarning[] = []): JobEvent[] {
   const { warned = [] } = state;
   const added = warnings.filter(
@@ -247,7 +247,7 @@ export function unrecoverableFailure(state: JobState): Failure | undefined {
   return outage ?? state.failures.find((failure) => failure.reason === 'StartError' || failure.class === 'storage');
 }
 
-/** A local job stops retrying an unreachable data source after this many attempts. It equals `maxRestarts`' default. */
+/** How many attempts a local job makes to reach a data source. The value matches the default of `maxRestarts`. */
 const maxLocalAttempts = 10;
 
 /** If the job's spec was rejected or its workers cannot start, returns the operator's explanation. */

@@ -103,7 +103,7 @@ function dataRows(ranks: readonly FinalReport[]): string[] {
   return [row('data', `rank ${rank} waited ${time}`)];
 }
 
-/** Formats the messages about the initial weights. If the run has already printed them, repeats only the first. */
+/** Formats the messages about the initial weights. If they were printed earlier, repeats only the first message. */
 function initialWeightsRows(state: JobState, { initialWeights = [] }: FinalReport): string[] {
   const messages = state.initialWeights === undefined ? initialWeights : initialWeights.slice(0, 1);
   return messages.map((message, at) => row(at === 0 ? 'start' : '', message));
@@ -208,7 +208,7 @@ function memoryRows(first: FinalReport, ranks: readonly FinalReport[]): string[]
   ];
 }
 
-/** Returns the peak host memory of a rank, and a pod's suggested request: at least 110 % of the pod's peak. */
+/** Returns a rank's peak host memory, and suggests a pod memory request of at least 110 % of the pod's peak. */
 function hostMemory(ranks: readonly FinalReport[]): { peakBytes: number; podRequestBytes: number } | undefined {
   const hosts = ranks.flatMap(({ memory }) => memory.host ?? []);
   if (hosts.length === 0) return undefined;
@@ -293,7 +293,6 @@ const reportPrompts = {
   run: 'Open this in a browser to see the training report',
 };
 
-/** Returns the last event that `--json` prints for a job. */
 export function finishedEvent(result: JobResult): object {
   const { state, seconds, ranks } = result;
   const first = ranks[0];

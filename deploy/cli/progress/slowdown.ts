@@ -10,7 +10,7 @@ export interface Slowdown {
 /** No slowdown is reported for runs with fewer steps, because warm-up would dominate the mean step time. */
 const minSteps = 20;
 
-/** Uses the rank with the highest lower bound on step time. Undefined if any rank has no bound or too few steps. */
+/** The slowdown of the rank with the highest lower bound. Undefined if any rank has no bound or too few steps. */
 export function slowdownOf(ranks: readonly Pick<FinalReport, 'trained' | 'communication'>[]): Slowdown | undefined {
   const known = ranks.flatMap(({ trained, communication: { limits } }) =>
     trained.steps < minSteps || limits === undefined ? [] : { ...limits, seconds: trained.seconds / trained.steps },

@@ -27,7 +27,6 @@ export function bar(share: number): string {
   return ('█'.repeat(Math.floor(eighths / 8)) + partial).padEnd(barCells, '░');
 }
 
-/** The live progress line of a job, with as many fields as fit in `columns`. */
 export function progressLine(state: JobState, columns: number): string {
   const { report } = state;
   if (state.phase !== 'Running' || report === undefined || isOfStartup(report)) {
@@ -68,7 +67,7 @@ function fields(state: JobState): string[] {
   const { report } = state;
   if (report === undefined) return [];
   if (report.export !== undefined) return [transferText({ ...report.export, kind: 'export' })];
-  // Show the step that the loss belongs to. The mean loss of all ranks arrives a little after the step.
+  // The mean loss of all ranks is reported a little late, so show the step of that loss instead of the newest step.
   const step = report.lossStep ?? report.step;
   const parts = [`step ${step}/${state.totalSteps}`];
   if (report.saving) parts.push(`saving ${Math.floor((100 * report.saving.bytes) / report.saving.totalBytes)} %`);

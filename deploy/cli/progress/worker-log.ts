@@ -32,8 +32,8 @@ const retryMs = 200;
 const drainMs = 3000;
 
 /**
- * Streams the log of one pod, from the start of its container until `close` is called. A stream that ends is always
- * reopened, because a stream cut by a load balancer or an API server restart often looks complete.
+ * Streams the log of one pod, from the start of its container until `close` is called. A load balancer or an API server
+ * restart can cut the stream in a way that looks like a normal end. The stream is therefore reopened whenever it ends.
  */
 export class WorkerLog {
   readonly pod: string;
@@ -77,7 +77,7 @@ export class WorkerLog {
     }
   }
 
-  /** Reads the log and skips lines that were already shown. Lines repeat because `sinceTime` is rounded down. */
+  /** Reads the log from the last line's time. The server rounds that time down, so repeated lines are skipped. */
   async #read(): Promise<void> {
     let shown = this.#last && { ...this.#last };
     for await (const line of this.#open(shown?.time)) {

@@ -9,7 +9,6 @@ export interface RejectedObject {
   kind: string;
   name: string;
   namespace: string;
-  /** Phase of the existing job with this name, if it is known. */
   phase?: Phase | undefined;
 }
 
@@ -36,7 +35,7 @@ function messageOf(error: ApiError, { context, server }: ClusterAccess, attempte
     case 404:
       if (isNamespaceMissing(detail))
         return `there is no namespace ${namespace}: kubectl --context ${context} create namespace ${namespace}, or choose another one with --namespace`;
-      // If an object is missing, the API server's message contains its name. If the CRD is missing, it does not.
+      // A 404 means that the object or the CRD is missing. Only for a missing object does the message quote the name.
       if (detail.includes(`"${name}"`)) return `namespace ${namespace} of context ${context} has no ${kind} ${name}`;
       return `the cluster of context ${context} has no TrainingJob CRD, so Hayate is not installed there; docs/guides/install.md says how to install it`;
     case 422:

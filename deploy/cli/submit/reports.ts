@@ -44,7 +44,7 @@ export function reportsThroughApi(
   };
 }
 
-/** Rebuilds rank 0's report from the job's status, where the operator has copied its values. */
+/** Rebuilds rank 0's report from the job's status. The operator copies the report's values into that status. */
 export function reportInStatus({ metadata, status }: TrainingJob): WorkerReport | undefined {
   const { progress, attempt } = status ?? {};
   if (progress === undefined || attempt === undefined) return undefined;

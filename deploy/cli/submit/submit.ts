@@ -126,7 +126,6 @@ function secondsOf({ status }: TrainingJob): number | undefined {
   return Number.isNaN(seconds) ? undefined : seconds;
 }
 
-/** Log tail of the worker that failed first. */
 async function failureTail(client: KubeClient, job: TrainingJob, { state }: JobResult): Promise<string[]> {
   const pod = state.phase === 'Failed' ? lastRootCause(state.failures)?.pod : undefined;
   const lines = pod === undefined ? [] : await readPodLogTail(client, job, pod, tailLines);
@@ -142,7 +141,6 @@ function submissionNotice(job: TrainingJob, access: ClusterAccess): string {
   return `${name} is in namespace ${namespace} of context ${access.context}`;
 }
 
-/** Field manager for server-side apply. */
 const manager = 'hayate';
 const configMaps = configurationResource('ConfigMap');
 
@@ -178,8 +176,8 @@ async function applyAll(
   for (const object of configuration) await apply(configurationResource(object.kind), object);
   const applied: TrainingJob[] = [];
   for (const { job, program } of submissions) {
-    // First apply the ConfigMap without an owner. It may still be owned by a deleted job, and Kubernetes would then
-    // garbage-collect it.
+    // First apply the ConfigMap without an owner, which clears any previous owner. If the previous owner is a deleted
+    // job, Kubernetes would otherwise garbage-collect the ConfigMap.
     if (program !== undefined) await apply(configMaps, program);
     const created = await apply(resource, job);
     if (program !== undefined) await apply(configMaps, ownedBy(program, created));

@@ -5,7 +5,7 @@ const maxCauses = 100;
 const maxCharacters = 1_000_000;
 const maxPrinted = 10_000;
 
-/** Collects causes until a limit is reached, and then stops validating and appends a "more problems" cause. */
+/** Collects validation errors until a limit is reached. It then stops validating, and appends "more problems". */
 export function firstCauses(causes: Iterable<Cause>): Cause[] {
   const first: Cause[] = [];
   let characters = 0;
@@ -53,7 +53,7 @@ export function unsupportedValue(field: string, value: unknown, supported: reado
   };
 }
 
-/** Like kube-apiserver, the message says bytes although the limit counts characters. */
+/** The limit counts characters. The message still says "bytes", to match the message of kube-apiserver. */
 export function tooLong(field: string, max: number): Cause {
   return {
     reason: 'FieldValueTooLong',

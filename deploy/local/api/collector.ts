@@ -44,7 +44,7 @@ function concerns(event: StoreEvent): boolean {
   return event.type === 'DELETED' || metadata.deletionTimestamp !== undefined || metadata.ownerReferences !== undefined;
 }
 
-/** Handles one change in the store. Returns a namespace to pass to {@link emptyNamespace}, if there is one. */
+/** Handles one change in the store. If the change may affect a terminating namespace, returns that namespace. */
 function handle(backend: Backend, event: StoreEvent): string | undefined {
   const { namespace, name, uid, ownerReferences = [] } = event.object.metadata;
   if (event.type === 'DELETED') {

@@ -51,7 +51,6 @@ export class StatusError extends Error {
   }
 }
 
-/** Returns the plural name with its API group, such as `trainingjobs.hayate.dev`. Core resources have no suffix. */
 export function qualifiedResource(resource: ResourceName): string {
   return resource.group === '' ? resource.plural : `${resource.plural}.${resource.group}`;
 }

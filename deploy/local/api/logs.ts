@@ -11,7 +11,6 @@ export interface LogOptions {
   /** Lines before this time are omitted. In milliseconds since 1970. */
   sinceMs?: number;
   limitBytes?: number;
-  /** Aborts when the client disconnects. */
   signal: AbortSignal;
 }
 
@@ -23,7 +22,6 @@ export interface LogSource {
 
 export type LogChunks = AsyncIterable<string | Uint8Array>;
 
-/** Parses a log request. Throws 400 if the container has no log. */
 export function logOptions(pod: KubeObject, query: URLSearchParams, now: Date, signal: AbortSignal): LogOptions {
   refuseWithoutLog(pod as unknown as Pod, query);
   const tailLines = integerParameter(query, 'tailLines');

@@ -41,7 +41,6 @@ interface Reply {
 
 const interactive = ['exec', 'attach', 'portforward', 'proxy'];
 
-/** Handles a resource request. Throws the same StatusErrors as kube-apiserver. */
 export async function serveResource(call: Call): Promise<void> {
   const { target, query, request } = call;
   const { type, subresource } = target;
@@ -85,7 +84,6 @@ function writeRequest(call: Call): WriteRequest {
   return { ...call.target, ...options, warnings: call.warnings };
 }
 
-/** Chooses between a Table, which `kubectl get` asks for, and plain JSON, which every client accepts. */
 function viewOf({ target, request, query, backend }: Call): View {
   const isTable = /;\s*as=Table\b/.test(request.headers.accept ?? '');
   return { type: target.type, isTable, includeObject: query.get('includeObject'), now: backend.now() };

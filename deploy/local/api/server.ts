@@ -26,10 +26,9 @@ export interface EmbeddedApi {
 }
 
 export interface ApiLimits extends StoreLimits, ConnectionLimits {
-  /** The time limit for a request's synchronous work. That work blocks the operator and kubelet in the same process. */
+  /** The time limit for a request's synchronous work, which blocks the operator and kubelet that share this process. */
   workMs: number;
   bookmarkMs: number;
-  /** Kubernetes Event objects are deleted at this age. */
   eventTtlMs: number;
 }
 
@@ -112,7 +111,6 @@ export async function startEmbeddedApi(options: {
   const server = createServer({ keepAliveTimeout: 120_000, headersTimeout: 10_000, requestTimeout: 60_000 });
   const admitted = boundConnections(server, limits);
   const port = await listen(server, options.port ?? 0);
-  // Internal errors are bugs, so print them in addition to responding with 500.
   const report = (error: unknown): void => process.emitWarning(error instanceof Error ? error : String(error));
   server.on('request', (request: IncomingMessage, response: ServerResponse) => {
     const warnings: string[] = [];
@@ -146,7 +144,6 @@ function split(url: string): [path: string, query: string] {
 const maxEvents = 5000;
 const sweepMs = 30_000;
 
-/** Periodically deletes expired and excess events. Returns a function that stops the timer. */
 function expireEvents(backend: Backend, ttlMs: number): () => void {
   const type = typeOfKey(backend, 'events');
   if (type === undefined) return () => {};

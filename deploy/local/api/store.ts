@@ -25,7 +25,6 @@ export interface StoreLimits {
   storedBytes: number;
 }
 
-/** Called after every change, in order of versions. */
 export type StoreListener = (event: StoreEvent) => void;
 
 /**
@@ -75,7 +74,6 @@ export class Store {
     return this.#byUid.get(uid);
   }
 
-  /** Lists objects sorted by namespace and name. Without `namespace`, lists all namespaces. */
   list(resource: string, namespace?: string): KubeObject[] {
     return sorted(this.#objects.get(resource) ?? [], namespace);
   }
@@ -95,7 +93,7 @@ export class Store {
     return this.#log.slice(version - this.#floor);
   }
 
-  /** Runs `work` as a transaction. Its writes are committed only if it returns, and reads in `work` do not see them. */
+  /** Runs `work` as a transaction. If `work` throws, its writes are discarded. Reads see only committed data. */
   atomically<T>(work: () => T): T {
     const version = this.#version;
     const pending: StoreEvent[] = [];
@@ -131,7 +129,6 @@ export class Store {
     return this.#put(resource, object, extent);
   }
 
-  /** Creates or replaces an object with the next resource version. Returns the stored object. */
   put(resource: string, object: KubeObject): KubeObject {
     return this.#put(resource, object, extentOf(object, { bytes: Number.POSITIVE_INFINITY, depth: maxDepth }));
   }

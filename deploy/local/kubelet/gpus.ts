@@ -9,7 +9,7 @@ export type Grant = { ok: true; gpus: readonly string[] } | { ok: false; message
 
 /**
  * Allocates GPUs to a pod, as the scheduler and the device plugin would. Each entry of `gpus` goes to one pod at a
- * time, so a shared GPU is listed several times. GPUs are the only extended resource that a pod can get.
+ * time. To let several pods share a GPU, list it several times. A pod cannot get any other extended resource.
  */
 export function grantGpus(pod: Pod, gpus: readonly string[], held: GpuAllocations): Grant {
   const own = held.get(pod.metadata.uid);

@@ -13,7 +13,7 @@ function entriesOf({ metadata, spec: { hostname, subdomain } }: Pod, hostPorts: 
 /** Stands in for cluster DNS. Workers look up addresses in a JSON file, and this class rewrites it on every change. */
 export class HostsFile {
   readonly #path: string;
-  /** The addresses of all pods that have each DNS name. Only the last address is written to the file. */
+  /** The addresses of each DNS name. If several pods have the same name, only the last address goes into the file. */
   readonly #names = new Map<string, string[]>();
 
   constructor(path: string) {
@@ -22,8 +22,8 @@ export class HostsFile {
   }
 
   /**
-   * Adds a pod's address to its DNS name. The name resolves to the newest pod, since a new attempt may start before the
-   * old pod is gone. A pod without a controller never takes the name from another pod.
+   * Registers a pod's address under its DNS name. A restarted job may create a pod while the old pod of that name still
+   * exists. The name then resolves to the new pod. However, a pod without a controller never takes over a name.
    */
   add(pod: Pod, hostPorts: HostPorts): void {
     const isOwned = controllerOf(pod) !== undefined;

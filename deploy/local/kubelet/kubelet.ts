@@ -13,7 +13,7 @@ import type { ExitStatus, RunningChild } from './process.ts';
 import { type PodStatus, podStatus, unscheduledStatus } from './status.ts';
 import { type Action, type ProcessState, planSync } from './sync.ts';
 
-/** The kubelet's view of the Kubernetes API. Calls for a deleted pod are no-ops. */
+/** The API calls that the kubelet makes. Calls for a deleted pod do nothing. */
 export interface PodApi {
   /** Lists and watches pods in all namespaces. */
   watch(onPod: (pod: Pod) => void, onGone: (pod: Pod) => void): Promise<{ stop(): Promise<void> }>;
@@ -43,7 +43,6 @@ interface PodRecord {
   status?: PodStatus;
   written: string;
   probe: AbortController;
-  /** Why the process was considered hung and killed. */
   hung?: string;
   timer?: NodeJS.Timeout;
   busy: boolean;
@@ -287,7 +286,6 @@ class PodRunner {
     this.#poke(record);
   }
 
-  /** Frees the pod's GPUs and retries pending pods, oldest first. */
   #releaseGpus({ pod }: PodRecord): void {
     if (!this.#gpus.delete(pod.metadata.uid)) return;
     for (const record of this.#records.values()) if (record.process.kind === 'none') this.#poke(record);

@@ -59,7 +59,7 @@ export function podApi(client: KubeClient, random: () => number, onProblem: (mes
   };
 }
 
-/** Awaits a write to a pod. Ignores the error if the pod was deleted or recreated, which the pod watch will report. */
+/** Awaits a write to a pod, and ignores the error if the pod was deleted or recreated. */
 async function unlessGone(write: Promise<unknown>): Promise<void> {
   try {
     await write;

@@ -47,7 +47,6 @@ export interface PodHost {
   nodePath: string;
   /** Unix time in milliseconds, for timestamps. */
   now: () => number;
-  /** Monotonic clock, for delays. */
   steadyMs: () => number;
   onProblem: (message: string) => void;
 }
@@ -62,12 +61,12 @@ export function logPath(directory: RunDirectory, pod: Pod): string {
   return join(directory.logs, `${pod.metadata.namespace}_${pod.metadata.name}_${pod.metadata.uid}.log`);
 }
 
-/** Returns a job's working directory. It is named by UID, so restarts keep their files but a recreated job does not. */
+/** Returns a job's working directory, named by UID. A restarted job keeps its files, but a recreated job does not. */
 export function workDirectory(directory: RunDirectory, ownerUid: string): string {
   return join(directory.work, '.uid', ownerUid);
 }
 
-/** Matches strings that are safe in a path. Owner references need this check, as the API server does not check them. */
+/** Matches safe path segments. The API server does not check an owner's name and UID, which are used in paths. */
 const pathSegment = /^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$/i;
 
 /**

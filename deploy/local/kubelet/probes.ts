@@ -67,7 +67,6 @@ export async function watchLiveness(
 }
 
 const stoppedPollMs = 1000;
-/** A process counts as hung if it is in the stopped state (SIGSTOP) in this many consecutive polls. */
 const maxStoppedPolls = 3;
 
 /**

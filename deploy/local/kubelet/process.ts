@@ -28,7 +28,7 @@ export interface RunningChild {
 
 const drainMs = 1000;
 
-/** Starts a command in a new process group. Its stdin is a pipe, so that the child sees EOF if the kubelet exits. */
+/** Starts a command in a new process group. The child's stdin is a pipe, so it sees EOF if the kubelet exits. */
 export async function startProcess(command: Command, log: LogWriter): Promise<RunningChild | ExitStatus> {
   let child: ChildProcess;
   try {

@@ -8,7 +8,7 @@ export type PodStatus = Status & Required<Pick<Status, 'conditions' | 'container
 type Status = NonNullable<Pod['status']>;
 type ConditionType = 'PodScheduled' | 'Initialized' | 'ContainersReady' | 'Ready';
 
-/** Derives a pod's status from the process that runs its first container. Unchanged conditions keep their times. */
+/** Derives a pod's status from its first container's process. An unchanged condition keeps its transition time. */
 export function podStatus(pod: Pod, process: ProcessState, previous: PodStatus | undefined, nowMs: number): PodStatus {
   const now = timestamp(nowMs);
   const container = pod.spec.containers[0];

@@ -21,7 +21,6 @@ export interface RunningProcess {
   pid: number;
   startedMs: number;
   ready: boolean;
-  /** Whether the startup probe has succeeded. */
   hasStarted?: boolean;
   /** Set after SIGTERM was sent. `killAtMs` is the time for SIGKILL, on the monotonic clock. */
   stopping?: { graceSeconds: number; killAtMs: number };

@@ -58,7 +58,7 @@ const versionScript = path.join(import.meta.dirname, 'exports.map');
 
 const licenseFile = 'jaxlib-0.11.2.dist-info/licenses/LICENSE.txt';
 
-/** The wheels that contain XLA's headers. jaxlib's license file is unpacked too, as the XLA plugins ship no license. */
+/** The wheels with XLA's headers. The XLA plugins ship no license file, so jaxlib's license is unpacked too. */
 const inputs: WheelSet = {
   name: 'xla-release',
   wheels: headerWheels.wheels.map((wheel) =>

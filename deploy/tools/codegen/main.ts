@@ -50,14 +50,14 @@ function protocols(): (readonly [string, string])[] {
   });
 }
 
-/** Compiles an AssemblyScript file and embeds it as base64 in a module, so that no thread must locate a .wasm file. */
+/** Compiles an AssemblyScript file, and embeds the WASM as base64 in a module, so no file is loaded at run time. */
 function kernel(file: string, variable: string, flags: string): readonly [string, string] {
   const { dir, name, base } = path.parse(file);
   using work = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-generate-'));
   for (const source of globSync(path.join(root, dir, '*.as')))
     copyFileSync(source, path.join(work.path, `${path.parse(source).name}.ts`));
   // Run the AssemblyScript compiler as a command. Importing it would add its global type declarations to the whole
-  // project, and they declare that `Array.prototype.at` never returns undefined.
+  // project. Those declarations wrongly say that `Array.prototype.at` never returns undefined.
   const options = `${name}.ts --outFile ${name}.wasm -O3 --noAssert --runtime stub ${flags}`.split(' ');
   execFileSync(process.execPath, [path.join(bin, 'asc'), ...options], { cwd: work.path, stdio: 'inherit' });
   const lines = readFileSync(path.join(work.path, `${name}.wasm`), 'base64').match(/.{1,118}/g) ?? [];

@@ -9,7 +9,6 @@ export interface Declaration {
   doc: string;
   /** The source, without the bodies of functions. */
   signature: string;
-  /** The names of the types that `signature` mentions. */
   references: string[];
 }
 

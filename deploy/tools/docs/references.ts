@@ -11,7 +11,6 @@ import { notation, type Schema, schemaSections } from './schema-reference.ts';
 
 const helpOption = /(?:^Options:\n)? +-h, --help .*\n?/m;
 
-/** The generated pages of docs/reference, by path. */
 export function referencePages(helmValues: Schema): Record<string, string> {
   const pages = {
     trainingjob: [
@@ -41,7 +40,8 @@ export function referencePages(helmValues: Schema): Record<string, string> {
 /** Returns one Markdown section per export of `file`. An unexported type is described after its first use. */
 function apiSections(file: string): string[] {
   const exported = exportsOf(file).toSorted((a, b) => a.name.localeCompare(b.name, 'en'));
-  // Start an unexported type's title with its keyword. Otherwise `ImageFolder` and `imageFolder` would share an anchor.
+  // Title an unexported type with its keyword, as in `interface ImageFolder`. Anchors ignore case, so the plain title
+  // `ImageFolder` would collide with the function `imageFolder`.
   const titleOf = (each: Declaration) =>
     exported.includes(each) ? each.name : `${each.signature.split(' ')[0]} ${each.name}`;
   const link = (each: Declaration) => `[${code(each.name)}](#${titleOf(each).toLowerCase().replace(' ', '-')})`;

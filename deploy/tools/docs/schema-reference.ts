@@ -45,7 +45,7 @@ export function schemaSections(schema: Schema, name = ''): string[] {
 
 const hasSection = (schema: Schema): boolean => schemaSections(schema).length > 0;
 
-/** Formats an object as a one-line type. Returns undefined if it needs a table, for example to show descriptions. */
+/** Formats an object schema as a one-line type. Returns undefined if the object needs a table of fields instead. */
 function inlineType(schema: Schema): string | undefined {
   const fields = Object.entries(schema.properties ?? {});
   const isBare = (field: Schema) =>

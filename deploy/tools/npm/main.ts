@@ -18,7 +18,7 @@ const read = (file: string) => readFileSync(path.join(root, file), 'utf8');
 const readPackageJson = (folder: string) => JSON.parse(read(path.join(folder, 'package.json'))) as PackageJson;
 
 const programApi = 'worker/api.ts';
-/** Files to copy unchanged. The addon's sources are needed, because their hash is part of the addon's file name. */
+/** Files to copy unchanged. They include the addon's C++ sources, which Hayate hashes to find the prebuilt addon. */
 const copiedVerbatim = [
   'LICENSE',
   'crds/trainingjob.schema.json',

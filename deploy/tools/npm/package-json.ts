@@ -1,4 +1,3 @@
-/** The package.json fields that the published package inherits. */
 export interface PackageJson {
   version: string;
   description?: string;

@@ -3,7 +3,7 @@ import { stripTypeScriptTypes } from 'node:module';
 import path from 'node:path/posix';
 import { parseSync, Visitor } from 'oxc-parser';
 
-/** Directories of the @hayate/* workspaces, which are not published separately. */
+/** Maps the name of each @hayate/* workspace to its directory. */
 const workspaces: Readonly<Record<string, string>> = {
   crds: 'crds',
   operator: 'operator',

@@ -31,7 +31,6 @@ async function packageChart({ helm }: Tools, registry: string, directory: string
   return archive;
 }
 
-/** Renders the chart with its default values, as a manifest for `kubectl apply`. */
 async function installManifest({ helm }: Tools, archive: string): Promise<string> {
   const options = ['--namespace', namespace, '--no-hooks', '--kube-version', '1.33.0'];
   const objects = await run([helm, 'template', 'hayate', archive, ...options], 'the chart could not be rendered', true);
@@ -97,7 +96,6 @@ async function buildImage({ containerTool }: Tools, { prefix }: Registry, target
   return image;
 }
 
-/** Copies the files, and writes their checksums to SHA256SUMS in the format that `sha256sum --check` reads. */
 function copyWithChecksums(from: string, to: string): void {
   const files = readdirSync(from, { withFileTypes: true }).filter((entry) => entry.isFile());
   const lines = files.map(({ name }) => {

@@ -17,7 +17,6 @@ export interface LeaderElectionOptions {
   /** Must be unique to this process, even if another process has the same pod name. */
   identity: string;
   metadata?: Pick<Lease['metadata'], 'labels' | 'annotations'>;
-  /** Called after each poll that determined the leader. */
   onPoll?: () => void;
   /** Called if the lease could not be read or written. The election retries automatically. */
   onError: (error: unknown) => void;

@@ -7,7 +7,7 @@ import { desiredSecret } from '../desired/credentials.ts';
 import type { Job } from '../desired/labels.ts';
 import { generateCredentials } from './certificate.ts';
 
-/** Provides each job with a Secret, using only the `create` verb. See docs/design/operator-and-recovery.md. */
+/** Creates each job's TLS Secret. The operator may not read Secrets. See docs/design/operator-and-recovery.md. */
 export class CredentialsIssuer {
   readonly #api: Pick<KubeClient, 'create'>;
   /** Generated credentials by job key. A retry reuses the credentials, so that it does not create a second Secret. */
@@ -25,7 +25,7 @@ export class CredentialsIssuer {
     const credentials = isRetry ? known.credentials : await generateCredentials(job.uid);
     this.#generated.set(key, { uid: job.uid, attempt, credentials });
     const certificateSha256 = certificateDigest(credentials.certificate);
-    // The name is unpredictable, so only an earlier call can have created a Secret with it. Ignore AlreadyExists.
+    // Treat AlreadyExists as success. The name is unpredictable, so only an earlier call can have created the Secret.
     const secretName = `${job.name}-tls-${certificateSha256.slice(0, 16)}`;
     await this.#api.create(secretResource, desiredSecret(job, secretName, credentials)).catch((error: unknown) => {
       if (!isAlreadyExists(error)) throw error;
@@ -44,8 +44,8 @@ export class CredentialsIssuer {
       await this.#api.create(secretResource, probe, { dryRun: 'All' });
       return true;
     } catch (error) {
-      // If the dry run is refused for any reason, assume that the Secret exists. A full quota causes a different error
-      // than AlreadyExists, and must not block a restart.
+      // The dry-run create tests whether the Secret exists. Treat any refusal like AlreadyExists, because a full quota
+      // refuses with a different error even if the Secret exists. A full quota must not block a restart.
       if (error instanceof ApiError && !error.retryable) return false;
       throw error;
     }

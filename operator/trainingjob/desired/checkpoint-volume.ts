@@ -25,7 +25,7 @@ export function withCheckpointVolume(pod: Pod, rank: number, { volumeClaimName: 
   if (rank > 0 || hasOwn) return { ...pod, spec: { ...pod.spec, containers: [{ ...worker, env }, ...others] } };
   const given = claimName === undefined ? volumes.find(({ name }) => name === volumeName) : undefined;
   const source = claimName === undefined ? { emptyDir: {} } : { persistentVolumeClaim: { claimName } };
-  // If the pod template has a volume named `volumeName`, filter it out, because volume names must be unique.
+  // Remove any existing volume named `volumeName` before adding the checkpoint volume, as names must be unique.
   const otherVolumes = volumes.filter(({ name }) => name !== volumeName);
   const volumeMounts = [...elsewhere, { name: volumeName, mountPath: volumePath }];
   return {
@@ -40,8 +40,8 @@ export function withCheckpointVolume(pod: Pod, rank: number, { volumeClaimName: 
 }
 
 /**
- * Returns a message if another job uses this pod's PVC on a different node, which blocks the pod. The kubelet reports
- * such a conflict only in events, which the operator has no permission to read.
+ * Returns a message if this pod is blocked because another job uses its PVC on a different node. The conflict is
+ * inferred from the other pods, because the kubelet reports it only in events, which the operator may not read.
  */
 export function claimProblem(pod: Pod, others: () => readonly Pod[]): string | undefined {
   const { nodeName } = pod.spec;
@@ -60,7 +60,6 @@ function claimOf(pod: Pod): string | undefined {
   return pod.spec.volumes?.find(({ name }) => name === volumeName)?.persistentVolumeClaim?.claimName;
 }
 
-/** The condition that reports whether checkpoints outlive the pod of rank 0. */
 export function checkpointsPersistent(pod: Pod, { directory }: Pick<Checkpoint, 'directory'>): DesiredCondition {
   if (isS3Url(directory)) {
     const message = `checkpoints and trained weights are in ${directory}`;

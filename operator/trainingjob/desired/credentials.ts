@@ -22,7 +22,7 @@ export function desiredSecret(job: Job, name: string, { certificate, privateKey 
 /** Mounts the job's Secret in the worker's container only. */
 export function withCredentials(pod: Pod, { secretName, certificateSha256 }: CredentialsReference): Pod {
   const { volume: name, path, variable, digestVariable } = credentialsMount;
-  // Keep the default, world-readable file mode. Root owns the files, so without an fsGroup the worker needs that mode.
+  // Root owns the files. Keep the default, world-readable mode, so that the worker can read them without an fsGroup.
   return withMount(pod, { name, secret: { secretName } }, path, [
     { name: variable, value: path },
     { name: digestVariable, value: certificateSha256 },

@@ -15,9 +15,9 @@ export interface Job {
   spec: TrainingJobSpec;
   /** The maximum size of an elastic job. `spec.workers.replicas` then holds the current size. See `atCurrentSize`. */
   maxReplicas?: number;
-  /** A lowered memory budget, which applies if `spec.memory.budget` is unset. See `withLoweredBudget`. */
+  /** A smaller budget for a retry after running out of memory. Applies only if `spec.memory.budget` is unset. */
   loweredBudget?: string;
-  /** See `PlanSettings.hasSharedVolume`. */
+  /** True on a local cluster, where all pods share a directory and so need no checkpoint volume. */
   hasSharedVolume?: boolean | undefined;
 }
 

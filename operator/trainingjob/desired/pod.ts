@@ -17,12 +17,12 @@ import type { Container, Pod, Volume } from '../../kube/core.ts';
 import { type Job, labelsOf, ownerOf } from './labels.ts';
 import { withPodDefaults } from './pod-defaults.ts';
 
-/** Pod names include the attempt, so creation is idempotent and attempts never share a name. */
+/** Pod names include the attempt number, so retrying a create is safe, and two attempts never share a pod name. */
 export function podName(job: Pick<Job, 'name'>, index: number, attempt: number): string {
   return `${job.name}-w${index}-a${attempt}`;
 }
 
-/** Default termination grace period of an elastic job. A resize stops the workers, and saving can take minutes. */
+/** An elastic job's default grace period. It is long, because workers must save a checkpoint at every resize. */
 const elasticGraceSeconds = 600;
 
 type ForRank0 = Pick<WorkerConfig, 'reached'>;
@@ -102,9 +102,9 @@ function workerContainer(job: Job, config: string, workerImage: string, template
     // When the worker exits, it writes its final status to this file.
     terminationMessagePath: '/dev/termination-log',
     readinessProbe: { ...probe('/readyz'), failureThreshold: 3 },
-    // A worker serves /healthz regardless of what its training program does, so 30 s without a response means a hang.
-    // If the heartbeat timeout is longer, use that timeout. Otherwise the kubelet could kill a worker while its peers
-    // are still waiting for it.
+    // A worker answers /healthz whatever its training program does, so 30 s without a response means a hang. If the
+    // job's heartbeat timeout is longer than 30 s, wait that long instead. Otherwise the kubelet could kill a worker
+    // that its peers are still willing to wait for.
     livenessProbe: template.livenessProbe ?? {
       ...probe('/healthz'),
       failureThreshold: Math.ceil(Math.max(30, job.spec.communication.heartbeatTimeoutSeconds) / probeSeconds),

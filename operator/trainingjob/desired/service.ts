@@ -6,7 +6,8 @@ import { type Job, labelsOf, ownerOf } from './labels.ts';
 /** The headless Service for worker DNS names. It lists unready pods, since workers connect before they are ready. */
 export function desiredService(job: Job): Service {
   const { control, allReduce, metrics } = portsOf(job.spec);
-  // Service meshes read the protocol from appProtocol or the port name. Avoid `grpc`, which implies cleartext HTTP/2.
+  // Service meshes read the protocol from appProtocol or the port name. They would take `grpc` to mean unencrypted
+  // HTTP/2, so the control port is declared as `tls`.
   const portOf = (appProtocol: string, name: string, port: number) => {
     return { name: `${appProtocol}-${name}`, appProtocol, port, targetPort: port, protocol: 'TCP' };
   };

@@ -26,7 +26,7 @@ export interface SizeFacts {
 
 /** The shortest wait before a job shrinks, because the scheduler needs this long to try all pods. */
 export const minPatienceMs = 5000;
-/** How long pods that are being deleted may take to free their nodes. */
+/** The usual lower bound of the wait before a job shrinks. It gives terminating pods time to free their nodes. */
 const shortPatienceMs = 10_000;
 /** The usual wait before a resize. It applies when a new job is missing nodes, and before a job grows. */
 const usualPatienceMs = 60_000;
@@ -39,8 +39,8 @@ export interface SizeChange {
 }
 
 /**
- * A job is `Stranded` if its standby pods, which reserve nodes for more workers, hold too few nodes for a larger size.
- * The operator deletes the standby pods after `afterMs`.
+ * Standby pods are idle pods that reserve nodes for more workers. If they have reserved some nodes, but too few for the
+ * job's next larger size, the job is `Stranded`. The operator then deletes the standby pods after `afterMs`.
  */
 export type SizeDecision = SizeChange | { state: 'Stranded'; afterMs: number } | { state: 'Steady' };
 
@@ -58,15 +58,15 @@ export function decideSize(facts: SizeFacts): SizeDecision {
   return change('Spare', reachable, growthDelayMs(facts));
 }
 
-/** The size to use in place of an excluded size: the largest usable size below it, or else the smallest usable size. */
+/** Picks a replacement for the size `excluded`: the next smaller entry of `sizes`, or else the smallest entry. */
 export function sizeInsteadOf(excluded: number, sizes: readonly number[]): number {
   return sizes.findLast((size) => size < excluded) ?? sizes[0]!;
 }
 
 /**
- * How long a job waits for missing workers before it shrinks. Shrinking too early costs an extra startup to grow back.
- * But most node shortages last long, so the job waits for only a quarter of its startup time. Each recent disruption
- * after the first halves the delay, so that the job does not keep waiting for a flapping node.
+ * How long a job waits for missing workers before it shrinks. If the workers arrive soon, waiting saves the restart
+ * that growing back would need. But most node shortages last long, so the job waits for only a quarter of its startup
+ * time. Each recent disruption after the first halves the delay, since a node may be flapping.
  */
 function shrinkDelayMs({ startupMs, abortedStartMs = Infinity, holdMs, recentDisruptions }: SizeFacts): number {
   // If `startupMs` is unknown, use the time until the first failure. That time includes waiting for nodes, so cap it.

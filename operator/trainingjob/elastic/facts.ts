@@ -21,11 +21,11 @@ import type { SizeFacts } from './decide.ts';
 const growthWindowMs = 3 * 3_600_000;
 /** Repeated evictions or pod deletions within this window shorten the delay before the job shrinks. */
 const disruptionWindowMs = 1_800_000;
-/** A job that is growing keeps other jobs from growing for at most this long. */
+/** While one Kueue job restarts in order to grow, other jobs may not grow. They wait for at most this long. */
 const maxGrowthMs = 900_000;
 
 export interface QueueOffer extends Pick<SizeFacts, 'admitted'> {
-  /** Whether other Workloads are waiting for the job's quota. They could take the quota while the job is requeued. */
+  /** Whether other Kueue Workloads wait for quota. Growing requeues this job, so they could take its quota. */
   isContended: () => boolean;
 }
 
@@ -37,7 +37,7 @@ export function sizeFacts(observed: Observed, job: Job, offer?: QueueOffer): Siz
   // If a job tried to grow but got no new workers, the resize is recorded with equal sizes, such as 3 → 3.
   const attemptedGrowths = resizes.filter(({ from, to }) => to >= from);
   const disruptions = (status.failures ?? []).filter((failure) => ['evicted', 'podDeleted'].includes(failure.class));
-  // A partially scheduled job releases its nodes after this time, so the job has to shrink earlier.
+  // If some workers are still unscheduled after this time, all pods are deleted. Any shrinking must happen earlier.
   const holdMs = job.spec.limits.startupSeconds * 1000;
   const spare = canGrow(status) && replicas !== job.maxReplicas ? roomForMoreWorkers(observed, job, offer) : 0;
   const competitors = spare > 0 && usesKueue(status) ? observed.jobs.list().filter(waitsToGrow) : [];
@@ -68,11 +68,10 @@ function startupMsOf(status: TrainingJobStatus): number | undefined {
 
 function abortedStartMsOf({ failures, startTime = '' }: TrainingJobStatus): number | undefined {
   const first = failures?.at(-1);
-  // Subtract the time that Kubernetes takes to notice a lost node.
+  // A failure due to a lost node is recorded late. Subtract the time that Kubernetes takes to notice the loss.
   return first && (Date.parse(first.time) - nodeLossDetectionMs - Date.parse(startTime) || 0);
 }
 
-/** Whether Kueue manages the job, admitted or not. */
 export function usesKueue(status: TrainingJobStatus): boolean {
   return conditionOf(status, 'Admitted') !== undefined;
 }
@@ -82,7 +81,7 @@ export function hasEphemeralCheckpoints(status: TrainingJobStatus): boolean {
   return conditionOf(status, 'CheckpointsPersistent')?.status === 'False';
 }
 
-/** Counts the workers that have a node. Undefined unless every other worker is unschedulable or over quota. */
+/** Counts the scheduled workers. Undefined unless some workers are missing, all for lack of nodes or quota. */
 function placedWorkers(observed: Observed, size: number): number | undefined {
   const { status, pods, nodes, nowMs } = observed;
   if (isBetweenAttempts(status) || isTrue(status, 'Running')) return undefined;
@@ -121,7 +120,7 @@ function isReasonToShrink(pod: Pod, observed: Observed): boolean {
   if (failure === undefined) return false;
   // Do not shrink if rank 0 cannot reach its volume, because a smaller job would need the same volume.
   if (indexOf(pod) === 0 && (failure.blamesVolume || strandedClaimOf(pod, observed) !== undefined)) return false;
-  // Do not shrink for a pod that Kueue has pinned to a node, because Kueue then decides on the job's next size.
+  // If Kueue assigned this pod to a specific node, do not shrink. Kueue, not the operator, then picks the next size.
   const isPinnedByKueue = isTrue(observed.status, 'Admitted') && Boolean(pod.spec.nodeSelector?.[hostnameLabel]);
   return !isPinnedByKueue;
 }
@@ -141,10 +140,10 @@ function roomForMoreWorkers(observed: Observed, job: Job, offer: QueueOffer | un
   const { status, pods, standby, nodes, pollAnswers } = observed;
   // Do not grow while the workers may be unable to save their checkpoint.
   if (isTrue(status, 'CheckpointOverdue') || pollAnswers.some(({ outage }) => outage !== undefined)) return 0;
-  // Do not grow while a worker is on a cordoned or lost node, since its new pod could not return to that node.
+  // Do not grow while a worker is on a cordoned or lost node. Growing recreates all pods, and would give up that node.
   const isClosed = (pod: Pod) => nodes?.get(`/${pod.spec.nodeName}`)?.spec?.unschedulable || lossOfPodNode(pod, nodes);
   if (pods.filter(isActive).some(isClosed)) return 0;
-  // With Kueue there are no standby pods. If nodes were added, request the full size, and let Kueue admit what fits.
+  // A Kueue job has no standby pods to count. If nodes were added, ask for the maximum size; Kueue admits what fits.
   if (isTrue(status, 'Admitted')) {
     const mayAsk = hasNewNodes(observed) && !offer?.isContended() && hasUnclaimedRoom(observed);
     return mayAsk ? job.maxReplicas! : 0;
@@ -153,7 +152,7 @@ function roomForMoreWorkers(observed: Observed, job: Job, offer: QueueOffer | un
   return standby.filter(holdsNode).length;
 }
 
-/** Whether the nodes have room for more workers than `status.elastic.nodeCapacity` has recorded. */
+/** Whether the cluster's capacity for this job's workers has risen since it was recorded in the job's status. */
 export function hasNewNodes(observed: Observed): boolean {
   return (nodeCapacityOf(observed) ?? 0) > (observed.status.elastic?.nodeCapacity ?? Infinity);
 }
@@ -182,7 +181,10 @@ export function nodeCapacityOf({ pods, nodes }: Observed, tenants: readonly Pod[
   return up.reduce((sum, node) => sum + capacityFor(spec, node, byNode.get(node.metadata.name)), 0);
 }
 
-/** The job size to avoid after a failure. If memory ran out, also avoids smaller sizes, which need more per worker. */
+/**
+ * Returns the worker count to avoid after a failure. If memory ran out, smaller counts are avoided too, because each
+ * worker would then need even more memory.
+ */
 export function exclusionAfter({ class: kind, reason, message }: Failure, replicas: number): ExcludedSize | undefined {
   const lacksMemory =
     ['outOfMemory', 'memoryPlanInfeasible'].includes(kind) || ['OOMKilled', 'MemoryBudget'].includes(reason);

@@ -10,8 +10,9 @@ import { hasEphemeralCheckpoints, nodeCapacityOf, usesKueue } from './facts.ts';
 const fullSizeOf = (job: Job) => job.maxReplicas ?? job.spec.workers.replicas;
 
 /**
- * Adds the job's current and full size to its status. A job below its full size may have no standby pods, which are
- * idle pods that reserve nodes. In that case, `nodeCapacity` is recorded too, so that added nodes can be detected.
+ * Adds the job's current and full size to its status. A job below its full size normally finds room to grow through
+ * standby pods, which are idle pods that wait for nodes. If the job cannot use standby pods, the status records
+ * `nodeCapacity`, the number of workers that the nodes can hold. A later rise then shows that nodes were added.
  */
 export function withSizeReported(observed: Observed, job: Job, plan: Plan): Plan {
   const { elastic, workers } = plan.status;

@@ -18,7 +18,10 @@ import { attemptOf, indexOf, workerContainer } from '../restart.ts';
 import { scheduledMs } from '../startup.ts';
 import { isMember } from '../status/status.ts';
 
-/** Marks a pod that has a reserved node. No reservation repels such a pod, since two jobs may resize on one node. */
+/**
+ * Labels a new worker pod whose node is reserved. A reservation repels the pods of other jobs, unless they have this
+ * label. Without this exception, two jobs that resize on the same node would block each other's new pods.
+ */
 const successorLabel = 'hayate.dev/reserved';
 /** How long the reservations are kept for the new pods after the old pods are gone. */
 const handoverSeconds = 60;
@@ -43,7 +46,7 @@ function reservationFor(pod: Pod, job: string, index: number, attempt: number): 
   const { nodeName, tolerations, priorityClassName, serviceAccountName, imagePullSecrets, securityContext } = spec;
   const inherited = { nodeName, tolerations, priorityClassName, serviceAccountName, imagePullSecrets, securityContext };
   const worker = workerContainer(pod);
-  // Request zero explicitly. If a ResourceQuota limits a resource, it refuses pods that omit that resource.
+  // Request zero CPU and memory explicitly, because a ResourceQuota refuses pods that omit a resource that it limits.
   const zeros = (amounts = {}) =>
     Object.fromEntries(['cpu', 'memory'].flatMap((name) => (name in amounts ? [[name, '0']] : [])));
   const container = {
@@ -66,7 +69,7 @@ function reservationFor(pod: Pod, job: string, index: number, attempt: number): 
     metadata: {
       name: nameOf(job, index, attempt),
       namespace: metadata.namespace,
-      // Omit the job's name labels, because the workers may have an anti-affinity to pods with those labels.
+      // Omit the job's name labels. Otherwise, an anti-affinity between the workers would also match this reservation.
       labels: { ...reservationLabels, [labels.attempt]: String(attempt) },
       ownerReferences: metadata.ownerReferences,
     },

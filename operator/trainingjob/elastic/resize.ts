@@ -1,4 +1,3 @@
-/** Applies the decisions of decide.ts to the plan of an elastic job. */
 import {
   describeResize,
   type ElasticStatus,
@@ -52,14 +51,13 @@ function withSizeDecision(observed: Observed, job: Job, plan: Plan, offer: Queue
 
   const decision = decideSize(sizeFacts(observed, job, offer));
   const endsAttempt = isBetweenAttempts(plan.status) && !isBetweenAttempts(observed.status);
-  // If `plan` would end the attempt because some pods are missing, shrink the job to its available pods instead.
+  // If `plan` would end the attempt because some pods are missing, shrink the job to the pods that it has instead.
   const releasesPods = endsAttempt && endedForLackOfPods(plan.status);
   if (releasesPods && decision.state === 'Short') return report(resize(observed, job, decision));
-  // If the attempt or the job ends for any other reason, do not resize.
   if (endsAttempt || isFinished(plan.status)) return plan;
 
   if (decision.state === 'Steady') return report(endStandbyPause(observed, plan));
-  // The timer is named after the target size. A new target thus restarts the delay, but a new `afterMs` does not.
+  // Name the timer after the target size, so that the delay restarts only if the target size or the state changes.
   const timer = decision.state === 'Stranded' ? decision.state : `${decision.state} ${decision.to}`;
   const elapsedMs = -observed.timeLeft(timer, 0);
   const delayLeftMs = decision.afterMs - elapsedMs;
@@ -71,7 +69,8 @@ function withSizeDecision(observed: Observed, job: Job, plan: Plan, offer: Queue
 
 /**
  * Returns how long a job in Kueue must still wait before it shrinks, so that the scheduler can try a newly added node.
- * Without the wait, the job would record that node as known in `nodeCapacity`, and would never grow onto it.
+ * A job that has shrunk grows again only if the cluster's capacity rises. If the job shrank at once, the new node would
+ * be part of the capacity that the job compares against, so the job would never grow onto that node.
  */
 function nodesSettleInMs(observed: Observed, { afterMs }: SizeChange): number {
   if (!usesKueue(observed.status)) return 0;
@@ -79,13 +78,16 @@ function nodesSettleInMs(observed: Observed, { afterMs }: SizeChange): number {
   return Math.min(afterMs, minPatienceMs) - sinceCapacityChangedMs;
 }
 
-/** Whether the job is about to shrink to its available pods. Such a job need not release its pods for other jobs. */
+/** Whether the job is about to shrink to the pods that it has. If so, it keeps these pods even if other jobs wait. */
 export function isShrinking(observed: Observed): boolean {
   const { job } = observed;
   return job?.maxReplicas !== undefined && decideSize(sizeFacts(observed, job)).state === 'Short';
 }
 
-/** Resets a suspended job to its full size. Also clears `elastic.excluded`, since the user may change the spec. */
+/**
+ * Resets a suspended job to its full size. Also forgets the sizes at which the job has failed (`elastic.excluded`),
+ * because these sizes may work after the user has edited the suspended job.
+ */
 function withFullSizeRestored(observed: Observed, job: Job, plan: Plan): Plan {
   const { elastic } = plan.status;
   if (elastic === undefined || isFinished(plan.status)) return plan;
@@ -117,7 +119,7 @@ function leaveFailedSize(observed: Observed, job: Job, plan: Plan, exclusion: Ex
   return resize({ ...observed, status: recorded }, job, { state: 'Excluded', to, afterMs: 0 });
 }
 
-/** Ends the attempt to change the job's size. The workers save a checkpoint as they stop. No restart is counted. */
+/** Resizes the job by ending its attempt. The workers save a checkpoint as they stop. No restart is counted. */
 function resize(observed: Observed, job: Job, { state, to }: SizeChange): Plan {
   const { status, nowMs } = observed;
   const losesSteps = hasEphemeralCheckpoints(status) && hasTrained(status);
@@ -144,9 +146,10 @@ function resize(observed: Observed, job: Job, { state, to }: SizeChange): Plan {
 }
 
 /**
- * Amends a resize after the API server has refused the pods that reserve the job's nodes. If the job was about to grow,
- * the resize is cancelled and recorded with an unchanged size. Any other resize proceeds, since the job cannot train at
- * its current size. Under Kueue, every resize proceeds, because Kueue's webhook may refuse all reservation pods.
+ * Amends a planned resize after the API server has refused the pods that reserve the job's nodes. If the job was about
+ * to grow, the resize is cancelled and recorded with an unchanged size. Any other resize proceeds, since the job cannot
+ * train at its current size. Under Kueue, growth proceeds too. Kueue's webhook may refuse every reservation pod, so
+ * cancelling could keep the job from ever growing.
  */
 export function cancelGrowth(observed: Observed, job: Job, planned: Plan, refusal: string): Plan {
   const { status, nowMs } = observed;

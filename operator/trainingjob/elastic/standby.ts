@@ -18,7 +18,7 @@ import { attemptOf } from '../restart.ts';
 import { canGrow, hasNewNodes, isFinishing, usesKueue } from './facts.ts';
 
 const avoidedAnnotation = 'hayate.dev/avoided-nodes';
-/** How long to wait before replacing a failed standby pod. Without a delay, its node might reject pod after pod. */
+/** How long to wait before replacing a failed standby pod. A node that rejects pods would otherwise cause a loop. */
 const retryMs = 60_000;
 /** How long a job waits to recreate standby pods after releasing them. The wait ends early if nodes are added. */
 const pauseMs = 3_600_000;
@@ -67,7 +67,6 @@ export function releaseStandbyPods({ nowMs }: Observed, plan: Plan): Plan {
   return { ...plan, status: { ...plan.status, elastic }, events: [...plan.events, normal('StandbyReleased', message)] };
 }
 
-/** Allows standby pods again if `pauseMs` has passed since {@link releaseStandbyPods}, or if nodes were added. */
 export function endStandbyPause(observed: Observed, plan: Plan): Plan {
   if (plan.status.elastic?.standbyReleaseTime === undefined) return plan;
   const { standbyReleaseTime, nodeCapacity: _capacity, ...elastic } = plan.status.elastic;
@@ -87,7 +86,10 @@ function avoidedBy({ status, nowMs }: Observed, job: Job): string[] {
   return nodesToAvoid(job, status, nowMs)?.names ?? [];
 }
 
-/** Builds a standby pod. It has the job's label, because anti-affinity may need it, but no worker index or DNS name. */
+/**
+ * Builds a standby pod from a worker pod, without the worker's index and DNS name. The job's label is kept, because
+ * anti-affinity rules may select on it.
+ */
 function standbyPod(observed: Observed, job: Job, index: number, image: string): Pod {
   const attempt = observed.status.attempt ?? 0;
   const names = avoidedBy(observed, job);

@@ -14,8 +14,8 @@ const avoidForMs = 3_600_000;
 export const avoidedNodesNeeded = 'AvoidedNodesNeeded';
 
 /**
- * Whether a failure suggests a faulty node, because other workers did the same work without failing. Storage and data
- * failures do not qualify, because ranks access storage and data differently or at different times.
+ * Whether a failure suggests a faulty node. All workers do the same work, so if only one worker fails, its node is
+ * suspect. Storage and data failures do not count, because the workers do not all access storage and data alike.
  */
 function countsAgainstNode({ class: kind, reason, node }: Failure): boolean {
   // Running out of memory is not the node's fault. The job gets a smaller plan or more workers instead.
@@ -82,13 +82,14 @@ export function needsAvoidedNodes(avoided: AvoidedNodes, pods: readonly Pod[]): 
   if (avoided?.required !== true) return false;
   // A pod with a nominated node will be scheduled as soon as the pods that it preempts have terminated.
   if (pods.some(({ spec, status }) => spec.nodeName === undefined && status?.nominatedNodeName)) return false;
-  // Ignore pods that only wait for their gang to be complete. They may well fit once Kueue has ungated all pods.
+  // Ignore a pod that only waits for the other pods of its gang. The pod may fit once Kueue has ungated them all.
   return pods.some((pod) => schedulingFailureOf(pod)?.blamesGang === false);
 }
 
 /**
- * Returns how long an unschedulable job waits for busy nodes before it reuses a node with two recent device faults. On
- * a full cluster, the faulty node is the only free node. Without the wait, the job would use up its restarts there.
+ * Returns how long an unschedulable job waits for a busy node to free up, before it returns to a node with two recent
+ * device faults. On a full cluster, the faulty node is often the only free node. Without the wait, the job would fail
+ * on that node again and again, and use up its restarts.
  */
 export function capacityWaitMs(status: TrainingJobStatus, pods: readonly Pod[], nowMs: number): number {
   const isBusy = pods.some((pod) => schedulingFailureOf(pod)?.isContended);
@@ -109,12 +110,12 @@ export function nodesWithRecurringFaults(status: TrainingJobStatus, nowMs: numbe
 
 /**
  * Adds a node affinity that keeps the pod off the avoided nodes. The affinity is required if `avoided.required` is set,
- * and preferred otherwise. A preference has little effect, because the scheduler favors idle nodes, and faulty nodes
- * are idle.
+ * and preferred otherwise. A preferred affinity is often outweighed: a faulty node tends to be idle, and the scheduler
+ * favors idle nodes.
  */
 export function withAvoidedNodes(pod: Pod, avoided: AvoidedNodes): Pod {
   if (avoided === undefined) return pod;
-  // A field selector takes exactly one value.
+  // Add one requirement per node, because a `matchFields` requirement accepts only one value.
   const matchFields = avoided.names.map((name) => ({ key: 'metadata.name', operator: 'NotIn', values: [name] }));
   if (!avoided.required) return withPreference(pod, matchFields);
   const terms = pod.spec.affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution?.nodeSelectorTerms;

@@ -4,10 +4,13 @@ import { isCausedByOutage } from '../restart.ts';
 import { isCausedByLostNode } from './lost-nodes.ts';
 
 const maxJitter = 0.2;
-/** The first two losses of a node cause no backoff. One node failure counts twice if a new pod lands on that node. */
+/**
+ * The number of losses of one node that cause no backoff. It is 2 because a replacement pod may land on the failed
+ * node, so that a single node failure is recorded twice.
+ */
 const maxFreeLosses = 2;
 
-/** Returns {@link delaySeconds} in ms, with jitter. The jitter is a hash, so it survives operator restarts. */
+/** {@link delaySeconds} in ms, with jitter. The jitter is a hash, so a restarted operator gets the same delay. */
 export function backoffMs({ uid, spec }: Pick<Job, 'uid' | 'spec'>, newestFirst: readonly Failure[]): number {
   const jitter = maxJitter * hashToUnit(`${newestFirst[0]?.attempt}/${uid}`);
   return Math.round(delaySeconds(newestFirst, spec.failurePolicy.backoff) * 1000 * (1 - jitter));
@@ -16,7 +19,8 @@ export function backoffMs({ uid, spec }: Pick<Job, 'uid' | 'spec'>, newestFirst:
 /**
  * Returns the backoff after the k-th consecutive failure. It is 0 for k = 1, and then initialSeconds · factor^(k−2),
  * capped at maxSeconds. k resets after an attempt has run for resetAfterSeconds. A lost node does not increase k, since
- * waiting would not help. Repeated losses of one node do increase k, as when the pods tolerate all taints.
+ * waiting would not help. But if the same node is lost more than `maxFreeLosses` times, each further loss increases k.
+ * That can happen if the pods tolerate all taints, and so keep landing on the failed node.
  */
 export function delaySeconds(
   newestFirst: readonly Failure[],
@@ -31,7 +35,8 @@ export function delaySeconds(
       seconds = 0;
       continue;
     }
-    // After an outage of a shared service, wait only `initialSeconds`, so that other pods do not take the job's nodes.
+    // After an outage of a shared service, wait only `initialSeconds`. During a longer wait, other pods could take the
+    // job's nodes.
     if (isCausedByOutage(failure)) {
       seconds = backoff.initialSeconds;
       continue;
@@ -50,8 +55,8 @@ export function delaySeconds(
 
 /**
  * Returns how long a job waits after releasing its pods for other jobs. The k-th consecutive wait is 10 s · 2^(k−1),
- * capped at 2 minutes. Jitter subtracts up to half. If the job waits for quota, the base is 2 s, because another job
- * can take quota without waiting for the scheduler.
+ * capped at 2 minutes. Jitter subtracts up to half. If the job waits for quota, the first wait is only 2 s. That is
+ * enough for another job to take the released quota, since quota does not involve the scheduler.
  */
 export function yieldBackoffMs({ uid }: Pick<Job, 'uid'>, scheduling: TrainingJobStatus['scheduling']): number {
   const { yields = 1, waitingFor } = scheduling ?? {};

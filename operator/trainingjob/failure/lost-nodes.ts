@@ -53,7 +53,6 @@ function restartOf(name = 'unknown'): NodeLoss {
   return { reason: 'NodeRestarted', message: `node ${name} was restarted or recreated` };
 }
 
-/** Returns why a pod's node is lost, or undefined if the node is up. Works in any phase of the pod. */
 export function lossOfPodNode({ spec, status }: Pod, nodes: Cache<Node> | undefined): NodeLoss | undefined {
   const conditionOfPod = (name: string) => status?.conditions?.find(({ type }) => type === name);
   if (nodes !== undefined) {
@@ -61,15 +60,15 @@ export function lossOfPodNode({ spec, status }: Pod, nodes: Cache<Node> | undefi
     const hasHadNode = status?.containerStatuses !== undefined || conditionOfPod('PodScheduled')?.status === 'True';
     return hasHadNode ? lossOfNode(nodes, spec.nodeName) : undefined;
   }
-  // If the operator may not list Nodes, infer the loss from the pod. This works only if the pod was ready. The node
-  // lifecycle controller then sets the pod's Ready condition to False, but leaves its containers marked as ready.
+  // If the operator may not list Nodes, infer the loss from the pod. When a ready pod loses its node, Kubernetes sets
+  // the pod's Ready condition to False, but leaves its containers marked as ready. Look for that mismatch.
   const ready = conditionOfPod('Ready');
   const wasCleared = ready?.status === 'False' && (ready.reason ?? 'NodeNotReady') === 'NodeNotReady';
   const wasReady = status?.containerStatuses?.every((container) => container.ready) === true;
   return wasCleared && wasReady ? unreachable(spec.nodeName) : undefined;
 }
 
-/** Whether the pod's kubelet cannot confirm the pod's termination. False during a graceful node shutdown. */
+/** Whether the pod's node is lost and its kubelet no longer reports. During a graceful shutdown, it still reports. */
 export function hasSilentKubelet(pod: Pod, nodes: Cache<Node> | undefined): boolean {
   const node = nodes?.get(`/${pod.spec.nodeName}`);
   return lossOfPodNode(pod, nodes) !== undefined && !(node && isShuttingDown(readinessOf(node)?.message));
@@ -83,8 +82,9 @@ export function isCausedByLostNode({ class: kind, reason }: Failure): boolean {
  * Adds the DisruptionTarget condition to a pod on a lost node, so that the pod counts as evicted at once. Kubernetes
  * adds the condition only when the pod's toleration expires, and by then the worker would count as failed.
  *
- * An unreachable or not-ready node may still be running. During startup, the node is not considered lost if its worker
- * answers the operator. While training continues, the node is not considered lost, and the pod's eviction is ignored.
+ * An unreachable or not-ready node may still be running, so there are two exceptions. If the job is starting and the
+ * pod's worker answers the operator, the pod is left unchanged. If the job is still training, the pod does not count as
+ * evicted, even if Kubernetes has begun to evict it.
  */
 export function withNodeLoss(
   pod: Pod,

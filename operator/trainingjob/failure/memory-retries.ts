@@ -8,11 +8,14 @@ import type { Job } from '../desired/labels.ts';
 import type { Termination } from '../restart.ts';
 
 const maxRetries = 2;
-/** A retry's budget, as a fraction of the failed plan's peak memory. The old budget may be far above that peak. */
+/**
+ * A retry's budget is this fraction of the failed plan's peak memory. It is not a fraction of the old budget, which may
+ * be so far above the peak that the same plan would be chosen again.
+ */
 const retryShare = 0.85;
 /**
- * The fraction of the GPU's memory pool that a retry may use. If no plan fits a budget that was computed with
- * `retryShare`, the next retry uses this fraction of the failed plan's peak memory.
+ * This fraction has two uses. A retry's budget is at most this fraction of the GPU's memory pool. And if no plan fits
+ * the budget from `retryShare`, the next retry gets this larger fraction of the failed plan's peak memory.
  */
 const cautiousShare = 0.95;
 
@@ -50,19 +53,21 @@ export function decideMemoryRetry(termination: Termination, job: Job, status: Tr
 
   const { startupPlan, message } = termination;
   if (termination.class !== 'outOfMemory' || startupPlan?.device !== 'gpu') return unchanged;
-  // While pods are being replaced, lower the budget only on a second OOM in a row. A new budget recreates all pods.
+  // A new budget recreates all pods, including the survivors of a recovery. So during a recovery, lower the budget only
+  // after two out-of-memory failures in a row.
   if (status.recovery !== undefined && status.failures?.[0]?.class !== 'outOfMemory') return unchanged;
   if (!mayRetry) {
     const outcome = current ? `the budget was already lowered to ${current.budget}` : 'there is no smaller plan';
     return { termination: { ...termination, message: `${message}; ${outcome}` }, isRetry: false };
   }
-  // If no plan fits, a worker may run a plan that exceeds its budget. So count at most the current budget as the peak.
+  // If no plan fits, a worker may run a plan whose peak exceeds the budget. Cap that peak at the current budget, so
+  // that the next budget is always lower.
   const planBytes = Math.min(startupPlan.peakBytes, Math.ceil(parseQuantity(current?.budget) ?? Infinity));
   const budgetBytes = Math.min(retryShare * planBytes, cautiousShare * (startupPlan.poolBytes ?? Infinity));
   return { termination, retries: retry(planBytes, budgetBytes, message.slice(0, 768), memoryRetries), isRetry: true };
 }
 
-/** Applies the budget of the latest feasible retry that was made with the job's current spec and number of workers. */
+/** Applies the latest feasible retry's budget. Ignores retries made with another spec or number of workers. */
 export function withLoweredBudget(job: Job, status: TrainingJobStatus): Job {
   const current = retriesOf(job, status).find(isFeasible);
   return current === undefined ? job : { ...job, loweredBudget: current.budget };

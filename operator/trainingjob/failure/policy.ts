@@ -69,7 +69,8 @@ export function decideRestart(
   if (action === undefined && isRecurringDataError(failures)) {
     return { kind: 'fail', failures, reason, message: `${message}; the previous attempt failed in the same step` };
   }
-  // Another pod may have used up the disk or memory. Count a shortage only if it recurs before the next checkpoint.
+  // A first shortage of disk or memory does not count toward `maxRestarts`, because another pod may have caused it. The
+  // shortage counts only if it recurs before the next checkpoint.
   const isOwnShortage =
     isShortage(termination) && history.some((failure) => isShortage(failure) && Date.parse(failure.time) >= savedMs);
   const isExcused =
@@ -100,7 +101,7 @@ export function matches(
   );
 }
 
-/** Whether the program's `data` failed at the same step in two consecutive attempts. A single failure is retried. */
+/** Whether the program's `data` function failed at the same step in two consecutive attempts. */
 function isRecurringDataError([last, previous]: readonly Failure[]): boolean {
   if (last?.class !== 'dataFailed' || previous?.class !== 'dataFailed') return false;
   return previous.attempt === last.attempt - 1 && previous.step === last.step;

@@ -5,7 +5,7 @@ export interface PollAnswer extends Pick<WorkerReport, 'lostPeer' | 'reachabilit
   pod: string;
   /** True if the worker has missed two polls in a row. */
   isSilent?: boolean | undefined;
-  /** The attempt that the worker reports. After a restart, this stays the old attempt until a new pod connects. */
+  /** The attempt that the worker reports. A surviving worker reports the old attempt until a new pod connects. */
   attempt?: number | undefined;
 }
 

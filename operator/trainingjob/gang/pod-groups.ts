@@ -53,7 +53,7 @@ function allowsScheduler({ spec }: Job, name: string): boolean {
   return (pod?.['schedulerName'] ?? name) === name && !pod?.['nodeName'] && !pod?.['schedulingGroup'];
 }
 
-/** Names the job's PodGroup. A PodGroup's spec is immutable, so the name has a hash that changes with the spec. */
+/** Names the job's PodGroup. Its spec is immutable, so the name includes a hash: a new spec gets a new PodGroup. */
 function nameOf({ name, uid }: Job, spec: object): string {
   return `${name}-${createHash('sha256').update(uid).update(JSON.stringify(spec)).digest('hex').slice(0, 10)}`;
 }

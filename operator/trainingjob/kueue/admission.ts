@@ -49,7 +49,7 @@ import { cannotStart, evict, finish, podsReady, release } from './workload-statu
 
 /** If a namespace has a LocalQueue of this name, Kueue uses it for jobs that name no queue. */
 const defaultQueue = 'default';
-/** The reconcile interval of a queued job that avoids faulty nodes. No event signals that a node's faults expire. */
+/** How often a queued job rechecks the faulty nodes that it avoids. Faults expire without triggering a reconcile. */
 const avoidanceRecheckMs = 60_000;
 /** If a job cannot start, its Workload is kept out of the queue this long, or for `limits.startupSeconds` if less. */
 const backoffMs = 60_000;
@@ -115,8 +115,8 @@ function finishWorkload(observed: Observed, job: WithFailurePolicy, workload: Wo
 }
 
 /**
- * Handles a job that the operator otherwise ignores, because its spec is invalid or a finalizer delays its deletion. If
- * Kueue evicts the job, this function still stops the workers and releases the quota.
+ * The operator ignores a job if its spec is invalid, or if a finalizer delays its deletion. If Kueue evicts an ignored
+ * job, this function still stops the workers and releases the quota.
  * @param cause why the job cannot run
  */
 export function obeyKueueWhileIgnored(observed: Observed, plan: Plan, kueue: KueueCaches, cause: string): Plan {
@@ -148,7 +148,7 @@ function requestedQueueOf(
 ): string | undefined {
   const { queueName } = job.spec.scheduling ?? {};
   const label = kueueLabel(job, 'queue-name');
-  // The job's own label takes precedence over the administrator's default.
+  // `queueName` overrides the job's label, unless `queueName` is only the administrator's default.
   const isFromDefaults = queueName === observed.status.defaults?.queueName;
   const named = isFromDefaults ? (label ?? queueName) : (queueName ?? label);
   if (named !== undefined) return named;
@@ -161,7 +161,7 @@ function requestedQueueOf(
   const isKueueReadable = [kueue.workloads, kueue.localQueues].every(({ availability }) => availability === 'served');
   if (staysInKueue && !isKueueReadable) return defaultQueue;
 
-  // If the job started before the default queue was created, keep it out of Kueue, so that it keeps its pods.
+  // If the job started before the default queue was created, keep it out of Kueue. Queueing would delete its pods.
   if (hasPods && admitted === undefined) return undefined;
   return queueExists(kueue, job, defaultQueue) ? defaultQueue : undefined;
 }
@@ -213,7 +213,6 @@ function apiProblem({ kueue, queue, workload }: Queueing): Problem | undefined {
   return flavor === undefined ? undefined : { reason, message: `ResourceFlavor ${flavor} does not exist; create it` };
 }
 
-/** Returns why the job is not allowed to run, or undefined if Kueue has admitted it. */
 function admissionProblem(queueing: Queueing): Problem | undefined {
   const { observed, job, workload, outdated, hasPods } = queueing;
   const name = `Workload ${workloadName(job)}`;
@@ -255,7 +254,7 @@ function creationProblem({ job, kueue, queue, policy }: Queueing): Problem | und
   return { reason: 'QueueNotFound', message };
 }
 
-/** Returns the time until the status warns that Kueue has not evaluated the Workload. Zero after the evaluation. */
+/** Returns how long to wait before warning that Kueue has not evaluated the Workload. Zero once it is evaluated. */
 function evaluationLeftMs({ observed, workload }: Queueing): number {
   if (workload === undefined || workloadCondition(workload, 'QuotaReserved') !== undefined) return 0;
   return observed.timeLeft('evaluation', evaluationMs, Date.parse(workload.metadata.creationTimestamp ?? ''));
@@ -272,7 +271,6 @@ function pendingCause(queueing: Queueing, workload: Workload): string {
   return [reservation.message, ...(hasQuota(workload) ? causes : [])].join('; ');
 }
 
-/** If a change to the job's queue or labels has not reached the Workload, returns a note for the status message. */
 function policyNote({ workload, policy, requested, queue }: Queueing): string {
   if (requested !== queue)
     return `; the change to the queue ${requested} has no effect yet: check that it exists, and suspend and resume the job`;
@@ -310,7 +308,7 @@ function nextWrite(queueing: Queueing, workload: Workload, plan: Plan, placement
   // The priority comes first: it decides whether Kueue preempts the job, and where Kueue requeues it.
   const policyChange = updatePolicy(queueing);
   if (policyChange !== undefined) return policyChange;
-  // Readiness comes next, because Kueue's timeout runs until Kueue learns that the pods are ready.
+  // Readiness comes next, because Kueue evicts the job if it does not learn in time that the pods are ready.
   const readinessPatch = podsReady(workload, arePodsRunning(observed, job, plan), observed.nowMs);
   if (readinessPatch !== undefined) return patchStatus(workload, readinessPatch);
   if (placementPatch !== undefined) return patchStatus(workload, placementPatch);
@@ -320,7 +318,7 @@ function nextWrite(queueing: Queueing, workload: Workload, plan: Plan, placement
 
 /**
  * Whether to tell Kueue that the pods are ready. True as soon as each pod runs a container, even before the job trains.
- * Startup could otherwise exceed Kueue's timeout. Unlike `limits.startupSeconds`, that timeout ignores progress.
+ * Kueue evicts a job that is not ready within a fixed timeout, even if a long startup is still making progress.
  */
 function arePodsRunning({ pods }: Observed, job: Job, { status }: Plan): boolean {
   if (isTrue(status, 'Running')) return true;
@@ -352,7 +350,8 @@ function wait(queueing: Queueing, problem: Problem): Plan {
   };
   const next = completeStatus(observed, waiting, [
     accepted,
-    // Set the reason Queued. Otherwise `endedForLackOfPods` stays true, and the job also gives up its next admission.
+    // The job gives up its admission because it could not get all its pods. Reset the condition's reason to Queued.
+    // Otherwise `endedForLackOfPods` would stay true, and the job would give up its next admission too.
     ...(returnsAdmission
       ? [{ type: 'Restarting', status: true, reason: 'Queued', message: problem.message } as const]
       : []),
@@ -375,8 +374,8 @@ function backoffLeftMs({ observed, job, workload }: Queueing): number {
 }
 
 /**
- * Returns why the Workload must be on hold (out of the queue), if at all. A worker's failure is no reason for a hold,
- * because other jobs could then overtake this job.
+ * Returns why the Workload must be on hold (out of the queue), if at all. A job that restarts after a worker's failure
+ * is not put on hold, because other jobs could then overtake it.
  */
 function holdReasonOf(queueing: Queueing): string | undefined {
   if (queueing.job.spec.suspend) return 'spec.suspend of the TrainingJob is true';
@@ -450,7 +449,6 @@ function updateInQueue(queueing: Queueing, workload: Workload, hold: string | un
   return updatePolicy(queueing) ?? holdChange;
 }
 
-/** Returns a patch with the job's current queue and pod sets, or undefined if the Workload is up to date. */
 function specPatch({ job, queue, avoided, image, outdated }: Queueing, workload: Workload): Patch | undefined {
   if (outdated === undefined && avoidedNodesOf(workload).join() === avoided.join()) return undefined;
   const { metadata, spec } = desiredWorkload(job, queue, avoided, image);

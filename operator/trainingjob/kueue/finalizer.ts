@@ -14,9 +14,9 @@ function finalizersPatch({ metadata: { resourceVersion, finalizers = [] } }: Pod
 }
 
 /**
- * Puts a finalizer on rank 0's pod during graceful deletion, because training may still finish in the grace period. The
- * finalizer is removed once the job's result is stored, or the operator stops waiting for the job's pods. Without it, a
- * restarted operator could miss the result, and the job would queue for all its GPUs again.
+ * Puts a finalizer on rank 0's pod during graceful deletion, because training may still finish in the grace period.
+ * Without the finalizer, the pod could vanish before a restarted operator reads its result. The finished job would then
+ * queue for its GPUs again. The finalizer is removed once the result is stored, or the wait for the pods ends.
  */
 export function keepRank0Pod(observed: Observed, plan: Plan): Plan {
   const { job, status, pods, deleting } = observed;

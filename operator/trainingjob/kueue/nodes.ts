@@ -18,9 +18,9 @@ import { cannotStart, evict, pendingRequest, replaceNode } from './workload-stat
  * status uses the node's name, which may differ from the label. See docs/design/operator-and-recovery.md.
  */
 
-/** The time limit to find a replacement node. Kueue answers in a second, but may pick a node that the job avoids. */
+/** The time limit to find a replacement node. It allows for several tries, as Kueue may pick an unusable node. */
 const searchMs = 20_000;
-/** How long a pod may be unschedulable on the node that Kueue assigned. Earlier pods may still be terminating there. */
+/** How long a pod may be unschedulable on its assigned node. This gives the node's previous pods time to exit. */
 const pinnedWaitMs = 30_000;
 
 /** The job's adjusted plan, a patch of its Workload's status, and a note for the message of the Admitted condition. */
@@ -48,11 +48,11 @@ interface Replacement {
   node: string;
   /** The Workload patch that asks Kueue for another node. Undefined if no request is needed now. */
   request: object | undefined;
-  /** True if the operator has already requested the replacement for this job. The operator then enforces a timeout. */
+  /** True if the operator, not Kueue, started the replacement. Only then does the operator enforce a timeout. */
   isOwnRequest: boolean;
 }
 
-/** Adjusts `plan` if the job cannot run on the nodes that Kueue assigned. The given plan assumes that it can. */
+/** `plan` assumes that the job can run on the nodes that Kueue assigned. If the job cannot, adjusts the plan. */
 export function onUsableNodes(observed: Observed, job: Job, workload: Workload, plan: Plan): Step {
   const placement = placementStateOf(observed, job, workload);
   const waiting = withoutNextAttempt(observed, plan);
@@ -107,7 +107,7 @@ function withoutStaleEntries(
   { assigned, toLeave }: Record<'assigned' | 'toLeave', readonly string[]>,
 ): UnhealthyNodes {
   const avoidedNodes = nodesToAvoid(job, observed.status, observed.nowMs)?.names ?? [];
-  // `unhealthyNodes` has two writers. The operator adds the nodes that the job avoids, and Kueue adds all other nodes.
+  // Both the operator and Kueue add to `unhealthyNodes`. If the job avoids a listed node, assume the operator added it.
   const isListedByJob = (hostname: string) => avoidedNodes.includes(nodeNameOf(observed, hostname));
   const isWithdrawn = (hostname: string) => isListedByJob(hostname) && !toLeave.includes(hostname);
   const unhealthy = listed.filter((hostname) => assigned.includes(hostname) && !isWithdrawn(hostname));
@@ -159,7 +159,7 @@ function ownRequestLeftMs({ timeLeft }: Observed, job: Job, workload: Workload):
   const unanswered = pendingRequest(workload);
   // Start the search timer only after Kueue's first answer, so that an outage of Kueue does not use up the search time.
   if (unanswered === 'first') return timeLeft('answer', answerTimeoutMs(job));
-  // Always read the search timer from here on, because `timeLeft` forgets any timer that a reconcile does not read.
+  // Read the search timer even if its value is not returned. `timeLeft` resets any timer that a reconcile skips.
   const searchLeftMs = timeLeft('replacement', searchMs);
   return unanswered === 'further' ? timeLeft('answer', answerTimeoutMs(job)) : searchLeftMs;
 }
@@ -180,7 +180,7 @@ export function afterFailedReplacement(observed: Observed, job: Job, workload: W
   return required && usableAgain.length > 0 ? allowAvoidedNodes(observed, job, usableAgain) : undefined;
 }
 
-/** If `plan` would start the next attempt, returns a plan that waits instead, since the job's nodes will change. */
+/** If `plan` would start the next attempt, returns a plan that waits for Kueue to assign other nodes instead. */
 function withoutNextAttempt({ status }: Observed, plan: Plan): Plan {
   const startsAttempt = isBetweenAttempts(status) && !isBetweenAttempts(plan.status);
   const wait = { for: 'Queue', message: 'the job has asked Kueue for other nodes' } as const;
@@ -193,7 +193,7 @@ const pinnedHostname = ({ spec }: Pod) => spec.nodeSelector?.[hostnameLabel] ?? 
 function failIfUnschedulable(observed: Observed, job: Job, plan: Plan): Plan {
   if (isBetweenAttempts(observed.status)) return plan;
   const pod = observed.pods.find((each) => isActive(each) && schedulingFailureOf(each)?.blamesNodes);
-  // If the plan would give up the whole admission, first try to replace only this node, which costs less.
+  // If startup has timed out, `plan` would give up all assigned nodes. Replacing only this pod's node costs less.
   const isOverdue = endedForLackOfPods(plan.status);
   if (pod === undefined || (isBetweenAttempts(plan.status) && !isOverdue)) return plan;
   const node = nodeNameOf(observed, pinnedHostname(pod));
@@ -210,7 +210,7 @@ function failIfUnschedulable(observed: Observed, job: Job, plan: Plan): Plan {
   return endAttempt(observed, job, { ...termination, node });
 }
 
-/** Ends the attempt if pods were unschedulable for `limits.startupSeconds`, even if no pod of the job holds a node. */
+/** Ends the attempt if any pod has been unschedulable for `limits.startupSeconds`, even if no pod has a node yet. */
 function giveUpIfUnschedulable(observed: Observed, job: Job, plan: Plan): Plan {
   const { status, pods } = observed;
   if (isBetweenAttempts(status) || isBetweenAttempts(plan.status)) return plan;

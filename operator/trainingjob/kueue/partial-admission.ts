@@ -27,7 +27,7 @@ export function offerOfQueue({ identity, status }: Observed, { workloads, localQ
   };
 }
 
-/** Whether the job now wants more workers than Kueue has admitted. If so, the job has to queue again. */
+/** Whether the job wants more workers than Kueue admitted. A Workload cannot grow, so the job must then queue again. */
 export function hasOutgrown({ status }: Observed, job: Job, workload: Workload): boolean {
   return isTrue(status, 'Admitted') && admittedPods(workload) < job.spec.workers.replicas;
 }

@@ -39,7 +39,7 @@ function resetChecks({ status }: Workload, nowMs: number) {
  * as a ProvisioningRequest for the job's old size. The quota stays reserved until {@link release} is called.
  */
 export function evict(workload: Workload, reason: string, message: string, nowMs: number): object | undefined {
-  // Skip an inactive Workload, because Kueue evicts it.
+  // If the Workload is deactivated, do nothing, because Kueue itself evicts deactivated Workloads.
   if (!hasQuota(workload) || trueCondition(workload, 'Evicted') || workload.spec.active === false) return undefined;
   const conditions = conditionsWith(workload, nowMs, [['Evicted', true, reason, message]]);
   return { conditions, admissionChecks: resetChecks(workload, nowMs), unhealthyNodes: null };
@@ -47,7 +47,7 @@ export function evict(workload: Workload, reason: string, message: string, nowMs
 
 /**
  * Returns the next status patch that releases the quota of a job whose pods are gone. If `hold` is set, the Workload is
- * put on hold. Otherwise it is requeued as its quota is freed, so that no newer Workload overtakes it.
+ * put on hold. Otherwise one patch both frees the quota and requeues the Workload, so no newer Workload can get ahead.
  * @param hold why Kueue must not admit the Workload yet
  */
 export function release(workload: Workload, hold: string | undefined, nowMs: number): object | undefined {
@@ -75,7 +75,8 @@ export function release(workload: Workload, hold: string | undefined, nowMs: num
     reclaimablePods: null,
     admissionChecks,
     unhealthyNodes: null,
-    // Drop the DeactivationTarget condition, which would undo a reactivation. Kueue sets it again while pods terminate.
+    // The DeactivationTarget condition tells Kueue to deactivate the Workload. Remove it from an inactive Workload.
+    // Otherwise, if a user reactivated the Workload, Kueue would deactivate it again.
     conditions: conditionsWith(workload, nowMs, updates).filter(
       ({ type }) => isActive || type !== 'DeactivationTarget',
     ),
@@ -96,7 +97,7 @@ export function replaceNode(workload: Workload, name: string, nowMs: number): ob
   return { conditions, unhealthyNodes: [{ name }] };
 }
 
-/** The request of {@link replaceNode} that Kueue has not answered. */
+/** If Kueue has not yet answered {@link replaceNode}, returns whether that was a first or a repeated request. */
 export function pendingRequest(workload: Workload): 'first' | 'further' | undefined {
   const { message } = trueCondition(workload, 'QuotaReserved') ?? {};
   return (['first', 'further'] as const).find((request) => requests[request] === message);

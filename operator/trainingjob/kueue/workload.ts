@@ -9,7 +9,10 @@ import { withAvoidedNodes } from '../failure/avoided-nodes.ts';
 import type { ConditionReason } from '../reasons.ts';
 
 export const podSetName = 'workers';
-/** These annotations detect an outdated Workload. Pod sets cannot be compared directly, since Kueue adds defaults. */
+/**
+ * These annotations record the inputs of a Workload, so that the operator can tell when the Workload is outdated.
+ * Comparing its pod sets with the job would not work, because Kueue adds defaults to pod sets.
+ */
 const hashAnnotation = 'hayate.dev/workers-hash';
 const avoidedAnnotation = 'hayate.dev/avoided-nodes';
 
@@ -48,7 +51,7 @@ function hashOf(job: Job): string {
   return createHash('sha256').update(text).digest('hex').slice(0, 16);
 }
 
-/** Why the Workload no longer matches the job. Kueue forbids changing the queue or pod sets while quota is reserved. */
+/** Returns why the Workload no longer matches the job, or undefined if the Workload is up to date. */
 export function outdatedBecause(workload: Workload, job: Job, queue: string): string | undefined {
   if (workload.spec.queueName !== queue) return `the queue is now ${queue}`;
   return workload.metadata.annotations?.[hashAnnotation] === hashOf(job) ? undefined : 'spec.workers has changed';
@@ -146,7 +149,7 @@ export function policyPatch(workload: Workload, policy: Policy): object | undefi
   const { priorityClassRef: actual } = workload.spec;
   const patch: Record<string, unknown> = {};
   if (!isDeepStrictEqual(actual, desired)) {
-    // While a Workload has quota, Kueue allows a new class only if the old and new class are WorkloadPriorityClasses.
+    // If a Workload has quota, Kueue only allows a change from one WorkloadPriorityClass to another.
     const isMutable = !hasQuota(workload) || (actual?.group === kueueGroup && desired?.group === kueueGroup);
     if (isMutable) patch['priorityClassRef'] = desired ?? null;
     if (priority !== workload.spec.priority) patch['priority'] = priority;

@@ -56,7 +56,7 @@ export function prepareAttempt(observed: Observed, job: Job): Plan {
     const requeueAfterMs = Math.min(waitMs, removal.requeueAfterMs ?? waitMs);
     return { ...removal, ...(blocker === undefined && { requeueAfterMs }), status: next, events: [], wait };
   }
-  // If pods of a deleted job of the same name remain, start above their attempt numbers to keep pod names unique.
+  // Pod names contain the attempt. If a deleted job of the same name has left pods, start above their attempt numbers.
   const attempt = (status.attempt || Math.max(0, ...observed.orphans.map(attemptOf))) + 1;
   const message = startMessage(attempt, job.spec.workers.replicas);
   const { nextTime: _over, ...restarts } = { counted: 0, ...status.restarts };
@@ -91,7 +91,7 @@ export function prepareAttempt(observed: Observed, job: Job): Plan {
 
 /**
  * Whether the workers were told to stop, for example by an eviction, but finished training within their grace period.
- * Rank 0 writes the result and exits last. So if rank 0 has succeeded, missing or unreachable pods count as succeeded.
+ * Rank 0 exits last, so its success proves that the other ranks have finished, even if their pods are gone or silent.
  */
 export function hasSucceededWhileStopping({ status, pods, succeededAttempt = -1, nodes, nowMs }: Observed): boolean {
   const first = groupAttemptOf(status);
@@ -194,7 +194,6 @@ export function rejectSpec(observed: Observed): Plan {
   return { actions: [], status, events: hasChanged ? [warning('Invalid', message)] : [], wait };
 }
 
-/** Deletes all pods of a suspended job. */
 export function suspend(observed: Observed, job: Job): Plan {
   const { status, pods } = observed;
   const { startTime: _start, ...stopped } = status;

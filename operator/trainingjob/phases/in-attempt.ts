@@ -117,7 +117,8 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   const compilation = compilationOf(observed);
   const preparation = preparationOf(observed, !isSharedService(startup?.wait.for));
   const isRejoining = status.recovery !== undefined && !isRunning;
-  // While a worker is unresponsive, keep the old counts. Otherwise each peer that turns unready causes a status write.
+  // While a worker is unresponsive, keep the old worker counts. Its peers turn unready one after another, and each new
+  // count would cause a status write.
   const counted = unresponsive && status.workers ? status.workers : countWorkers(observed, job);
   const workers = isRejoining ? { ...counted, ready: 0, summary: `0/${size}` } : counted;
   const next = completeStatus(
@@ -146,8 +147,9 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
 }
 
 /**
- * Ends the attempt after a worker's failure. A silent or terminated worker may be losing its node, and a lost node does
- * not count as a failure. So before it fails the job, this function gives Kubernetes time to report a lost node.
+ * Ends the attempt after a worker's failure. If the worker went silent or was terminated, the real cause may be a lost
+ * node, which does not count as a failure. So if the job would fail, this function first waits for Kubernetes to report
+ * a lost node.
  */
 function endAfterFailure(observed: Observed, job: Job, { members }: Group, cause: Termination): Plan {
   const { status, nodes, nowMs } = observed;
@@ -173,7 +175,10 @@ function endAfterFailure(observed: Observed, job: Job, { members }: Group, cause
 /** How long a spot VM keeps running after its termination notice: 2 minutes on AWS, 30 s on Azure and Google Cloud. */
 const shutdownNoticeMs = 120_000;
 
-/** How long workers get to exit after rank 0 has succeeded. A worker that missed rank 0's last message never exits. */
+/**
+ * How long workers get to exit after rank 0 has succeeded. The wait needs a limit, because a worker that missed rank
+ * 0's last message never exits.
+ */
 const exitMs = 60_000;
 
 /**
@@ -201,7 +206,7 @@ function readinessAmong(members: readonly Member[], { nodes }: Observed): (membe
   return (member) => isUp(member.state) || (isAnyUp && member.state.kind === 'running' && isUnreported(member));
 }
 
-/** Reports pods that are stuck terminating, because they may hold the volume or the quota that a new pod needs. */
+/** Adds pods that are stuck terminating to the startup condition. They may hold a new pod's volume or quota. */
 function withOverdue(starting: DesiredCondition, overdue: DesiredCondition | undefined): DesiredCondition {
   return overdue === undefined ? starting : { ...overdue, message: `${starting.message}; ${overdue.message}` };
 }

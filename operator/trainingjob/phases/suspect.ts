@@ -23,7 +23,6 @@ interface UnreachableReport {
   lostRank?: number;
 }
 
-/** The `ip:port` that other workers use to connect to the worker in `pod`. */
 export function controlAddressOf(pod: Pod, job: Job): string {
   const ip = pod.status?.podIP ?? '';
   return `${ip.includes(':') ? `[${ip}]` : ip}:${publishedPort(pod, job.spec.communication.port)}`;
@@ -85,8 +84,9 @@ function failedCalls(
     const unreached = podsAt(reachability.unreached);
     return unreached.map((to) => ({ from, to, message: describeCalls(from, unreached, podsAt(reachability.reached)) }));
   });
-  // A worker left over from the previous attempt only waits for connections, and may be slow to accept them. So it
-  // accuses a new worker only if the new worker does not answer polls, or reports that it cannot connect.
+  // A worker from the previous attempt only waits for the new workers to connect. It may be slow to accept them, so a
+  // missing connection proves nothing. Report a new worker as unreachable only if it does not answer the operator's
+  // polls, or if it reports that it cannot connect.
   const waiting = started.filter((pod) => (pollAnswerOf(pod)?.attempt ?? Infinity) < (status.attempt ?? 0));
   const replacements = started.filter((pod) => attemptOf(pod) === status.attempt);
   const missedCalls = waiting.flatMap((from) =>
@@ -105,7 +105,7 @@ function describeCalls(from: Pod, unreached: readonly Pod[], reached: readonly P
   return `${from.metadata.name} cannot reach ${names(unreached)}${contrast}; ${advice}`;
 }
 
-/** Picks the worker with the most evidence against it. A tie blames the higher rank, to keep rank 0 and its volume. */
+/** Picks the most suspect worker. A tie blames the higher rank, to spare rank 0, which has the checkpoint volume. */
 function suspectOf(
   unreachableReports: readonly UnreachableReport[],
   pollAnswerOf: PollAnswerOf,
@@ -114,7 +114,7 @@ function suspectOf(
     const { isSilent = false, reachability } = pollAnswerOf(pod) ?? {};
     const disputes = unreachableReports.filter(({ from, to }) => from === pod || to === pod);
     const opponents = disputes.map(({ from, to }) => (from === pod ? to : from));
-    // Opponents that share another node count only once, because one network fault on that node affects them all.
+    // Count the peers in dispute with `pod`. Peers on the same remote node count once, as that node may be at fault.
     const votes = opponents.map(({ spec, metadata }) =>
       spec.nodeName === pod.spec.nodeName ? metadata.name : spec.nodeName,
     );

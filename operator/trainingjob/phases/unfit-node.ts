@@ -1,7 +1,6 @@
 /*
  * Finds a node that is Ready but cannot run its worker, for example because it cannot pull the image or reach storage.
- * A cluster-wide outage has the same symptoms. So a node is blamed only if a worker on another node has no such
- * problem.
+ * A cluster-wide outage has the same symptoms, so a node is blamed only if a worker on another node is unaffected.
  */
 import { serviceUnavailable } from '@hayate/crds/waiting.ts';
 import type { Pod } from '../../kube/core.ts';
@@ -11,11 +10,11 @@ import { isPullError } from '../kubernetes-messages.ts';
 import type { Observed } from '../observe.ts';
 import { attemptOf, hasRun, podTermination, stuckContainer, type Termination } from '../restart.ts';
 
-/** The kubelet tries three times to start a container within this time. */
+/** How long a container must fail to start before its node is blamed. The kubelet tries three times in this period. */
 const containerRetriesMs = 35_000;
 /**
  * How long a worker must fail to reach storage before its node is blamed. If storage is down for all nodes, the other
- * workers' last successful storage checks expire within this time.
+ * workers report the outage within this time too, and then no node is blamed.
  */
 const storageRetriesMs = 45_000;
 
@@ -68,8 +67,8 @@ function storageFault({ pollAnswers }: Observed, pod: Pod, members: readonly Pod
 }
 
 /**
- * If a single-node job waits too long for the image registry or for storage, blames the job's node. There is no second
- * node that could show whether the service itself is down.
+ * Handles a single-node job that waits too long for the image registry or for storage. No second node can show whether
+ * the service or the node is at fault. This function blames the node, so that the job tries another node.
  */
 function faultOfOnlyNode({ job, status, nowMs }: Observed, pod: Pod, members: readonly Pod[]): Fault | undefined {
   const { waiting } = status;

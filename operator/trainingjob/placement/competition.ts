@@ -39,7 +39,7 @@ function demandOf(stored: StoredJob): Demand | undefined {
   return demand;
 }
 
-/** Whether the `held` pods use a quota that blocks the job `other`. False if `other` exceeds even the whole quota. */
+/** Whether the `held` pods use quota that the job `other` waits for. False if even the whole quota is too small. */
 export function holdsQuotaOf(other: StoredJob, held: readonly Pod[]): boolean {
   const demand = demandOf(other);
   if (demand === undefined) return false;
@@ -59,7 +59,7 @@ export function holdsQuotaOf(other: StoredJob, held: readonly Pod[]): boolean {
 export function holdsNodesOf(other: StoredJob, held: readonly Pod[], { podsOf, nodes }: Observed): boolean {
   const demand = demandOf(other);
   if (demand === undefined) return false;
-  // Use the job's pending pods if it has any. Unlike the template, they include node selectors added at admission.
+  // Prefer the pending pods of `other` to its pod template, since only the pods have node selectors added at admission.
   const pending = podsOf(other).filter((pod) => isActive(pod) && scheduledMs(pod) === undefined);
   const { insufficient: lacking, hasOtherConflict } = parseSchedulingFailure(demand.message);
   const lacksOnlyThese = lacking.length > 0 && !hasOtherConflict;

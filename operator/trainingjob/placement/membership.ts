@@ -19,7 +19,7 @@ export function joinGang(observed: Observed, job: Job, plan: Plan, { scheduler, 
   const newGroup = scheduler.groupName(job);
   if (newGroup === undefined) return plan;
 
-  // If any pod is scheduled, the gang scheduler has already admitted the job, so skip the check.
+  // Check for problems only if no pod is scheduled yet. A scheduled pod shows that the scheduler has admitted the job.
   const problem = pending.length === members.length ? scheduler.problem?.(api) : undefined;
   if (problem !== undefined) {
     const isNew = conditionOf(observed.status, 'Running')?.reason !== problem.reason;
@@ -28,7 +28,7 @@ export function joinGang(observed: Observed, job: Job, plan: Plan, { scheduler, 
     return { ...plan, actions: otherActions, status, events, wait: { for: 'Queue', message: problem.message } };
   }
 
-  // A replacement pod joins the group of the surviving pods. A new group would never reach its minimum size.
+  // A replacement pod joins the surviving pods' PodGroup. Alone in a new group, it would never reach the minimum size.
   const group = members[0] === undefined ? newGroup : scheduler.groupOf(members[0]);
   if (group === undefined) return plan;
   if (api.availability !== 'served') {

@@ -25,7 +25,7 @@ export function strandedClaimOf(pod: Pod, { nodes, volumes }: Observed): string 
     return !usable.some((node) => selectsNode({ affinity }, node));
   };
   return claims.find((name) => {
-    // Several volumes may name the claim, because a released volume still names its former claim.
+    // Check every volume that refers to the claim. There may be several, since a released volume keeps its `claimRef`.
     const candidates = volumes?.indexed(`${pod.metadata.namespace}/${name}`) ?? [];
     return candidates.length > 0 && candidates.every(isOutOfReach);
   });

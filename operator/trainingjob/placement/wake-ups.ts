@@ -23,7 +23,7 @@ export function wakeWaitingJobs(jobs: Reflector<StoredJob>, pods: Reflector<Pod>
     const waiting = waitingJobs(jobs.store, 'Quota', namespace).filter((job) => !isBackingOff(job));
     const oldest = waiting.sort((a, b) => (isOlder(a, b) ? -1 : 1)).slice(0, maxQuotaWakeUps);
     for (const [position, job] of oldest.entries()) queue.addAfter(keyOf(job), (position + 1) * quotaStaggerMs);
-    // Reset the oldest job's backoff, so that it retries quickly if the quota controller lags.
+    // The quota controller may not have recounted yet. Reset the oldest job's backoff, so that it retries again soon.
     if (oldest[0] !== undefined) queue.forget(keyOf(oldest[0]));
   };
   jobs.onChange((change) => {

@@ -10,13 +10,14 @@ import { yieldToOthers } from '../status/end-attempt.ts';
 import { holdsNodesOf, holdsQuotaOf } from './competition.ts';
 import { isActive } from './membership.ts';
 
-/** How long a partially scheduled job may be stuck before it frees its nodes, by its age among the competing jobs. */
+/** How long a partially scheduled job may be stuck before it frees its nodes. Older jobs may hold nodes longer. */
 const holdMs = { youngest: 2000, perYoungerJob: 2000, middle: 6000, oldest: 10_000 };
 
 /**
  * Breaks deadlocks between partially scheduled jobs. Records whether this job waits for nodes or for quota. If its pods
  * hold nodes or quota that another job waits for, the job "yields", which means that it ends its attempt. The oldest
- * job yields last. It is not exempt, because it may never fit. See docs/design/operator-and-recovery.md.
+ * job yields last. Even the oldest job must yield, because it may never fit on the cluster and would then block other
+ * jobs forever. See docs/design/operator-and-recovery.md.
  * @param needsItsPods true if the job is about to shrink to the pods that it has, and so must keep them
  */
 export function yieldIfBlocking(observed: Observed, planned: Plan, needsItsPods = false): Plan {
@@ -27,7 +28,7 @@ export function yieldIfBlocking(observed: Observed, planned: Plan, needsItsPods 
   const { scheduling, restarts } = plan.status;
   if (job === undefined || scheduling?.waitingFor === undefined || restarts?.nextTime !== undefined) return plan;
   if (needsItsPods) return plan;
-  // Do not yield while a recovering job has a terminating pod. The replacement pod may only be waiting for it to end.
+  // If a recovering job has a terminating pod, do not yield. The replacement pod may fit once the old pod has ended.
   const isInGracePeriod = ({ metadata }: Pod) => Date.parse(metadata.deletionTimestamp ?? '') > observed.nowMs;
   if (plan.status.recovery !== undefined && pods.some(isInGracePeriod)) return plan;
 
@@ -42,7 +43,8 @@ export function yieldIfBlocking(observed: Observed, planned: Plan, needsItsPods 
   const competitors = [...forQuota, ...forNodes];
   if (competitors.length === 0) return plan;
 
-  // Yield quota to an older job at once: no autoscaler adds quota, and pods that never trained are cheap to recreate.
+  // If an older job needs quota that this job holds, yield at once. Waiting would not help, because no autoscaler adds
+  // quota. Yielding is cheap here, because the pods have not trained yet.
   const isBehind =
     scheduling.waitingFor === 'Quota' && !plan.status.recovery && forQuota.some((other) => isOlder(other, stored));
   // The pod counts are part of the timer's name, so that the delay restarts whenever a pod is created or scheduled.
@@ -75,7 +77,8 @@ function withShortage(status: TrainingJobStatus, pods: readonly Pod[]): Training
 function shortageOf(status: TrainingJobStatus, pods: readonly Pod[]): Shortage | undefined {
   if (conditionOf(status, 'Running')?.reason === 'QuotaExceeded') return 'Quota';
   const hasYielded = conditionOf(status, 'Restarting')?.reason === 'Yielded';
-  // After a yield, keep `waitingFor` set until new pods exist. Clearing it would restart the blocking job's timer.
+  // After this job yields, keep `waitingFor` set until it has new pods. A competing job counts down to its own yield
+  // only while this job is marked as waiting, so clearing the field would restart that countdown.
   const previous = hasYielded ? status.scheduling?.waitingFor : undefined;
   if (status.restarts?.nextTime !== undefined) return previous;
   if (pods.some((pod) => schedulingFailureOf(pod)?.isContended)) return 'Nodes';

@@ -66,8 +66,9 @@ export function endAttempt(observed: Observed, job: Job, cause: Termination): Pl
 }
 
 /**
- * Used only if the job has never trained. Reclassifies the outage of a data source as an ordinary, counted failure. If
- * a worker lost its peers while the job waited for a service such as DNS, that service's error is added to the message.
+ * Makes a service outage count as an ordinary failure. This applies to a job that has never completed a step, because
+ * the apparent outage may then be a misconfiguration. If a worker lost its peers while the job waited for a service
+ * such as DNS, that service's error is added to the message.
  */
 function asCountedFailure(cause: Termination, { waiting }: TrainingJobStatus): Termination {
   if (cause.reason === serviceUnavailable) return { ...cause, reason: cause.class };
@@ -75,7 +76,6 @@ function asCountedFailure(cause: Termination, { waiting }: TrainingJobStatus): T
   return hasWaitedInVain ? { ...cause, message: `${cause.message}; ${waiting?.message}` } : cause;
 }
 
-/** Describes what the job waits for between attempts: the end of the backoff, or a data source that is down. */
 export function waitForNextAttempt(status: TrainingJobStatus, leftMs: number): Wait {
   const message = conditionOf(status, 'Restarting')?.message ?? 'the job is about to start';
   const failure = status.failures?.find(({ attempt }) => attempt === status.attempt);
@@ -85,8 +85,8 @@ export function waitForNextAttempt(status: TrainingJobStatus, leftMs: number): W
 }
 
 /**
- * If a lost node turns out to have caused a failure, records that cause and no longer counts the restart. Workers
- * notice a dead node long before Kubernetes does, so the failure is first recorded as a silent or terminated worker.
+ * Workers notice a dead node long before Kubernetes does, so a node loss is first recorded as a worker's failure. Once
+ * Kubernetes reports the loss, this function reclassifies that failure as an eviction, and stops counting its restart.
  */
 export function withLostNodesExcused({ status, pods, nodes, nowMs }: Observed, job: Job): TrainingJobStatus {
   const { failures = [], restarts, conditions = [] } = status;
@@ -147,13 +147,13 @@ export function yieldToOthers(observed: Observed, job: Job, cause: string): Plan
   return { ...plan, status: { ...plan.status, restarts, scheduling } };
 }
 
-/** Ends an attempt whose pending pods would wait for their PodGroup forever. Not counted as a failure. */
+/** Restarts the job if the PodGroup API is gone, as its pods would stay pending forever. Not counted as a failure. */
 export function restartWithoutPodGroup(observed: Observed, job: Job): Plan {
   const message = 'the PodGroup API is no longer available; restarting all workers';
   return restartUncounted(observed, job, 'GangSchedulerUnavailable', message);
 }
 
-/** Lets the job use nodes that it was avoiding. Pod affinity is immutable, so this needs an uncounted restart. */
+/** Lets the job use nodes that it was avoiding. A pod's node affinity is immutable, so the pods are recreated. */
 export function allowAvoidedNodes(observed: Observed, job: Job, names: readonly string[]): Plan {
   const message = `the workers are unschedulable without ${names.join(', ')}; the next attempt may use these nodes despite recent failures`;
   const plan = restartUncounted(observed, job, avoidedNodesNeeded, message);
@@ -172,7 +172,7 @@ export function rescale(observed: Observed, job: Job): Plan {
   return restartUncounted(observed, job, 'Scaled', message);
 }
 
-/** Ends the attempt if `status.credentials` was erased, since no pod can be created then. Not counted as a failure. */
+/** Restarts the job if `status.credentials` was erased, because new pods need that field. Not counted as a failure. */
 export function restartForCredentials(observed: Observed, job: Job): Plan {
   const message = 'status.credentials is missing; restarting all workers with a new Secret';
   return restartUncounted(observed, job, 'CredentialsMissing', message);

@@ -4,7 +4,7 @@ import type { Plan } from '../decision.ts';
 import { isCausedByLostNode, lossOfNode, lossOfPodNode, nodeLossDetectionMs } from '../failure/lost-nodes.ts';
 import type { Observed } from '../observe.ts';
 
-/** The failures since the job last trained, plus slightly older failures, since a kubelet may date a failure early. */
+/** The failures since training stopped. The cutoff has a margin, because a failure's timestamp may precede the stop. */
 function failuresSinceTraining({ status }: Observed): Failure[] {
   if (isTrue(status, 'Running')) return [];
   const stoppedMs = Date.parse(conditionOf(status, 'Running')?.lastTransitionTime ?? '');
@@ -22,7 +22,7 @@ function describeLostNodes(observed: Observed): string[] {
   return [...new Set(losses.flatMap((loss) => loss?.message ?? []))].sort();
 }
 
-/** Describes the job's lost nodes. Until Kubernetes reports a loss, names an unresponsive worker's node instead. */
+/** Describes the job's lost nodes. If Kubernetes reports none yet, names the node of an unresponsive worker instead. */
 export function describeMissingNodes(observed: Observed): string[] {
   const lost = describeLostNodes(observed);
   const [latest] = failuresSinceTraining(observed);
@@ -50,5 +50,5 @@ export function reportLostNodes(observed: Observed, plan: Plan): Plan {
   };
 }
 
-/** The message of a condition has room for this many nodes. */
+/** The maximum number of nodes that the message of the NodeLost condition lists. */
 const maxNamedNodes = 6;

@@ -25,7 +25,7 @@ interface Followed {
 }
 
 const minPollMs = 5000;
-/** Each job adds this much to the polling interval, to stay within 200 requests per second until `maxPollMs`. */
+/** The polling interval is this long per job, which limits all polling to 200 requests per second. */
 const pollMsPerJob = 5;
 const maxPollMs = 15_000;
 const timeoutMs = 2000;
@@ -78,13 +78,13 @@ export class ReportReader {
     const uid = controllerOf(pod)?.uid ?? '';
     if (workerState(pod, 0).kind === 'succeeded') this.#successes.set(key, { uid, attempt: attemptOf(pod) });
     const last = terminationMessageOf(pod)?.report;
-    // A pod can survive a restart of the job. Its report then has a later attempt than the pod's metadata.
+    // A pod can survive a job restart. Its metadata then names an old attempt, so prefer the attempt in its report.
     const source = { uid, attempt: Math.max(attemptOf(pod), last?.job.attempt ?? 0) };
     const report = last && parseReport(last, source);
     const known = this.#followed.get(key);
     const latest = known?.latest?.job;
     if (report === undefined || (latest?.uid === source.uid && latest.attempt > source.attempt)) return;
-    // The worker has exited, so any /status response in flight is older than this report.
+    // Cancel polling. The worker has exited, so any /status response in flight is older than this report.
     known?.cancel();
     this.#followed.set(key, { source: undefined, ...known, latest: report, cancel: () => undefined });
   }

@@ -23,7 +23,6 @@ import type { Observed } from '../observe.ts';
 import { attemptOf, indexOf, type WorkerState, workerState } from '../restart.ts';
 import { scheduledMs } from '../startup.ts';
 
-/** Minimum interval between progress-only status updates. */
 const progressEveryMs = 15_000;
 
 export function completeStatus(
@@ -84,8 +83,8 @@ function overdueCondition({ report }: Observed): DesiredCondition[] {
 export const noWorkers = { desired: 0, created: 0, ready: 0, succeeded: 0, failed: 0 };
 
 /**
- * The indices of workers whose pods were removed after training ended. Training has ended once any worker succeeds.
- * While worker 0 exports the model, an autoscaler may remove the idle nodes of the finished workers.
+ * Returns the indices of workers whose pods were removed after training ended, which is when any worker succeeds. Such
+ * removals are normal: while worker 0 exports the model, an autoscaler may remove the nodes of finished workers.
  */
 export function removedAfterTraining({ status, pods, nowMs }: Observed, job: Job): number[] {
   const size = job.spec.workers.replicas;
@@ -134,7 +133,7 @@ export function withProgress(status: TrainingJobStatus, observed: Observed): Tra
   if (report === undefined || report.attempt !== status.attempt) return status;
   const { time, ...known } = status.progress ?? { time: '' };
   const ageMs = nowMs - Date.parse(time);
-  // A negative age means that the clock was set back.
+  // If the clock was set back, the age is negative. Update the status then, instead of waiting for the clock.
   if (isTrue(status, 'Running') && ageMs >= 0 && ageMs < progressEveryMs) return status;
   const { step: reportedStep, totalSteps, stoppedEarly } = report.progress;
   // If the job succeeded without early stopping, all steps are complete, even if the latest report shows fewer.
@@ -154,7 +153,7 @@ export function isMember(pod: Pod, status: TrainingJobStatus, size: number): boo
 
 const reasons = { data: 'SlowData', compute: 'SlowCompute' } as const;
 
-/** The Straggler condition. Left unchanged until rank 0's report is available, such as after an operator restart. */
+/** The Straggler condition. It stays unchanged while rank 0's report is missing, as after an operator restart. */
 export function stragglerCondition(
   { report, status }: Observed,
   desired: readonly DesiredCondition[],

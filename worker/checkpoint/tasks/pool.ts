@@ -7,7 +7,7 @@ import type { ReadableFile } from '../file.ts';
 import { chunkBytes, type PackedTensor, packTensor, smallStateBytes, totalBytes } from '../state-buffer.ts';
 import { runTask, type Task, type TaskResults } from './task.ts';
 
-/** With this many threads, hashing is faster than most storage can write. */
+/** More threads would not help, because 8 threads already hash data faster than most storage can write it. */
 const maxThreads = 8;
 const minBytesPerThread = 256 << 20;
 const idleTimeoutMs = 5000;
@@ -38,7 +38,6 @@ export async function runTasks<S extends HostTensor, T extends Task>(
   return results;
 }
 
-/** Returns a function that runs tasks, and the number of threads to use, for tensors of `bytes` in total. */
 export function poolFor(bytes: number): { run: RunTask; threads: number } {
   const run = async (task: Task, tensor: HostTensor): Promise<unknown> => {
     if (bytes <= smallStateBytes || !(tensor.data.buffer instanceof SharedArrayBuffer)) return runTask(task, tensor);
@@ -114,7 +113,7 @@ export async function* mapInOrder<T, R>(
 
 /**
  * Runs `count` concurrent calls of `drain`, which share one queue of `items`. If a call throws, the queue ends early.
- * The error is rethrown only after all calls have ended, because the caller may then reuse the tensors that they write.
+ * The error is rethrown only after all calls have ended, so that no call still writes to a tensor that is then reused.
  */
 export async function drainConcurrently<T>(
   items: readonly T[],

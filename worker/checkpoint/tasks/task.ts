@@ -36,7 +36,6 @@ export type Task =
 /** A task that writes `values` to a tensor, converted to the tensor's dtype. */
 export interface Conversion {
   values: Floats;
-  /** If set, the values are transposed first. See {@link transposeMatrix}. */
   transposes?: { rows: number; window?: number } | undefined;
   /** If true, the values are quantized to NF4, and the packed result is written to the start of the tensor. */
   quantizes?: boolean;
@@ -143,7 +142,7 @@ function cast(values: Floats, target: Floats): void {
   else target.set(values);
 }
 
-/** A buffer that `inTypeOf` reuses. The page faults of a new buffer would take longer than the conversion itself. */
+/** `inTypeOf` reuses this buffer, because the page faults of a new buffer take longer than converting the values. */
 let scratch = new WeakRef(new ArrayBuffer());
 
 /** Converts `values` to the type of `target`. The result is valid until the next call. */

@@ -30,8 +30,8 @@ function contextOptions({ certificate, privateKey }: Credentials): SecureContext
 }
 
 /**
- * Serves gRPC over mutual TLS. This function terminates TLS itself, because grpc-js does not limit the number of
- * connections that are still in the handshake. Rejects if the port cannot be used.
+ * Serves gRPC over mutual TLS. This function terminates TLS itself in order to limit the number of unfinished
+ * handshakes, which grpc-js cannot do. Rejects if the port cannot be used.
  */
 export async function listenWithTls(
   server: grpc.Server,
@@ -100,7 +100,6 @@ export async function connectWithTls(
   }
 }
 
-/** Returns the channel credentials and options for a gRPC client of a {@link listenWithTls} server. */
 export function tlsChannel(
   credentials: Credentials,
   options: grpc.ChannelOptions,
@@ -114,12 +113,11 @@ export function tlsChannel(
   ];
 }
 
-/** Explains a failed gRPC call from its error text. The status is UNAVAILABLE for both TLS and network failures. */
+/** Explains a failed gRPC call. Uses the error text, because TLS and network failures have the same status code. */
 export function describeCallError({ details, message }: grpc.ServiceError): string {
   return describeTlsError(details || message);
 }
 
-/** If `text` describes a TLS authentication failure, returns an explanation. Otherwise returns `text` unchanged. */
 export function describeTlsError(text: string): string {
   const reason = /(?<=SSL routines:[^:]*:)[^:]+|[\w -]*certificate[\w -]*/.exec(text)?.[0].trim();
   if (reason === undefined) return text;

@@ -2,7 +2,7 @@ import { BlockList } from 'node:net';
 
 const maxConnectionsPerSecond = 128;
 
-/** The length of the TCP accept queue. A full queue drops SYN packets, which delays a probe by a second or more. */
+/** The length of the TCP accept queue. It is large, because a full queue delays health probes by a second or more. */
 export const listenBacklog = 4096;
 
 /**

@@ -2,7 +2,6 @@ import { alignment } from '../types.ts';
 import type { Group } from './groups.ts';
 import type { Chunk, Step } from './step.ts';
 
-/** Splits [start, end) into chunks of at most `size` elements. */
 export function chunks(start: number, end: number, size: number): Chunk[] {
   const count = Math.max(0, Math.ceil((end - start) / size));
   return Array.from({ length: count }, (_, i) => {

@@ -19,8 +19,8 @@ export function program({ elements, chunkElements, worldSize, rank }: Collective
 }
 
 /**
- * Returns the steps that all-reduce one chunk among `ranks`. The reduction overwrites the chunk, so it first waits for
- * the chunk to be sent. The last `maxPending` sends belong to the next chunk and may still be in flight.
+ * Returns the steps that all-reduce one chunk among `ranks`. The `add` step overwrites the chunk, so a `flush` step
+ * first waits until the chunk is sent. The last `maxPending` sends belong to the next chunk and are not awaited.
  */
 export function gatherAndReduce(chunk: Chunk, ranks: Group, rank: number, maxPending = 0): Step[] {
   const content = 'localGradient';

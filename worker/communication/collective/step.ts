@@ -6,7 +6,7 @@ export interface CollectiveShape extends Ranks {
   /** Maximum elements per message. A multiple of 16, so that chunks are 64-byte aligned. */
   chunkElements: number;
   rank: number;
-  /** Set for sharded training. The buffer has one row per rank of `group`, and `elements` then counts per row. */
+  /** Set for sharded training. The buffer then has one row per rank of `group`, and `elements` refers to one row. */
   sharded?: { phase: Phase; group: Group; rowElements: number } | undefined;
 }
 
@@ -28,7 +28,7 @@ interface Message extends Chunk {
 export type Step =
   | ({ kind: 'send'; to: readonly number[] } & Message)
   | ({ kind: 'receive'; from: number } & Message)
-  /** Adds to the local gradient, in place, the last chunk received from each other member of `ranks`. */
+  /** Adds the last chunk received from each peer in `ranks` to the local gradient, in place. */
   | ({ kind: 'add'; ranks: Group } & Chunk)
   /** Waits until at most `maxPending` of the latest sends are unfinished. Earlier send buffers can then be reused. */
   | { kind: 'flush'; maxPending: number };

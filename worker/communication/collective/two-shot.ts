@@ -48,7 +48,7 @@ function sum(parts: readonly Chunk[], [group, ...further]: readonly Group[], ran
   ];
 }
 
-/** Empty steps are dropped only after pipelining, so that all ranks interleave their rounds identically. */
+/** Apply this filter after pipelining. Empty steps vary by rank, and all ranks must interleave rounds identically. */
 function isNonEmpty(step: Step): boolean {
   return step.kind === 'flush' || step.length > 0;
 }

@@ -2,13 +2,12 @@ import { treeSumWasm } from './generated/tree-sum.ts';
 
 /**
  * Adds the `sources` arrays elementwise, in the binary tree order that testing/tree.ts defines. Addresses are in bytes,
- * and `bytes` is a multiple of 4. The destination may alias a source. If a sum is NaN or infinite, returns false and
- * leaves the destination unchanged from that sum's 8 KiB block on. With `isBfloat16`, each partial sum is rounded to
- * bfloat16, so the result is the same whichever rank computes a partial sum.
+ * and `bytes` is a multiple of 4. The destination may alias a source. If a sum is NaN or infinite, returns false
+ * without writing that sum's 8 KiB block or any later block. With `isBfloat16`, each partial sum is rounded to
+ * bfloat16. The result is then the same whichever rank computes a partial sum.
  */
 export type TreeSum = (destination: number, sources: readonly number[], bytes: number, isBfloat16?: boolean) => boolean;
 
-/** Shared WebAssembly memory, which can be posted to other threads. */
 export interface KernelMemory {
   readonly buffer: SharedArrayBuffer;
 }
@@ -43,7 +42,6 @@ const pageBytes = 65_536;
 /** Scratch memory for partial sums: one 8 KiB block for each level of the summation tree. */
 const blocksBytes = 16 * 8192;
 
-/** Scratch memory required per thread. */
 export function scratchBytes(worldSize: number): number {
   return blocksBytes + 4 * worldSize;
 }

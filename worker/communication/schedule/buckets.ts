@@ -9,7 +9,7 @@ export interface TrainedVariable {
 
 /**
  * The size of the bucket for the model's first layers. The bucket is small, because its gradients are computed last and
- * the next step waits for them. Below this size, the overhead per message would outweigh the gain.
+ * the next step waits for them. An even smaller bucket would not help, because the overhead per message dominates.
  */
 const firstBytes = 256 << 10;
 

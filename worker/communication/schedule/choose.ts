@@ -3,7 +3,6 @@ import { isPowerOfTwo } from '../collective/groups.ts';
 import { type Collective, collectives, type LinkConstants, type RanksAndChunks } from '../types.ts';
 import { allReduceSeconds } from './cost.ts';
 
-/** `communication.algorithm` of a TrainingJob. */
 export type AlgorithmSetting = 'Auto' | 'OneShot' | 'TwoShot';
 
 export interface Choice {

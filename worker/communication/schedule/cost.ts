@@ -68,16 +68,16 @@ export function collectiveSeconds(bucket: ScheduledBucket, ranks: RanksAndChunks
       reduction +
       (sentBytes * 8 * ranks.ranksPerHost) / nodeBitsPerSecond(constants, ranks)
     );
-  // A measurement of NCCL across nodes says nothing about the link within a node, so assume NVLink.
+  // If NCCL was measured across nodes, the bandwidth within a node is unknown. In that case, assume NVLink.
   const isUnknown = allReduceTimes !== undefined && ranks.worldSize > ranks.ranksPerHost;
   const beta = localBetaSecondsPerByte ?? (isUnknown ? 8 / nvlinkBitsPerSecond : betaSecondsPerByte);
   return 2 * (shards - 1) * overheadSeconds + reduction + sentBytes * beta;
 }
 
-/** The bus bandwidth of 8 H100 (NVIDIA/nccl-tests#212). */
+/** The bus bandwidth of eight H100 GPUs connected by NVLink (NVIDIA/nccl-tests#212). */
 export const nvlinkBitsPerSecond = 2960e9;
 
-/** The total bit rate of a node's network links. NCCL measures the total, but a CPU rank measures only its share. */
+/** The total bit rate of a node's network. NCCL measures the whole node, but a CPU rank measures only its share. */
 export function nodeBitsPerSecond({ betaSecondsPerByte, allReduceTimes }: LinkConstants, { ranksPerHost }: Ranks) {
   return (8 * (allReduceTimes ? 1 : ranksPerHost)) / betaSecondsPerByte;
 }
@@ -107,7 +107,7 @@ export function busBytes(bytes: number, worldSize: number): number {
   return (2 * (worldSize - 1) * bytes) / worldSize;
 }
 
-/** Interpolates the measured `times` linearly. The time is constant for smaller sizes and proportional for larger. */
+/** Interpolates `times` linearly. Below the measured sizes, the time is constant. Above them, it scales with size. */
 function interpolate(times: readonly AllReduceTime[], bytes: number): number {
   const at = times.findIndex((time) => time.bytes >= bytes);
   if (at === 0) return times[0]!.seconds;

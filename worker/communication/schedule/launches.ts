@@ -4,8 +4,9 @@ import { allReduceSeconds } from './cost.ts';
 /*
  * Plans the order in which NCCL all-reduces are launched.
  *
- * NCCL cannot preempt a collective, and all ranks must launch collectives in the same order. So preemption is planned
- * in advance. A gradient bucket is split where a more urgent bucket should become ready, and its remainder runs later.
+ * NCCL cannot preempt a collective, and all ranks must launch collectives in the same order. So interruptions are
+ * planned in advance. If a more urgent gradient bucket is expected to become ready during a bucket's all-reduce, that
+ * all-reduce is split in two. The urgent bucket is then sent between the two parts.
  */
 
 /** One all-reduce of a part of a gradient bucket. The part starts at element `first`. */
@@ -18,7 +19,7 @@ export interface Launch {
 type Sized = Pick<Bucket, 'id' | 'elements' | 'elementBytes'>;
 
 export interface LaunchInputs {
-  /** The buckets, in the order in which the next forward pass needs them. Only differences in `readySeconds` matter. */
+  /** The buckets, in the order in which the next forward pass needs them. `readySeconds` may count from any origin. */
   buckets: readonly (Sized & { readySeconds: number })[];
   /** Returns the duration of an all-reduce. A larger size must never have a shorter duration. */
   secondsOf: (bytes: number) => number;

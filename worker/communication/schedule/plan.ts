@@ -24,8 +24,8 @@ export interface AllReduceInputs {
    */
   chunkBytes?: number;
   /**
-   * The compute thread reduces small buckets itself, up to this total size. It leaves a bucket to the communication
-   * threads if their algorithm is much faster. The default is in routes.ts.
+   * The maximum total size of the small buckets that the compute thread reduces itself. A small bucket still goes to
+   * the communication threads if they would reduce it much faster. The default is in routes.ts.
    */
   computeThreadBytes?: number;
 }
@@ -35,7 +35,7 @@ function chunkBytesFor({ betaSecondsPerByte }: LinkConstants): number {
   return betaSecondsPerByte < 4e-9 ? 256 << 10 : 128 << 10;
 }
 
-/** Plans the all-reduce. All ranks need the same plan, so it uses only inputs that they agreed on during rendezvous. */
+/** Plans the all-reduce. `inputs` must be equal on all ranks, so that every rank computes the same plan. */
 export function planAllReduce(inputs: AllReduceInputs): AllReducePlan {
   const { buckets, worldSize, constants, order, algorithm, chunkBytes = chunkBytesFor(constants) } = inputs;
   const ranks = { worldSize, ranksPerHost: inputs.ranksPerHost ?? 1, chunkBytes };

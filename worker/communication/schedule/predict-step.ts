@@ -27,7 +27,7 @@ export interface PredictedStep {
   buckets: readonly PredictedBucket[];
 }
 
-/** The transfer of a gradient bucket. If a more urgent bucket interrupts the transfer, each part is a launch. */
+/** One uninterrupted transfer of a bucket. A bucket has several launches if more urgent buckets interrupt it. */
 interface TimedLaunch {
   bucket: number;
   seconds: number;
@@ -85,7 +85,7 @@ export function predictUpdate(
     };
   };
   const first = simulate(0);
-  // A sharded step may begin with all-gathers in flight from the previous step, so simulate a second step.
+  // With sharding, a step's all-gathers may run on into the next step. To include that delay, simulate a second step.
   return plan.buckets.some(({ phase }) => phase !== undefined) ? simulate(first.seconds) : first;
 }
 

@@ -25,7 +25,7 @@ export const computeThreadBytes = 80 << 10;
 
 /** Large buckets are reduced in slices of at most this size. Larger slices are no faster on any link. */
 export const maxSliceBytes = 4 << 20;
-/** Small slices let an urgent bucket start sooner. Below this size, the link's idle time between slices costs more. */
+/** The smallest slice. Smaller slices would let urgent buckets start sooner, but the link would idle too often. */
 const minPreemptionSliceBytes = 1 << 20;
 /** The target duration of a slice. A bucket with higher priority waits about this long for the current slice to end. */
 const sliceSeconds = 10e-3;
@@ -55,7 +55,8 @@ export function planRoutes(
     const isLocal = level === 'withinPod' && localChannels > 0;
     const [first, usable] = isLocal ? [0, localChannels] : [localChannels, channels - localChannels];
     const parallel = Math.min(usable, Math.ceil(bytes / minParallelSliceBytes));
-    // With sharding, no collective interrupts another. A bucket is then sliced only to spread it over several channels.
+    // An unsharded bucket is sliced so that urgent buckets can interrupt it. A sharded bucket is never interrupted, so
+    // it needs at most one slice per channel.
     const count = level === undefined ? Math.max(Math.ceil(bytes / sliceBytes), parallel) : parallel;
     const rowWords = elements / bucketRows(bucket);
     const slices = chunks(0, rowWords, Math.ceil(rowWords / count / 16) * 16);

@@ -78,12 +78,11 @@ export const timeline = z.object({
     }),
   ),
   steps: z.array(recordedStep),
-  /** Advice for the user on settings that would suit the measured bandwidth better. */
   advice: z.string().optional(),
 });
 export type Timeline = z.output<typeof timeline>;
 
-/** Selects the buckets to show in a timeline. Omits buckets of counters, and buckets that regular steps never send. */
+/** Selects the buckets for a timeline. Omits buckets that hold counts, and buckets that are sent only at startup. */
 export function recordedBuckets<T extends Bucket>(buckets: readonly T[]): T[] {
   return buckets.filter(({ holdsCounts, repeats }) => !holdsCounts && repeats !== 0);
 }
@@ -125,7 +124,8 @@ export function bucketLabel(timeline: Timeline, bucket: number): string {
   const { buckets, layers } = timeline;
   const { layer: first, phase } = buckets[bucket]!;
   if (phase === undefined && isSharded(timeline)) return 'all-reduce of norms';
-  // Only all-gathers are set apart. All-to-alls and reduce-scatters count as one kind, since both carry gradients.
+  // A bucket's layers end where the next bucket of the same kind starts. There are two kinds: all-gathers carry
+  // weights, and all other collectives carry gradients.
   const sendsWeights = phase === 'all-gather';
   const later = buckets.filter((other) => other.layer > first && (other.phase === 'all-gather') === sendsWeights);
   const next = Math.min(layers.length + 1, ...later.map(({ layer }) => layer));

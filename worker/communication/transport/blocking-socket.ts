@@ -59,13 +59,10 @@ export function makeBlocking(socket: Socket): number {
   return handle.fd;
 }
 
-/**
- * Resets the connection, so that blocked threads at both ends wake with an error. Returns false if the system call
- * fails.
- */
+/** Resets the connection, so that blocked threads at both ends wake with an error. Returns false on failure. */
 export function reset(descriptor: number): boolean {
   const handle = datagramHandle();
-  // The handle is not closed, since the descriptor belongs to the socket.
+  // Leave the UDP handle open. Closing it would close `descriptor`, which the TCP socket still owns.
   return handle !== undefined && handle.open(descriptor) === 0 && handle.disconnect() === 0;
 }
 

@@ -5,9 +5,9 @@
  *     listener → dialer   nonce, HMAC("listener", target, transcript)
  *     dialer → listener   HMAC("dialer", target, transcript)
  *
- * The nonces prevent replay and the roles prevent reflection. The target is the listener's rank and TCP address, so a
- * pod that has inherited a worker's old IP address cannot relay the handshake. The dialer sends last, so its event loop
- * has stopped reading before the listener sends gradients.
+ * The nonces prevent replay, and the role names prevent reflection. `target` is the listener's rank and TCP address, so
+ * a pod that has inherited a worker's old IP address cannot relay the handshake. The dialer sends the last message. Its
+ * event loop has then stopped reading, and so cannot consume gradients that are meant for a worker thread.
  */
 import { createHmac, hkdfSync, randomBytes, timingSafeEqual } from 'node:crypto';
 import type { Socket } from 'node:net';
@@ -48,7 +48,7 @@ export async function acceptHandshake(stream: Duplex, key: Buffer, listenerRank:
   return hello;
 }
 
-/** Encodes the listener's identity. A gRPC stream has no address here, because TLS already protects it from relays. */
+/** Encodes the listener's rank and address. With gRPC the address is empty, since TLS already prevents relaying. */
 function target(rank: number, address = '', port = 0): Buffer {
   // Strip the `::ffff:` prefix of IPv4-mapped addresses and any IPv6 zone ID, so that both ends get the same text.
   return Buffer.from(JSON.stringify([rank, address.replace(/^::ffff:|%.*$/g, ''), port]));

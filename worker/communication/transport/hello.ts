@@ -26,7 +26,7 @@ export function decodeHello(bytes: Buffer): Hello | undefined {
   return { fence: bytes.readBigUInt64LE(16), rank, worldSize, channel };
 }
 
-/** Fencing token. Connections from another job or attempt are rejected. */
+/** Identifies a job and its attempt. A rank rejects connections whose `Hello` names a different job or attempt. */
 export interface Fence {
   jobUid: string;
   attempt: number;

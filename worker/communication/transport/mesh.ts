@@ -10,7 +10,6 @@ import type { Hello } from './hello.ts';
 import { Link } from './link.ts';
 
 export interface MeshOptions {
-  /** Address to listen on. */
   host: string;
   port: number;
   rank: number;
@@ -43,8 +42,9 @@ class Peer {
 
 /**
  * Connects one rank to all other ranks. Each pair of ranks has a control {@link Link} and several data connections. The
- * lower rank opens the control link and, once it is accepted, the data connections. The higher rank then confirms on
- * the control link. No data may be sent earlier, because the event loop would consume bytes meant for a thread.
+ * lower rank opens the control link first, and then the data connections. The higher rank confirms the connections on
+ * the control link. No data may be sent before this confirmation. Until then, the event loop may still be reading a
+ * data connection, and would consume bytes meant for a communication thread.
  */
 export class Mesh {
   readonly #options: MeshOptions;
@@ -54,9 +54,7 @@ export class Mesh {
   #channels: number | undefined;
   #isClosed = false;
 
-  /**
-   * Starts listening, so that peers can connect before {@link connect} is called. Throws AllReduceError `portInUse`.
-   */
+  /** Starts listening, so that peers can connect before {@link connect} runs. Throws AllReduceError `portInUse`. */
   static async listen(connector: Connector, options: MeshOptions): Promise<Mesh> {
     const mesh = new Mesh(connector, options);
     const { host, port } = options;
@@ -222,7 +220,7 @@ export class Mesh {
   }
 }
 
-/** Waits until the peer acknowledges a connection. The wait has a timeout, because a flooded peer drops connections. */
+/** Waits until the peer acknowledges a connection. Times out, because an overloaded peer may drop the connection. */
 async function accepted(link: Link): Promise<void> {
   const response = await Promise.race([link.next(), sleep(handshakeTimeoutMs, undefined, { ref: false })]);
   if (response?.kind === 'accepted') return;

@@ -4,7 +4,6 @@ import type { Stream } from './stream.ts';
 
 /** The size of each ring buffer. It is large enough for several all-reduce messages. */
 const capacityBytes = 2 << 20;
-/** Maximum size of one write to the underlying stream. */
 const chunkBytes = 64 << 10;
 
 /** A blocking stream on two ring buffers. Another thread's event loop does the actual I/O: see {@link pump}. */

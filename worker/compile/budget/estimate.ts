@@ -6,7 +6,6 @@ import type { Strategy } from './strategy.ts';
  * memory. This file decides whether a strategy fits a machine, and which of two strategies is better.
  */
 
-/** The time of one optimizer update. */
 export interface UpdateTime {
   /** The time of all kernels, including recomputation, the optimizer, and copies to and from communication buffers. */
   computeSeconds: number;
@@ -47,8 +46,8 @@ export function unmetConstraints(estimate: Estimate, machine: Machine): Constrai
 }
 
 /**
- * Whether a job can start. Too little host memory only causes a warning, because a pod may exceed its memory request.
- * The estimate of host memory also includes a generous allowance for the runtime.
+ * Whether a job can start. A shortage of host memory does not prevent the start, for two reasons. A pod may use more
+ * memory than it requests, and the estimate includes a generous allowance for the runtime.
  */
 export function canRun(estimate: Estimate, machine: Machine): boolean {
   return unmetConstraints(estimate, machine).every((constraint) => constraint === 'hostMemory');
@@ -56,7 +55,7 @@ export function canRun(estimate: Estimate, machine: Machine): boolean {
 
 /** Sharding is chosen only if it is this many times faster, because a sharded job cannot keep in-memory snapshots. */
 const minShardingSpeedup = 1.1;
-/** Two times count as equal unless their ratio exceeds this value. */
+/** Two durations count as equal unless their ratio exceeds this value. */
 export const timeResolution = 1.02;
 /** Two amounts of host memory count as equal unless their ratio exceeds this value. */
 const hostResolution = 1.1;
@@ -86,7 +85,7 @@ export function isBetter(a: Candidate, b: Candidate, machine: Machine): boolean 
   return a.computeSeconds < b.computeSeconds;
 }
 
-/** How much longer an update takes after a change of strategy. Extra computation counts even if it is overlapped. */
+/** How much longer an update takes after a change of strategy. A decrease in `exposedSeconds` is ignored. */
 export function addedSeconds(before: UpdateTime, after: UpdateTime): number {
   return after.computeSeconds - before.computeSeconds + Math.max(0, after.exposedSeconds - before.exposedSeconds);
 }

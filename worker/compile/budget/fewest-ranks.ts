@@ -1,8 +1,9 @@
 const maxRanks = 4096;
 
 /**
- * Finds the smallest world size whose peak memory fits the budget, if any. Sizes above one pod must be whole pods. To
- * call `peakAt` less often, the search interpolates: with 2 or more ranks, the peak is nearly linear in 1 / ranks.
+ * Finds the smallest world size whose peak memory fits the budget, if any. A size above `ranksPerPod` must be a
+ * multiple of it. With 2 or more ranks, the peak is nearly linear in 1 / ranks. The search therefore interpolates
+ * between measured sizes, which saves calls of `peakAt`.
  */
 export async function smallestWorldSize(
   peakAt: (worldSize: number) => Promise<number>,

@@ -2,9 +2,9 @@ import type { Candidate } from './estimate.ts';
 import type { StrategySearch } from './search.ts';
 import type { Strategy } from './strategy.ts';
 
-/** The maximum number of plans to compile, since each can take minutes. The last try minimizes memory use. */
+/** The maximum number of plans to compile, since each can take minutes. The last try uses the smallest plan. */
 const maxAttempts = 4;
-/** Retry n lowers its memory target by n times this fraction, in addition to correcting the last estimate's error. */
+/** A safety margin. The nth retry lowers its memory target by an extra n times this fraction. */
 const retryMargin = 0.01;
 
 /**

@@ -4,8 +4,8 @@ const trustedRange = 0.2;
 
 /**
  * Estimates the largest size, such as a batch size, whose peak memory is within the budget. Returns 0 if no size fits.
- * Each call of `peakOf` traces the model, so the search interpolates instead of bisecting. Peak memory is nearly linear
- * in the size.
+ * Each call of `peakOf` traces the model, which is slow. Peak memory is nearly linear in the size, so the search
+ * interpolates, which needs fewer calls than bisection.
  * @param baseBytes the memory that does not depend on the size
  */
 export async function largestSize(
@@ -22,7 +22,8 @@ export async function largestSize(
     if (exceeds - fits <= 1 || bytes === Infinity) return fits;
     const slope = (bytes - previous.bytes) / (size - previous.size);
     const guess = slope > 0 ? size + (budgetBytes - bytes) / slope : Math.min(4 * size, (fits + exceeds) / 2);
-    // Always measure the first guess. Its slope is too steep, as it assumes that weight gradients grow with the size.
+    // Never accept the first guess without measuring it. The first slope is too steep, because it treats the weight
+    // gradients as if they grew with the size.
     if (previous.size > 0 && Math.abs(guess - size) <= trustedRange * size)
       return Math.max(fits, Math.min(exceeds - 1, Math.floor(guess)));
     previous = { size, bytes };

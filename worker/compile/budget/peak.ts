@@ -37,7 +37,6 @@ export function peakBytes(training: Footprint): number {
   return withAllocatorMargin(plannedPeakBytes(training), training.device);
 }
 
-/** The inverse of {@link withAllocatorMargin}. */
 export function withoutAllocatorMargin(bytes: number, device: Footprint['device']): number {
   if (device === 'cpu') return bytes;
   return Math.min(bytes / (1 + marginShare), Math.max(bytes / 2, bytes - unsplitBytes));

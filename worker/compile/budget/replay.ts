@@ -56,7 +56,10 @@ function stepRequests(graph: Graph, schedules: readonly Schedule[], bytesOf: Byt
 /** The fraction of the GPU memory pool that must stay unused, because the simulated allocator is not exact. */
 const spareShare = 0.01;
 
-/** Checks the whole pool and a slightly smaller pool. With best-fit allocation, a larger pool does not always help. */
+/**
+ * Whether `requests` fit both the pool and a slightly smaller pool. Both sizes are checked, because with best-fit
+ * allocation, requests that fit a smaller pool can still fail in a larger pool.
+ */
 export function fitsPoolSafely(requests: readonly MemoryRequest[], poolBytes: number): boolean {
   return fitsPool(requests, poolBytes) && fitsPool(requests, (1 - spareShare) * poolBytes);
 }

@@ -8,7 +8,6 @@ export interface Decision {
   fastest: Candidate;
   /** The plan that was chosen from memory estimates, before any plan was compiled. */
   estimated: Candidate;
-  /** The plan that was finally chosen, after compilation. */
   chosen: Candidate;
 }
 
@@ -33,7 +32,7 @@ function goalOf({ budgetBytes, limitBytes, fastest, estimated, chosen }: Decisio
   return `fit the plan into its pool of ${formatBytes(limitBytes)}, ${poolAdvice}`;
 }
 
-/** The message for a plan that fits the budget but not the GPU's memory pool, which was sized from an estimate. */
+/** The message for a plan that fits the memory budget, but does not fit the GPU's preallocated memory pool. */
 export function describeSmallPool(peakBytes: number, poolBytes: number): string {
   return `the smallest plan needs ${formatBytes(peakBytes)}, more than its pool of ${formatBytes(poolBytes)}, ${poolAdvice}`;
 }
@@ -55,7 +54,7 @@ export interface Refusal {
   remedies: readonly Remedy[];
 }
 
-/** If no single remedy is enough, several are combined. Each must save at least this share of the missing memory. */
+/** Several remedies may be suggested together. Each of them must save at least this fraction of the excess memory. */
 const minPartialSaving = 0.1;
 
 /** Returns the error message for a job that exceeds its memory budget. It suggests only changes that save enough. */

@@ -15,7 +15,7 @@ import type { ShardingOption } from './sharding-search.ts';
 
 /** Constraints on the search for a memory-saving strategy. The search varies only the options that are not set. */
 export interface SearchOptions extends Omit<StepOptions, 'sharding'> {
-  /** See `memory.sharding`. Defaults to `Auto`. */
+  /** Defaults to `Auto`. */
   sharding?: ShardingKind | 'Auto' | undefined;
   /** The number of chunks that the output head and the loss are split into, to save memory. */
   lossChunks?: number | undefined;
@@ -87,7 +87,7 @@ function doubling(first: number, max: number): number[] {
   return first > max ? [] : [first, ...doubling(2 * first, max)];
 }
 
-/** The numbers of forward segments to search, in the order that `SearchSpace` describes. */
+/** Lists the numbers of forward segments that the search tries, starting with the fastest choice. */
 function segmentCounts({ repeats }: Graph, fastest: number): number[] {
   if (repeats === undefined) return doubling(fastest, maxForwardSegments);
   const stride = blocksPerSegment(repeats, fastest);

@@ -3,9 +3,8 @@ import { addedSeconds, type Candidate, type Estimate, isBetter } from './estimat
 import type { Strategy } from './strategy.ts';
 
 /**
- * The values to try for each field of a `Strategy`, fastest value first. The `forwardSegments` list may end with counts
- * that are smaller than its first count. Fewer segments can save memory, since activations are kept at each segment
- * boundary.
+ * The values to try for each field of a `Strategy`, fastest value first. The `forwardSegments` list may also offer
+ * fewer segments than its first value. Fewer segments can save memory, since activations are kept between segments.
  */
 export type SearchSpace = { readonly [K in keyof Strategy]: readonly Strategy[K][] };
 
@@ -24,9 +23,9 @@ const minSaving = 0.005;
  * example for a gradient accumulator, while the second increase saves memory.
  */
 const lookahead = 2;
-/** If activations are recomputed or weights are all-gathered twice, the search uses at least this many segments. */
+/** The minimum number of forward segments, if activations are recomputed or weights are all-gathered twice. */
 const minRecomputedSegments = 4;
-/** The number of fractional steps that the search tries between two recomputation levels. */
+/** A recomputation level may be fractional. The search tries levels in increments of 1 / `stepsPerLevel`. */
 const stepsPerLevel = 8;
 
 /**

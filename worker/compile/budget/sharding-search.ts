@@ -12,7 +12,7 @@ export interface ShardingOption {
 
 export interface CostModel {
   estimate: EstimateStrategy;
-  /** Estimates the time of an update if the network between nodes were very fast. `strategy` must suit the model. */
+  /** Estimates the time of an update on a very fast network. The model must be able to use `strategy`. */
   secondsOnFastNetwork: (strategy: Strategy) => Promise<number>;
 }
 
@@ -56,7 +56,10 @@ export class ShardingSearch {
     return roomy !== undefined && (await this.#isAsFast(roomy, best)) ? roomy : best;
   }
 
-  /** Whether `candidate` loses in-memory snapshots, makes validation use the network, or needs too much host memory. */
+  /**
+   * Whether `candidate` has a drawback that `best` lacks. Sharding rules out in-memory snapshots, and sharding across
+   * pods makes validation use the network. Needing too much host memory is also a drawback.
+   */
   #hasDrawback(candidate: Candidate, best: Candidate): boolean {
     const startsSharding = candidate.strategy.sharding !== 'None' && best.strategy.sharding === 'None';
     const startsShardingAcrossPods = candidate.needsSharedStorage && !best.needsSharedStorage;
@@ -64,7 +67,7 @@ export class ShardingSearch {
     return startsSharding || startsShardingAcrossPods || exceedsHost;
   }
 
-  /** Also compares the two candidates on a fast network, because a slow network can hide extra compute time. */
+  /** Whether `candidate` is as fast as `best`. Tries a fast network too, as network waits can hide extra compute. */
   async #isAsFast(candidate: Candidate, best: Candidate): Promise<boolean> {
     if (updateSeconds(candidate) > timeResolution * updateSeconds(best)) return false;
     const fastSeconds = await this.#costs.secondsOnFastNetwork(candidate.strategy);

@@ -50,7 +50,6 @@ const optimizers: Readonly<Record<OptimizerOptions['kind'], z.ZodRawShape>> = {
   adamw: moments,
 };
 
-/** Hints for option names from Keras and PyTorch. */
 const translations = new Map([
   ['lr', 'write learningRate'],
   ['clipnorm', 'write clip: { norm: … }'],

@@ -13,7 +13,6 @@ interface CostInputs {
   extraBytes: number;
 }
 
-/** Human-readable notes on the time and memory cost of the optimizer options. */
 export function optimizerCosts({ optimizer, graph, buckets, sharding, extraBytes }: CostInputs): string[] {
   const { clip = {}, gradientAccumulationSteps = 1 } = optimizer;
   const costs: string[] = [];

@@ -19,7 +19,7 @@ export function clipsByNorm({ clip }: Pick<OptimizerOptions, 'clip'>): boolean {
   return clip !== undefined && !('value' in clip);
 }
 
-/** The engine operation for each optimizer pass. The caller sets `starts`, which resets the norm, for each variable. */
+/** The engine operation for each optimizer pass. For `gradientNorm`, the caller sets `starts` to reset the norm. */
 export type OptimizerOps = Readonly<Record<Pass, OptimizerStep>>;
 
 /** @param updates the number of optimizer updates that have already been applied */
@@ -76,7 +76,7 @@ export function mayDecay(
   { name, shape }: Pick<Variable, 'name' | 'shape'>,
 ): boolean {
   const except = typeof weightDecay === 'object' ? (weightDecay.except ?? []) : [];
-  // The biases of all experts are stacked in one matrix, but still count as vectors.
+  // Exempt expert biases by name. They are stacked in one matrix, so their shape does not show that they are vectors.
   if (except === 'vectors') return shape.length > 1 && !name.endsWith('_bias');
   return !except.some((pattern) => matches(pattern, name));
 }

@@ -6,8 +6,9 @@ type Start = Pick<TrainingState, 'step' | 'updates' | 'decayShift'>;
 type Settings = Pick<OptimizerOptions, 'learningRate' | 'gradientAccumulationSteps'>;
 
 /**
- * Maps zero-based steps (batches) to optimizer updates. A window is the run of steps whose gradients are accumulated
- * for one update. Windows are counted from the step where training resumed, since earlier windows may differ in size.
+ * Maps zero-based steps (batches) to optimizer updates. A window is a run of steps whose gradients are accumulated for
+ * one update. The first window starts at the step where training resumed, because the earlier run may have used a
+ * different window size.
  */
 export class UpdateSchedule {
   readonly #settings: Settings;

@@ -6,7 +6,6 @@ import { macCount, nodeCost } from '../../graph/cost-model.ts';
 import { type Graph, inputsOf, isView, type Node, rootOf, type Value, type ValueId } from '../../graph/graph.ts';
 import { isContraction, isFusible } from '../../graph/kernel-kinds.ts';
 
-/** The work of a kernel, independent of the device. */
 export interface KernelWork {
   flops: number;
   /** The bytes that the kernel reads and writes. */
@@ -96,7 +95,6 @@ export function roundingWork({ calls, values }: Computation): KernelWork[] {
   });
 }
 
-/** The kernels of a forward pass, and the subset that the backward pass recomputes. */
 export interface RecomputedWork {
   forward: readonly KernelWork[];
   recomputed: readonly KernelWork[];

@@ -3,7 +3,7 @@ import type { Partition } from '../../graph/partition.ts';
 import type { Costs } from './costs.ts';
 import { type Edge, minCut } from './min-cut.ts';
 
-/** For each recomputation level, the time that may be spent to save one byte. The last level is almost unlimited. */
+/** For each recomputation level, the extra compute time that is accepted in order to save one byte of memory. */
 const prices = [0, 1.5, 3, 5, 8, 16, 48, 4096];
 
 export const maxRecomputationLevel = prices.length - 1;
@@ -31,7 +31,7 @@ export function selectRecomputed(selection: Selection, level: number): Set<Node>
   const candidates = selection.graph.nodes.filter(
     (node) =>
       (segmentOf[node.id] as number) < middle &&
-      // Never recompute TopK: if two scores nearly tie, it could choose different experts than in the forward pass.
+      // Never recompute TopK. If two MoE router scores nearly tie, a second run could choose different experts.
       node.kernel !== 'TopK' &&
       !selection.inlined.has(node) &&
       !node.outputs.some((id) => uses.pinned.has(id)),

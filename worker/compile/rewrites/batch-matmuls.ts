@@ -100,7 +100,6 @@ class Batcher {
     return this.#editor.emit(step, { ...step, inputs: { ...step.inputs, a, b } }, stackedShape(outputOf(step)));
   }
 
-  /** Concatenates the rows of equally shaped values into one matrix. */
   #concatenate(origin: Origin, ids: readonly ValueId[]): ValueId {
     const editor = this.#editor;
     const first = ids[0] as ValueId;
@@ -146,7 +145,7 @@ class Batcher {
     else this.#editor.append({ ...node, kernel: 'Transpose', inputs: { x }, attrs: { perm } });
   }
 
-  /** Computes all `ids` with one matmul. Each id must come from the same matmul, optionally masked, on its own rows. */
+  /** Computes all `ids` with one matmul, if they are products with the same weight and the same optional mask. */
   #stackProducts(ids: readonly ValueId[]): ValueId | undefined {
     const steps = ids.flatMap((id) => this.#editor.producer(id) ?? []);
     const keys = new Set(steps.map((step) => this.#rowFunction(step)));
@@ -161,7 +160,7 @@ class Batcher {
     // Drop the zeros that dropout adds to the first time step's gradient, so that all time steps look alike.
     const nonzero = listOf(node).filter((id) => !isZeros(this.#editor.producer(id)));
     if (nonzero.length === 0) return;
-    // The backward pass lists the last time step first.
+    // Reverse the terms into time order, because the backward pass lists the last time step first.
     const terms = this.#mergeTerms(node, nonzero.toReversed());
     if (terms.length < listOf(node).length) this.#editor.replace(node, this.#add(node, terms));
   }
@@ -188,7 +187,7 @@ class Batcher {
     });
   }
 
-  /** Terms with equal keys can be merged. A term has a key only if it sums over rows, or concatenates such sums. */
+  /** Returns a key that is equal for mergeable terms. Only sums over rows, and Concats of such sums, have a key. */
   #termKind(id: ValueId): string | undefined {
     const node = this.#editor.producer(id);
     if (node === undefined) return undefined;

@@ -13,7 +13,7 @@ const elementwise = new Set([
   ...'Equal NotEqual Greater GreaterEqual Less LessEqual LogicalAnd LogicalOr'.split(' '),
 ]);
 
-/** The output head of a model, with all nodes that read its logits or a tensor of that shape derived from them. */
+/** A model's output head, and all nodes that read its logits or a derived tensor of the same size, like a softmax. */
 interface Head {
   rows: number;
   nodes: ReadonlyMap<Node, Combination>;

@@ -23,8 +23,8 @@ export function foldRepeats(graph: Graph, count: number): Graph | undefined {
 
   // Maps each value of a removed layer to the corresponding value in the last kept repetition.
   const keptValues = new Map<ValueId, ValueId>();
-  // Maps each node of the last kept repetition to the corresponding node in the original graph's last repetition. If
-  // the kept node reads a removed value, it uses the corresponding node's input instead.
+  // Maps each node of the last kept repetition to its twin: the same node in the original graph's last repetition. If a
+  // kept node reads the output of a removed layer, the node is rewired to match its twin's input.
   const nodesInLastPeriod = new Map<Node, Node | undefined>();
   for (let layer = gapStart - period; layer < gapStart; layer++) {
     const kept = valuesOf(layer);

@@ -2,9 +2,9 @@ import type { Graph, Node, ValueId } from '../../graph/graph.ts';
 import { prune } from '../../graph/prune.ts';
 
 /**
- * Fuses the gradient of a ReLU6 into the gradient of the preceding batch normalization, which gets the attribute
- * `limit`. TensorFlow.js differentiates min(6, y) as dy × (6 > y), so XLA would otherwise store the mask 6 > y. Only
- * the XLA engine supports `limit`.
+ * Fuses the gradient of a ReLU6 into the gradient of the preceding batch normalization. The fused node gets the
+ * attribute `limit`, which only the XLA engine supports. The fusion saves memory: TensorFlow.js differentiates min(6,
+ * y) as dy × (6 > y), and XLA would store the mask 6 > y.
  */
 export function fuseReluLimit(graph: Graph): Graph {
   const producers = new Map(graph.nodes.map((node) => [node.outputs[0], node]));

@@ -3,7 +3,6 @@ import { bytesOf, type DType } from '../../engine/tensor.ts';
 import type { Graph, Node, Value, ValueId } from '../../graph/graph.ts';
 import { prune } from '../../graph/prune.ts';
 
-/** The layer and role for a new node, usually copied from an existing node. */
 export type Origin = Pick<Node, 'layer' | 'role'>;
 
 /** Rebuilds a graph node by node, in topological order. Values keep their ids until {@link finish}. */

@@ -34,7 +34,6 @@ function modelNodes(graph: Graph) {
 
 const lossAccumulatorName = 'the loss';
 
-/** Returns the variable that sums the loss over the micro-batches. {@link withMicroBatchAccumulation} adds it. */
 export function lossAccumulatorOf({ variables }: Graph): Variable {
   return variables.find(({ name, kind }) => kind === 'accumulated' && name === lossAccumulatorName)!;
 }
@@ -43,7 +42,8 @@ export function lossAccumulatorOf({ variables }: Graph): Variable {
 export function withMicroBatchAccumulation(graph: Graph, count: number): Graph {
   const editor = new GraphEditor(graph);
   const ofLoss = { layer: graph.layerCount, role: 'forward', isLoss: true } as const;
-  // A `lossScale` input already averages over the whole batch. Multiply it by `count` to cancel the division below.
+  // The loss and gradients are divided by `count` below. A `lossScale` input already averages over the whole batch, so
+  // multiply that input by `count` to cancel the division.
   const scales = new Map(
     graph.feeds.flatMap(({ part, value }) => (part === 'lossScale' ? [[value, editor.input([])]] : [])),
   );

@@ -1,8 +1,9 @@
 import { type Graph, inputsOf } from '../../graph/graph.ts';
 
 /**
- * Makes an embedding's gather return its final shape, instead of flat rows that are reshaped later. In a stack of
- * identical layers, the first layer then has the same input shapes as all later layers and shares their executables.
+ * Makes an embedding's gather return its final shape, instead of flat rows that are reshaped later. The gather's result
+ * is the input of the model's first repeated layer. With equal input shapes, that layer can share compiled executables
+ * with the later layers.
  */
 export function shapeEmbeddings(graph: Graph): Graph {
   if (graph.repeats === undefined) return graph;

@@ -66,13 +66,12 @@ export function shardableWeights({ variables, constants, values, nodes }: Graph,
 
 interface TimedStage {
   actions: readonly Action[];
-  /** A wave is the all-gathers of one segment. The stage runs before this wave's segment. Waves below 0 go first. */
+  /** The stage runs before the segment of this wave. See {@link scheduleGathers} for waves. */
   wave: number;
   /** Among the stages of one wave, lower values run first. */
   precedence: number;
 }
 
-/** A value of {@link TimedStage.wave} for stages that run at the very start of the step. */
 const startOfStep = -1;
 const firstInWave = -1;
 
@@ -89,8 +88,9 @@ const firstInWave = -1;
  *
  * Within a row, stages run from right to left, because each stage frees the buffer that its left neighbor fills. An
  * all-gather with `startsEarly` has its own buffer, so its first stage runs first in the row. If such an all-gather has
- * only one level, it is launched at the start of the step. With two levels, this would make the first segment wait for
- * the weights of the last segment, because NCCL starts the kernels of concurrent communicators in launch order.
+ * only one level, it is launched at the start of the step. An all-gather with two levels is not launched that early.
+ * NCCL starts the kernels of concurrent communicators in launch order, so such an early launch would make the first
+ * segment wait for the weights of the last segment.
  */
 export function scheduleGathers(gathers: readonly AllGather[], last: number): Action[][] {
   const waves = [...Map.groupBy(gathers, ({ segment }) => segment).values()];
@@ -117,7 +117,6 @@ function timeStages({ stages, startsEarly }: AllGather, ownWave: number): TimedS
   });
 }
 
-/** Concatenates two lists of stages, and merges the last stage of `first` with the first stage of `second`. */
 export function joinStages(first: Stages, second: Stages): Stages {
   const joint = [...(first.at(-1) ?? []), ...(second[0] ?? [])];
   return [...first.slice(0, -1), joint, ...second.slice(1)];
@@ -145,7 +144,6 @@ export function gatherStages(
   return stages;
 }
 
-/** Concatenates this rank's shards of a group's weights into one flat tensor, as the input of an all-gather. */
 export function packedShardsOf({ packing, type }: Pick<WeightGroup, 'packing' | 'type'>, copies: ShardCopies): LocalId {
   return copies.packShards(packing, ({ shard }) => copies.use(shard), type);
 }
@@ -202,7 +200,6 @@ export function repeatGathers(
   return { gathers, borrowed };
 }
 
-/** The index of the first segment at or after `from` that reads any of `values`. Infinity if there is none. */
 export function firstUse(segments: readonly SegmentBuilder[], values: readonly ValueId[], from = 0): number {
   const found = segments.findIndex(({ parameters }, at) => at >= from && values.some((id) => parameters.has(id)));
   return found === -1 ? Infinity : found;

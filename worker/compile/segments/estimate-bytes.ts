@@ -22,7 +22,7 @@ const tensorCoreMultiple = 8;
 /** A safety factor, since XLA orders and fuses kernels differently than assumed. See test/gpu/deviceless.test.ts. */
 const gpuMargin = 1.1;
 
-/** The memory of a temporary or a result. It is live from stage `first` to stage `last` of the breadth-first order. */
+/** The memory of a temporary or a result. It is live from position `first` to `last` in the order of execution. */
 interface Buffer {
   bytes: number;
   first: number;
@@ -81,7 +81,7 @@ export function estimateSegmentBytes(
       copyOperand(key, elements * bytesPerElement, stage);
     }
   };
-  /** If a weight's shape does not suit tensor cores, counts XLA's padded copy. An odd vocabulary size causes this. */
+  /** Counts the padded copy that XLA makes of a weight whose shape does not suit tensor cores, such as [50257, 768]. */
   const padParameter = (id: number, stage: number) => {
     const { type, shape } = typeOf(id);
     const state = stateOf(id);
@@ -170,7 +170,8 @@ const sumOf = (sizes: readonly number[]) => sizes.reduce((sum, bytes) => sum + b
 
 /**
  * Returns the bytes of all results plus the peak of the large temporaries. XLA allocates all results before a segment
- * starts. A small temporary can borrow a result's memory. A temporary that is larger than every result cannot.
+ * starts. Small temporaries are not counted, because they can borrow the memory of a result that is not yet written. A
+ * temporary counts as large if it fits into no result.
  */
 function peakBesideResults(buffers: readonly Buffer[], resultSizes: readonly number[], end: number): number {
   const largestResult = Math.max(0, ...resultSizes);

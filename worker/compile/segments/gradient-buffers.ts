@@ -32,19 +32,19 @@ export interface GradientExchange<Segment = SegmentBuilder> {
   readonly roundingError?: ValueId | undefined;
   /** Reads this rank's reduced gradients, as vectors. */
   reducedGradients(segment: Segment): LocalId[];
-  /** Makes the segments output their gradients. Returns these `outputs`, and the actions to run after each segment. */
+  /** Makes the segments output their gradients. Returns the new outputs and the actions to run after each segment. */
   send(segments: readonly SegmentBuilder[], accumulates: boolean): { after: Action[][]; outputs: ValueId[] };
   /**
-   * Returns, for each segment, the actions to run before it. They receive and apply the previous step's gradients.
-   * Weight updates are compiled separately, so they can also run between steps, for example before a checkpoint.
+   * Returns the actions to run before each segment. These actions receive and apply the previous step's gradients.
+   * Weight updates are compiled apart from the segments, so that they can also run on their own before a checkpoint.
    */
   receive(segments: readonly SegmentBuilder[]): Action[][];
 }
 
 /**
- * Plans one buffer per backward segment and element type, ordered as the next forward pass needs their weights. Moving
- * averages are always all-reduced in f32. If a gradient fills a bucket, it gets its own buffer, so that its kernel can
- * write to the buffer directly.
+ * Plans one buffer per backward segment and element type. The buffers are in the order in which the next forward pass
+ * needs the updated weights. Moving averages are always all-reduced in f32. A gradient that fills a whole bucket gets
+ * its own buffer, so that the kernel that computes the gradient can write there directly.
  */
 export function planGradientBuffers(
   step: StepValues,
@@ -101,7 +101,7 @@ export function submissions(
   ]);
 }
 
-/** Makes the results of a buffer's collectives visible to later segments. */
+/** Returns the actions that wait for a buffer's collectives, so that later segments can read the results. */
 export function waits({ value, buckets }: Pick<GradientBuffer, 'value' | 'buckets'>, isCurrent = false): Action[] {
   const ids = buckets.map(({ bucket }) => bucket.id);
   const when = isCurrent ? { isCurrent } : {};

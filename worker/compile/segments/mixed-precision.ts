@@ -38,8 +38,8 @@ export function assignElementTypes(
   for (const { value, preprocessing } of batchFeeds(graph)) if (preprocessing !== undefined) types[value] = 'ui8';
   if (precision !== 'bfloat16') return types;
 
-  // If the trained model's embeddings are float32, keep the reference model's embeddings in float32 too. Otherwise the
-  // two models would give different logits, and DPO's first loss would not be ln 2.
+  // DPO runs a frozen reference model beside the trained model. If the trained embeddings are float32, keep the frozen
+  // copy in float32 too. Otherwise the two models would give different logits before any training.
   const exact = new Set(
     graph.variables.flatMap(({ name, value }) =>
       name.endsWith('/embeddings') && !gathered.has(value) ? referenceName(name) : [],

@@ -29,7 +29,6 @@ export interface OutlineOptions {
   forwardSegments?: number | undefined;
   /** The level of activation checkpointing. See {@link selectRecomputed}. */
   recomputation?: number | undefined;
-  /** The names of the weights that are sharded across ranks. */
   shardedWeights?: ReadonlySet<string> | undefined;
 }
 
@@ -60,7 +59,6 @@ const trafficPerWrittenByte = { update: 32 / 12, copy: 2 };
 
 /** Splits a captured graph into segments, which are compiled separately. Builds a graph with one node per segment. */
 export class Outliner {
-  /** The captured graph, after {@link rewrite} has been applied. */
   readonly source: Graph;
   readonly step: StepValues;
   readonly middle: number;
@@ -109,7 +107,6 @@ export class Outliner {
     }
   }
 
-  /** Creates a builder for each segment from 0 to `last`, and adds the segment's nodes to that builder. */
   segments(last: number): SegmentBuilder[] {
     const segments = Array.from({ length: last + 1 }, () => new SegmentBuilder(this.step));
     const barriers = chunkBarriers(this.source);
@@ -124,12 +121,12 @@ export class Outliner {
 
   /** Returns the backward segment that completes a variable's gradient. Backward segments run in reverse order. */
   gradientSegment({ value, localGradient }: Variable): number {
-    // A custom gradient can read a weight that the forward pass never uses, so clamp to the last forward segment.
+    // If only a custom gradient reads the weight, count the last forward segment (`middle`) as its first use.
     const firstUse = Math.min(this.#firstSegment.get(value) ?? Infinity, this.middle);
     return Math.max(2 * this.middle - firstUse, this.#firstSegment.get(localGradient) ?? 0);
   }
 
-  /** Returns the index of the layer that timelines show for the first use of `weight`. */
+  /** Returns the index of the first layer in the segment that first reads `weight`. */
   layerOf(weight: ValueId): number {
     return this.#firstLayer(this.#firstSegment.get(weight) ?? this.middle);
   }
@@ -195,7 +192,7 @@ export class Outliner {
     };
   }
 
-  /** Returns the index of a segment's first layer. Timelines show the segment and its gradient buckets there. */
+  /** Returns the index of a segment's first layer. Timelines list the segment and its gradients under that layer. */
   #firstLayer(segment: number): number {
     const forward = Math.min(segment, 2 * this.middle - segment);
     const { variables, layerCount } = this.source;

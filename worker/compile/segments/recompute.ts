@@ -9,9 +9,9 @@ import { isContraction, isFusible } from '../../graph/kernel-kinds.ts';
  * - Nodes that do not depend on the batch, such as dropout masks, except contractions (matmuls and convolutions).
  * - If `recycling` is set, fusible functions of a single saved activation, such as a layer normalization.
  *
- * A function of two activations, such as a residual sum, is saved, because saving it usually frees both operands. An
- * activation between two contractions is saved too. A contraction cannot fuse its input, so recomputing that activation
- * would take an extra pass over the largest tensors of the model.
+ * A function of two activations, such as a residual sum, is saved, because recomputing it would keep both operands in
+ * memory. An activation between two contractions is saved too. XLA cannot fuse its recomputation into the second
+ * contraction, so it would take an extra pass over the largest tensors of the model.
  */
 export function recomputedNodes(graph: Graph, recycling: boolean): Set<Node> {
   const activations = dependentsOf(graph.nodes, graph.feeds);
@@ -40,7 +40,7 @@ export function recomputedNodes(graph: Graph, recycling: boolean): Set<Node> {
 
 /**
  * The float values that the graph tests for equality, as in the gradient of a maximum. They must not be recomputed,
- * because XLA may round two copies of one expression differently.
+ * because XLA may round the recomputed copy differently, and the equality test would then fail.
  */
 export function comparedValues(graph: Graph): Set<ValueId> {
   const operands = graph.nodes.filter(({ kernel }) => kernel === 'Equal').flatMap(inputsOf);

@@ -71,7 +71,7 @@ export class SegmentBuilder {
     return this.#values[local] as TensorType;
   }
 
-  /** Overwrites a persistent tensor, such as a weight, when the segment ends. {@link use} returns the old value. */
+  /** Overwrites a persistent tensor, such as a weight, when the segment ends. {@link use} still gives the old value. */
   assign(id: ValueId, value: LocalId): void {
     this.#updates.set(this.use(id), value);
   }

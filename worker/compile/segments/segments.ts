@@ -49,7 +49,6 @@ export interface SegmentedStep extends StepVariants {
   buckets: readonly Bucket[];
   recomputation: Outliner['recomputation'];
   work: Outliner['work'];
-  /** Set if weights are sharded. */
   gathers: WeightGathers | undefined;
 }
 
@@ -217,7 +216,7 @@ function applyLocally(
       segment.parameters.has(variable.value) ||
       outliner.gradientSegment(variable) >= at ||
       (updates.needsGlobalNorm && variable.kind === 'trained');
-    // Updating one variable may recompute a gradient that reads another variable. So repeat until no update is due.
+    // An update may recompute a gradient, which makes this segment use more variables. Repeat to update those too.
     for (let due = [...pending].filter(isDue); due.length > 0; due = [...pending].filter(isDue)) {
       const gradients = due.map((variable): [Variable, number] => {
         pending.delete(variable);

@@ -32,7 +32,6 @@ export interface Packing<Member> {
   columns: number;
 }
 
-/** The operand of one collective. */
 export interface BucketBuffer {
   value: ValueId;
   bucket: Bucket;
@@ -165,7 +164,6 @@ export class ShardCopies extends SegmentBuilder {
     return this.sideBySide(shards, 1, packing.columns, type);
   }
 
-  /** This rank's shard of a whole tensor. */
   shardOf(tensor: LocalId, axes: readonly Axis[]): LocalId {
     return axes.reduce((x, axis) => this.ownRow(x, axis), this.#toMatrix(tensor, axes));
   }
@@ -185,7 +183,7 @@ export class ShardCopies extends SegmentBuilder {
 
   /** Returns the data that an all-to-all has received, as one single-row matrix per sending rank. */
   receivedRows({ value, axis: { size } }: ShardedBuffer): LocalId[] {
-    // Skip the first `size` rows, which this rank sent.
+    // The buffer holds `size` rows that this rank sent, followed by `size` rows that it received.
     const matrix = this.rows(this.use(value), 2 * size);
     const rowShape = this.typeOf(matrix).shape.with(0, 1);
     return Array.from({ length: size }, (_, sender) => this.#slice(matrix, [size + sender, 0], rowShape));

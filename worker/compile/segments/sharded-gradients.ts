@@ -39,7 +39,7 @@ export interface ShardingOptions {
   gradientType: 'f32' | 'bf16';
   /** Quantizes gradients and weight updates, overriding `gradientType`. Requires several pods, and excludes `Full`. */
   quantizedBits?: QuantizedBits | undefined;
-  /** The backward pass all-gathers the weights again for this fraction of forward segments, starting at the first. */
+  /** The fraction of forward segments whose weights the backward pass all-gathers again. Early segments come first. */
   regathered: number;
   hasMicroBatches: boolean;
 }
@@ -70,7 +70,7 @@ export class ShardedGradients {
   readonly #buffers: ShardedBuffers;
   readonly #options: ShardingOptions;
   readonly #placeOf = new Map<Variable, { group: GradientGroup; offset: number; length: number }>();
-  /** 1 if the accumulators hold sums of earlier micro-batches. If 0, they are ignored, so they need no zeroing. */
+  /** A flag: 1 if the accumulators hold earlier micro-batches. At 0, they are overwritten and need no zeroing. */
   readonly #hasSums: ValueId | undefined;
   /** The squared norms of the rounding errors and of the gradients, summed over the groups so far. */
   readonly #roundingSums: ValueId | undefined;
@@ -104,7 +104,7 @@ export class ShardedGradients {
   send(segments: readonly SegmentBuilder[], accumulates: boolean): ReturnType<GradientExchange['send']> {
     const { step } = this.#outliner;
     const outputs: ValueId[] = [];
-    // Skip groups without an accumulator until the last micro-batch, because only their last values count.
+    // Groups without an accumulator, such as moving averages, are not summed. Send only their last micro-batch.
     const sent = this.groups.filter(({ accumulator }) => !accumulates || accumulator !== undefined);
     const timed = sent.flatMap((group) => {
       const backward = segments[group.segment]!;
@@ -183,7 +183,7 @@ export class ShardedGradients {
     return isRounded ? this.#buffers.addAccumulator(perUpdate!.axis.size * packing.columns) : total;
   }
 
-  /** Returns undefined if quantization is off, or if the group has only vectors, which are not quantized. */
+  /** Returns the layout of a group's quantized gradients. Undefined if none of its gradients is quantized. */
   #quantizedRowsOf({ members }: Packing<Variable>): QuantizedRows<Variable> | undefined {
     const { quantizedBits } = this.#options;
     const fields = members.map(({ member, length }) => {
@@ -218,7 +218,6 @@ export class ShardedGradients {
     else copies.assign(total, quantized === undefined ? sum : this.#quantize(copies, group, sum));
   }
 
-  /** `hasSums ? gradients + accumulator : gradients`, in f32. */
   #accumulate(copies: ShardCopies, accumulator: ValueId, gradients: LocalId): LocalId {
     const type = this.#outliner.step.typeOf(accumulator);
     const converted = copies.call('Identity', { x: gradients }, type);

@@ -46,8 +46,8 @@ import type { WeightUpdates } from './weight-updates.ts';
  */
 
 /**
- * When each kind of sharding all-gathers the weights. At the levels listed in `perUpdate`, weights are gathered once
- * per optimizer update. At any other level, they are gathered each time they are used.
+ * When each kind of sharding all-gathers the weights. Weights are gathered at two levels: between pods and within a
+ * pod. The levels in `perUpdate` gather once per optimizer update. Any other level gathers each time a weight is used.
  */
 const policies = {
   Optimizer: { perUpdate: ['betweenPods', 'withinPod'], shardsFrozenOverPods: false },
@@ -161,7 +161,6 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     return this.#axes.filter(({ level }) => spansPods || level === 'withinPod');
   }
 
-  /** Sums the squared norms of the gradients over all shards. */
   #reduceNorms(): Action[] {
     if (this.#norms === undefined) return [];
     const copies = this.#newCopies();
@@ -239,19 +238,19 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     const { middle: lossSegment, step } = this.#outliner;
     const uses = [...this.#weights].map(([value, weight]): WeightUse => {
       const forward = Math.min(lossSegment, firstUse(segments, [value]));
-      // If the loss segment uses a weight, do not gather it again: it is still in memory when the backward pass begins.
+      // A weight that the loss uses is still in memory when the backward pass begins, so it is not gathered again.
       const isUsedByLoss = segments[lossSegment]!.parameters.has(value);
       const isRegathered = forward < this.#options.regathered * lossSegment && !isUsedByLoss;
       const backward = isRegathered ? firstUse(segments, [value], lossSegment) : neverUsed;
       return { weight, forward, backward, type: step.typeOf(value).type };
     });
-    // A buffer has one element type and one layout, so also group by type (such as packed NF4) and by frozen or not.
+    // A group shares one buffer, so its weights must have one element type, and be all frozen or all trainable.
     const keyOf = ({ weight, forward, backward, type }: WeightUse) =>
       `${forward} ${backward} ${type} ${weight.variable === undefined}`;
     return [...Map.groupBy(uses, keyOf).values()];
   }
 
-  /** @param region names the shared memory for temporary all-gather results, which are gathered again for each use */
+  /** @param region names the reusable memory that holds the gathered weights if they are not kept between uses */
   #planForwardGather(
     weights: readonly Weight[],
     type: ElementType,

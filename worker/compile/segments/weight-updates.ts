@@ -23,8 +23,8 @@ interface Operands {
  * Adds optimizer steps, weight constraints and assignments to segments, the separately compiled parts of a step.
  *
  * Gradients are not checked for NaN, because that would cost a reduction per variable. A non-finite gradient makes its
- * variable non-finite, and then the next loss too. All updates stop at the first non-finite loss, so the host can still
- * find the faulty variable. See `Weights.diagnose`.
+ * variable non-finite, and then the next loss too. All updates stop at the first non-finite loss, so that the NaNs do
+ * not spread to other variables. The host can then find the faulty variable. See `Weights.diagnose`.
  */
 export class WeightUpdates {
   /** The values that change with each step: the learning rate, the gradient scale and Adam's two bias corrections. */
@@ -107,7 +107,7 @@ export class WeightUpdates {
     return { kernel: 'ApplyOptimizer', inputs, attrs: { step: this.#stepOf(variable) } };
   }
 
-  /** The optimizer's settings for a variable. The step and learning rate are 0 here, since `scalars` replaces them. */
+  /** The optimizer's settings for a variable. Step and learning rate are dummies: `scalars` sets them at run time. */
   #stepOf(variable: Variable) {
     return optimizerOps(this.#optimizer, 0, 0, mayDecay(this.#optimizer, variable)).update;
   }

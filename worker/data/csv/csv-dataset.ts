@@ -87,7 +87,7 @@ export async function csvDataset(files: DataFiles, columns: CsvOptions | CsvEnco
 
   const csv = isFitted ? columns : fit(columns, mapRows);
   const classes = 'categories' in csv.target ? csv.target.categories : undefined;
-  // Only validate the rows here. `getItem` encodes on demand, because one-hot features can be a thousand times larger.
+  // Validate the rows, but let `getItem` encode them on demand. One-hot encoding can make a row 1,000 times larger.
   mapRows((row) => [...csv.features, csv.target].forEach((column) => encodeCell(row, column)));
   return {
     numSamples: rows.length,

@@ -26,7 +26,7 @@ export function flipHorizontally(image: Bitmap): Bitmap {
   const { channels, data: source } = image;
   const rowBytes = image.width * channels;
   // Copy each pixel with one 32-bit write, which is faster than one write per channel. A pixel has fewer than 4 bytes,
-  // and the next pixel overwrites the extra bytes. For the last pixel, both buffers have 3 bytes of padding.
+  // and the next pixel overwrites the extra bytes. Both buffers have 3 spare bytes, so the last pixel can overrun too.
   const data = new Uint8Array(source.length + 3);
   const row = new Uint8Array(rowBytes + 3);
   const input = new DataView(row.buffer);

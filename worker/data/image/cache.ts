@@ -33,7 +33,6 @@ export function readCache({ memory, offsets }: ImageCache, index: number): Bitma
   return { height, width, channels: channels as Bitmap['channels'], data };
 }
 
-/** Stores the image of sample `index`. Does nothing if the cache is full or already has the image. */
 export function writeCache({ memory, allocated, offsets }: ImageCache, index: number, image: Bitmap): void {
   if (Atomics.compareExchange(offsets, index, absent, claimed) !== absent) return;
   const bytes = headerBytes + 4 * Math.ceil(image.data.length / 4);

@@ -3,9 +3,9 @@ import { type Bitmap, maxPixels, toRgb } from './bitmap.ts';
 import type { Size } from './geometry.ts';
 import { imageRs, libvips } from './libraries.ts';
 
-/** The pixel limit of {@link decodePlain}. Its decoding library makes several copies of the pixels. */
+/** The pixel limit of {@link decodePlain}. It is low, because that decoder makes several copies of the pixels. */
 const maxPlainPixels = 2 ** 24;
-/** The maximum side length of a JPEG. It is enforced for all formats, since decoders keep tables per row and column. */
+/** JPEG's maximum side length. It applies to all formats here, as a decoder's memory grows with each row and column. */
 const maxSide = 65_535;
 
 /** Decodes an ordinary JPEG or PNG file to RGB on this thread. Returns undefined if {@link decodeAny} is needed. */
@@ -24,7 +24,7 @@ export function decodePlain(bytes: Uint8Array): Bitmap | undefined {
   }
 }
 
-/** Like Pillow, these options ignore ICC profiles and decoder warnings. Many valid photographs cause such warnings. */
+/** Like Pillow, ignore ICC profiles. Also ignore decoder warnings, because many valid photographs cause them. */
 const options: SharpOptions = { autoOrient: true, ignoreIcc: true, failOn: 'error', limitInputPixels: maxPixels };
 
 /** The magic numbers of JPEG, PNG, WebP, TIFF and GIF. SVG is excluded, since rendering it can take unbounded time. */
@@ -76,7 +76,7 @@ function plainHeader(file: Buffer): Size | undefined {
 /** The JPEG markers of ITU-T T.81, table B.1. */
 const markers = { baseline: 0xc0, progressive: 0xc2, startOfScan: 0xda, app1: 0xe1 };
 
-/** Whether a JPEG marker is unusual, such as another frame type. Such a marker could change the decoded image size. */
+/** Whether a JPEG marker is unusual, such as another frame type. If so, the size in the header cannot be trusted. */
 const isOtherFrame = (marker: number) => ![0xc0, 0xc2, 0xc4, 0xdb, 0xdd, 0xfe].includes(marker) && marker >> 4 !== 0xe;
 
 function jpegHeader(file: Buffer): Size | undefined {

@@ -23,7 +23,7 @@ export interface ImageFolderOptions {
    * image folder that the program opens.
    */
   classes?: readonly string[];
-  /** Bytes per rank for caching images as they are before the first random transform. Default: 0, no cache. */
+  /** Bytes per rank for caching decoded images. Random transforms are applied after the cache. Default: 0, no cache. */
   cacheBytes?: number;
 }
 

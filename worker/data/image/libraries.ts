@@ -10,7 +10,7 @@ export const imageRs = lazily(() => require('@napi-rs/image') as typeof ImageRs)
 
 export const libvips = lazily(() => {
   const sharp = require('sharp') as typeof Sharp;
-  // sharp needs neither threads nor a cache: images are already decoded in parallel, and no operation is repeated.
+  // Turn off sharp's threads and cache. Images are already decoded in parallel, and no operation is repeated.
   sharp.concurrency(1);
   sharp.cache(false);
   return sharp;

@@ -56,7 +56,7 @@ export function pathAt({ paths, offsets }: Listing, index: number): string {
   return Buffer.from(paths).toString('utf8', offsets[index], offsets[index + 1]);
 }
 
-/** The most visits to one directory. Symbolic links can make the number of paths to a directory grow exponentially. */
+/** Listing fails if more paths lead to one directory. Symbolic links can make the path count grow exponentially. */
 const maxVisits = 16;
 
 /** Yields each directory with its files. Follows symbolic links, except those that form a cycle. */

@@ -68,7 +68,7 @@ function apply(image: Bitmap, transform: Transform, random: () => number): Bitma
   }
 }
 
-/** Returns the image's bytes with a `preprocessing` property. It holds the mean and std, which are applied later. */
+/** Returns the image's bytes without normalizing them. The mean and std to apply are attached as `preprocessing`. */
 export function toPixels({ data, height, width, channels }: Bitmap, transforms: readonly Transform[]): Pixels {
   const { mean = [0], std = [1] } = transforms.find((each) => each.kind === 'normalize') ?? {};
   const perChannel = (values: readonly number[]) =>

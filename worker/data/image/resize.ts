@@ -7,7 +7,7 @@ import { imageRs } from './libraries.ts';
 const bilinearFill = { filter: 1, fit: 1 } as unknown as Pick<FastResizeOptions, 'filter' | 'fit'>;
 /** Regions with more pixels are resized in strips, because the image library makes several copies of its input. */
 const maxWholePixels = 2 ** 24;
-/** This buffer is reused for all regions that fit, because the first write to a fresh page is slow. */
+/** Holds the region to resize, if it fits. The buffer is reused, because the first write to fresh memory is slow. */
 let scratch: Buffer | undefined;
 
 /** Resizes `region` of the image to `size`. Uses bilinear interpolation with antialiasing, like Pillow. */
@@ -28,7 +28,6 @@ export function resize(image: Bitmap, size: Size, region: Region = { ...image, t
   return { ...size, channels, data: dropChannels(rgba, channels) };
 }
 
-/** Resizes only the width of `region`, one strip of rows at a time. */
 function narrowed(image: Bitmap, width: number, region: Region): Bitmap {
   const { channels } = image;
   const data = new Uint8Array(region.height * width * channels);

@@ -62,7 +62,8 @@ export class LoaderPool {
     this.#start((this.#options?.limits.threads ?? 0) - this.#threads.length);
     for (;;) {
       const thread = this.#idlestThread(dataset, chunk.part);
-      // Yield to the event loop, so that a synchronous getItem cannot keep this thread from handling messages.
+      // No loader thread is ready, so this thread loads the chunk. Yield to the event loop first, because synchronous
+      // getItem calls would otherwise keep this thread from handling messages.
       if (thread === undefined) return setImmediate({});
       if (thread.pending < chunksPerCore)
         return { response: thread.call({ kind: 'load', chunk }).finally(() => this.#responded.resolve()) };
@@ -135,8 +136,8 @@ export class LoaderPool {
   }
 
   /**
-   * Logs a warning, stops the loader threads, and loads on the calling thread from now on. A failed loader thread must
-   * not fail the job, because whether any loader thread starts depends on timing.
+   * Logs a warning, stops the loader threads, and loads on the calling thread from now on. Loader threads start only if
+   * loading happens to be slow. If their errors failed the job, the same job would fail in some runs but not in others.
    */
   #disable(reason: string): void {
     if (this.#options === undefined) return;

@@ -2,13 +2,12 @@ import { localRankCount } from '../../engine/threads.ts';
 
 type Variables = Record<string, string | undefined>;
 
-/** The environment variable with the container's core count. A rank sets it before NUMA binding hides some cores. */
+/** The environment variable that preserves the container's core count after a rank is bound to one NUMA node. */
 export const containerCoresVariable = 'HAYATE_CONTAINER_CORES';
 
 export interface LoaderLimits {
   /** Ranks that share this container's cores and memory. */
   ranks: number;
-  /** This rank's share of the cores. */
   cores: number;
   /** A fixed number of loader threads. If undefined, threads are started on demand. */
   threads: number | undefined;
@@ -42,10 +41,10 @@ export interface LoaderLoad {
   availableBytes: number;
 }
 
-/** If samples load faster than this, no threads are added. Passing them between threads would cost more time. */
+/** If samples load faster than this, no threads are added: sending a sample would take longer than loading it. */
 const minMsPerSample = 0.02;
 
-/** Doubles the loader threads if they are busy and training waits for data. They may take half the free memory. */
+/** Doubles the loader threads if they are busy and training waits for data. Uses at most half the free memory. */
 export function threadsToAdd(load: LoaderLoad, { cores, ranks }: LoaderLimits): number {
   if (load.starved < 0.5 || load.utilization < 0.6 || load.msPerSample < minMsPerSample) return 0;
   const threadsThatFit = Math.floor(load.availableBytes / 2 / ranks / load.threadBytes);

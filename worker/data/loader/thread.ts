@@ -28,7 +28,7 @@ async function respond(request: LoaderRequest): Promise<LoaderResponse> {
     return { batch: await loadChunk(datasets.get(request.chunk.part) as IndexedDataset, request.chunk, skip), skipped };
   }
   const { part, numSamples, shared, classes } = request;
-  // Do not report skipped samples here. The main data thread already counted and logged them when opening the dataset.
+  // Ignore the samples that are skipped while the dataset opens. The main data thread has already reported them.
   const { value: dataset } = await withScope({ ...createScope(Infinity), shared, classes }, () =>
     withMathRandom(context.seed, 'data', () =>
       (part === 'data' ? program : program.validation)?.data(dataContextOf({ ...context, parameters })),

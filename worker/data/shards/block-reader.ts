@@ -19,7 +19,7 @@ export type LoadedBlock = (offset: number) => RawSample;
 
 const maxPrefetchBytes = 16 << 20;
 
-/** Reads samples for several streams, which are sequential readers. Caches each stream's current and next block. */
+/** Reads samples for several sequential readers ("streams"). Caches the current and the next block of each stream. */
 export class BlockReader {
   readonly #blocks: readonly Block[];
   readonly #streams = new Map<number, { loaded: Map<number, Promise<LoadedBlock>>; idle: Promise<void> }>();

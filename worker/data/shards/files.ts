@@ -17,11 +17,11 @@ import { S3File } from './s3-file.ts';
 export type DataFiles = string | URL | readonly (string | URL)[];
 
 export interface FileOptions {
-  /** HTTP headers, such as `authorization`. They are sent only to the data files' single origin. Default: none. */
+  /** HTTP headers, such as `authorization`. If set, all HTTP data files must be on the same server. Default: none. */
   headers?: Readonly<Record<string, string>>;
 }
 
-/** A local or remote file. IO errors are ProgramErrors, so they are never mistaken for corrupt samples. */
+/** A local or remote file. It throws IO errors as ProgramError, so that callers do not take them for bad samples. */
 export interface DataFile {
   readonly name: string;
   /** A string that changes whenever the content changes. Undefined if the file's metadata cannot show a change. */
@@ -135,7 +135,7 @@ function matches(pattern: string, extensions: RegExp): Match[] {
   try {
     statSync(folder);
   } catch (cause) {
-    // `cause` tells `hayate validate` that the folder is missing. The folder may exist on the workers' volume.
+    // Attach `cause`, so that `hayate validate` can recognize a missing folder, which may exist only on the workers.
     throw new ProgramError('badBatch', problem, { cause });
   }
   throw new ProgramError('badBatch', problem);

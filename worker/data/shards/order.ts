@@ -82,7 +82,7 @@ export function* trainingOrder(
     const layout = new BlockLayout(Array.from(blocks, (block) => counts[block] as number));
     return { epoch, blocks, layout, current: new Map<number, { block: number; offsets: Uint32Array }>() };
   };
-  // A rank may read different streams in the next epoch. Reuse the stream ids, so that old cached blocks are evicted.
+  // A rank may switch streams between epochs. Give a new stream the id of the old stream, to evict its cached blocks.
   const readerOf = (stream: number) => (isAligned(shard, streams) ? Math.floor(stream / shard.worldSize) : stream);
   let shuffled: ReturnType<typeof shuffle> | undefined;
   for (const position of positionsOf(shard, streams, streamOf)) {
@@ -104,7 +104,7 @@ export function* trainingOrder(
   }
 }
 
-/** Whether each stream is read by only one rank. The world size must divide the stream count and global batch size. */
+/** Whether each stream is read by only one rank. True if the world size divides the stream count and global batch. */
 function isAligned({ worldSize, globalBatchSize = worldSize }: TrainingShard, streams: number): boolean {
   return streams % worldSize === 0 && globalBatchSize % worldSize === 0;
 }

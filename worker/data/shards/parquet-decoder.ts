@@ -16,7 +16,6 @@ export interface Footer {
 export interface FooterTask {
   kind: 'footer';
   sizeBytes: number;
-  /** The last bytes of the file, which contain the footer. */
   bytes: Uint8Array;
   selected: readonly string[] | undefined;
 }
@@ -24,7 +23,6 @@ export interface FooterTask {
 export interface RowGroupTask extends Footer {
   /** `metadata` has exactly one row group. */
   kind: 'rowGroup';
-  /** The bytes of the row group's column chunks. */
   ranges: { start: number; bytes: Uint8Array }[];
 }
 

@@ -46,7 +46,7 @@ async function decodeRows({ sizeBytes, metadata, columns, ranges }: RowGroupTask
   return await parquetReadObjects({ file, metadata, columns, compressors, utf8: false });
 }
 
-/** Estimates the memory that `value` takes in the parent process, where dictionary-encoded values are duplicated. */
+/** Estimates the memory that `value` will take in the parent process, which gets a copy of every repeated value. */
 function bytesOf(value: unknown): number {
   if (typeof value === 'string') return 8 + value.length;
   if (typeof value !== 'object' || value === null) return typeof value === 'bigint' ? 24 : 8;
@@ -86,7 +86,7 @@ process.on('message', (request: DecodeRequest) => {
   });
 });
 process.on('disconnect', () => process.exit());
-// Ignore unhandled rejections. hyparquet decodes columns concurrently, and handles only the first column's error.
+// Ignore unhandled rejections. If several columns fail to decode, hyparquet handles only the first column's error.
 process.on('unhandledRejection', () => {});
 // Ignore stop signals. They reach the whole process group, but the parent worker needs data until it has stopped.
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => {});

@@ -1,4 +1,5 @@
-// This thread kills the Parquet decoder's process if it exceeds a limit. The main thread is blocked while decoding.
+// Kills the Parquet decoder's process if decoding uses too much memory or CPU time. This check needs its own thread,
+// because decoding blocks the main thread.
 import { writeSync } from 'node:fs';
 import { parentPort } from 'node:worker_threads';
 import { formatBytes } from '../../format.ts';
@@ -12,7 +13,7 @@ function abort(limit: string): void {
 }
 
 let timer: NodeJS.Timeout | undefined;
-/** The main thread sends the limits before each task, and null afterwards. The reply confirms that the limits apply. */
+/** The main thread sends the limits before each task, and null afterwards. This thread replies once it is watching. */
 parentPort?.on('message', (limits: DecodeLimits | null) => {
   clearInterval(timer);
   if (limits === null) return;

@@ -9,7 +9,7 @@ import { type DecodeLimits, decodeParquet, type Footer, type RowGroupTask } from
 const MiB = 1 << 20;
 const maxRowGroupBytes = 512 * MiB;
 const maxFooterBytes = 32 * MiB;
-/** The estimated memory per decoded value. File sizes are no guide, because Parquet compresses repeated values. */
+/** The estimated memory per decoded value. The size in the file is no guide, since Parquet encodes values compactly. */
 const bytesPerValue = 32;
 
 /** Reads the metadata of a Parquet file. Returns undefined if the file is corrupt and may be skipped. */
@@ -103,7 +103,6 @@ function limitsOf(storedBytes: number, decodedBytes: number): DecodeLimits {
   };
 }
 
-/** The byte ranges of a row group's column chunks. Adjacent ranges are merged. */
 function rangesOf({ columns }: RowGroup): { start: number; end: number }[] {
   const ranges: { start: number; end: number }[] = [];
   for (const { meta_data } of columns) {

@@ -51,7 +51,7 @@ export class ShardedDataset implements SampleSource {
     return this.#decode(await this.#randomAccess.read(address), random);
   };
 
-  /** Picks a block to replace a corrupt sample from. To save reads, the pick is the same for a whole block. */
+  /** Picks the block that supplies a corrupt sample's replacement. To save reads, a block's samples share one pick. */
   readonly replacementRange: NonNullable<SampleSource['replacementRange']> = (index, { seed, epoch, attempt }) => {
     const layout = this.#layout;
     const { block: own } = layout.locate(index);
@@ -71,7 +71,7 @@ export class ShardedDataset implements SampleSource {
     return { numSamples: this.numSamples, getItem, replacementRange: this.replacementRange };
   }
 
-  /** The indices of a batch that is cheap to read. The batch is used to infer shapes. */
+  /** Returns the indices of the first samples, which are cheap to read. This batch is used to infer shapes. */
   exampleBatch(batchSize: number): BatchIndices {
     return { first: 0, indices: Array.from({ length: batchSize }, (_, at) => at % this.numSamples) };
   }

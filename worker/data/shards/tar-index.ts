@@ -58,7 +58,8 @@ export async function loadIndex(
 }
 
 async function readIndex(file: DataFile, shards: readonly DataFile[]): Promise<ShardIndex[]> {
-  // Limit the size of the JSON. The limit allows any number of 4 GiB shards, or a few 100 GiB shards.
+  // The index file is untrusted, so limit its size. The limit grows with the number of shards. It suffices if every
+  // shard has up to 4 GiB, even if a few shards have 100 GiB.
   const maxValues = 500_000 + 4096 * shards.length;
   const document = await readAtMost(file.stream(), 16 * maxValues)
     .then((bytes) => parseBoundedJson(bytes.toString(), maxValues))

@@ -12,7 +12,7 @@ export interface TarSample {
 }
 
 export const recordBytes = 512;
-/** Entries with longer names are ignored. This is Linux's PATH_MAX; a tar header could hold a name of 4 MiB. */
+/** Entries with names longer than this (Linux's PATH_MAX) are ignored. Tar itself would allow names of 4 MiB. */
 const maxNameLength = 4096;
 
 /**

@@ -90,7 +90,7 @@ function* blocksOf(file: DataFile, { blocks, sizeBytes }: ShardIndex): Generator
       if (samples.length !== numSamples) throw new Error(`bytes ${start} to ${end} do not match the index`);
       return (offset) => {
         const { key, fields, start: at } = samples[offset] as TarSample;
-        // The fields are copied, because posting a view to a thread would clone the whole block.
+        // Copy each field out of `bytes`. Posting a view to another thread would clone all of `bytes`.
         const value: Encoded = { key, fields: Array.from(fields, ([name, range]) => [name, bytes.slice(...range)]) };
         return { file: file.name, position: `${key} at byte ${start + at}`, value };
       };

@@ -55,7 +55,6 @@ interface Dialect {
   endId: number | undefined;
   /** The special token that ends a turn with tool calls, such as Harmony's `<|call|>`. */
   callEndId: number | undefined;
-  /** The texts of all tokens at which generation stops. */
   stops: string[];
   /** Puts reasoning into the message fields that the template reads. Undefined if reasoning belongs in `content`. */
   withReasoning: ReasoningForm | undefined;
@@ -76,7 +75,7 @@ const hiddenThinkEnd = '\ufdd1';
 /** A made-up word for test chats. Unlike the `sentinel` character, this word is never escaped by a template. */
 const probeWord = 'qzprobezq';
 const thinkingOn = { enable_thinking: true, thinking: true };
-/** Limits the rendering time of one chat. The time is quadratic, because each turn renders all earlier messages. */
+/** The limit per chat. Each turn renders all earlier messages again, so n messages count as about n² / 2. */
 const maxRenderedMessages = 1_000_000;
 /** The maximum total length of the training sequences of one chat, in characters. */
 const maxTotalLength = 4 * maxRowBytes;
@@ -210,7 +209,7 @@ export class ChatTemplate {
     return [...sequences.slice(0, -1), extendedTo(wholeText, last, isTrained)];
   }
 
-  /** If the template ignores `tool_calls`, throws if any message up to the index `answer` has a tool call. */
+  /** Throws if the template ignores `tool_calls` and a message up to index `answer` has a tool call. */
   #checkToolCalls(turns: readonly Turn[], answer: number): void {
     if (this.#readsToolCalls) return;
     const firstCall = turns.findIndex(({ message }) => message.tool_calls);
@@ -222,7 +221,7 @@ export class ChatTemplate {
     const { turns } = chat;
     for (let index = first; index < answer; index++) {
       if (isAnswer(turns[index]!) || occursVerbatim(turns, index, answer, prompt)) continue;
-      // The template may have escaped or edited the message. Check by rendering again with the sentinel, which is slow.
+      // The text was not found, but the template may only have escaped it. To be sure, render again with the sentinel.
       if (this.#offsetInPrompt(chat, index, answer) < 0)
         throw leftOut(`message ${index + 1} (${turns[index]!.message.role})`);
     }
@@ -241,7 +240,7 @@ export class ChatTemplate {
     const attempts = [() => this.#renderTurn(messages, at, variables, hasReasoning)];
     // Retry with thinking turned on, because some templates write reasoning only if the model was asked to think.
     if (hasReasoning) attempts.push(() => this.#renderTurn(messages, at, { ...thinkingOn, ...variables }, true));
-    // DeepSeek-R1's template removes reasoning even from the last turn. To keep the reasoning, hide the `</think>` tag.
+    // DeepSeek-R1's template removes all text before `</think>`. To keep the reasoning, hide the tag while rendering.
     if (hasReasoning && this.#dialect!.withReasoning === undefined)
       attempts.push(() => {
         const content = messages[at]!.content.replaceAll('</think>', hiddenThinkEnd);
@@ -262,11 +261,15 @@ export class ChatTemplate {
     throw leftOut(`the ${lostPart} of message ${at + 1}`);
   }
 
-  /** Renders the prompt and completion of message `at`. Undefined if the prompt rules out the turn's reasoning. */
+  /**
+   * Renders the prompt and completion of message `at`. Returns undefined if the message has reasoning but the
+   * generation prompt leaves no place for it, for example by ending with an empty `<think></think>` block.
+   */
   #renderTurn(messages: readonly Message[], at: number, variables: Variables, hasReasoning: boolean) {
     const renderBoth = (all: readonly Message[]) =>
       [this.render(all.slice(0, at), variables, true), this.render(all.slice(0, at + 1), variables)] as const;
-    // Many templates throw if a prompt has no user message. For an opening greeting, cut up the whole chat instead.
+    // If the assistant speaks first, its prompt has no user message, and many templates then throw. In that case,
+    // render the whole chat, and use the text before this message as the prompt.
     const isGreeting = !messages.slice(0, at).some(({ role }) => role === 'user');
     if (isGreeting && typeof messages[at]!.content === 'string') {
       const text = this.render(messages.with(at, { role: 'assistant', content: sentinel }), variables);
@@ -327,14 +330,15 @@ export class ChatTemplate {
     const withCalls = this.#tryRender([user, { ...assistant, content: '', tool_calls: [call, call] }], variables) ?? '';
     const calls = withCalls.split(probeWord).slice(1).join('');
     const lastId = endIdOf(calls);
-    // The test chat has two tool calls. If the last token occurs twice, it ends each call and does not end the turn.
+    // Check whether the last token ends the whole turn. The test chat has two tool calls, so a token that only ends a
+    // call occurs twice.
     const isEnd = tokenizer.encode(calls, { addSpecialTokens: false }).filter((id) => id === lastId).length === 1;
     const callEndId = isEnd && endId !== undefined ? lastId : undefined;
     const { eosTokenId, stopTokenIds = [] } = this.#tokens;
     const stopIds = [eosTokenId, endId, callEndId, ...stopTokenIds].filter((id) => id !== undefined);
     const isRendered = (fields: object) => {
       const text = this.#tryRender([user, { ...assistant, ...fields }], variables) ?? '';
-      // Reject text with the key `thinking`. It shows that the template printed an object that it does not support.
+      // If a template does not support a content object, it prints the raw object. Detect that by the `thinking` key.
       return text.includes(probeWord) && !/["']thinking["']/.test(text);
     };
     const calling = (values: unknown) => ({
@@ -352,7 +356,7 @@ export class ChatTemplate {
   }
 }
 
-/** Closes a `<think>` block that the prompt leaves open. Removes think tags that the prompt already ends with. */
+/** Adjusts the completion to the end of the prompt, so that think tags are neither left open nor repeated. */
 function withMatchingThinkTags(prompt: string, completion: string, hasReasoning: boolean) {
   if (prompt.trimEnd().endsWith('</think>'))
     return { prompt, completion: completion.replace(/^\s*<think>\s*<\/think>\n*/, '') };
@@ -386,7 +390,7 @@ function extendedTo(text: string, sequence: LabelledText, isRestTrained: boolean
   return { text, spans: isRestTrained ? [...sequence.spans, rest] : sequence.spans };
 }
 
-/** Whether `prompt` contains the text of message `index`. Returns false if the match could be another message. */
+/** Whether `prompt` contains the text of message `index`. Also false if another message contains the same text. */
 function occursVerbatim(turns: readonly Turn[], index: number, answer: number, prompt: string): boolean {
   const text = turns[index]!.message.content.trim();
   if (text === '') return true;

@@ -85,7 +85,7 @@ const maxClasses = 10_000;
 const progressIntervalMs = 2000;
 const waitingIntervalMs = 250;
 const maxUnusedNames = 64;
-/** The numbers stored per sequence: its length, first label, row and kind, and the two halves of its row's hash. */
+/** The numbers stored per sequence: length, index of the first label, row, kind, and two words of the row's hash. */
 const indexFields = 6;
 
 /**
@@ -109,7 +109,7 @@ export async function loadCorpus(request: CorpusRequest): Promise<Corpus> {
     });
   }
   const { id } = JSON.parse(readFileSync(join(folder, manifestName), 'utf8')) as TokenManifest;
-  // Offer the tokens to other pods. Do not wait: if a peer has failed, the answer arrives only in the next attempt.
+  // Offer the tokens to other pods. Do not await the reply, since a peer's failure delays it until the job restarts.
   void askRank0('offerTokens', id, folder);
   const description = JSON.parse(readFileSync(join(folder, 'corpus.json'), 'utf8')) as Description;
   for (const row of description.skipped) dataScope().skip(row);
@@ -152,7 +152,8 @@ async function openEntry(request: CorpusRequest, setup: EncoderSetup, bytes: num
       await tokenizeInto(folder, request, setup, bytes);
       await writeManifest(folder, id, onRead);
     }
-    // If a file's timestamp has changed, compare its content. Mounting with an fsGroup also changes timestamps.
+    // Fail if a file changed during tokenization. A new timestamp alone is no proof, because mounting a volume with an
+    // fsGroup also changes timestamps. So if a timestamp differs, compare the content.
     const isTouched = await mapFiles(localFiles, async (file) => (await versionOf(file)) !== versions.get(file));
     const touched = localFiles[isTouched.indexOf(true)];
     if (touched !== undefined && (await identify()) !== id)
@@ -208,7 +209,7 @@ function throttledProgress(): DataScope['progress'] {
   };
 }
 
-/** The file's size, or 0 if its server reports no size. Most server errors are ignored until the file is read. */
+/** Returns the file's size. For a remote file, most errors yield 0 here, and surface only when the file is read. */
 async function sizeOf(file: DataFile): Promise<number> {
   try {
     return await file.size();
@@ -356,7 +357,7 @@ async function tokenize(
   const mapped = Object.entries(columns.columns ?? {}).filter((each): each is [string, string] => Boolean(each[1]));
   const unseen = new Set(mapped);
   let firstRow: Row | undefined;
-  // The Parquet reader reports corrupt rows through the data scope, so replace `skip` there too.
+  // The Parquet reader reports corrupt rows to `dataScope().skip`, so route those reports to `skipLater` as well.
   await withScope({ ...scope, skip: skipLater }, async () => {
     for (const file of files) {
       let isFirst = true;

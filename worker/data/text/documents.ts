@@ -62,7 +62,6 @@ export const standardColumns = [
   ...optionalColumns,
 ];
 
-/** The names of the columns to read from a file. The file need not have all of them. */
 export function columnsOf({ format, column, promptColumn, labels, columns = {} }: RowFormat): string[] {
   const all = [...standardColumns, ...trainingFlags, column ?? [], promptColumn ?? []].flat();
   const needed = format === 'text' || labels ? [column ?? 'text', labels?.column ?? []].flat() : all;
@@ -205,7 +204,7 @@ function alpacaPrompt(cells: Cells): Turn[] {
   );
 }
 
-/** Trims a label and turns `1.0` into `1`. pandas writes integers as floats if their column has an empty cell. */
+/** Trims a label and turns `1.0` into `1`, because pandas writes integers as floats in a column with empty cells. */
 export const normalizedLabel = (label: string) => label.trim().replace(/^(-?\d+)\.0+$/, '$1');
 
 /** Returns the normalized class label of a row. Throws if the label is missing or is not in `allowed`. */
@@ -258,7 +257,7 @@ const isChat = (cell: unknown) =>
     ? /^\[\s*\{.*["'](role|from)["']: ?["'](user|assistant|human|gpt)["']/s.test(cell)
     : Array.isArray(cell) || isObject(cell);
 
-/** Reads the messages in a cell. A plain-text cell becomes one message with `role`, and is invalid without `role`. */
+/** Reads the messages in a cell. If `role` is given, the cell may be plain text, which becomes one message. */
 function turnsOf(cells: Cells, column: string, role?: 'user' | 'assistant'): Turn[] {
   const isText = role !== undefined && !isChat(cells.peek(column));
   const messages = isText ? { role, content: cells.text(column) } : jsonOf(cells.get(column));

@@ -17,7 +17,7 @@ import { sourceOf } from './tokenizer.ts';
 export const labelBit = 2 ** 31;
 
 export interface EncodeSettings extends TemplateTokens {
-  /** The number of rows in the model's embedding. A tokenizer may have more tokens, and those tokens are rejected. */
+  /** The number of rows in the model's embedding. If a text has a token id outside this range, encoding fails. */
   vocabSize?: number;
   chatTemplate: string | undefined;
   assistantOnlyLoss: boolean;
@@ -47,7 +47,7 @@ export class Encoder {
   /** The first special token that the tokenizer adds to every text, usually BOS. */
   readonly #addedId: number | undefined;
   #template: ChatTemplate | undefined;
-  /** Caches tokenized pieces. Headers, system prompts and tools recur in all chats, and turns recur within a chat. */
+  /** Caches the token ids of each piece, because the same pieces, such as system prompts, recur in many chats. */
   readonly #pieces = new Map<string, number[]>();
   #cachedLength = 0;
   /** The pieces of the previous sequence. They are reused, as the next sequence of a chat starts with the same text. */
@@ -79,8 +79,8 @@ export class Encoder {
     for (const each of documents) if (each.kind === 'chat') unused.push(...new Set(this.#template!.unusedKeys(each)));
     if (example.kind !== 'preference') return { sequences: chosen, rejected: 0, unused };
     if (chosen.length === 0 || rejected.length === 0) return { sequences: [], rejected: 0, unused };
-    // Start the labels of both answers at the same index. The first labels can differ, because the end of the prompt
-    // may merge into one token with the start of only one answer.
+    // Make the labels of both answers start at the same token. They can start at different tokens, because the
+    // tokenizer may merge the end of the prompt with the first characters of one answer, but not of the other answer.
     const pair = [chosen[0]!, rejected[0]!];
     const first = Math.min(...pair.map(firstLabelOf));
     const [chosenStart, rejectedStart] = documents.map(promptLengthOf);
@@ -189,7 +189,7 @@ export class Encoder {
   #withEos(ids: number[]): number[] {
     const { eosTokenId: eosId } = this.#settings;
     if (eosId === undefined) return ids;
-    // Look for the text's own EOS. Skip a final EOS first, because the tokenizer may have appended it.
+    // End the text with exactly one EOS. The tokenizer may have appended an EOS, so first remove a final EOS.
     const text = ids.at(-1) === eosId ? ids.slice(0, -1) : ids;
     const tail = text.slice(-4);
     const at = tail.lastIndexOf(eosId);

@@ -82,7 +82,6 @@ const multiply = arithmetic('*', (a, b) => a * b);
 export const withSign = (sign: string, value: unknown) => multiply(value, sign === '-' ? -1 : 1);
 const isRepeatable = (value: unknown) => typeof value === 'string' || Array.isArray(value);
 
-/** The items as a sequence of the same type as `like`. */
 function sequenceLike(like: string | unknown[], items: unknown[]): unknown {
   if (typeof like === 'string') return items.join('');
   return like instanceof Tuple ? Tuple.from(items) : items;
@@ -128,7 +127,6 @@ export const operators = table<(a: unknown, b: unknown) => unknown>({
   '**': arithmetic('**', (a, b) => a ** b),
 });
 
-/** Like `value[start:stop:step]`. */
 export function slice(value: unknown, start: unknown, stop: unknown, givenStep: unknown): unknown {
   if (typeof value !== 'string' && !Array.isArray(value)) throw new TypeError(`cannot slice ${typeOf(value)}`);
   const items = itemsOf(value);

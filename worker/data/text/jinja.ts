@@ -286,7 +286,7 @@ function precedingOperation({ left, operator }: Binary, names: readonly string[]
   return names.includes(left.operator.value) ? left : undefined;
 }
 
-/** `a < b < c` means `a < b and b < c`, but the library parses it as `(a < b) < c`. */
+/** Evaluates `a < b < c` as `a < b and b < c`, like Jinja2. The library parses it as `(a < b) < c`. */
 function evaluateComparison(node: Binary, scope: Scope): { holds: unknown; last: unknown } {
   const preceding = precedingOperation(node, comparisons);
   const before = preceding ? evaluateComparison(preceding, scope) : { holds: true, last: evaluate(node.left, scope) };
@@ -295,7 +295,7 @@ function evaluateComparison(node: Binary, scope: Scope): { holds: unknown; last:
   return { holds: operators.get(node.operator.value)!(before.last, last), last };
 }
 
-/** `a + b ~ c` means `a + (b ~ c)`, but the library parses it as `(a + b) ~ c`. */
+/** Regroups `a + b ~ c` as `a + (b ~ c)`, like Jinja2. The library parses it as `(a + b) ~ c`. */
 function regrouped(node: Binary): Binary {
   const preceding = node.operator.value === '~' && precedingOperation(node, ['+', '-', '~']);
   if (!preceding) return node;

@@ -2,7 +2,6 @@ import { isObject } from '@hayate/crds/object-meta.ts';
 import { textOf } from '../../errors/program-error.ts';
 import { type Dict, fromJson, isDict, unboxed } from './python-values.ts';
 
-/** A tool call, normalized to the format of transformers. */
 export interface ToolCall {
   readonly function: { readonly name: string; readonly arguments?: Dict };
 }
@@ -16,7 +15,6 @@ export interface Message {
   readonly tool_calls?: readonly ToolCall[];
 }
 
-/** A message, and whether its tokens may count toward the loss. */
 export interface Turn {
   message: Message;
   isTrained: boolean;
@@ -33,7 +31,7 @@ const shareGptRoles = new Map<unknown, string>([
   ...['observation', 'function', 'ipython', 'function_response'].map((role) => [role, 'tool'] as const),
 ]);
 
-/** The keys that include a message or row in the loss, or exclude it, in Axolotl, ms-swift, OpenAI, LLaMA-Factory. */
+/** Keys that say whether a message or row counts toward the loss, from Axolotl, ms-swift, OpenAI and LLaMA-Factory. */
 export const trainingFlags = ['train', 'training', 'loss', 'weight', 'loss_weight'];
 export const reasoningKeys = ['reasoning_content', 'reasoning', 'thinking'];
 
@@ -46,7 +44,7 @@ const flags = new Map<unknown, boolean>([
   ...[false, 0, 'false', '0', '0.0'].map((value) => [value, false] as const),
 ]);
 
-/** Splits a leading `<think>` block from an answer. `<think>` itself may be missing, as some prompts end with it. */
+/** Splits a leading `<think>` block from an answer. The opening tag is optional, since it may be part of the prompt. */
 export function splitReasoning(text: string): { reasoning: string; answer: string } {
   const end = text.indexOf('</think>');
   if (end < 0) return { reasoning: '', answer: text };
@@ -79,7 +77,8 @@ export function turnOf(given: unknown, name: string): Turn {
     if (flag === undefined)
       throw new Error(`the ${key} of ${name} is ${textOf(fields[key])}, and not 0, 1 or a boolean`);
     isTrained &&= flag;
-    // Only assistant messages are trained on. On other messages, leave a true flag in place to be reported as unused.
+    // Only assistant messages are trained on, so a true flag on any other message has no effect. Leave such a flag in
+    // `fields`, so that it is reported as unused.
     if (role === 'assistant' || !flag) take(key);
   }
 
@@ -130,7 +129,7 @@ function contentOf(content: unknown = '', name: string): { text: string; thought
   return result;
 }
 
-/** Normalizes a tool call. Arguments in a JSON string are parsed, or a chat template would encode them twice. */
+/** Normalizes a tool call. Parses arguments given as a JSON string, which a chat template would encode again. */
 function callOf(given: unknown, name: string): ToolCall {
   const call = isObject(given) && 'function' in given ? given : { type: 'function', function: given };
   // Llama 3, LangChain and Anthropic have other names for the arguments.

@@ -1,4 +1,3 @@
-/** Where each sequence lies among the tokens of a corpus. */
 export interface SequenceIndex {
   /** The offset after each sequence's last token. */
   ends: Float64Array;
@@ -23,14 +22,12 @@ export interface PackingRequest {
   maxDocuments?: number | undefined;
   /** Whether an overlong sequence is split across samples. Otherwise it is truncated. */
   splits: (sequence: number) => boolean;
-  /** Whether to use the sequence with this index. */
   includes: (sequence: number) => boolean;
 }
 
 export interface SequenceCounts {
   /** The number of sequences that keep all their tokens, including texts that are split across samples. */
   kept: number;
-  /** The number of sequences that are truncated. */
   cut: number;
   /** The number of sequences that are left out, because none of their labels fits into a sample. */
   dropped: number;
@@ -40,7 +37,10 @@ export interface SequenceCounts {
   positions: number;
 }
 
-/** Assigns pieces (sequences or parts of them) to samples. A piece of n + 1 tokens fills n positions of a sample. */
+/**
+ * Assigns pieces to samples. A piece is a sequence or a part of a sequence. A piece of n + 1 tokens fills n positions
+ * of a sample, because its last token is only a label.
+ */
 export interface PackingPlan extends SequenceCounts {
   /** The corpus offset and the length of each piece. The pieces of one sample are listed consecutively. */
   starts: Float64Array;
@@ -51,7 +51,7 @@ export interface PackingPlan extends SequenceCounts {
 
 const shared = (length: number, bytes: number) => new SharedArrayBuffer(length * bytes);
 
-/** Assigns rows to samples. The result is in shared memory, and the same on every rank. */
+/** Assigns sequences to samples. The plan is in shared memory, and every rank computes the same plan. */
 export function planPacking(rows: SequenceIndex, request: PackingRequest): PackingPlan {
   const { sequenceLength, maxDocuments = Infinity } = request;
   const { counts, starts, lengths } = piecesOf(rows, request);
@@ -74,12 +74,11 @@ export function planPacking(rows: SequenceIndex, request: PackingRequest): Packi
 
 /** If a sample has more documents than this, cuDNN's packed attention needs more memory than an attention mask. */
 const maxUsefulLimit = 16;
-/** The largest acceptable fraction of padding in the samples. */
 const maxPadding = 0.03;
 /** A sequence length must yield at least this many samples. Otherwise training would have too few steps. */
 const minSamples = 100;
 
-/** Tries 1 to 4 times the requested length. Returns the first length within `maxPadding`, or else the least padded. */
+/** Tries 1 to 4 times the requested length, until padding is within `maxPadding`. Returns the least padded length. */
 export function chooseSequenceLength(rows: SequenceIndex, request: PackingRequest, maxLength: number): number {
   let best = { sequenceLength: request.sequenceLength, padding: 1 };
   for (const factor of [1, 2, 3, 4]) {
@@ -95,8 +94,9 @@ export function chooseSequenceLength(rows: SequenceIndex, request: PackingReques
 }
 
 /**
- * Returns the smallest `maxDocuments` that keeps the padding within `maxPadding`, or as low as with no limit. Returns
- * undefined if that value exceeds `maxUsefulLimit`. On a GPU, packed attention costs more as `maxDocuments` grows.
+ * Chooses a small `maxDocuments`, because packed attention on a GPU costs more as the limit grows. Returns the smallest
+ * limit whose padding is within `maxPadding`, or no worse than without a limit. Returns undefined if that limit exceeds
+ * `maxUsefulLimit`.
  */
 export function chooseMaxDocuments(rows: SequenceIndex, request: PackingRequest): number | undefined {
   const { counts, lengths } = piecesOf(rows, request);

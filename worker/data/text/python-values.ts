@@ -93,7 +93,6 @@ export function isTrue(value: unknown): boolean {
   return isDict(value) ? entriesOf(value).length > 0 : unboxed(value) !== 0;
 }
 
-/** Like `list(value)`. */
 export function itemsOf(value: unknown): readonly unknown[] {
   scanned(value);
   if (Array.isArray(value)) return value;
@@ -127,7 +126,6 @@ export function compare(a: unknown, b: unknown): number {
   return at < 0 ? a.length - b.length : compare(a[at], b[at]);
 }
 
-/** Like `item in container`. */
 export function contains(container: unknown, item: unknown): boolean {
   const isHashable = !isDict(item) && typeOf(item) !== 'list';
   if (isDict(container) && isHashable) return valueAt(container, item) !== undefined;
@@ -152,7 +150,6 @@ export function strip(text: string, characters = whiteSpace, side?: 'left' | 'ri
   return text.slice(start, end);
 }
 
-/** Like `str(value)`. */
 export function str(value: unknown): string {
   if (value === undefined) return '';
   return typeof value === 'string' ? value : repr(value);

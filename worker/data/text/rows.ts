@@ -22,7 +22,6 @@ export interface Row {
 }
 
 export interface RowOptions {
-  /** The Parquet columns to read, if the file has them. */
   columns: readonly string[];
   sampleBy: 'line' | 'document';
   skip: (error: SampleError) => void;
@@ -68,7 +67,7 @@ export async function* readRows(file: DataFile, options: RowOptions): AsyncGener
         const text = utf8.decode(bytes).replace(/\r$/, '');
         if (text.trim() === '') continue;
         const value = format === 'txt' ? text : fromJson(text, maxSampleValues);
-        // Convert a Map to a plain object. A Map preserves key order, but the order of a row's columns is irrelevant.
+        // `fromJson` returns a Map to preserve key order. Column order does not matter, so use a plain object.
         yield {
           file: name,
           position,

@@ -28,7 +28,7 @@ export interface SampleOptions {
   maxDocuments?: number | undefined;
   /** Selects rows by index. Each selection needs its own `name`, which is part of a cache key. Default: all rows. */
   includes?: (row: number) => boolean;
-  /** Whether the rows are held out for validation. If so, the data summary omits its example and unused columns. */
+  /** Whether the rows were split off for validation. If so, their summary omits the example and the unused columns. */
   isHeldOut?: boolean;
   /** For validation data, how many of the selected rows also occur in the training data. Default: none. */
   trainedRows?: number;
@@ -43,8 +43,9 @@ export function paddedSamples(corpus: Corpus, options: SampleOptions): SequenceD
 }
 
 /**
- * Packs as many whole sequences as fit into each sample. Position ids restart at 0 with each sequence. They keep
- * counting up through the padding, so the padding does not look like another document. Causal attention hides it.
+ * Packs as many whole sequences as fit into each sample. Position ids restart at 0 with each sequence. In the padding,
+ * they keep counting up, so the padding looks like the end of the last sequence. The padding needs no mask, because
+ * causal attention never looks ahead.
  */
 export function packedSamples(corpus: Corpus, options: SampleOptions): PackedDataset {
   return packed(corpus, plan(corpus, options), options);
@@ -270,7 +271,7 @@ function marked(tokens: Uint32Array, tokenizer: Tokenizer): string {
   const runs: string[] = [];
   for (let end = 1, shown = 0; end <= ids.length && runs.length < 8; end++) {
     if (end < ids.length && isLabel(end) === isLabel(end - 1)) continue;
-    // Decode from the start of the row, because SentencePiece strips the leading space of whatever it decodes.
+    // Decode from the row's start, then slice. Decoding one run alone would lose its leading space in SentencePiece.
     const text = tokenizer.decode(ids.slice(0, end));
     let run = text.slice(shown);
     if (run.length > maxShownCharacters)

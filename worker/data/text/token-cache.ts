@@ -29,7 +29,7 @@ export function tokenCacheDirectory(env: Readonly<Record<string, string | undefi
 export const entryFiles = ['tokens.bin', 'rows.bin', 'corpus.json'] as const;
 export const manifestName = 'manifest.json';
 
-/** A cache entry's file sizes and checksums, to verify a copy. Unlike the cache key, `id` is equal in all pods. */
+/** The sizes and checksums of a cache entry's files. A pod uses them to verify a copy that it gets from rank 0. */
 export const tokenManifest = z.object({
   id: z.string(),
   files: z

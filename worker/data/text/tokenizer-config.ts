@@ -42,9 +42,8 @@ export interface TokenizerConfig {
 }
 
 interface TokenizerClass {
-  /** Whether this tokenizer class can use the file's vocabulary. If not, the steps in tokenizer.json are kept. */
+  /** Whether this tokenizer class can use the vocabulary of `json`. If not, the pipeline in tokenizer.json is kept. */
   suits: (json: TokenizerJson) => boolean;
-  /** The default special tokens, by name, such as `eos_token`. */
   tokens: Readonly<Record<string, string>>;
   steps: (settings: Json) => Omit<TokenizerJson, 'model' | 'added_tokens'>;
 }
@@ -136,14 +135,12 @@ const classOf = (json: TokenizerJson, { className }: TokenizerConfig) =>
 /** The standard special tokens. If the vocabulary lacks them, transformers assigns their ids in this order. */
 const standardTokens = ['bos', 'eos', 'unk', 'sep', 'pad', 'cls', 'mask'].map((name) => `${name}_token`);
 
-/** Parses a special token, which is either a string or an object with `content` and options. */
 function tokenOf(value: unknown): AddedToken | undefined {
   if (typeof value === 'string') return { content: value, special: true };
   if (isObject(value) && typeof value['content'] === 'string') return { special: true, ...value } as AddedToken;
   return undefined;
 }
 
-/** The special tokens that have a name, such as `eos_token`. */
 export function namedTokens(json: TokenizerJson, config: TokenizerConfig): Map<string, AddedToken> {
   const { extra_special_tokens: extra } = config.settings;
   const settings: Json = { ...classOf(json, config)?.tokens, ...config.settings, ...(isObject(extra) && extra) };

@@ -46,7 +46,7 @@ function checkSizes(json: unknown): void {
     throw new RangeError(`its replacements can make a text more than ${maxGrowth} times as long`);
 }
 
-/** The maximum growth factor of a text in one tokenizer step, such as a normalizer. ByteLevel can double a text. */
+/** The most that one tokenizer step, such as a normalizer, can multiply a text's length by. For ByteLevel, it is 2. */
 function growthOf(step: unknown): number {
   if (typeof step !== 'object' || step === null) return 1;
   const { type, content, replacement, str_rep, prepend } = step as Record<string, unknown>;
@@ -72,13 +72,13 @@ export interface TokenizerSource {
   /** The content of tokenizer.json. */
   text: string;
   config: TokenizerConfig | undefined;
-  /** The text of each special token, by id. Only includes tokens that no other text can be encoded to. */
+  /** The text of each special token, by id. Omits tokens that other text can also produce, like the unknown token. */
   specials: ReadonlyMap<number, string>;
   /** Matches just before special tokens. Splitting a text at these positions does not change its tokens. */
   boundary: RegExp;
 }
 
-/** Keyed by the `encode` function, so that a copy such as `{ ...tokenizer }` is found too. */
+/** Each tokenizer's source. The key is the `encode` function, which a copy such as `{ ...tokenizer }` shares. */
 const sources = new WeakMap<object, TokenizerSource>();
 
 export const sourceOf = ({ encode }: { encode: object }): TokenizerSource | undefined => sources.get(encode);
@@ -104,7 +104,6 @@ export async function openTokenizer(
 const maxCachedWords = 50_000;
 const maxCachedWordLength = 256;
 
-/** A cache that is cleared completely when it is full. */
 class WordCache<Value> extends Map<string, Value> {
   put(word: string, value: Value): Value {
     if (this.size >= maxCachedWords) this.clear();

@@ -29,7 +29,7 @@ const shapeKernels: Kernels = {
 /** A TensorFlow.js backend that reports kernel calls to a {@link Recorder} instead of executing them. */
 export class CaptureBackend extends ShapeBackend {
   readonly #device = new WasmDevice(this);
-  /** Caches tensors that were moved from other backends, because a module-level tensor is used by several captures. */
+  /** The values of tensors moved here from other backends. They are kept, since later captures may use them too. */
   readonly #moved = new WeakMap<tf.DataId, Parameters<Recorder['data']>>();
   #recorder: Recorder | undefined;
   #inKernel = false;
@@ -107,7 +107,6 @@ export function registerWasmLike(backendName: string, backend: tf.KernelBackend,
   tf.registerBackend(backendName, () => backend);
   const stock = tf.getKernelsForBackend('wasm').map(({ kernelName }) => kernelName);
   for (const kernelName of new Set([...stock, ...Object.keys({ ...customKernels.wasm, ...shapeKernels })])) {
-    // Some kernels take an array instead of named inputs.
     const kernelFunc: tf.KernelFunc = ({ inputs, attrs }) =>
       run(kernelName, Array.isArray(inputs) ? { tensors: inputs } : inputs, attrs ?? {});
     tf.registerKernel({ kernelName, backendName, kernelFunc });
@@ -115,8 +114,8 @@ export function registerWasmLike(backendName: string, backend: tf.KernelBackend,
 }
 
 /**
- * Runs `body` on one of the {@link shapeBackends}. `setBackend` returns a promise, but switches to these backends
- * synchronously. Do not switch to `wasm` this way: TensorFlow.js would drop the kernel wrappers of tfjs/wasm.ts.
+ * Runs `body` on one of the {@link shapeBackends}. `setBackend` need not be awaited, because it switches to these
+ * backends synchronously. Do not pass `wasm` here: TensorFlow.js would drop the kernel wrappers of tfjs/wasm.ts.
  */
 export function onBackend<T>(name: 'hayate-capture' | 'hayate-stock', body: () => T): T {
   void tf.setBackend(name);

@@ -8,7 +8,7 @@ import { inspectMachine } from './machine.ts';
 import { probeInSubprocess } from './probe.ts';
 import { xlaPaths } from './xla/paths.ts';
 
-/** Warns if the XLA addon was built from older C++ sources. Local jobs then fall back to the slower wasm engine. */
+/** Warns if the XLA addon was built from older C++ sources. Until it is rebuilt, local jobs use the wasm engine. */
 export function upgradeWarnings(env: NodeJS.ProcessEnv): string[] {
   const { plugin, addon, isExternal } = xlaPaths(env, 'cpu');
   if (env['HAYATE_ENGINE'] || isExternal || !existsSync(plugin) || existsSync(addon)) return [];

@@ -3,7 +3,6 @@ import { promisify } from 'node:util';
 import type { NcclProbe } from './cuda/nccl.ts';
 import { type LoadedPlugin, loadPlugin, reinstallAdvice } from './xla/load.ts';
 
-/** The result of trying to load the native XLA addon. */
 export interface Probe {
   /** The PJRT version. Set only if loading succeeded. */
   version?: string;
@@ -36,7 +35,7 @@ export async function probeInSubprocess(device: 'cpu' | 'gpu', env: NodeJS.Proce
     return JSON.parse(stdout.trim().split('\n').at(-1) ?? '') as Probe;
   } catch (error) {
     const { signal, code } = error as { signal?: string; code?: string | number };
-    // Advise reinstalling, because a truncated library file crashes the subprocess with SIGBUS.
+    // The crash may come from a truncated library file, which causes SIGBUS. So advise the user to reinstall.
     const problem = `the process that loaded XLA exited with ${signal ?? code ?? 'no output'}`;
     return { problem: `${problem}; ${reinstallAdvice(device, env)}` };
   }

@@ -79,7 +79,6 @@ async function download(wheel: Wheel, directory: string, log: (line: string) => 
   ]);
 }
 
-/** Runs Python. On failure, `formatError` receives the last line of the traceback. */
 async function runPython(
   args: readonly string[],
   formatError: (reason: string) => string,
@@ -104,7 +103,7 @@ export interface PartialWheel extends Wheel {
   unpackedBytes: number;
 }
 
-/** Wheels that are installed into one directory. Their RPATHs require the same layout as in site-packages. */
+/** Wheels that share one directory, laid out like site-packages, so that their libraries find each other by RPATH. */
 export interface WheelSet {
   name: string;
   wheels: readonly PartialWheel[];
@@ -123,12 +122,11 @@ export function missingWheels(root: string, set: WheelSet): PartialWheel[] {
   return set.wheels.filter(({ files }) => !files.every((file) => existsSync(path.join(`${directory}.partial`, file))));
 }
 
-/** The disk space to install `wheels`: all unpacked files plus the largest wheel, since one wheel is kept at a time. */
+/** The space to install `wheels`: all unpacked files plus the largest download. Only one download exists at a time. */
 export function diskBytesOf(wheels: readonly PartialWheel[]): number {
   return wheels.reduce((sum, wheel) => sum + wheel.unpackedBytes, Math.max(0, ...wheels.map(({ bytes }) => bytes)));
 }
 
-/** The wheels that are missing from any of `sets`. If several sets need the same wheel, it is listed once. */
 export function wheelsToDownload(root: string, sets: readonly WheelSet[]): Wheel[] {
   const missing = sets.flatMap((set) => missingWheels(root, set));
   return [...Map.groupBy(missing, ({ sha256 }) => sha256).values()].map(([first]) => first!);

@@ -17,7 +17,6 @@ const plain = `
 type Op = (...args: unknown[]) => unknown;
 type T = core.Tensor;
 
-/** Tensor methods that cannot simply pass their arguments to a `tf` function of the same name. */
 const special: Readonly<Record<string, (self: T, ...args: never[]) => unknown>> = {
   asScalar: (self) => core.reshape(self, []),
   as1D: (self) => core.reshape(self, [self.size]),

@@ -10,7 +10,7 @@ const common = new Set(
   ),
 );
 
-/** The names that TensorFlow.js accepts. The keys match the word in its errors, as in "Unknown activation". */
+/** The valid names for each kind of setting. A key is the word in TensorFlow.js's error, as in "Unknown activation". */
 const named: Readonly<Record<string, readonly string[]>> = {
   activation:
     'elu gelu gelu_new hardSigmoid linear logSoftmax mish relu relu6 selu sigmoid softmax softplus softsign swish tanh'.split(
@@ -21,7 +21,6 @@ const named: Readonly<Record<string, readonly string[]>> = {
   regularizer: ['l1l2', 'tf.regularizers.l1({ l1: … })', 'tf.regularizers.l2({ l2: … })'],
 };
 
-/** If `error` reports an unknown activation, constraint, initializer or regularizer, adds the valid names to it. */
 function withValidNames(kind: string, error: unknown): unknown {
   const [, what = '', name = ''] = /^Unknown (\w+): (\w+)/.exec((error as Error).message) ?? [];
   const known = named[what];
@@ -29,7 +28,7 @@ function withValidNames(kind: string, error: unknown): unknown {
   return new TypeError(`${kind}: unknown ${what} ${name}; expected one of ${known.join(', ')}`, { cause: error });
 }
 
-/** Settings that are dropout rates. TensorFlow.js silently disables dropout for rates of 1 or more. */
+/** Dropout rates. They must be below 1, because TensorFlow.js silently disables dropout for rates of 1 or more. */
 const dropoutRates = ['rate', 'dropout', 'recurrentDropout'];
 
 /** Makes a layer factory throw a TypeError for unknown or invalid settings. TensorFlow.js silently ignores them. */

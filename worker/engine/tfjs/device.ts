@@ -49,7 +49,6 @@ export abstract class Device {
     return this.view(info) as Float32Array;
   }
 
-  /** Adds a reference to the buffer. */
   alias(info: TensorInfo, shape: readonly number[] = info.shape): TensorInfo {
     this.backend.incRef(info.dataId);
     return reshaped(info, shape);

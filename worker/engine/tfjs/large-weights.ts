@@ -23,8 +23,8 @@ export function initializationOf(data: Float32Array): Initialization {
 }
 
 /**
- * Returns a placeholder for a weight matrix quantized to NF4. Random weights are sampled directly in NF4's element
- * order, so that a rank can sample just its own shard. The order is irrelevant, because the elements are i.i.d.
+ * Returns a placeholder for a weight matrix quantized to NF4. NF4 stores the matrix transposed, but random weights are
+ * sampled directly in that layout. This is valid, as the elements are i.i.d. A rank can then sample just its shard.
  */
 export function quantizedWeight(data: Float32Array, shape: readonly number[]): Float32Array {
   const placeholder = new Float32Array();
@@ -80,7 +80,7 @@ function deferredTensor(
   return deferred;
 }
 
-/** Describes an initializer's output. Undefined for a custom initializer, as it may have side effects. */
+/** Describes how to generate the values later. Undefined for a custom initializer, which may have side effects. */
 function describeInitializer(initializer: Initializer, shape: number[]): Initialization | undefined {
   const kind = (initializer as Partial<Initializer>).getClassName?.();
   if (kind === 'Zeros' || kind === 'Ones') return kind === 'Zeros' ? 0 : 1;

@@ -40,7 +40,6 @@ export function polyfillNodeUtil(): void {
   old['isArray'] ??= Array.isArray;
 }
 
-/** Loads the first of `packages` that is installed, and returns its name. Loading it registers the backend. */
 function loadPackage(packages: readonly string[]): string {
   const require = createRequire(import.meta.url);
   for (const name of packages) {
@@ -73,7 +72,7 @@ function keepLoaded(addon: string): void {
   if (platform === 'linux') dlopen({ exports: {} }, addon, rtldLazy | rtldNodelete);
 }
 
-/** Exposes the fields that select the active backend. Setting them avoids `setBackend`, which visits every kernel. */
+/** The fields that select the active backend. Setting them is faster than `setBackend`, which visits every kernel. */
 export function activeBackend(): { backendName: string; backendInstance: KernelBackend } {
   return engine() as unknown as { backendName: string; backendInstance: KernelBackend };
 }

@@ -90,8 +90,8 @@ export class NodeDevice extends Device {
   }
 
   /**
-   * Runs a tfjs-node kernel. The kernels call TensorFlow.js ops, so the tfjs-node backend is activated first. The
-   * kernels also use the shape that TensorFlow stores, so an input that views its data with another shape is reshaped.
+   * Runs a tfjs-node kernel. The kernels call TensorFlow.js ops, so the tfjs-node backend is activated first. A kernel
+   * ignores an input's `shape`, and uses the shape that is stored with the data. If they differ, the input is reshaped.
    */
   override runStock(name: string, inputs: KernelInputs, attrs: KernelAttrs): KernelOutputs {
     using _backend = override(activeBackend(), { backendName: nodeBackendName, backendInstance: this.backend });

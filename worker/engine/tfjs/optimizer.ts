@@ -3,7 +3,7 @@ import type { OptimizerStep } from '../updates.ts';
 
 type StepOf<K extends OptimizerStep['kind']> = Extract<OptimizerStep, { kind: K }>;
 
-/** The squared norm for gradient clipping. It is summed in element order, so it is reproducible. */
+/** Accumulates the squared gradient norm for clipping. Elements are added in order, so the sum is reproducible. */
 export class Norms {
   gradient = 0;
 }

@@ -23,7 +23,7 @@ interface Conv1D extends Shaped {
  * and seeded dropout.
  */
 export function patchLayers(): void {
-  // Seeded dropout would reuse one mask in every step and never train the dropped units. Use the job's seed instead.
+  // Ignore a dropout layer's seed, which would drop the same units in every step. The job's seed is used instead.
   const dropout = Object.getPrototypeOf(layers.dropout({ rate: 0 })) as object;
   Object.defineProperty(dropout, 'seed', { get: () => undefined, set: () => {} });
 

@@ -12,7 +12,7 @@ function divNoNan(a: TensorOrLike, b: TensorOrLike): core.Tensor {
   return core.where<core.Tensor>(isZero, core.zerosLike(quotient), quotient);
 }
 
-/** `tf.conv1d` with explicit padding. With a numeric `pad`, the stock op also pads its dummy height axis. */
+/** Like `tf.conv1d`, but pads `x` itself. The original runs a 2D convolution and wrongly pads its height too. */
 const conv1d: typeof core.conv1d = (x, filter, stride, pad, ...others) => {
   if (typeof pad !== 'number') return core.conv1d(x, filter, stride, pad, ...others);
   const given: core.Tensor = x instanceof core.Tensor ? x : core.tensor(x);

@@ -17,7 +17,8 @@ const mode = { computes: true };
 
 /**
  * Loads TensorFlow.js's WASM module once per process, with one heap of at most 4 GiB. Wraps the module's compute
- * functions, so that a shape-only run can skip them. Kernels still allocate their outputs, which happens in JavaScript.
+ * functions, so that a shape-only run can skip them. Such a run still gets each kernel's output tensors, because
+ * kernels allocate their outputs in JavaScript.
  */
 export function loadWasmModule(): Promise<BackendWasm['wasm']> {
   loading ??= load();
@@ -99,8 +100,8 @@ export class WasmDevice extends Device {
 }
 
 /**
- * Allocates the outputs of Slice, SplitV or Concat, and returns undefined for other kernels. A dry run skips these
- * three kernels, because they loop over all rows in JavaScript.
+ * Stands in for Slice, SplitV and Concat in a shape-only run, and only allocates their outputs. The real kernels would
+ * be slow, because they loop over all rows in JavaScript. Returns undefined for other kernels.
  */
 function allocateOutputsOfCopy(device: Device, name: string, inputs: KernelInputs, attrs: KernelAttrs) {
   const x = inputs['x'] as TensorInfo;

@@ -20,7 +20,7 @@ export class Executables {
   readonly #byKey = new Map<string, Executable>();
   readonly #byComputation = new WeakMap<Computation, { key: string; executable: Executable }>();
   readonly #references = new Map<Executable, number>();
-  /** If cuDNN refuses a module, it is compiled without cuDNN. Maps the module's key to the resulting user warnings. */
+  /** Warnings for the user, by module key. Only modules that had to be recompiled without cuDNN have an entry. */
   readonly #fallbackNotes = new Map<string, readonly string[]>();
 
   constructor(client: PjrtClient, settings: EngineSettings, concurrency: number) {
@@ -29,7 +29,6 @@ export class Executables {
     this.#concurrency = concurrency;
   }
 
-  /** See `Compiler.compile`. */
   async compile(computations: readonly Computation[], { store, onProgress }: CompileOptions): Promise<string[]> {
     const modules = computations.map((computation) => this.#lower(computation));
     const missing = new Map(modules.flatMap((module) => (this.#byKey.has(module.key) ? [] : [[module.key, module]])));
@@ -73,7 +72,6 @@ export class Executables {
     return [...new Set(modules.flatMap(({ key, notes }) => this.#fallbackNotes.get(key) ?? notes))];
   }
 
-  /** See `Compiler.unload`. */
   unload(computations: Iterable<Computation>): void {
     for (const computation of computations) {
       const known = this.#byComputation.get(computation);
@@ -182,15 +180,15 @@ export function lowerModule(
 }
 
 /**
- * XNNPACK is disabled because its large matmuls keep using the first values of a weight that is updated in place.
- * Training would silently compute its loss and gradients from stale weights.
+ * Disables XNNPACK. Its large matmuls keep using a weight's old values after the weight is updated in place. Training
+ * would silently compute its loss and gradients from stale weights.
  */
 const cpuOptions: XlaOptions = { xla_cpu_use_xnnpack: false };
 
 /**
- * Options that make weight updates bitwise identical on all CPU types, since each rank updates its own copy of the
- * weights. The options allow only SSE4.2 instructions, and no library that selects kernels at run time. With AVX, XLA
- * would use an approximate reciprocal square root, which Intel and AMD round differently.
+ * Options that make weight updates bitwise identical on all CPU types. Each rank updates its own copy of the weights,
+ * and the copies must stay equal. The options allow only SSE4.2, and no library that selects kernels at run time. With
+ * AVX, XLA would use an approximate reciprocal square root, which Intel and AMD round differently.
  */
 const portableCpuOptions: XlaOptions = {
   ...cpuOptions,
@@ -208,7 +206,7 @@ function cpuOptionsOf({ isReplicated, calls }: Computation): XlaOptions {
 function gpuOptions(deterministic: boolean, loopIterations: number): XlaOptions {
   return {
     xla_gpu_exclude_nondeterministic_ops: deterministic,
-    // With excess precision, XLA may store bf16 activations in f32 between two kernels.
+    // Keep bf16 activations in bf16. With excess precision, XLA may store them in f32 between two kernels.
     xla_allow_excess_precision: false,
     // Use cuBLASLt for matmuls. It fuses bias and residual additions, and needs far less autotuning than Triton.
     xla_gpu_enable_triton_gemm: false,

@@ -6,8 +6,9 @@ import type { BufferId, DeviceBuffer, PjrtClient } from './pjrt/client.ts';
 export const evicted: BufferId = -1;
 
 /**
- * Emulates shared memory regions for communication buffers on the CPU plugin. Only the last used buffer of a region
- * stays allocated. Real overlap would be unsafe, because the CPU plugin has no stream that orders memory accesses.
+ * Emulates, on the CPU plugin, communication buffers that share one memory region. The buffers do not really overlap.
+ * Instead, only the most recently used buffer of a region stays allocated. Real overlap would be unsafe, because the
+ * CPU plugin has no stream that orders memory accesses.
  */
 export class HostRegions {
   readonly #client: PjrtClient;
@@ -22,7 +23,7 @@ export class HostRegions {
     for (const buffer of region) this.#regions.set(buffer, region);
   }
 
-  /** Call before writing to `buffer`. If it is evicted, frees the other buffers of its region and fills it with NaN. */
+  /** Call before writing to `buffer`. If it is evicted, frees its region's other buffers and reallocates it as NaNs. */
   occupy(buffer: DeviceBuffer): void {
     if (buffer.id !== evicted) return;
     for (const other of this.#regions.get(buffer)!) {

@@ -3,8 +3,8 @@ import type { FusedAttention } from '../../engine/tfjs/layers/dot-product-attent
 import type { GradientRule } from './rule.ts';
 
 /**
- * Records attention as one fused kernel. A layer with dropout uses plain ops instead, and its name is added to
- * `unfusedLayers`. The reason is that cuDNN's dropout cannot be seeded per step and rank.
+ * Records attention as one fused kernel. A layer with dropout uses plain ops instead, because cuDNN's dropout cannot be
+ * seeded per step and rank. The names of such layers are added to `unfusedLayers`.
  */
 export function attentionKernel(unfusedLayers: Set<string>): FusedAttention {
   return ({ q, k, v, mask, positions, sinks, maxDocuments, causal, window, scale, dropout, layerName }) => {

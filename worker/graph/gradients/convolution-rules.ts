@@ -47,7 +47,7 @@ function dilatedGradients(name: string, { dy, input, inputShape, attrs }: RuleCo
   };
 }
 
-/** Returns paddings that make each side divisible by the dilation: `pads` for the input, `rest` for the output. */
+/** Returns paddings that make height and width divisible by the dilation. `pads` pads the input, `rest` the output. */
 function spaceToBatchParams(name: string, x: number[], filter: number[], attrs: RuleContext['attrs']) {
   const { strides, pad, dimRoundingMode, dilations } = attrs as Readonly<
     Record<'strides' | 'pad' | 'dimRoundingMode' | 'dilations', never>

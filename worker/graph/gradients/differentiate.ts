@@ -132,7 +132,7 @@ function batchValues(recording: Recording): Set<ValueId> {
   );
 }
 
-/** The gradient functions of these ops expect a list. With only one output, TensorFlow.js would pass a bare tensor. */
+/** These ops' gradient functions expect a list. With one output, TensorFlow.js passes a tensor, so it is wrapped. */
 const listOutputOps = new Set(['SplitV', 'Unpack']);
 
 function thunksOf(
@@ -187,7 +187,6 @@ function assignRoles(nodes: Node[], first: number, batchGradients: readonly Valu
   }
 }
 
-/** Computes the gradient of one input. If a kernel is missing, the error names the op being differentiated. */
 function computeGradient(recording: Recording, step: Step, id: ValueId, thunk: () => Tensor): Tensor {
   try {
     const gradient = thunk();

@@ -8,7 +8,6 @@ interface Normalization {
   epsilon: number;
   scale: boolean;
   center: boolean;
-  /** If `scale` or `center` is false, tf.layers leaves `gamma` or `beta` unset. {@link patchNormalizations} sets it. */
   gamma: { read: () => Tensor };
   beta: { read: () => Tensor };
   call: (inputs: Tensor | Tensor[], options: { training?: boolean }) => Tensor | Tensor[];
@@ -22,7 +21,7 @@ type BatchNormalization = Normalization & { momentum: number } & Record<
 /**
  * Patches normalization layers for the cases in which tf.layers fails to train:
  *
- * - tf.layers reads gamma and beta even if `scale` or `center` is false. They are replaced by constants 1 and 0.
+ * - If `scale` or `center` is false, tf.layers reads a gamma or beta that it never created. The patch supplies 1 or 0.
  * - Inputs with more than four axes, or with a batch normalization axis other than the last, are reshaped to 2D.
  *
  * As in Keras, a frozen batch normalization uses its moving statistics and does not update them.
@@ -51,7 +50,6 @@ export function patchNormalizations(model: LayersModel): void {
   }
 }
 
-/** Layers that are frozen, either directly or through an enclosing model. */
 function frozenLayers(layers: Layer[], isFrozen = false): Layer[] {
   return layers.flatMap((layer) => {
     const inner = (layer as Partial<Pick<LayersModel, 'layers'>>).layers ?? [];

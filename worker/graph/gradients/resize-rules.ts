@@ -25,7 +25,7 @@ function backwards(from: number, to: number, interpolate: Interpolation): Tensor
   return tf.tensor3d(matrix, [1, from, to]);
 }
 
-/** The gradient rule of a resize op. TensorFlow.js's gradient ignores `halfPixelCenters`, so that case uses matmuls. */
+/** The gradient of a resize. If `halfPixelCenters` is set, uses matmuls, as TensorFlow.js's kernel ignores it. */
 const resize =
   (name: string, interpolate: Interpolation): GradientRule =>
   ({ dy, input, inputShape, attrs }) => ({

@@ -6,7 +6,6 @@ export interface RuleContext {
   dy: Tensor;
   input: (name: string) => Tensor;
   inputShape: (name: string) => number[];
-  /** Returns an output of the forward op. `index` defaults to 0. */
   output: (index?: number) => Tensor;
   attrs: Readonly<Record<string, unknown>>;
 }

@@ -59,7 +59,7 @@ const extremum: GradientRule = (context) => ({
   },
 });
 
-/** Sums over all tiles in one op. TensorFlow.js uses two ops per tile. */
+/** The gradient of Tile. It sums over all tiles in one op, whereas TensorFlow.js uses two ops per tile. */
 const tile: GradientRule = ({ dy, inputShape, attrs }) => ({
   x: () => {
     const shape = inputShape('x');
@@ -162,7 +162,7 @@ export const gradientRules: Readonly<Record<string, GradientRule>> = {
   TopK: topK,
 };
 
-/** Gradient rules for fused ops without an activation. TensorFlow.js would compute all input gradients at once. */
+/** Rules for fused ops without an activation. Unlike TensorFlow.js, they compute each input's gradient separately. */
 export const fusedRules: ReadonlyMap<string, { rule: GradientRule; inputs: readonly string[] }> = new Map([
   ['fusedConv2d__op', { rule: convolution, inputs: ['x', 'filter', 'bias'] }],
   ['fusedMatMul__op', { rule: matmul, inputs: ['a', 'b', 'bias'] }],

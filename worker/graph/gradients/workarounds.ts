@@ -56,8 +56,8 @@ const mean: Decomposition = ({ x }, attrs) => {
 
 /** Workarounds for kernels that fail or return wrong results for certain operands. */
 export const workarounds: Readonly<Record<string, Decomposition>> = {
-  // These four kernels pad their input explicitly. If `pad` is a number, TensorFlow.js confuses the filter's height and
-  // width, and the engines then read the wrong memory.
+  // Pad the input of these four kernels with a separate op. Their built-in numeric `pad` is unsafe: TensorFlow.js then
+  // swaps the filter's height and width, and the kernel reads the wrong memory.
   AvgPool: mean,
   Conv2D: onPadded('Conv2D'),
   DepthwiseConv2dNative: onPadded('DepthwiseConv2dNative'),

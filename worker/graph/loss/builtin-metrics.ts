@@ -116,7 +116,7 @@ function binaryScores(input: MetricInput): Tensor {
     : tf.sub(prediction, 0.5);
 }
 
-/** The counts for precision, recall and F1. Binary outputs are pooled. With two classes, only class 1 is scored. */
+/** The counts for precision, recall and F1. Binary outputs are added up. With two classes, only class 1 is scored. */
 function defaultCounts(input: MetricInput): Tensor {
   if (isBinary(input)) return binaryCounts(actualPositives(input), predictedPositives(input), input.mask, 1);
   const counts = multiclassCounts(input);
@@ -165,7 +165,7 @@ function histogram(bins: Tensor, weights: Tensor, size: number): Tensor {
   return tf.unsortedSegmentSum(tf.reshape(weights, [-1]), tf.reshape(bins, [-1]) as never, size);
 }
 
-/** Limits on the histogram bins for AUC. `min` and `max` are per class. `total` bounds what a rank sends to rank 0. */
+/** Limits on the number of AUC histogram bins. `min` and `max` apply to each class, and `total` to all classes. */
 const aucBins = { min: 96, max: 4096, total: 24_576 };
 
 /** For each class, a histogram of the scores of negative samples, then of positive samples: `[classes, 2 × bins]`. */
@@ -188,7 +188,7 @@ function scoreHistograms(input: MetricInput): Tensor {
   return tf.reshape(histogram(index, masked(tf.ones(index.shape), input.mask), 2 * bins * classes), [classes, -1]);
 }
 
-/** log(p / (1 − p)) per class. For precision, the top class sums the other probabilities instead of computing 1 − p. */
+/** log(p / (1 − p)) per class. For the top class, 1 − p would lose digits, so the other probabilities are summed. */
 function logOdds(logits: Tensor): Tensor {
   const logP = tf.logSoftmax(logits);
   const p = tf.exp(logP);

@@ -25,9 +25,7 @@ const activationOf: Readonly<Partial<Record<BuiltinLoss, Activation>>> = {
   sigmoidCrossEntropy: 'Sigmoid',
 };
 
-/** Kernels that only rearrange or copy elements. */
 const moving = new Set('Concat Pack Reshape ResizeNearestNeighbor Reverse Slice Tile Transpose'.split(' '));
-/** Kernels that turn probabilities into logits. */
 const logarithms = new Set(['Log', 'Log1p']);
 
 /** Returns what the loss takes for each model output: logits for a cross-entropy loss, and otherwise the prediction. */
@@ -41,8 +39,8 @@ export function scoresOf(recording: Recording, predictions: readonly Tensor[], {
 /**
  * For a cross-entropy loss, returns the logits before the model's final softmax or sigmoid. Ops that rearrange the
  * activation's output, such as reshapes, are applied to the logits too. For other losses, returns the prediction.
- * @throws GraphError if a softmax has only one class, or if the logits of predicted probabilities cannot be recovered.
- *   The loss would otherwise apply the activation a second time.
+ * @throws GraphError if a softmax has only one class. Also throws if the model predicts probabilities whose logits
+ *   cannot be recovered, because the loss would then apply the activation a second time.
  */
 function scoreOf(recording: Recording, prediction: Tensor, loss: BuiltinLoss, fromLogits: boolean | undefined): Tensor {
   const expected = activationOf[loss];

@@ -74,7 +74,7 @@ export const fusedLoss: LossOfTerm = (term, input) => {
   const classes = scores.shape.at(-1) as number;
   const factor = factorOf(term, y, scores, weight);
   const isPlain = factor === undefined && (term.labelSmoothing ?? 0) === 0;
-  // A row's loss is linear in its labels, so the weight can be applied to the labels.
+  // The kernel takes no sample weights. Multiply the labels by the weights instead, which scales the loss equally.
   const labels = isPlain
     ? y
     : tf.mul(smoothed(term, oneHot(y, scores)), factor === undefined ? 1 : tf.expandDims(factor, -1));
@@ -139,7 +139,6 @@ const lossesByName: Readonly<Record<BuiltinLoss, Losses>> = {
   cosineDistance: (y, p) => tf.sub(1, tf.sum(tf.mul(y, p), -1)),
 };
 
-/** Converts class indices to one-hot rows. Float labels are returned unchanged. */
 export function oneHot(y: Tensor, scores: Tensor): Tensor {
   return y.dtype === 'int32' ? tf.cast(tf.oneHot(y, scores.shape.at(-1) as number), 'float32') : y;
 }
@@ -149,7 +148,6 @@ function smoothed({ labelSmoothing = 0 }: Term, rows: Tensor): Tensor {
   return tf.add(tf.mul(rows, 1 - labelSmoothing), labelSmoothing / (rows.shape.at(-1) as number));
 }
 
-/** Sample weight times class weight, or undefined if neither is set. */
 function factorOf(
   { fn, classWeight }: Term,
   y: Tensor,

@@ -10,7 +10,6 @@ export function withOutputMasks(outputs: Tensor | Tensor[]): { predictions: Tens
   return { predictions, masks: predictions.map(kerasMaskOf).map((mask) => mask && tf.cast(mask, 'float32')) };
 }
 
-/** Returns a mask that excludes the positions whose label is `ignoreIndex`, in addition to those `mask` excludes. */
 export function maskIgnored(mask: Mask, labels: Tensor, ignoreIndex: number | undefined): Mask {
   if (ignoreIndex === undefined) return mask;
   return masked(tf.cast(tf.notEqual(tf.cast(labels, 'float32'), ignoreIndex), 'float32'), mask);
@@ -33,7 +32,6 @@ export function maskedLabels(labels: Tensor, mask: Mask): Tensor {
   return tf.cast(mask === undefined ? labels : masked(tf.cast(labels, 'float32'), mask), 'int32');
 }
 
-/** The number of unmasked elements in a tensor of `size` elements. */
 export function unmaskedCount(size: number, mask: Mask): Tensor {
   return mask === undefined ? tf.scalar(size) : tf.mul(tf.sum(mask), size / mask.size);
 }

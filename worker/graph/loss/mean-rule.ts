@@ -57,7 +57,7 @@ interface Operand {
 
 function degreeOfResult({ kernel, attrs }: Node, inputs: readonly Operand[], hasBatchAxis: boolean): Degree {
   const [a, b] = inputs;
-  // If a node has no inputs but has a batch axis, as a range does, its values depend on each sample's position.
+  // A node with a batch axis but no inputs, like `tf.range`, depends on sample order. It is neither a sum nor a mean.
   if (a === undefined) return hasBatchAxis ? NaN : 0;
   const aggregates = inputs.filter(({ isAggregate }) => isAggregate).length;
   if (aggregates > 0 && hasBatchAxis) return NaN;

@@ -18,7 +18,6 @@ export function maskedMean(values: Tensor, mask: Mask): Ratio {
   return { sum: tf.sum(masked(tf.cast(values, 'float32'), mask)), count: unmaskedCount(values.size, mask) };
 }
 
-/** Converts a scalar mean to a ratio whose count is the batch size. */
 export function toRatio(mean: Mean, samples: number): Ratio {
   if (!(mean instanceof tf.Tensor)) return mean;
   return { sum: tf.mul(tf.cast(mean, 'float32'), samples), count: tf.scalar(samples) };
@@ -44,10 +43,10 @@ export interface NormalizedLoss {
 }
 
 /**
- * Adds up the terms of the training loss. If a term's count varies with the batch, its sum is multiplied by a scale.
- * The trainer derives that scale from the count over all ranks; see step/loss-scales.ts. Two kinds of term are divided
- * by their local count instead: terms with a constant count, and terms whose count depends on weights or randomness. A
- * count of the second kind is not known before the step runs.
+ * Adds up the terms of the training loss. Each term is a sum divided by a count, such as the number of labeled tokens.
+ * If the count varies with the batch, the divisor must be the count over all ranks. The sum is then multiplied by a
+ * scale that the trainer supplies before each step; see step/loss-scales.ts. This rank's own count is used instead if
+ * the count is constant, or if it depends on weights or randomness and so cannot be known before the step.
  */
 export function normalizeLoss(recording: Recording, terms: readonly Mean[], feeds: Graph['feeds']): NormalizedLoss {
   const scales: LossScaleFeed[] = [];

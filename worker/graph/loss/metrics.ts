@@ -11,7 +11,6 @@ interface MetricTensors extends Statistics {
   name: string;
 }
 
-/** The predictions and targets of a validation batch. */
 export interface MetricInputs {
   /** The model's outputs. `y` is an output's target, or undefined if the batch has no target for that output. */
   outputs: readonly (Omit<MetricInput, 'y'> & { name: string; y: Tensor | undefined })[];
@@ -55,7 +54,7 @@ export function computeMetrics(metrics: ValidationOptions['metrics'], inputs: Me
   });
 }
 
-/** The maximum number of counters across all metrics. They are sent as doubles in one message of at most 1 MiB. */
+/** The maximum number of counters across all metrics. As doubles, they must fit into one message of 1 MiB. */
 const maxStatistics = 128_000;
 
 /** Concatenates the statistics of all metrics. Throws {@link GraphError} if there are too many to report. */

@@ -9,7 +9,6 @@ import type { Feed } from '../graph.ts';
 export const defaultIgnoreIndex = -100;
 
 export interface Output {
-  /** The name of the output layer. */
   name: string;
   shape: readonly number[];
 }
@@ -23,7 +22,6 @@ export interface Target extends Omit<Feed, 'value'> {
 /** The loss of one output. */
 export interface Term extends LossOptions {
   fn: BuiltinLoss | LossFunction;
-  /** Index in the model's outputs. */
   output: number;
   /** The index of this output's target in `Objective.targets`. Undefined if a custom loss has no target. */
   y: number | undefined;
@@ -74,8 +72,8 @@ export function objectiveOf(loss: Loss, outputs: readonly Output[], example?: Ba
         output,
         y: targets.push({ ...feed, ...like, ...(isProbability && { isProbability }) }) - 1,
       };
-    // Set the default `ignoreIndex` only if a sample has several labels. A single label is never padding, and without
-    // `ignoreIndex` the ranks need not all-reduce the label count.
+    // If a sample has only one label, that label is never padding, so leave `ignoreIndex` unset by default. With
+    // `ignoreIndex`, the ranks would have to all-reduce the number of labels that are not ignored.
     const ignoreIndex = settings.ignoreIndex ?? (shape.length > 2 ? defaultIgnoreIndex : undefined);
     const y = targets.push({ ...feed, ...like, labels: { classes: shape.at(-1) as number, ignoreIndex } }) - 1;
     return { ...settings, ...(ignoreIndex !== undefined && { ignoreIndex }), output, y };
@@ -91,7 +89,6 @@ export function needsExample(loss: Loss): boolean {
   );
 }
 
-/** Shape and dtype of y for a built-in loss and a given prediction shape. */
 export function targetForLoss(loss: BuiltinLoss, prediction: readonly number[]): Pick<Target, 'shape' | 'dtype'> {
   return loss === 'sparseSoftmaxCrossEntropy'
     ? { shape: prediction.slice(0, -1), dtype: 'int32' }
@@ -121,7 +118,7 @@ function targetsOfAll(outputs: readonly Output[], example: Batch | undefined): T
   return given.map(([name, data]) => ({ part: 'y', name, ...targetForData(name, data, samples, shapes) }));
 }
 
-/** Infers the shape of y. If a prediction has as many elements, y gets its shape. Otherwise y has a row per sample. */
+/** Infers the shape of y. Uses the shape of a prediction with the same size as `data`, or else one row per sample. */
 function targetForData(
   name: string,
   data: BatchData | undefined,

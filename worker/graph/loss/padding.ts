@@ -26,7 +26,7 @@ interface Run {
   size: number;
 }
 
-/** The batch size for tracing a loss. The tracer turns a uniform constant into a Fill node only above 16 elements. */
+/** The batch size for tracing a loss. It is 17, since a uniform constant needs 17 elements to become a Fill node. */
 const tracedSamples = 17;
 
 export class Padding {
@@ -47,7 +47,6 @@ export class Padding {
     this.#runs = runs.filter(({ size }) => size > 0);
   }
 
-  /** Combines the mask of a built-in loss with the padding mask. */
   extend(mask: Mask): Tensor {
     return mask === undefined ? this.#mask : masked(mask, this.#mask);
   }
@@ -68,7 +67,10 @@ export class Padding {
     );
   }
 
-  /** Returns why a custom loss cannot be masked, or undefined. Call it after the step is traced, as it traces again. */
+  /**
+   * Returns why padding cannot be masked out of a custom loss, or undefined if it can. This method starts new traces of
+   * the loss, so call it only after the trace of the training step has ended.
+   */
   lossObstacle(backend: CaptureBackend): string | undefined {
     const areMeans = this.#customLosses.every(({ loss, given }) =>
       isMeanOverSamples(trace(backend, loss, given, tracedSamples), trace(backend, loss, given, 2 * tracedSamples)),

@@ -8,7 +8,6 @@ import type { Ratio } from './mean.ts';
 import { defaultIgnoreIndex, type Objective } from './objective.ts';
 import type { Padding } from './padding.ts';
 
-/** The output of one mixture-of-experts router for a batch. */
 export interface RecordedRouting {
   /** `[tokens, numExperts]`, with rows that sum to 1. */
   probabilities: Tensor;
@@ -36,9 +35,10 @@ interface Targets {
 }
 
 /**
- * The load-balancing loss of the Switch Transformer (Fedus et al., 2021, equation 4): E · Σₑ fₑ · Pₑ. Uniform routing
- * gives `topK`. As in transformers, f and P are averaged over all layers. The loss is computed per sample and weighted
- * by the sample's token count, so it does not depend on how a batch is split over ranks and steps.
+ * The load-balancing loss of the Switch Transformer (Fedus et al., 2021, equation 4): E · Σₑ fₑ · Pₑ for E experts. fₑ
+ * is the fraction of tokens routed to expert e, and Pₑ is its mean router probability. As in transformers, both are
+ * averaged over all layers. The loss equals `topK` if routing is uniform. It is computed per sample and weighted by the
+ * sample's token count, so it does not depend on how a batch is split over ranks and steps.
  * @returns one term per group of routers with the same shape and the same positive `loadBalancingWeight`
  */
 export function loadBalancingTerms(routings: readonly RecordedRouting[], targets: Targets, padding?: Padding): Ratio[] {

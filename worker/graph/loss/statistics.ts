@@ -4,8 +4,8 @@
  *
  * - `mean` and `perplexity`: sum and count.
  * - `precision`, `recall` and `f1Score`: true positives, predicted positives and actual positives.
- * - `auc`: a histogram of the scores of negatives, then one of positives.
- * - `imbalance`: the tokens of each expert, and negative numbers in place of experts that the layer lacks.
+ * - `auc`: a histogram of the negative samples' scores, then a histogram of the positive samples' scores.
+ * - `imbalance`: the token count of each expert. A layer with fewer experts pads its row with negative numbers.
  * - `confusionMatrix`: the count of each predicted class. It has no scalar value.
  */
 export type Formula =

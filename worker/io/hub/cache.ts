@@ -29,7 +29,6 @@ const notesFolder = '.hayate';
  * rename, so concurrent and interrupted downloads are safe.
  */
 export class HubCache {
-  /** The model's folder in the cache and, if the cache is read-only, a writable folder in the temporary directory. */
   readonly #folders: readonly string[];
 
   constructor(model: string, env: Env) {

@@ -46,7 +46,6 @@ export class HubClient {
   readonly #name: string;
   /** The Hub's URL, without a trailing slash. It may include the user name and password of a mirror. */
   readonly #url: string;
-  /** The URL without credentials, for messages. */
   readonly #endpoint: string;
   readonly #headers: { authorization?: string };
   readonly #isOffline: boolean;
@@ -74,7 +73,7 @@ export class HubClient {
     return this.#open(`${kinds[this.#kind].urlPrefix}${this.#name}/resolve/${encoded}`, warn);
   }
 
-  /** Resolves a dataset's revision and lists its files. Retries on failure, because datasets have no local cache. */
+  /** Resolves a dataset's revision and lists its files. Always retries, as datasets have no cache to fall back on. */
   async listDataset(revision: string, warn: (message: string) => void): Promise<{ commit: string; names: string[] }> {
     const file = this.#open(this.#apiPath('revision', revision), warn);
     try {
@@ -89,8 +88,8 @@ export class HubClient {
 
   /**
    * Resolves a revision of a model, and lists the files in the repository's root.
-   * @param waits whether to retry after a rate limit. A worker then also retries after a short outage. If false, the
-   *   call fails quickly, so that the caller can use the cache.
+   * @param waits whether to retry after a rate limit. In a worker, this includes retries during a short outage. If
+   *   false, the call fails quickly, so that the caller can use the cache.
    */
   async listModel(revision: string, waits: boolean): Promise<{ commit: string; files: HubFile[] }> {
     const retries = waits ? rateLimitRetries : 0;
@@ -243,7 +242,6 @@ export class HubClient {
   }
 }
 
-/** The Hugging Face token, or an empty string if there is none. */
 function readToken(env: Env, errorCode: ProgramError['code']): string {
   const tokenFile = join(huggingFaceHome(env), 'token');
   const token = (env['HF_TOKEN'] ?? (existsSync(tokenFile) ? readFileSync(tokenFile, 'utf8') : '')).trim();

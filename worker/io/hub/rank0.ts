@@ -3,8 +3,9 @@ import { BroadcastChannel, getEnvironmentData, setEnvironmentData, type Worker }
 
 /*
  * Lets any thread ask rank 0 which files to use, so that all threads, ranks and attempts see the same models and
- * datasets. A request goes over a BroadcastChannel to the main thread, which answers through rank/start/rank0.ts. The
- * channel's name is global to the thread, because a program calls `fromPretrained` without passing any context.
+ * datasets. A request goes over a BroadcastChannel to the main thread, which answers through rank/start/rank0.ts. A
+ * program calls `fromPretrained` without any context that could carry the channel. The channel's name is therefore
+ * stored in the thread's environment data.
  */
 
 export interface Rank0Questions {
@@ -21,9 +22,9 @@ export interface Rank0Questions {
 
 /** Lets ranks share tokenized datasets, which are the entries of the token cache. See rank/start/tokens.ts. */
 export interface TokenQuestions {
-  /** Resolves once rank 0 has the cache entry `id`, or has finished opening its data without that entry. */
+  /** Waits until rank 0 has the cache entry `id`. Also resolves if rank 0 has opened all its datasets without it. */
   awaitTokens: (id: string) => Promise<undefined>;
-  /** Copies the cache entry `id` into `folder`, and returns its origin. If undefined, the caller must tokenize. */
+  /** Copies the cache entry `id` into `folder` and returns its source. On a miss, returns undefined. */
   fetchTokens: (id: string, folder: string) => Promise<string | undefined>;
   /** Announces that `folder` holds the complete cache entry `id`. Rank 0 stores the entry and serves it to peers. */
   offerTokens: (id: string, folder: string) => Promise<undefined>;
@@ -44,7 +45,7 @@ function answeringChannel(answers: Partial<Questions>): BroadcastChannel {
   channel.unref();
   channel.addEventListener('message', (event) => {
     const { replyTo, question, parameters } = (event as MessageEvent).data as Request;
-    // If answering fails, send no reply. The same error fails the attempt, which ends the waiting thread.
+    // If the handler fails, send no reply. The caller does not hang, because the same error ends the whole attempt.
     Promise.resolve(answers[question]?.(...parameters)).then(
       (answer) => {
         const reply = new BroadcastChannel(replyTo);

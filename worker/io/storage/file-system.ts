@@ -87,7 +87,7 @@ export class FileSystemStorage implements Storage {
   extend(file: string, content: Uint8Array, writtenBytes: number): Promise<void> {
     return this.#retry(file, async () => {
       if (writtenBytes === 0) await this.#makeDirectory(path.dirname(file));
-      // Write at an explicit offset instead of appending, to overwrite any partial write from when the disk was full.
+      // Append at an explicit offset. This overwrites any partial data that an earlier, failed write has left behind.
       const tail = content.subarray(writtenBytes);
       await this.#withHandle(file, writeFlags, (handle) => this.#writeAt(handle, tail, writtenBytes));
     });
@@ -155,7 +155,7 @@ export class FileSystemStorage implements Storage {
     try {
       await this.#timed(this.#calls.mkdir(directory));
     } catch (error) {
-      // lstat throws if the path is not a directory.
+      // The path exists, but may be a file. With the trailing `/.`, lstat throws unless the path is a directory.
       if (codeOf(error) === 'EEXIST') return void (await this.#timed(this.#calls.lstat(`${directory}/.`)));
       if (codeOf(error) !== 'ENOENT' || !createsParents || parent === directory) throw error;
       await this.#makeDirectory(parent);

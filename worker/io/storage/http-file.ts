@@ -16,7 +16,7 @@ export interface RetryPolicy {
   random: () => number;
 }
 
-/** Random numbers for the retry jitter. Math.random is avoided, because it is seeded while a program runs. */
+/** Jitter keeps ranks from retrying in lockstep. It cannot use Math.random, which is seeded while a program runs. */
 const unseeded = () => crypto.getRandomValues(new Uint32Array(1))[0]! / 2 ** 32;
 export const defaultRetry: RetryPolicy = { attempts: 8, backoffMs: 250, timeoutMs: 15_000, random: unseeded };
 const maxRetryAfterMs = 30_000;
@@ -33,7 +33,7 @@ export function isTransientStatus(status: number): boolean {
   return status === 408 || status === 429 || status >= 500;
 }
 
-/** The Hugging Face Hub counts requests in windows of five minutes. */
+/** The longest wait after a 429 response. The Hugging Face Hub resets its rate limits every five minutes. */
 const maxRateLimitSeconds = 300;
 
 /** For a 429 response, how long the server asks to wait (draft-ietf-httpapi-ratelimit-headers). Otherwise 0. */
@@ -83,7 +83,7 @@ export class HttpFile {
   }
 
   async size(): Promise<number> {
-    // This uses GET instead of HEAD, because a presigned URL is valid for one method only.
+    // Get the size by reading the first byte. HEAD could fail, because a URL presigned for GET is valid only for GET.
     if (this.#sizeBytes === undefined) await Array.fromAsync(this.stream(0, 1));
     if (this.#sizeBytes === undefined) throw this.#invalid('the server sends neither Content-Range nor Content-Length');
     return this.#sizeBytes;
@@ -146,7 +146,6 @@ export class HttpFile {
           );
         this.#options.warn(`retrying requests to ${this.#url.origin}: ${reason}`);
       }
-      // Jitter keeps the ranks from retrying in lockstep.
       await sleep(Math.max(retryAfterMs, backoffMs * 2 ** (failures - 1) * (0.75 + random() / 2)));
     }
   }

@@ -81,7 +81,7 @@ async function createClient(overrides: S3ClientConfig): Promise<S3> {
   return new sdk.S3({ ...config, region });
 }
 
-/** Creates an HTTP handler that picks a proxy per request, because the SDK also calls STS and other regions. */
+/** Creates an HTTP handler that picks a proxy for each request, because the SDK calls several hosts, such as STS. */
 async function createHandler(): Promise<Pick<NodeHttpHandler, 'handle'>> {
   const library = await import('@smithy/node-http-handler');
   const handlers = new Map<Agent, NodeHttpHandler>();
@@ -101,7 +101,7 @@ async function createHandler(): Promise<Pick<NodeHttpHandler, 'handle'>> {
 
 const errnoCodes: Readonly<Record<string, string>> = { NoSuchKey: 'ENOENT', NotFound: 'ENOENT' };
 const errnoCodesByStatus: Readonly<Record<number, string>> = { 401: 'EACCES', 403: 'EACCES', 507: 'ENOSPC' };
-/** Transient errors of S3 and STS. They are matched by name, since CompleteMultipartUpload can fail with status 200. */
+/** Transient errors of S3 and STS. The HTTP status alone is not enough: CompleteMultipartUpload can fail with a 200. */
 const transientNames = new Set([
   'RequestTimeout',
   'RequestTimeTooSkewed',
@@ -131,7 +131,7 @@ export class S3Error extends Error {
     const isNetworkError =
       !isMisconfigured && $fault === undefined && (name === 'TimeoutError' || /^E(?!RR_INVALID)/.test(errno ?? ''));
     const isServerError = [408, 429, 500, 502, 503, 504].includes(status) || transientNames.has(name);
-    // A HEAD response has no body to name the error. The SDK then reports an expired token as an unknown 400 error.
+    // A HEAD response has no body that names the error. An expired token then appears only as an unknown 400 error.
     this.mayHaveExpired = name === 'ExpiredToken' || (hadCredentials && status === 400 && name.startsWith('Unknown'));
     const isRefreshError = this.mayHaveExpired || (hadCredentials && name === 'CredentialsProviderError');
     this.isTransient = isNetworkError || isServerError || isRefreshError;

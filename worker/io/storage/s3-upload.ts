@@ -41,7 +41,6 @@ async function uploadParts(requests: S3Requests, file: string, first: Uint8Array
     const part = requests
       .send(file, (s3, options) => s3.uploadPart({ ...target, PartNumber, Body }, options))
       .then(({ ETag }) => ({ PartNumber, ETag }));
-    // Avoid an unhandled rejection if the part fails before it is awaited.
     part.catch(() => {});
     uploads.push(part);
   };
@@ -55,7 +54,8 @@ async function uploadParts(requests: S3Requests, file: string, first: Uint8Array
     await requests.send(file, (s3, options) => s3.completeMultipartUpload({ ...target, MultipartUpload }, options));
   } catch (error) {
     if (codeOf(error) === 'NoSuchUpload') {
-      // An earlier request may have completed the upload but lost its response. Check whether the object was written.
+      // A retry gets NoSuchUpload if the first request completed the upload but its response was lost. In that case,
+      // the object has this upload's metadata, and the write has succeeded.
       const head = await requests.send(file, (s3, options) => s3.headObject(object, options)).catch(() => undefined);
       if (head?.Metadata?.['write'] === Metadata.write) return;
     }

@@ -5,7 +5,7 @@ import { maxConcurrentRequests, upload } from './s3-upload.ts';
 import type { Content, Entry, Storage, StorageOptions } from './storage.ts';
 import { codeOf, isAbsent } from './storage-error.ts';
 
-/** The name of an empty object that marks a directory. A key that ends with a slash does not work on all servers. */
+/** An empty object with this name marks a directory. The usual marker, a key ending in `/`, fails on some servers. */
 const directoryMarker = '.directory';
 const rangeBytes = 8 << 20;
 
@@ -120,7 +120,7 @@ export class S3Storage implements Storage {
     return keys.map((key) => key.slice(Prefix.length));
   }
 
-  /** Aborts up to 1,000 unfinished multipart uploads. That is enough, because cleanup runs at every checkpoint. */
+  /** Aborts up to 1,000 unfinished multipart uploads. Any further uploads are left for a later cleanup. */
   async #abortUploads(directory: string, recursive: boolean): Promise<void> {
     const { Bucket, Key: Prefix } = parseS3(joinLocation(directory, '/'));
     const page = await this.#requests.send(directory, (s3, options) =>

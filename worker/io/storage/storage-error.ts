@@ -13,7 +13,6 @@ export function codeOf(error: unknown): string | undefined {
  */
 export type StorageErrorCode = 'full' | 'failed' | 'noSpace' | 'unusable' | 'fenced';
 
-/** A directory that cannot be written or read; the message names the directory and the cause. */
 export class StorageError extends Error {
   override readonly name = 'StorageError';
   readonly code: StorageErrorCode;

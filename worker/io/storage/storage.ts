@@ -28,7 +28,10 @@ export interface Storage {
   read(file: string, offset: number, target: Uint8Array): Promise<number>;
   /** Creates or replaces a file of any size atomically and durably, with bounded memory. Creates its directory. */
   write(file: string, content: Content): Promise<void>;
-  /** Makes `content` the content of a log file. Its first `writtenBytes` are already stored. Not atomic or durable. */
+  /**
+   * Appends to a log file. `content` is the whole log, and the file already holds its first `writtenBytes` bytes. A
+   * file system writes only the new bytes, but S3 uploads the whole log again. The write is not atomic or durable.
+   */
   extend(file: string, content: Uint8Array, writtenBytes: number): Promise<void>;
   /** Does nothing if the file is absent. */
   remove(file: string): Promise<void>;
@@ -42,11 +45,11 @@ export interface Storage {
   freeBytes(directory: string): Promise<number>;
 }
 
-/** The operations needed for checkpoint shards. A rank without the checkpoint volume can run them through rank 0. */
+/** The operations needed for checkpoint shards. If a rank cannot mount the checkpoint volume, rank 0 runs them. */
 export type FileAccess = Pick<Storage, 'stat' | 'read' | 'write'>;
 
 export interface StorageOptions {
-  /** How long an operation may make no progress, retries included. Called again on expiry, so the limit can grow. */
+  /** Returns how long an operation may stall, retries included. It is called again on expiry, so the limit can grow. */
   timeoutMs: () => number;
   /** Called before the first retry of an operation. */
   onRetry?: (message: string) => void;

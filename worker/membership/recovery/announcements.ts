@@ -15,9 +15,9 @@ export class Announcements extends EventEmitter<{ change: [Announcement] }> {
   }
 
   /**
-   * Records an announcement if it names a later attempt, or adds rank 0's address to the current attempt. Ignores an
-   * announcement with a different `groupAttempt`, which means that all pods were recreated. A stale DNS record can
-   * still route such an announcement to an old pod.
+   * Records an announcement that names a later attempt, or that supplies rank 0's address for the current attempt. A
+   * different `groupAttempt` means that all pods were recreated, so such an announcement is meant for a new pod and is
+   * ignored. It can reach this old pod through a stale DNS record.
    */
   accept(announced: Announcement): void {
     const { jobUid, groupAttempt, attempt, rank0 } = this.#latest;

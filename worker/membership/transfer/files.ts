@@ -23,7 +23,6 @@ interface ServedFiles {
   directory: string;
   attempt: number;
   storage: FileAccess;
-  /** Called after each read request has been answered. */
   onRead?: (bytes: number) => void;
 }
 

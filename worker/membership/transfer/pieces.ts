@@ -163,7 +163,6 @@ class Connection {
 /** The maximum number of unanswered frames per piece. Further frames would only wait in the socket's buffer. */
 const framesInFlight = 4;
 
-/** Sends pieces of tensors to other ranks. Each connection is opened on first use. */
 export class PieceSender implements Disposable {
   readonly rank: number;
   readonly worldSize: number;

@@ -54,7 +54,7 @@ import {
   shardPattern,
 } from './safetensors-format.ts';
 
-/** Whether an export must replace or delete an existing file. For example, transformers might load a stale adapter. */
+/** Whether an export must replace or delete the existing file `name`, so that transformers loads no stale file. */
 export function isReplaced(name: string): boolean {
   return (
     /^(adapter_|base_)?(config\.json|model\.safetensors)$/.test(name) || name === indexName || shardPattern.test(name)
@@ -78,7 +78,7 @@ export function holdsBaseModel(folder: string, { layers: { pretrained }, base: r
 export interface HuggingFaceOptions extends SafetensorsOptions {
   /** Merges the LoRA adapter into the base model's weights. `dtype` then defaults to the base model's dtype. */
   merge?: boolean | undefined;
-  /** Reports progress while the base model is downloaded, which an export of a multimodal model may need. */
+  /** Reports the progress of downloading the base model. Exporting a multimodal model may require this download. */
   onDownload?: (progress: DownloadProgress) => void;
 }
 
@@ -120,7 +120,7 @@ interface ResolvedOptions extends HuggingFaceOptions {
   convertsCopies: boolean;
 }
 
-/** Matches config keys whose values must be floats. JavaScript would write 30.0 as 30, which transformers rejects. */
+/** Matches config keys that must be written as floats. JavaScript writes 30.0 as 30, which transformers rejects. */
 const floatSetting =
   /_(dropout|softcapping|logit_cap|logits_value|clipping|eps|epsilon|coef|noise)$|^((initializer|time_step)_(?!rank)\w+|residual_weight|(routed_scaling|qk_scale)_factor|output_multiplier|swiglu_\w+)$/;
 
@@ -144,7 +144,8 @@ function originIn({ frozen, base }: TrainedModel): (mapping: WeightMapping) => O
   const referenced = new Set(namesOf(base?.tensors ?? []));
   return (mapping) => {
     if (!frozen?.has(mapping.name)) return 'trained';
-    // A frozen weight is normally read from the base model. If the checkpoint stores it instead, an adapter changed it.
+    // A checkpoint normally omits frozen weights that the base model's files already hold. If it stores such a weight
+    // anyway, the adapter that training started from has changed the weight.
     const isStored = referenced.size > 0 && !referenced.has(mapping.name);
     return isStored && originOf(mapping) === 'base' ? 'adapter' : originOf(mapping);
   };
@@ -180,13 +181,13 @@ async function adapterFiles(model: TrainedModel, pretrained: PretrainedInfo, opt
   return [
     // The adapter is a single file, because PEFT cannot read shards.
     safetensorsFile('adapter_model.safetensors', stateDict, { format: 'pt' }, options),
-    // Not named config.json, because transformers would then take the adapter's folder for a full model.
+    // Use the name base_config.json. With a config.json, transformers would mistake the folder for a full model.
     jsonFile('base_config.json', withLineage(config, { ...lineageOf(config), quantization, baseFiles })),
     jsonFile('adapter_config.json', exportedAdapterConfig(pretrained)),
   ];
 }
 
-/** Returns a function that maps a parameter name to its key in PEFT, which wraps adapted modules (`base_layer`). */
+/** Returns a function that maps a parameter name to its key in PEFT, which adds `.base_layer` to adapted modules. */
 function peftKeys(weights: readonly WeightMapping[]): (parameter: string) => string {
   const wrappers = new Map<string, string>();
   for (const { role, keys, tokenIds } of weights) {
@@ -218,7 +219,8 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
     referenced.has(name) && quantized === undefined && !adapters.has(name);
   const packed = options.convertsCopies ? undefined : packedExperts(pretrained, baseFiles, weights.filter(isUnchanged));
   const origin = originIn(model);
-  // If the base model is an earlier job's export, its weights count as trained.
+  // If the base model is an earlier job's export in another dtype, treat all weights as trained. They are then rounded
+  // stochastically, which preserves the earlier job's small updates.
   const isOfEarlierJob = lineageOf(pretrained.config).dtype !== undefined;
 
   const stateDict: ExportedTensor[] = [...(packed?.values() ?? [])].flat().map((copyOf) => ({ ...copyOf, copyOf }));
@@ -247,8 +249,8 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
 
 /**
  * Returns the base model's MXFP4 codes and scales by weight name, so that the export can copy them. If there are none,
- * or if any MXFP4 weight has changed, returns undefined. All experts must have one format, and quantizing a changed
- * weight again would erase most of its update.
+ * or if any MXFP4 weight has changed, returns undefined, and no weight is exported as MXFP4. Quantizing a changed
+ * weight again would erase most of its update, and an export cannot mix quantized and unquantized experts.
  */
 function packedExperts(info: PretrainedInfo, base: readonly FileTensor[], unchanged: readonly WeightMapping[]) {
   const { files } = new StateDict(info, base, new TensorTable(base));
@@ -261,7 +263,8 @@ function packedExperts(info: PretrainedInfo, base: readonly FileTensor[], unchan
 /** Returns a weight's dtype in the base model's files. Returns undefined if that is the base model's main dtype. */
 async function unusualDtypeOf(info: PretrainedInfo, weight: ModelTensor, isTrained: boolean) {
   if (info.dtypes !== undefined) return info.dtypes.others[weight.name];
-  // Checkpoints from Hayate 0.5 record no dtypes. Infer float32 for a 1-D weight if rounding would change its values.
+  // Checkpoints from Hayate 0.5 record no dtypes, so guess: a 1-D weight was float32 if rounding it to the main dtype
+  // would change its values.
   const dtype = baseDtypeOf(info)!;
   if (isTrained || weight.shape.length > 1 || dtype === 'float32') return undefined;
   const values = await loadTensor(weight);

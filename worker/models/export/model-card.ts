@@ -23,7 +23,7 @@ const isHubModel = (name: string) => /^\w[\w.-]*\/\w[\w.-]*$/.test(name) && !/\.
 const dataSource = z.looseObject({ path: z.string(), subset: z.string().optional(), split: z.string().optional() });
 type DataSource = z.output<typeof dataSource>;
 
-/** Parses the setting `data`, which is either a location or JSON. */
+/** Parses a built-in program's `data` parameter, which is a path, a URL or JSON. */
 function dataSources(setting: string): DataSource[] {
   if (!/^[[{]/.test(setting)) return [{ path: setting }];
   const given = [parseOptional(setting)].flat();

@@ -20,7 +20,6 @@ import { indexName, type SafetensorsOptions, safetensorsFile } from './safetenso
 /** `tfjs` is for `tf.loadLayersModel`, and `page` is the HTML report. */
 export type ModelFormat = 'tfjs' | 'safetensors' | 'huggingface' | 'page';
 
-/** Returns the Hugging Face format if the model supports it, and otherwise TensorFlow.js and safetensors. */
 export function defaultFormats({ layers }: TrainedModel): ModelFormat[] {
   return exportProblem(layers) === undefined ? ['huggingface'] : ['tfjs', 'safetensors'];
 }

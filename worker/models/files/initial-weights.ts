@@ -10,7 +10,7 @@ export interface WeightMatch {
   /** The file's tensor for each matched weight. */
   sources: ReadonlyMap<string, SourceTensor>;
   matched: readonly string[];
-  /** Weights that keep their random initialization. If a weight's shape differs, its entry also lists both shapes. */
+  /** Names of the weights that stay randomly initialized. If the cause is a shape mismatch, both shapes are added. */
   missing: readonly string[];
   /** The subset of `missing` that is frozen (`trainable: false`) and therefore stays random. */
   missingFrozen: readonly string[];
@@ -20,7 +20,6 @@ export interface WeightMatch {
   ofBaseModel?: readonly string[];
   /** The name of the weights' source in messages. Defaults to the source's location. */
   origin?: string;
-  /** Further messages for the user about the tensors of a Hugging Face model. */
   notes?: readonly string[];
 }
 

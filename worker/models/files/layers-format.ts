@@ -7,12 +7,9 @@ import type { SavedModel } from '../../graph/saved-model.ts';
 import { type Content } from '../../io/storage/storage.ts';
 import { type FileTensor, type ModelTensor, type StreamedTensor, valuesOf } from './source-tensor.ts';
 
-/** A model to export: its topology and all weight values. */
 export interface TrainedModel {
   layers: SavedModel;
-  /** Keyed by weight name. */
   tensors: ReadonlyMap<string, ModelTensor>;
-  /** The names of the weights that training has not changed. */
   frozen?: ReadonlySet<string>;
   history?: History | undefined;
   /** The base model's files. Set if frozen weights are read from them, or if an export copies tensors from them. */

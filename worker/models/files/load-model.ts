@@ -47,7 +47,8 @@ export async function loadModel(directory: string | URL): Promise<LoadedModel> {
   const file = path.join(folder, 'model.json');
   if (!existsSync(file))
     throw new Error(`${folder} has no model.json; name a directory that hayate export --format tfjs has written`);
-  // Import TensorFlow.js lazily, since every data loader thread imports this package. data-tf.ts adds the CPU backend.
+  // Import TensorFlow.js lazily, so that the data loader threads that import this package do not load it. Importing
+  // data-tf.ts registers the CPU backend.
   await import('../../engine/data-tf.ts');
   const { tf } = await import('../../engine/tf.ts');
   await tf.ready();

@@ -1,6 +1,5 @@
 import type { SourceTensor } from './source-tensor.ts';
 
-/** Maps tf.layers weight names to PyTorch parameter names. */
 const pytorchNames: Readonly<Record<string, string>> = {
   kernel: 'weight',
   depthwise_kernel: 'weight',
@@ -26,7 +25,8 @@ export function pytorchWeight(
   const layer = name.slice(0, slash);
   const weightName = name.slice(slash + 1);
   const weight = file.get(`${layer}.${pytorchNames[weightName]}`);
-  // Fall back to the tf.layers name. Early BERT files use `gamma` and `beta`. Flax's `kernel` needs no transpose.
+  // If the PyTorch name is missing, try the tf.layers name, and use that tensor without transposing it. Early BERT
+  // files have `gamma` and `beta`, and Flax files have `kernel`.
   if (weight === undefined) return file.get(`${layer}.${weightName}`);
   return weightName.endsWith('kernel') && !isConv1D(layer, file) ? transposeKernel(weightName, shape, weight) : weight;
 }
@@ -77,12 +77,11 @@ function isConv1D(layer: string, file: ReadonlyMap<string, SourceTensor>): boole
   return sizes(layer).fits && [...file.keys()].some((name) => isCertain(name.replace(/\.weight$/, '')));
 }
 
-/** Transposes a PyTorch kernel to the TensorFlow axis order. */
 function transposeKernel(weightName: string, shape: readonly number[], found: SourceTensor): SourceTensor {
   const [outputs = 1, inputs = 1, ...window] = found.shape;
   const transposed = { outputs, inputs };
   if (weightName === 'kernel') return { ...found, transposed, shape: [...window, inputs, outputs] };
-  // For a depthwise kernel, both frameworks keep each input channel's outputs together, so only the shape differs.
+  // For a depthwise kernel, also split the output axis into [input channels, multiplier]. This moves no data.
   const multiplier = shape.at(-1) ?? 1;
   return { ...found, transposed, shape: [...window, (inputs * outputs) / multiplier, multiplier] };
 }

@@ -32,7 +32,7 @@ const manifestEntry = z.object({
     .optional(),
 });
 
-/** Maps the dtypes of a model.json to stored types. int32, bool and complex64 are skipped, so only size matters. */
+/** The stored type of each model.json dtype. int32, bool and complex64 are never read, so a same-size type will do. */
 const manifestTypes = {
   float32: 'F32',
   int32: 'F32',
@@ -154,7 +154,6 @@ async function openLayersModel(files: ModelFiles, json: unknown): Promise<Stream
   return found.map((tensor, at) => ({ ...tensor, name: names[at] as string }));
 }
 
-/** All tensors of a safetensors file, and its header. Throws if the file is malformed. */
 export async function parseSafetensors(
   file: ReadableFile,
   fileName: string,
@@ -199,7 +198,8 @@ async function openSafetensors(files: ModelFiles, location: string, openBase?: O
   const frozen = await openFrozen(location, checkpoint.value, defaultStorage);
   if (!frozen.ok) throw new Error(`${frozen.reason}; use the output of hayate export`);
   const stored = [...openTensors({ ...file, path: location }, checkpoint.value, defaultStorage), ...frozen.value];
-  // Open no base model for a checkpoint from a URL. The server could otherwise make the job read any folder.
+  // A checkpoint can name the folder of its base model. If the checkpoint comes from a URL, do not open that folder.
+  // Otherwise the server could make the job read any folder.
   const base = baseOf(location, checkpoint.value, defaultStorage, isHttp(location) ? undefined : openBase);
   return [...stored.map((tensor) => streamed(location, tensor)), ...(base?.tensors ?? [])];
 }

@@ -15,7 +15,7 @@ import { bfloat16ReaderOf, readTensor, type SourceTensor } from './source-tensor
  * work, bfloat16 values stay in bfloat16 until they are copied or quantized.
  */
 
-/** A range of a stored tensor to read at once. If the tensor is transposed, the range has whole rows and NF4 blocks. */
+/** A range of a stored tensor that is read at once. It never splits an NF4 block, or a row that will be transposed. */
 export interface Read extends ElementRange {
   /** The model weights that are initialized from this range. Several weights can share one stored tensor. */
   sources: readonly SourceTensor[];
@@ -42,7 +42,8 @@ function rangesOf(group: readonly SourceTensor[], maxElements: number): readonly
   const { shape, transposed, ranges } = group.find((source) => source.transposed) ?? group[0]!;
   const elements = elementsOf(shape);
   if (elements === 0) return [];
-  // NF4 blocks run along the rows of PyTorch's layout. To quantize a matrix in the transposed layout, read it whole.
+  // NF4 quantizes blocks along the rows of PyTorch's layout. If a matrix is stored the other way round, each block is
+  // scattered over the file, so read the whole matrix at once.
   const quantized = group.filter(({ isQuantized }) => isQuantized);
   if (!quantized.every(hasNf4Order)) return [{ first: 0, end: elements }];
   if (transposed === undefined && ranges !== undefined && quantized.length === 0) {
@@ -63,17 +64,16 @@ function rangesOf(group: readonly SourceTensor[], maxElements: number): readonly
 const maxBufferBytes = 512 << 20;
 
 export interface LoadOptions {
-  /** This rank's tensors, which receive the values. */
   targets: readonly HostTensor[];
   peers?: Peers | undefined;
   /**
-   * State to share if one model is loaded in several calls. `totalBytes` is the total size in float32, and sets the
-   * number of threads. `buffers` are reused, because V8 does not count shared memory and would let new buffers pile up.
+   * State to share if one model is loaded in several calls. `totalBytes` is the model's size in float32, and determines
+   * the number of threads. `buffers` are reused between calls. New buffers would pile up, because shared memory does
+   * not trigger V8's garbage collector.
    */
   series?: { totalBytes: number; buffers: SharedArrayBuffer[] };
 }
 
-/** Performs `reads`, converts the values, and sends them to the ranks that own them. */
 export async function loadReads(
   reads: readonly Read[],
   { targets, peers, series }: LoadOptions,
@@ -117,7 +117,7 @@ const noop = () => {};
 
 const isBfloat16 = ({ data }: HostTensor) => data instanceof Uint16Array;
 
-/** Returns the slice of `target` to read into directly, if the range needs no conversion and is all on this rank. */
+/** If the range needs no conversion and this rank holds all of it, returns the slice of `target` to read it into. */
 function directTargetOf(source: SourceTensor, target: HostTensor, { first, end }: ElementRange): Floats | undefined {
   const held = rangeOf(target);
   if (source.transposed || source.isQuantized || first < held.first || end > held.end) return undefined;

@@ -9,9 +9,9 @@ type ReadBfloat16 = (target: Uint16Array, first: number) => Promise<void>;
 export interface StreamedTensor extends TensorSpec {
   /** Yields the values in row-major order, or only `range`. Each chunk is valid until the next chunk is requested. */
   chunks: ((range?: ElementRange) => AsyncIterable<Float32Array>) & {
-    /** A fast path for bfloat16 files. It is a property of `chunks`, so that replacing `chunks` also removes it. */
+    /** A fast path for bfloat16 files. It is set on `chunks`, so that code that replaces `chunks` drops it too. */
     readBfloat16?: ReadBfloat16;
-    /** If this tensor was made by transposing a stack of matrices, the original stack. Avoids transposing twice. */
+    /** If this tensor is a transposed stack of matrices, the original stack. Use it instead of transposing back. */
     transposeOf?: ModelTensor;
   };
   /** If the tensor is stored in blocks, returns the range of each block. A read always fetches whole blocks. */
@@ -20,7 +20,7 @@ export interface StreamedTensor extends TensorSpec {
   sha256?: string;
   /** If the tensor is converted from PyTorch's axis order, returns the original tensor, which is faster to read. */
   inPyTorchOrder?: () => Promise<ModelTensor>;
-  /** Set if reading the tensor may download the base model. One rank should then read the tensor for all ranks. */
+  /** Set if reading the tensor may download the base model. To download it only once, rank 0 reads for all ranks. */
   isOfBaseModel?: true;
 }
 
@@ -45,7 +45,7 @@ export type SourceTensor = ModelTensor & {
   transposed?: { outputs: number; inputs: number };
   /** Whether the training state stores this matrix quantized to NF4. */
   isQuantized?: boolean;
-  /** Identifies the stored values, so that shared values are read once. DPO's policy and reference share values. */
+  /** Tensors with the same `storedAs`, such as tied weights, have the same stored values and are read only once. */
   storedAs?: string;
   addend?: ModelTensor | undefined;
   ranges?: StreamedTensor['ranges'];

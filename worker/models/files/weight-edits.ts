@@ -78,7 +78,6 @@ export function withLowRankUpdate(
   return concatenated(weight.name, weight.shape, matrices);
 }
 
-/** Returns a view into `tensor`. The view starts at the flat index `start` and has the given `shape`. */
 export function partOf(tensor: ModelTensor, start: number, shape: readonly number[]): StreamedTensor {
   const chunks: StreamedTensor['chunks'] = async function* ({ first, end } = wholeRange({ shape })) {
     yield* valuesOf(tensor, { first: start + first, end: start + end });
@@ -90,7 +89,6 @@ export function partOf(tensor: ModelTensor, start: number, shape: readonly numbe
 
 /** Concatenates the values of `parts`. The result supports `readBfloat16` only if every part does. */
 export function concatenated(name: string, shape: readonly number[], parts: readonly StreamedTensor[]): StreamedTensor {
-  /** Yields each part that overlaps `range`. `first` and `end` are relative to the part. */
   function* partsIn(range: ElementRange) {
     let start = 0;
     for (const part of parts) {
@@ -126,7 +124,8 @@ export function transposedStack(stack: ModelTensor): StreamedTensor {
   const shape = [count, columns, rows];
   if ('chunks' in stack && stack.chunks.transposeOf) return partOf(stack.chunks.transposeOf, 0, shape);
   const size = rows * columns;
-  // Cache transposed matrices by weak reference. A rank may read only part of a matrix, so the last read is unknown.
+  // Cache the transposed matrices by weak reference, so that the garbage collector frees them. This code cannot tell
+  // when a matrix is no longer needed, because a rank may read only part of the matrix.
   const recent = new Map<number, WeakRef<Promise<Float32Array>>>();
   const transpose = (at: number) => {
     const matrix = { name: stack.name, shape: [columns, rows] };
@@ -244,7 +243,7 @@ export function inParts(
   return { name, shape, chunks };
 }
 
-/** Caches the blocks of a checkpoint's tensor. Otherwise each small read would read and verify whole blocks. */
+/** Caches each block of a checkpoint's tensor. Otherwise, every small read would load and verify a whole block. */
 export function buffered(tensor: ModelTensor): ModelTensor {
   if ('data' in tensor || tensor.ranges === undefined) return tensor;
   const blocks = tensor.ranges().map(({ first, end }) => held(partOf(tensor, first, [end - first])));

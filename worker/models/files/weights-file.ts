@@ -41,7 +41,7 @@ export class ModelFiles {
   /** Opens `location`, or a location returned by {@link sibling}, for ranged reads. */
   async open(location = this.location): Promise<ReadableFile> {
     if (isHttp(location)) return await openHttp(location, this.#timeoutMs, this.#buffered);
-    // A missing file throws ENOENT here. `hayate validate` then assumes that the file may exist only on the workers.
+    // For a missing file, `confine` throws ENOENT. `hayate validate` tolerates this, as the workers may have the file.
     const target = isS3(location) ? location : confine(location, path.dirname(this.location));
     const file = await openFile(target, defaultStorage);
     if (file.ok) return file;
@@ -87,7 +87,7 @@ async function openHttp(url: string, timeoutMs: number, buffered: { bytes: numbe
   }
   const retry = { ...defaultRetry, timeoutMs };
   const file = new HttpFile(new URL(url), { warn() {}, retry, redirect });
-  // Status 429 shows that the server is reachable, so ask for the size again and wait for the rate limit to end.
+  // A 429 response has no size, but shows that the server is reachable. Ask again, waiting out the rate limit.
   const bytes = status === 429 ? await file.size().catch(unavailable) : Number(headers['content-range']?.split('/')[1]);
   if (!Number.isSafeInteger(bytes)) throw new Error('the server does not report its size');
   const read = async (offset: number, target: Uint8Array) => {

@@ -8,7 +8,6 @@ const names = z.array(z.string()).max(100_000);
 const pattern = z.string().max(4096).refine(isRegularExpression);
 const tokenIds = z.array(z.int().min(0)).max(100_000);
 
-/** The settings of PEFT's `LoraConfig` that are implemented. */
 const supported = z.object({
   peft_type: z.literal('LORA'),
   base_model_name_or_path: z.string(),
@@ -122,8 +121,9 @@ export function adapterConfigOf(
 }
 
 /**
- * Copies `exclude_modules` and `layers_to_transform` from the adapter that training started from. A later job can then
- * use the same `lora.targetModules`. If a setting could make PEFT skip one of `modules`, that setting is left out.
+ * Copies `exclude_modules` and `layers_to_transform` from the adapter that training started from. A later job needs
+ * them to select the same modules with the same `lora.targetModules`. If a setting could make PEFT skip one of the
+ * adapted `modules`, that setting is left out.
  */
 function limitsOf(adapter: InitialAdapter, modules: readonly string[]) {
   const { excludeModules, layers } = adapter;
@@ -147,7 +147,10 @@ function patternsOf(adapter: InitialAdapter, modules: readonly string[], rename:
   return { rank_pattern: patternOf('rank'), alpha_pattern: patternOf('alpha') };
 }
 
-/** Builds adapter_config.json for an export, adding the source adapter's untrained modules, such as a vision tower. */
+/**
+ * Builds the exported adapter_config.json. If training started from an adapter that also covers modules that Hayate
+ * does not train, such as a vision tower, these modules are added.
+ */
 export function exportedAdapterConfig({ adapterConfig, source, carried = [] }: PretrainedInfo): Json {
   if (carried.length === 0) return adapterConfig!;
   const own = supported.partial().parse({ ...adapterConfig, base_model_name_or_path: undefined });

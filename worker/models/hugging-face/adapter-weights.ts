@@ -28,7 +28,7 @@ const wrappers = /\.(base_layer|token_adapter|original_module|modules_to_save)(?
 
 export const peftPrefix = 'base_model.model.';
 
-/** Parses an adapter's key. Returns the base model's parameter that the tensor changes, and the kind of tensor. */
+/** Parses the key of an adapter's tensor. Returns the affected parameter of the base model, and the kind of tensor. */
 export function parseAdapterKey(key: string, modulesToSave: readonly string[] = []): { parameter: string; part: Part } {
   const name = key.startsWith(peftPrefix) ? key.slice(peftPrefix.length) : key;
   const [suffix, part] = suffixes.find(([pattern]) => pattern.test(name)) ?? [];
@@ -94,7 +94,7 @@ export class AdapterWeights {
     this.#requireModules(adapted, saved);
   }
 
-  /** Returns the stored LoRA matrix, A or B, that initializes a weight when the adapter is trained further. */
+  /** For continued training of the adapter, returns the stored matrix (A or B) that initializes a LoRA weight. */
   matrix({ adapts, keys, layout }: WeightMapping): FileTensor | undefined {
     if (layout !== 'transposed') return this.#takeOfExperts(keys[0]!);
     return this.#take(adapts!, parseAdapterKey(keys[0]!).part);
@@ -111,7 +111,7 @@ export class AdapterWeights {
     return saved ?? original;
   }
 
-  /** If the adapter has trained single tokens, replaces their rows in an embedding or output head. */
+  /** If the adapter trained the rows of individual tokens, writes those rows into the embedding or output head. */
   withTokenRows(key: string, table: StreamedTensor): StreamedTensor {
     const rows = this.#take(key, 'tokenRows');
     const { embedding, head } = this.#source.tokenIds;
@@ -150,7 +150,7 @@ export class AdapterWeights {
     return withLowRankUpdate(stack, stackOfB, stackOfA, alpha / rank);
   }
 
-  /** Merges the adapter into a tensor that is not trained but only copied on export. Returns `stored` if unaffected. */
+  /** Merges the adapter into an untrained tensor that the export copies. Returns `stored` if nothing changes. */
   mergedCopy(stored: FileTensor): StreamedTensor {
     const key = nameInEveryVersion(this.#savedKey(stored.name));
     const replacement = this.replacement(key, [key], 'copied');
@@ -173,7 +173,7 @@ export class AdapterWeights {
     }
   }
 
-  /** Returns error messages with advice. Call it after all weights of the model have been matched. */
+  /** Lists the mismatches between the adapter and the model, with advice. Call it after all weights are matched. */
   problems(): string[] {
     const problems: string[] = [];
     if (this.#lacking.length > 0) {
@@ -191,7 +191,6 @@ export class AdapterWeights {
     return [`the adapter has weights that the model lacks: ${listNames(unknown)}; ${advice}`];
   }
 
-  /** Records a problem for each module that the adapter's config selects but its weights file lacks. */
   #requireModules(adapted: readonly string[], saved: readonly string[]): void {
     const keyOf = (module: string) => this.#savedKey(`${module}.weight`);
     for (const module of adapted) {
@@ -205,7 +204,7 @@ export class AdapterWeights {
 
   #mergedByExpert({ keys, otherKeys = [] }: WeightMapping, stack: StreamedTensor): StreamedTensor {
     const [experts, outputs, inputs] = stack.shape as [number, number, number];
-    // An expert's keys may follow the base model's files or the naming of transformers 5, so try both.
+    // The adapter may name an expert as the base model's files do, or as transformers 5 does. Try both names.
     const layouts = [keys, ...otherKeys].filter(([first]) => first!.includes('*'));
     const matricesPerExpert = layouts[0]!.length;
     const shape = [outputs / matricesPerExpert, inputs] as const;
@@ -222,7 +221,6 @@ export class AdapterWeights {
     return concatenated(stack.name, stack.shape, matrices);
   }
 
-  /** Adds the LoRA update to a weight whose possible names are `keys`. Undefined if the adapter has no update. */
   #withUpdate(
     weight: StreamedTensor,
     keys: readonly string[],

@@ -32,7 +32,10 @@ import { fetchFiles, fetchWeights } from './weight-files.ts';
 
 type OnProgress = ((progress: Transfer) => void) | undefined;
 
-/** If less than this fraction of a model is frozen, storing those weights is cheaper than fetching them to resume. */
+/**
+ * If less than this fraction of a model is frozen, checkpoints store the frozen weights. Storing so few weights is
+ * cheaper than fetching the base model on every resume.
+ */
 const minFrozenShare = 0.1;
 
 export function frozenBaseWeights({ weights }: PretrainedInfo, { frozen = [] }: StateLayout): TensorSpec[] {
@@ -65,7 +68,7 @@ interface OpenedFile extends ReadableFile {
   path: string;
   /** Changes whenever the file is written. Undefined if the storage reports no modification time. */
   version: string | undefined;
-  /** Set only if the file was verified when it was downloaded from the Hub, and has not changed since. */
+  /** The file's digest, if it was verified during the download from the Hub and the file has not changed since. */
   sha256: string | undefined;
 }
 
@@ -85,7 +88,7 @@ async function openIn(storages: readonly FileAccess[], path: string): Promise<Op
 
 /** Caches digests by file version, so that no file is hashed again after a restart or for the export. */
 const knownDigests = new Map<string | undefined, string>();
-/** Several files are hashed at once, because a single S3 request delivers data more slowly than one core hashes it. */
+/** Several files are hashed at once, because one S3 request delivers data too slowly to keep a core busy. */
 const minConcurrentFiles = 4;
 
 async function digestFiles(files: readonly OpenedFile[], onProgress: OnProgress): Promise<BaseFile[]> {

@@ -84,7 +84,6 @@ export function fromConfig(config: Json): ModelBuilder {
   return { build: (tf, options) => buildModel(tf, parsed, { source: undefined, files: {} }, options) };
 }
 
-/** Where a model's weights and files come from. */
 export interface ModelOrigin extends Pick<PretrainedInfo, 'source' | 'weightsBytes' | 'growsEmbeddings' | 'files'> {
   /** The tokens whose embeddings are trained: added tokens, and tokens that a loaded adapter has trained. */
   trainableTokens?: TrainableTokens;
@@ -155,7 +154,8 @@ export function buildModel(
   const shapes = new Map(model.weights.map(({ originalName, shape }) => [originalName, shape as number[]]));
   const isMatrix = (mapping: WeightMapping) => isQuantizable(mapping, shapes.get(mapping.name));
   const weights = nn.weights.map((each): WeightMapping => {
-    // Convert `adapts` only if it is a state dict key. For experts and routers, it is a weight name with a slash.
+    // `adapts` names the weight that a LoRA weight adapts. If it is a state dict key, rename it as in the weight files.
+    // For experts and routers it is instead a TensorFlow.js weight name, which contains a slash and stays unchanged.
     if (each.adapts !== undefined) return each.adapts.includes('/') ? each : { ...each, adapts: savedKey(each.adapts) };
     const isNew = isRelabeled && classifier !== undefined && moduleOf(each) === moduleOf(classifier);
     return {
@@ -187,7 +187,7 @@ function adaptsEmbedding(
   return merged.modulesThatAre('adapted').includes(module) || source!.adapter!.tokenIds.embedding.length > 0;
 }
 
-/** Renames a mapping's keys as the model's files name them. Keeps the original keys in `adapterKeys`, for adapters. */
+/** Renames a mapping's keys to match the weight files. Adapter files use the original keys, kept in `adapterKeys`. */
 function withSavedKeys(mapping: WeightMapping, savedKey: (name: string) => string): WeightMapping {
   const { keys, otherKeys, tiedTo, tiedKey } = mapping;
   const isRenamed = otherKeys !== undefined || keys.some((key) => savedKey(key) !== key);
@@ -210,7 +210,7 @@ function modulesOf(targets: LoraTargets): PretrainedInfo['adapterModules'] {
 /** Lists the reasons why a pretrained adapter cannot be trained further. It can still be merged. */
 function obstaclesToContinuing(mappings: readonly WeightMapping[], adapter: InitialAdapter, lora: LoraTargets) {
   const frozenKeys = mappings.flatMap(({ role, keys }) => (role === 'backbone' ? keys : []));
-  // PEFT can train any module in full, but some modules are always frozen here.
+  // A PEFT adapter may have fully trained any module (`modules_to_save`). Find those that are always frozen here.
   const untrainable = frozenKeys.filter((key) => isWithin(key, adapter.modulesToSave));
   const obstacles: string[] = [];
   if (untrainable.length > 0) obstacles.push(`has saved ${listNames(untrainable)} in full`);

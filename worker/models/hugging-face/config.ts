@@ -96,7 +96,7 @@ function unsupportedType(json: Json, type: unknown): string {
   return `${problem}, or add the type with defineArchitecture (${guide}#add-an-architecture)`;
 }
 
-/** Matches the invalid JSON `Infinity` that transformers 4 writes. Matching only at line ends leaves strings intact. */
+/** Matches the bare `Infinity` that transformers 4 writes, which is invalid JSON. Text in strings does not match. */
 const bareInfinity = /-?Infinity(?=\]?,?\r?\n)/g;
 
 /** Parses a model's JSON file. `Infinity` becomes `{ __float__: 'Infinity' }`, as in files of transformers 5. */

@@ -32,7 +32,7 @@ export const folderDescription = z.union([
     /** The content of each small file, in base64. */
     files: z.partialRecord(z.enum(describedFiles), z.string()),
   }),
-  /** `missing` and `unavailable` apply only to this machine. The job's workers may still be able to read the model. */
+  /** A failed read. If `kind` is `missing` or `unavailable`, another machine may still be able to read the model. */
   z.object({ problem: z.string(), kind: z.enum(['invalid', 'missing', 'unavailable']) }),
 ]);
 export type FolderDescription = z.output<typeof folderDescription>;
@@ -83,7 +83,7 @@ async function openBucket(location: string): Promise<Pick<Repository, 'names' | 
 const sizeOf = async (path: string) => (await defaultStorage.stat(path))?.bytes ?? 0;
 
 export async function digestWeights({ names, fetch }: Pick<Repository, 'names' | 'fetch'>): Promise<string> {
-  // Adapter files are left out, because a job may export its adapter into the folder of its base model.
+  // Skip adapter files. A job may export its adapter into its base model's folder, and the digest must not change.
   const weights = names.filter((file) => isWeights(file) && !file.startsWith('adapter_')).sort();
   return digestOf(await Array.fromAsync(await fetch(weights), sampleBlocks));
 }

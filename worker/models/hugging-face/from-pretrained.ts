@@ -71,7 +71,7 @@ const opened = new Map<string, Promise<PretrainedModel>>();
 
 let needsWeights = true;
 
-/** Lets `fromPretrained` in this thread open a model without weight files. Planning needs only config.json. */
+/** Lets `fromPretrained` in this thread open a model without weight files. For planning, which reads no weights. */
 export function allowMissingWeights(isAllowed = true): void {
   needsWeights = !isAllowed;
 }
@@ -222,7 +222,6 @@ interface ModelFiles {
   base: Repository;
   source: PretrainedSource;
   adapter?: AdapterConfig & { repository: Repository };
-  /** Undefined if config.json is missing. */
   json: Json | undefined;
   /** The paths of the files that an export copies. */
   paths: Paths;
@@ -234,7 +233,8 @@ async function openFiles(name: string, revision: string | undefined): Promise<Mo
   if (!names.includes('adapter_config.json')) return await wholeModelFiles(name, repository);
 
   const adapter = parseAdapterConfig(name, (await readJson(name, repository, 'adapter_config.json'))!);
-  // As in transformers, if an adapter's folder also holds a full model, use it as the base model, except on the Hub.
+  // If an adapter's folder also holds a full model, use that model as the base. As in transformers, this rule does not
+  // apply to Hub repositories.
   const holdsBase = source.commit === undefined && names.includes('config.json') && hasWeights(repository, 'model');
   const base = holdsBase ? await wholeModelFiles(name, repository) : await openBase(name, adapter.base);
   const ownPaths = await fetchAll(repository, copiedFiles);

@@ -85,8 +85,8 @@ export async function checkListedWeights(info: PretrainedInfo, layout: StateLayo
 }
 
 /**
- * Finds the frozen weights of `layout` among the base model's tensors, for a checkpoint that omits these weights. If
- * the job started from a LoRA adapter, that adapter is not needed, since it changes none of these weights.
+ * Finds the frozen weights of `layout` among the base model's tensors, for a checkpoint that omits these weights. Only
+ * the base model is searched, because a checkpoint omits only weights that no LoRA adapter has changed.
  * @throws ProgramError if the base model lacks one of the weights
  */
 export function matchBaseWeights(
@@ -131,7 +131,6 @@ async function requireEqualTies({ source }: PretrainedInfo, { table }: TensorMat
   }
 }
 
-/** Returns notes for the user about tensors in the files that will not be trained. */
 async function notesOn(info: PretrainedInfo, match: TensorMatch, carried: readonly FileTensor[]): Promise<string[]> {
   const { name, commit, adapter } = info.source!;
   const notes: string[] = [];
@@ -150,7 +149,7 @@ async function notesOn(info: PretrainedInfo, match: TensorMatch, carried: readon
 /** An MoE router's selection bias may be -∞, which disables an expert. */
 const mayBeMinusInfinity = /\.e_score_correction_bias$/;
 
-/** Like `openStateDict`, but reading a value that is NaN or infinite throws ProgramError with its file and tensor. */
+/** Like `openStateDict`, but reading a NaN or infinite value throws a ProgramError that names the file and tensor. */
 export async function openChecked(location: ModelLocation, kind: WeightsKind): Promise<FileTensor[]> {
   return (await openStateDict(location, kind)).map((tensor) => {
     const check = (values: Float32Array | Uint16Array) => {

@@ -54,11 +54,10 @@ export interface TensorMatch {
   weights: ReadonlyMap<string, MatchedWeight>;
   /** Tensors that an export copies from the files. `stored` is the original, and `values` has the adapter merged in. */
   copies: readonly { stored: FileTensor; values: StreamedTensor }[];
-  /** Keys of the task head that are missing from the files or have the wrong shape. A wrong shape is appended. */
+  /** Keys of the task head that are missing or mismatched in the files. A mismatch is described after its key. */
   missing: readonly string[];
   /** The tensors that belong to the head of another task, or to layers that the program has removed. */
   unusedModules: readonly string[];
-  /** The problems that prevent loading the base model's files and the adapter's file. */
   problems: { base: readonly string[]; adapter: readonly string[] };
 }
 
@@ -126,7 +125,7 @@ class Matcher {
   readonly missing: string[] = [];
   readonly lacking: string[] = [];
   readonly #info: MatchedInfo;
-  /** Keys of the embeddings and heads in which single token rows are trained. Those rows form a separate weight. */
+  /** Keys of the embeddings and heads that have trainable tokens, as with PEFT's `trainable_token_indices`. */
   readonly #tablesWithTokenRows: ReadonlySet<string | undefined>;
 
   constructor(info: MatchedInfo, { base, adapter }: ModelTensors) {
@@ -165,7 +164,7 @@ class Matcher {
     const mergesExperts = mapping.isMerged && isOfExperts(mapping);
     const values = (mergesExperts ? this.adapter?.mergedExperts(mapping, whole) : undefined) ?? whole;
     const isChanged = values !== whole || entries.some((entry) => entry.isChanged);
-    // Tied weights get the same `storedAs`, so that they are read only once, unless the adapter changes either weight.
+    // Weights with the same `storedAs` are read only once. Tied weights share it, unless the adapter changes them.
     const storedAs = JSON.stringify([parts.map(({ name }) => name), isChanged && [mapping.keys, mapping.isMerged]]);
     const unchangedOrigin = mapping.role === 'adapter' ? 'new' : 'base';
     return {
@@ -217,7 +216,7 @@ class Matcher {
     return Number(textConfig(this.#info.config)['vocab_size']);
   }
 
-  /** Rounds a tensor to NF4, as QLoRA did. Fused projections are rounded together, since an NF4 block may span them. */
+  /** Rounds a tensor to NF4, like QLoRA. Fused projections are rounded together, as they may share an NF4 block. */
   #roundedToNf4({ layout, keys }: WeightMapping, entry: StreamedTensor): StreamedTensor {
     // A weight in GPT-2's Conv1D layout is a single [inputs, outputs] tensor, so transpose it for rounding.
     if (layout !== 'transposed') return transposed(roundedToNf4(transposed(entry)));
@@ -228,7 +227,6 @@ class Matcher {
   }
 }
 
-/** Returns a message if the tensor for `key` is missing or has the wrong shape. Otherwise returns an empty list. */
 function mismatchOf(key: string, shape: readonly number[], { values, stored }: Entry): string[] {
   if (values === undefined) return [stored === undefined ? key : `${key} (${stored.dtype} in the file, and no float)`];
   if (values.shape.join() === shape.join()) return [];
@@ -269,10 +267,9 @@ export function withOrigins(
 
 const dtypeNames: Readonly<Record<string, Dtype>> = { BF16: 'bfloat16', F16: 'float16' };
 
-/** The dtype in which an export stores the values of a float tensor. */
 export const dtypeOf = ({ dtype }: FileTensor): Dtype => dtypeNames[dtype] ?? 'float32';
 
-/** Returns the weights' original dtypes. A float32 export of an earlier job records the originals in its config. */
+/** Returns the weights' original dtypes. If an earlier job exported the model in float32, its config lists them. */
 function dtypesOf(
   { config }: PretrainedInfo,
   weights: readonly MatchedWeight[],

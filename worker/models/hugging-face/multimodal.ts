@@ -13,14 +13,13 @@ export interface Multimodal {
   savedKey: (name: string) => string;
 }
 
-/** The module that holds the embedding and the layers of the text model. */
 export const textBackbone = 'model.language_model';
 
 /** Maps a parameter name to its key in LLaVA-style weight files, which keep the names from before transformers 4.52. */
 const llavaKey = (name: string) =>
   name.replace(/^model\.language_model\./, 'language_model.model.').replace(/^lm_head\./, 'language_model.lm_head.');
 
-/** Maps a parameter name of Gemma 4 12B to its saved key. transformers renames the vision modules on loading. */
+/** Maps a parameter name of Gemma 4 12B to its saved key, by undoing how transformers renames the vision modules. */
 const unifiedKey = (name: string) =>
   name
     .replace(/\bembed_vision\.(?=patch_|pos_)/, 'vision_embedder.')

@@ -75,7 +75,7 @@ function overriddenRope(current: Json, parameters: unknown, overrides: Json): Js
   return { rope_type: rope['type'] ?? 'default', ...pick(rope, (key) => rope[key] !== null) };
 }
 
-/** Updates the top-level copies of RoPE parameters. Phi reads `original_max_position_embeddings` at the top level. */
+/** Copies the RoPE parameters to any top-level keys of the same name, because models such as Phi read them there. */
 function withFormerSettings(json: Json, rope: Json): Json {
   return { ...json, ...pick(rope, (key) => key in json && formerRopeSettings.includes(key)) };
 }

@@ -36,7 +36,7 @@ const compressedTensors = z
     quant_method: z.literal('compressed-tensors'),
     format: z.enum(['float-quantized', 'naive-quantized', 'mixed-precision']),
     config_groups: z.record(z.string(), z.object({ weights: compressedWeights.nullish() })),
-    // Reject a `transform_config`. Transforms rotate the weights, so the activations would have to be rotated too.
+    // Reject any `transform_config`. It means that the weights are rotated, and Hayate cannot rotate the activations.
     transform_config: z.strictObject({}).nullish(),
   })
   .transform(({ config_groups }) => Object.values(config_groups).flatMap(({ weights }) => (weights ? [weights] : [])));
@@ -50,7 +50,6 @@ const quantizationOf = (config: Json) => config['quantization_config'] ?? textCo
 /** Whether config.json declares a quantization format that Hayate can read: FP8 or MXFP4. */
 export const isQuantized = (config: Json) => readableFormats.safeParse(quantizationOf(config)).success;
 
-/** Returns the block shapes that config.json allows for FP8 weights. */
 export const fp8BlocksOf = (config: Json): BlockShape[] => readableFormats.safeParse(quantizationOf(config)).data ?? [];
 
 export function withoutQuantization(given: Json): Json {

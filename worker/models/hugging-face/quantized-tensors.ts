@@ -16,7 +16,7 @@ import type { TensorTable } from './tensor-table.ts';
  * detected by dtype and tensor name, because the module lists in config.json are often incomplete.
  */
 
-/** Despite its name, `weight_scale_inv` multiplies the codes, as `weight_scale` does. */
+/** Name suffixes of FP8 scales. Both kinds multiply the quantized values: `_scale_inv` is not a divisor. */
 const fp8Scales = ['_scale_inv', '_scale'];
 const weightScale = /(\.weight|_proj)_(scale(_inv)?|scales)$/;
 /** Matches the scales of activations and of the KV cache. They are ignored, because only FP8 kernels need them. */
@@ -123,7 +123,7 @@ export class DequantizedFiles {
 const hasShape = ({ shape }: TensorSpec, expected: readonly number[]) => shape.join() === expected.join();
 const described = ({ name, dtype, shape }: FileTensor) => `${name} (${dtype} [${shape.join(', ')}])`;
 
-/** Reports the dtype as BF16, which the weights had before quantization. An export with merged LoRA uses that dtype. */
+/** Labels a dequantized tensor as BF16, its dtype before quantization. Merged LoRA exports use that dtype. */
 function asFileTensor(values: StreamedTensor, quantized: NonNullable<FileTensor['quantized']>): FileTensor {
   return { ...withoutFile(values, quantized.codes.file, 'BF16'), quantized };
 }

@@ -24,7 +24,10 @@ export interface Repository {
   names: readonly string[];
   /** The total size of the safetensors files. Unknown if the Hub is unavailable. */
   weightsBytes?: number;
-  /** The weights' digest, if another thread has listed the folder. This thread may be unable to read the weights. */
+  /**
+   * The precomputed digest of the weights. Set if `describeFolder` has read the model's folder, normally on rank 0.
+   * Other ranks need this value because they may have no access to the weights, and then cannot compute the digest.
+   */
   weightsDigest?: string;
   /** The error if the Hub is unavailable or refuses the commit. In that case, `names` lists only the cached files. */
   unavailable?: Error;
@@ -68,7 +71,7 @@ export function planDownloads<File extends { bytes: number }>(files: readonly Fi
 /** The size limit of a model file. All files except weights are read into memory, and most go into every checkpoint. */
 export function maxBytesOf(name: string): number {
   if (isWeights(name)) return Infinity;
-  // Gemma's tokenizer.model has 4.5 MiB.
+  // This limit leaves room for Gemma's tokenizer.model, which has 4.5 MiB.
   if (name === 'tokenizer.model') return 8 << 20;
   return /^(tokenizer|model\.safetensors\.index)\.json$/.test(name) ? 32 << 20 : 4 << 20;
 }
@@ -126,7 +129,7 @@ function openFolder(folder: string): Repository {
 async function openHub(model: string, revision: string, env: Env): Promise<Repository> {
   const cache = new HubCache(model, env);
   const client = new HubClient('model', model, env);
-  // The cache can stand in for the Hub only if it has weights. Without weights, another rank may still be filling it.
+  // If the cache has the weights, do not retry the Hub. Without weights, another rank may still be filling the cache.
   const cached = cache.commitOf(revision);
   const isCached = cached !== undefined && cache.list(cached).some(isWeights);
   const listing = await client.listModel(revision, !isCached).catch((error: unknown) => {
@@ -160,7 +163,7 @@ async function openHub(model: string, revision: string, env: Env): Promise<Repos
     await cache.setCommit(revision, commit);
     return cachedPaths(cache, commit, names, (name) => invalid(`${model} has no file ${name}`));
   };
-  // Mistral's repositories also have the weights in a format of their own, which is never downloaded.
+  // Do not count Mistral's `consolidated` files. They duplicate the weights in another format and are never downloaded.
   const weights = files.filter(({ name }) => isWeights(name) && !name.startsWith('consolidated'));
   const weightsBytes = weights.reduce((sum, { bytes }) => sum + bytes, 0);
   const names = files.map(({ name }) => name);

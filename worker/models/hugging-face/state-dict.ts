@@ -27,10 +27,9 @@ export function stateDictEntries({ keys, units, layout }: WeightMapping, shape: 
 /** Whether a weight stacks the matrices of all experts, as `[experts, outputs, inputs]`. */
 export const isOfExperts = ({ name }: Pick<WeightMapping, 'name'>) => /\/(gate_up|up|down)_kernel$/.test(name);
 
-/** Whether a weight is an MoE router, `[experts, features]`. */
 export const isOfRouter = ({ name }: Pick<WeightMapping, 'name'>) => name.endsWith('/router');
 
-/** Detects whether the model's files use `keys` or an entry of `otherKeys`. This works even if expert 0 is missing. */
+/** Returns `mapping` with the key names that the model's files use: either `keys` or an entry of `otherKeys`. */
 export function inLayoutOf(mapping: WeightMapping, hasKey: (key: string) => boolean): WeightMapping {
   if (mapping.otherKeys === undefined) return mapping;
   const layouts = [mapping.keys, ...mapping.otherKeys];
@@ -43,7 +42,7 @@ export function inLayoutOf(mapping: WeightMapping, hasKey: (key: string) => bool
 
 type UnusedWeights = Pick<PretrainedInfo, 'config' | 'unusedModules'>;
 
-/** Matches Qwen's multi-token prediction and vision layers. Its text models have them in their files, but unused. */
+/** Matches Qwen's multi-token prediction and vision weights. The files of text-only models include them, unused. */
 const ignoredByTextModels = /^(mtp|model\.visual)\./;
 
 /** Whether an export copies the tensor `key` unchanged because training never uses it, as with vision weights. */
@@ -74,7 +73,7 @@ export class StateDict {
   /** Indexes the tensors. Records in `table` which tensors are replaced, dequantized, copied or ignored as buffers. */
   constructor(info: UnusedWeights, tensors: readonly FileTensor[], table: TensorTable) {
     const { savedKey = String } = multimodalModels.get(info.config['model_type']) ?? {};
-    // If several shards have a tensor of the same name, the last shard wins. transformers also ignores the index file.
+    // If several shard files have a tensor of the same name, the last file wins, as in transformers.
     const lastOfName = new Map(tensors.map((tensor) => [tensor.name, tensor]));
     for (const tensor of tensors) if (lastOfName.get(tensor.name) !== tensor) table.assign(tensor, 'replaced');
     const latest = tensors.filter((tensor) => lastOfName.get(tensor.name) === tensor);

@@ -36,7 +36,6 @@ export async function withAddedTokens(
 ): Promise<{ paths: Paths; ids: number[] }> {
   const config = readJson(model.name, paths, configFile);
   const template = givenTemplate ?? templateOf(paths, config) ?? '';
-  // Opening the tokenizer also validates its file.
   const tokenizer = await openTokenizer(paths.get('tokenizer.json')!, {}, tokenizerConfigOf(paths, model));
   const json = parseBoundedJson(sourceOf(tokenizer)!.text, maxTokenizerValues) as TokenizerJson;
   const added = [...configured(json, tokenizerConfigOf(paths, model)).added_tokens];
@@ -69,7 +68,8 @@ export async function pretrainedTokenizer(paths: Paths, model: ParsedConfig): Pr
   const config = readJson(name, paths, configFile);
   const tokenizer = await openTokenizer(paths.get('tokenizer.json')!, {}, tokenizerConfigOf(paths, model));
   const rows = Number(settings['vocab_size']);
-  // The last special tokens may lack an embedding row, as in Gemma 3 1B. That is an error only if the data uses them.
+  // Special tokens at the end of the vocabulary may have no embedding row, as in Gemma 3 1B. Do not count these tokens
+  // here, because they cause an error only if the data uses them.
   let needed = tokenizer.vocabSize;
   while (needed > rows && sourceOf(tokenizer)!.specials.has(needed - 1)) needed--;
   if (needed > rows) {
@@ -93,8 +93,8 @@ export async function pretrainedTokenizer(paths: Paths, model: ParsedConfig): Pr
 }
 
 /**
- * Returns the tokenizer with the chat template `given`, if set, and the files that an export must change. The exported
- * generation config lists the end-of-text and end-of-turn tokens, which a base model's config often lacks.
+ * Returns the tokenizer with its chat template replaced by `given`, if set, and the files that change in an export. A
+ * base model's generation config often lacks the end-of-text or end-of-turn token, so the exported config lists both.
  */
 export function withChatTemplate(
   { name, json }: ParsedConfig,

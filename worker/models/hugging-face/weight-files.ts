@@ -166,7 +166,10 @@ function listedWeights({ tensors, hasOwnHead }: Listing): ListedWeights {
 
 const maxListingBytes = 64 << 20;
 
-/** Lists a model's tensors. The list of a Hub model is cached, since a resumed job may never download the weights. */
+/**
+ * Lists a model's tensors. For a Hub model, the list is cached separately from the weights. A resumed job needs the
+ * list, but may never download the weights.
+ */
 async function readListing(location: ModelLocation, kind: WeightsKind, open: () => Promise<Repository>) {
   const cache = location.commit === undefined ? undefined : new HubCache(location.name, process.env);
   const note = `${location.commit}.${kind}.json`;
@@ -189,8 +192,9 @@ async function readListing(location: ModelLocation, kind: WeightsKind, open: () 
 }
 
 /**
- * To detect a tied output head without a full download, only this many final rows are compared with the embedding. The
- * final rows hold newly added tokens. The remaining rows are compared when the weights are loaded.
+ * An output head counts as tied if it equals the embedding. To avoid a full download from the Hub, only this many final
+ * rows are compared at first. They hold any newly added tokens. All other rows are compared when the weights are
+ * loaded.
  */
 const rowsComparedOnHub = 512;
 
@@ -203,7 +207,6 @@ async function hasOwnHead(tensors: readonly FileTensor[], lastRows: number): Pro
 
 const comparedElements = 2 ** 20;
 
-/** Whether two tensors have equal values. If `lastRows` is given, only that many final rows are compared. */
 export async function haveEqualValues(a: FileTensor, b: FileTensor, lastRows = Infinity): Promise<boolean> {
   if (a.shape.join() !== b.shape.join()) return false;
   const end = elementsOf(a.shape);

@@ -6,7 +6,6 @@ const observation = z.object({ step: z.int(), value: z.number() });
 /** Early-stopping state. It is stored in checkpoints, so that a resumed run stops at the same step. */
 export const earlyStopping = z.object({
   metric: z.string(),
-  /** Step of the latest validation. */
   step: z.int(),
   best: observation,
   /** The last improvement by more than `minDelta`. */

@@ -67,7 +67,6 @@ export class BaseWeights {
     }
   }
 
-  /** Call this method after the last {@link read}. */
   close(): void {
     this.#peers?.[Symbol.dispose]();
     this.#buffers.length = 0;

@@ -83,7 +83,7 @@ async function readShare(
   const { whole = [], shared = [] } = Object.groupBy(sources, ({ name }) =>
     !peers || names.has(name) ? 'whole' : 'shared',
   );
-  // Only rank 0 reads the base model's tensors, because reading a tensor may download the whole base model.
+  // Only rank 0 reads the base model's tensors. Otherwise, every rank might download the whole base model.
   const { ofRank0 = [], divided = [] } = Object.groupBy(shared, (each) => (each.isOfBaseModel ? 'ofRank0' : 'divided'));
   const reads = planReads(divided, share?.reader ?? wholeTensor).map((read) => ({ ...read, ranks: share?.ranks }));
   const isRank0 = (receivers?.rank ?? 0) === 0;

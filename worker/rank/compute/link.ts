@@ -30,18 +30,20 @@ export type Notice = Extract<FromCompute, { kind: (typeof noticeKinds)[number] }
 /** A message that the compute thread sends only during training. */
 export type StepEvent = Exclude<FromCompute, Response | Notice | { kind: 'failed' | 'storeRequest' }>;
 
-/** Handlers for the compute thread's messages. If a `Questions` method is omitted, the thread does that work itself. */
+/**
+ * Handlers for the compute thread's messages. The `Questions` methods fetch data that rank 0 shares, such as a
+ * tokenized dataset. If a method is omitted, the compute thread produces that data itself.
+ */
 export interface ComputeHandlers extends Partial<Questions> {
   /** A cache of compiled executables. If omitted, the compute thread compiles every executable. */
   executables?: ExecutableStore;
   onNotice: (notice: Notice) => void;
-  /** Called if the thread fails or exits unexpectedly. */
   onFailure: (error: WorkerError) => void;
 }
 
 interface TrainingHandlers {
   onEvent: (event: StepEvent) => void;
-  /** Resolves when the main thread is done with the reported checkpoints, so the compute thread may overwrite them. */
+  /** Resolves once the main thread has finished reading checkpoint data. The compute thread may then overwrite it. */
   flush?: () => Promise<void> | undefined;
 }
 
@@ -57,7 +59,7 @@ export class ComputeLink {
   #stopAfter: number | undefined;
   /** Resolves during {@link build}, if the model starts from pretrained weights. */
   readonly pretrained = this.#next('pretrained');
-  /** The names, shapes and shards of the training state in the first plan tried. Resolves during {@link build}. */
+  /** The training state's layout in the first plan that the planner tries. Resolves during {@link build}. */
   readonly firstLayout = this.#next('layout');
 
   constructor(entry: URL, handlers: ComputeHandlers) {

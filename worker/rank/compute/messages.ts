@@ -17,7 +17,6 @@ import type { Context } from '../context.ts';
 import type { ReadBaseRequest } from './base-weights.ts';
 import type { Initialized, InitializeRequest } from './initialize.ts';
 
-/** Gradients are reduced either by host threads or directly between GPUs. */
 export type GradientAllReduce = { kind: 'host'; shared: SharedAllReduce } | ({ kind: 'device' } & DeviceSchedule);
 
 export type JobToBuild = Pick<Context, 'config' | 'engine' | 'settings' | 'engineWarnings'>;
@@ -52,10 +51,8 @@ export type ToCompute =
   | { kind: 'checkpointDecision'; isAgreed: boolean }
   | ({ kind: 'storeResponse' } & Call<Uint8Array | undefined>);
 
-/** This rank's GPU is connected to all peers. */
 export interface Connected {
   kind: 'connected';
-  /** The latency and bandwidth that this rank has measured. */
   constants: LinkConstants;
 }
 
@@ -82,7 +79,7 @@ export interface PretrainedWeights {
   names: ReadonlySet<string>;
   /** Whether a new job's checkpoints should refer to the source's files instead of storing the frozen weights. */
   isReferenced?: boolean;
-  /** An export copies unused tensors, such as a vision tower, from these files. */
+  /** The files with tensors that training does not use, such as a vision tower. An export copies those tensors. */
   copiedFrom?: readonly string[] | undefined;
 }
 
@@ -92,7 +89,6 @@ export type FromCompute =
   /** Whether this rank is ready to take a checkpoint. The response is `checkpointDecision`. See `agreeOnCheckpoint`. */
   | { kind: 'checkpointProposal'; isReady: boolean }
   | ({ kind: 'storeRequest' } & Call<StoreRequest>)
-  /** The program has opened its training and validation data. */
   | { kind: 'dataOpened' }
   | PretrainedWeights
   /** The sizes of the GPU memory pool. Sent before the training step is compiled, even if the pool is too small. */

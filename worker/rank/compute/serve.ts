@@ -227,7 +227,7 @@ class Compute {
     const ignored = [...engineWarnings, ...compiled.ignoredSettings].join('. ');
     if (config.rank === 0 && ignored !== '')
       this.#post({ kind: 'warning', reason: 'SettingIgnored', message: ignored });
-    // Warn about unfused attention only in bfloat16, because no other precision has fused attention.
+    // Only bfloat16 supports fused attention. In other precisions unfused attention is expected, so do not warn.
     const fallbacks =
       settings.precision === 'bfloat16' ? compiled.notes.filter((note) => note.startsWith(attentionFallback)) : [];
     if (fallbacks.length > 0) this.#post({ kind: 'warning', reason: 'AttentionFallback', message: fallbacks[0]! });
@@ -306,7 +306,8 @@ class Compute {
     base.close();
     const finished = await runTraining({
       training,
-      // Always lock sharded state, however small. Otherwise one rank could skip a checkpoint that its peers write.
+      // With a lock, checkpoints share one buffer, and a checkpoint is skipped if that buffer is busy. Sharded state is
+      // locked even if it is small, so that all ranks can agree to skip the same checkpoints.
       stateLock: isLarge || isSharded ? this.#stateLock : undefined,
       agreeOnCheckpoint: isSharded ? (isReady) => this.#proposeCheckpoint(isReady) : undefined,
       reducer: openReducer(training, allReduce, state.step),
@@ -376,7 +377,7 @@ function readData(
   const { program, parameters: rawParameters, globalBatchSize, seed } = training;
   const { batchSize } = splitBatch(globalBatchSize, worldSize);
   const context = { rank, worldSize, batchSize, globalBatchSize, seed, startStep: 0, startSample: 0 };
-  // Time out at 45 % of startupSeconds, because the operator restarts a group that is not ready at 50 %.
+  // `startupSeconds` is twice the operator's own limit. Time out at 45 % of it, just before the operator would.
   const timeouts = {
     openMs: 450 * startupSeconds,
     // 80 % of the all-reduce timeout, so that slow data is reported before the waiting peers time out.

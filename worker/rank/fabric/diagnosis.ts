@@ -33,7 +33,6 @@ export interface Diagnosis {
 /** The memlock limit that RDMA needs. NCCL pins several MiB per connection, but containers often get 8 MiB or less. */
 const minMemlockBytes = 2 ** 30;
 
-/** Checks which network NCCL uses on a connected rank, and returns any warnings or a failure. */
 export function diagnose(evidence: NetworkFacts): Diagnosis {
   const { rank, host, requireRdma } = evidence;
   const name = lastMatch(evidence, /Using network (.+)/) ?? 'unknown';
@@ -71,8 +70,8 @@ export function activeAdapters(evidence: NetworkFacts): string[] {
 }
 
 /**
- * If NCCL's log shows the root cause of `failure` on this rank, returns that cause. Otherwise returns `failure`. NCCL's
- * own error message has only the last warning, which is often just a symptom.
+ * If NCCL's log shows the root cause of `failure` on this rank, returns that cause. Otherwise returns `failure`. The
+ * log is searched because NCCL's error message has only the last warning, which is often just a symptom.
  */
 export function explainFailure(failure: Termination, evidence: NetworkFacts): Termination {
   const mayBeOfNccl = failure.blamedRank === undefined && ncclClasses.has(failure.class);
@@ -97,7 +96,7 @@ function localCause(evidence: NetworkFacts): Termination | undefined {
   if (settings['NCCL_NET'] === 'IB' && lastMatch(evidence, /(Failed to initialize any NET|network IB not found)/))
     return misconfigured('RdmaUnavailable', `rank ${rank} cannot use NCCL_NET=IB: ${likelyCause(evidence)}`);
   if (nodesOf(evidence) === 1) return undefined;
-  // If this rank fell back to sockets, that may be the cause: such a rank cannot connect to ranks that use RDMA.
+  // A rank that fell back to sockets cannot connect to ranks that use RDMA, so check for such a fallback.
   const usesSockets = lastMatch(evidence, /Using network (.+)/) === 'Socket';
   return usesSockets ? diagnose(evidence).failure : missingPlugin(evidence);
 }

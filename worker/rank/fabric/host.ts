@@ -3,13 +3,12 @@ import path from 'node:path';
 import { listOptional, readOptional } from '@hayate/crds/optional-input.ts';
 import type { NcclSettings } from './nccl-log.ts';
 
-/** The container's RDMA support. */
 export interface RdmaHost {
   /** Whether the container has a /dev/infiniband/uverbs device. An RDMA device plugin provides these devices. */
   hasDevice: boolean;
   /** The node's adapters. They are visible in sysfs even if the container may not use them. */
   adapters: readonly { name: string; isActive: boolean; isEfa: boolean }[];
-  /** Whether the process has loaded libibverbs. If NCCL 2.32 fails to load that library, it logs nothing. */
+  /** Whether the process has loaded libibverbs. This is read from /proc, as NCCL 2.32 does not log a failed load. */
   hasVerbs: boolean;
   /** The limit on locked memory. Infinity if the limit is absent or unknown, or if the process has CAP_IPC_LOCK. */
   memlockBytes: number;
@@ -19,7 +18,6 @@ const ipcLockCapability = 1n << 14n;
 /** NCCL uses at most this many socket interfaces. */
 const maxSocketInterfaces = 16;
 
-/** Reads /dev, /sys and /proc under `root`. */
 export function readRdmaHost(root: string): RdmaHost {
   const devices = path.join(root, 'sys/class/infiniband');
   const adapters = listOptional(devices).map((name) => ({

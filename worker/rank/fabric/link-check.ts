@@ -18,7 +18,6 @@ export class LinkCheck {
   readonly #place: Place;
   readonly #fabric: Fabric | undefined;
   readonly #reaches: typeof isReachable;
-  /** The addresses of each probed worker. */
   #peers: PeerAddress[][] = [];
   #watched: PeerAddress[] = [];
   #adapters: string[] = [];
@@ -61,7 +60,7 @@ export class LinkCheck {
   }
 }
 
-/** Returns one rank on each of the next two nodes. Probing two nodes shows which end of a link is broken. */
+/** Returns a rank to probe on each of the next two nodes. If both probes fail, the fault is likely on this node. */
 function probedRanks(
   { rank, worldSize, processesPerWorker }: Place,
   ranks: readonly Pick<PeerInfo, 'node'>[],
@@ -88,7 +87,7 @@ async function isReachable(host: string): Promise<boolean> {
     () => true,
     ({ code = '' }: NodeJS.ErrnoException) => !noRoute.test(code),
   );
-  // After the timeout, wait one more turn of the event loop. A busy loop runs timers before it reads a pending answer.
+  // A busy event loop runs timers before I/O. So after the timeout, wait one more turn for an answer that has arrived.
   const timeout = sleep(linkCheckMs.probe, undefined, { ref: false }).then(() => setImmediate(false));
   return await Promise.race([answer, timeout]).finally(() => socket.destroy());
 }

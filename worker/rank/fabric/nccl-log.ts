@@ -14,7 +14,7 @@ function isVerbose({ NCCL_DEBUG: level = '', NCCL_DEBUG_LEVELS: levels = '' }: N
   return /INFO|ABORT|TRACE/i.test(`${level},${levels}`);
 }
 
-/** Returns environment variables that make NCCL log to `file`. They add INIT messages to the user's log settings. */
+/** Returns environment variables that make NCCL log to `file`, and that always enable NCCL's INIT messages. */
 export function logVariables(user: NcclSettings, file: string): Record<string, string> {
   const variables = { NCCL_DEBUG_FILE: file.replaceAll('%', '%%') };
   if (!isVerbose(user)) return { ...variables, NCCL_DEBUG: 'INFO', NCCL_DEBUG_SUBSYS: 'INIT' };
@@ -73,7 +73,7 @@ export class NcclLog {
     closeSync(this.#descriptor);
   }
 
-  /** Whether to forward a line. A line without a level continues the previous message. Hints count as warnings. */
+  /** Whether to forward a line to the user. A line without a log level inherits the previous line's level. */
   #shows(line: string): boolean {
     const level = / NCCL (INFO|WARN|ATTN) /.exec(line)?.[1];
     if (level !== undefined) this.#isInfo = level === 'INFO' && !line.includes('HINT: ');

@@ -24,9 +24,9 @@ export interface Announcer {
 }
 
 /**
- * Tells each peer which attempt this rank belongs to. Retries until the peer confirms the attempt and knows rank 0's
- * address. This rank also learns rank 0's address from the answers. Workers answer even while they compile or load, so
- * the calls also test the network. Never rejects, because only the operator knows whether a silent peer has started.
+ * Tells each peer which attempt this rank belongs to, and learns rank 0's address from the answers. Retries until each
+ * peer confirms the attempt and knows rank 0's address. A running worker always answers, even while it compiles, so the
+ * calls also test the network. A silent peer never causes a rejection, because that peer may not have started yet.
  * @param isNeeded whether the peer at an index still needs the announcement
  */
 export async function announce(

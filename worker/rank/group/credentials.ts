@@ -6,7 +6,8 @@ import type { Environment } from '../environment.ts';
 import { WorkerError } from '../termination.ts';
 
 /**
- * Reads the job's credentials. The worker verifies that the operator issued them, as the operator cannot read Secrets.
+ * Reads the job's credentials, and checks that the certificate is the one that the operator issued. The operator cannot
+ * detect a replaced Secret itself, because it has no permission to read Secrets.
  * @throws WorkerError if the credentials are missing or were replaced
  */
 export function readCredentials({ credentialsDirectory: directory, certificateSha256 }: Environment): Credentials {

@@ -102,8 +102,8 @@ export function openGroup(context: Context, retained: Retained, handlers: GroupH
 }
 
 /**
- * Finds rank 0's address, normally through DNS. After pods were replaced, DNS may be stale, so the function waits for
- * another worker to announce the address.
+ * Finds rank 0's address, normally through DNS. If some of the job's pods were replaced, DNS may be stale. In that
+ * case, the function instead waits for another worker to announce the address.
  */
 async function findRank0(
   { config }: Context,

@@ -10,10 +10,10 @@ export interface StateMetadata extends Omit<TrainingState, 'tensors' | 'frozen'>
   warnings?: History['warnings'];
 }
 
-/** Size limit of the encoded metadata. One control message must have room for two copies and all peers' addresses. */
+/** Size limit of the encoded metadata. Two copies, plus the addresses of all peers, must fit in one gRPC message. */
 const maxCharacters = 256 << 10;
 
-/** Encodes metadata as JSON, without the timeline and memory profile. Drops validation results if it is too long. */
+/** Encodes metadata as JSON, without the timeline and memory profile. Thins out validation results to fit the limit. */
 export function encodeMetadata(metadata: StateMetadata): string {
   const { earlyStopping, history, identity, warnings } = metadata;
   for (let validations = history?.validations ?? []; ; ) {

@@ -20,7 +20,7 @@ export interface Retained {
   snapshots: SnapshotHolder | undefined;
   /** Writes the in-memory snapshot as a checkpoint. Each attempt that starts to train sets this function anew. */
   saveSnapshot?: ((context: Context) => Promise<void>) | undefined;
-  /** The host buffer for the training state. Unset if an aborted rendezvous may still be writing to the buffer. */
+  /** The host buffer for the training state. Unset if an aborted attempt may still be loading state into the buffer. */
   buffer?: TrainingState | undefined;
 }
 
@@ -44,7 +44,7 @@ export async function openRetained(
     executables,
     snapshots: holdsSnapshots(config) ? new SnapshotHolder() : undefined,
   };
-  // Only a worker's first process is told of new attempts. The launcher relays the news to the other processes.
+  // Only a pod's first process receives announcements of new attempts. The launcher relays them to the other processes.
   if (environment.process) {
     process.on('message', (announced: Announcement) => announcements.accept(announced));
     return { ...retained, control: undefined };

@@ -6,7 +6,7 @@ import { encodeMetadata, type StateMetadata } from './metadata.ts';
 
 /**
  * Whether this rank may take in-memory snapshots. Only rank 0 and the first rank of the last worker qualify. The last
- * worker is the least likely to fail together with rank 0.
+ * worker was chosen because it is the least likely to fail together with rank 0.
  */
 export function holdsSnapshots({ rejoin, rank, worldSize, processesPerWorker }: WorkerConfig): boolean {
   return rejoin === true && (rank === 0 || rank === worldSize - processesPerWorker);

@@ -17,7 +17,6 @@ import { terminationText, WorkerError } from '../termination.ts';
 import { gpuOf, missingGpus } from './gpu.ts';
 
 export interface LaunchOptions extends Pick<Context, 'config' | 'environment' | 'log' | 'stopping'> {
-  /** Environment variables, passed on to every rank. */
   env: NodeJS.ProcessEnv;
 }
 
@@ -165,7 +164,6 @@ export class RankProcess {
     this.#kill('SIGKILL');
   }
 
-  /** Returns the response body, or undefined on an error or timeout. */
   async get(page: string): Promise<string | undefined> {
     const port = this.#telemetryPort;
     if (port === undefined) return undefined;

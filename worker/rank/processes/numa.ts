@@ -9,7 +9,6 @@ import { localRankCount } from '../../engine/threads.ts';
 import { gpuOf } from './gpu.ts';
 
 export interface NumaHost {
-  /** The file system root, which contains `sys` and `proc`. */
   root: string;
   pid: number;
   /** `os.availableParallelism()` */
@@ -27,8 +26,8 @@ const thisHost = (): NumaHost => ({
 
 /**
  * Binds this process to the CPUs of its GPU's NUMA node, like `torchrun --numa-binding=node`. Call this before the
- * engine starts, so that Linux allocates the engine's memory on that node too. If that node has less than this rank's
- * share of the pod's CPUs, does nothing. This happens if the kubelet gave the pod CPUs on another NUMA node.
+ * engine starts, so that Linux allocates the engine's memory on that node too. Does nothing if binding would leave this
+ * rank less than its share of the pod's CPUs. That happens if the pod's CPUs are mostly on another NUMA node.
  */
 export function bindToNumaNode(env: NodeJS.ProcessEnv, log: Pick<Logger, 'info' | 'warn'>, host = thisHost()): void {
   const { root, pid, cores, run } = host;

@@ -21,7 +21,7 @@ export interface PreparedWeights {
   loading: Promise<LoadedState | undefined>;
 }
 
-/** Returns a callback that reports download progress. Once the attempt has failed, it throws to cancel the download. */
+/** Returns a callback that reports download progress. If the attempt has failed, the callback throws to cancel. */
 export function transferReporter(attempt: Attempt, group: Group): (download: Transfer) => void {
   return (download) => {
     if (attempt.failure.hasFailed) throw new Error('the attempt has ended');
@@ -62,7 +62,7 @@ export async function loadEarly(
 
 /**
  * Returns this rank's state layout, derived from the layout that rank 0 sends before compilation has finished. Returns
- * undefined if the job resumes from a checkpoint or a surviving rank. Also returns undefined if any rank has no
+ * undefined if the job resumes from a checkpoint or from a rank's memory. Also returns undefined if any rank has no
  * pretrained weights, for example because `initialWeights` needs a file that only rank 0 has.
  */
 async function agreeOnLayout(
@@ -74,7 +74,8 @@ async function agreeOnLayout(
   const isNew = mayLoad && (rank > 0 || (await files.fetchIfNewJob()));
   const proposed = isNew && rank === 0 ? (await compute.firstLayout).layout : {};
   const answering = failure.watch(member.allGather('layout', isNew ? JSON.stringify(proposed) : ''));
-  // With nothing to load, do not await the all-gather. Waiting for the other ranks' builds would count as load time.
+  // The all-gather ends only once the other ranks have built their models, and that wait would be reported as loading
+  // time. So if there is nothing to load, do not await the all-gather.
   if (files.source === undefined) return undefined;
   const answers = await answering;
   if (answers.includes('')) return undefined;
@@ -97,7 +98,8 @@ async function load(
     const pieces = await exchangePieces(attempt, { group, retained }, buffer, services);
     return { buffer, match: await initializeWeights(attempt, compute, buffer, source, pieces, files) };
   }
-  // On GPUs, only rank 0 reads the files, since NCCL broadcasts faster. On CPUs, every rank reads the files if local.
+  // On GPUs, only rank 0 reads the files, because an NCCL broadcast is faster than reading. On CPUs, the other ranks
+  // also read the files if they are local.
   const reads = config.rank === 0 || (settings.device === 'cpu' && files.areLocal);
   if (!reads) return undefined;
   const buffer = allocateState(layout);

@@ -12,7 +12,7 @@ import { checkpointDirectory } from '../state/restore.ts';
  * which stays responsive while the compute thread is blocked.
  */
 
-/** Returns the job's compilation cache. By default it is in the job's checkpoint directory, and is deleted with it. */
+/** Returns the directory of the job's compilation cache. By default, it is inside the job's checkpoint directory. */
 export function cacheDirectory(context: Pick<Context, 'config' | 'environment'>): string {
   const { config, environment } = context;
   return environment.localCompilationCache ?? joinLocation(checkpointDirectory(context), config.job.uid, 'executables');

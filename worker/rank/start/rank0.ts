@@ -29,7 +29,7 @@ export function localRank0(attempt: Attempt): Rank0 {
   };
 }
 
-/** Memoizes `answer`. A model's files are then read only once, so all ranks and threads build the same model. */
+/** Memoizes `answer`. All ranks then get the same answer, even if the model's files change in the meantime. */
 function answeredOnce(answer: (question: string) => Promise<string>): typeof answer {
   const answers = new Map<string, Promise<string>>();
   return (question) => {

@@ -129,7 +129,7 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
     withProgram,
     shards,
   );
-  // Use the preloaded weights only if no checkpoint was read. Even a corrupt checkpoint may have overwritten them.
+  // Use the preloaded weights only if no checkpoint was read. A failed read may have overwritten those weights.
   const isLoaded = loaded !== undefined && !isRestored && restored.unusable.length === 0;
   const hasReplicated = isLoaded && !hasShardedWeights(layout);
   const isEmpty = isRestored ? restored.isPartial === true : !hasReplicated && expectsBroadcast(attempt, built);
@@ -228,7 +228,7 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
   };
 }
 
-/** If the state is sharded, opens the shard group and a saver on every rank. Ranks must agree on the shard count. */
+/** If the state is sharded, opens the shard group, and opens a saver so that this rank can write its own shards. */
 async function openStorage(
   attempt: Attempt,
   { group, build, saver, probed }: Parts,
@@ -264,7 +264,7 @@ async function broadcastState(
 ): Promise<TrainingState> {
   if (fetching.length === 0) return local;
   const { tensors, frozen = [], earlyStopping: _, ...counters } = local;
-  // Optimizer slots are not sent at step 0, since every rank can compute them.
+  // At step 0, do not send the optimizer state, because every rank can initialize that state itself.
   const sent = replicated(step === 0 ? withoutSlots(allTensors(local)) : allTensors(local));
   const header = Buffer.from(JSON.stringify(counters).padEnd(headerBytes));
   if (fetching.includes(rank)) log.info(`fetching rank 0's state of step ${step}: the local state differs`);
@@ -285,7 +285,6 @@ async function broadcastState(
   throw new WorkerError({ class: 'peerLost', reason: 'StateCorrupt', message, blamedRank: 0 });
 }
 
-/** The link speeds that this rank measured, and the build summary with any notes added while connecting. */
 interface ConnectResult {
   constants: LinkConstants;
   built: BuildSummary;

@@ -88,7 +88,7 @@ export class JobTokens {
     };
   }
 
-  /** Call once the program has opened all its datasets. A rank that waits for any other dataset then tokenizes it. */
+  /** Call once all datasets are open. Ranks then stop waiting for tokens that rank 0 lacks, and tokenize locally. */
   dataOpened(): void {
     this.#dataOpened.resolve(undefined);
   }
@@ -140,7 +140,7 @@ export class JobTokens {
     }
   }
 
-  /** Downloads the tokens from rank 0. Once rank 0's upload is complete, reads from the storage, which is faster. */
+  /** Downloads the tokens from rank 0, but switches to the faster storage once rank 0 has uploaded them there. */
   async #fetchOfRank0(id: string, folder: string, group: TokenGroup): Promise<string | undefined> {
     const manifest = await this.#manifestOfRank0(id, group);
     if (manifest === undefined) return undefined;
@@ -199,7 +199,7 @@ export class JobTokens {
     this.#context.log.info(`stored ${formatBytes(totalBytes)} of tokens in ${directory}`);
   }
 
-  /** Returns a reader for the files in `directory`. A missing file reads as empty, and so counts as damaged. */
+  /** Returns a reader for `directory`. A missing file reads as empty, so verification reports it as damaged. */
   #readerOf(directory: string): ReadRange {
     return async (name, offset, bytes) => {
       const file = joinLocation(directory, name);

@@ -68,7 +68,8 @@ export async function loadBaseModel(
 
   const { stored, referenced } = splitFrozen(restored.state.frozen ?? [], plans[0]!.names);
   const weights = referenced.map((each) => ({ ...specOf(each), isBfloat16: built.bfloat16Weights.has(each.name) }));
-  // If the ranks have different plans, skip loading: their collectives would not match. The rendezvous fails later.
+  // If the ranks have different plans, skip loading, because their collectives would not match. A later check of the
+  // plans fails the attempt.
   const isAgreed = plans.every(({ planHash }) => planHash === own.planHash);
   if (plans[0]!.isNeeded && isAgreed) await loadRounds(context, parts, weights);
   const held = referenced.length === 0 ? restored : { ...restored, state: { ...restored.state, frozen: stored } };
@@ -196,7 +197,7 @@ export async function identifyBaseFiles(
   // A job that only evaluates needs no digests, unless it has restored a checkpoint that refers to the base model.
   if (config.rank > 0 || (onlyEvaluates(config) && !(isRestored && refersToBase))) return {};
   const { baseFiles, copiedFiles } = restored.identity ?? {};
-  // After training, reuse the recorded digests. Only the model export still reads the files, and it verifies them.
+  // If training has ended, reuse the recorded digests. Only the export still reads the files, and it verifies them.
   if (restored.outcome !== undefined) return { baseFiles, copiedFiles };
   if (refersToBase) return { baseFiles: await checkBaseFiles(context, pretrained, restored) };
   return { copiedFiles: copiedFiles ?? (await pretrained.digestsOfCopies()) };

@@ -8,7 +8,7 @@ const minBytesPerSecond = 20e6;
 /** A float32 weight and Adam's two moments. */
 const bytesPerParameter = 12;
 
-/** Returns how long a checkpoint write may take. If `isFirst` is set, allows extra time to write the frozen weights. */
+/** Returns how long a checkpoint write may take. The first write gets extra time, as it includes the frozen weights. */
 export function overdueAfterMs(
   timeoutSeconds: number,
   built: Pick<BuildSummary, 'parameters' | 'layout'> | undefined,
@@ -22,7 +22,6 @@ export function overdueAfterMs(
   return 1000 * (timeoutSeconds / 4 + bytes / minBytesPerSecond);
 }
 
-/** Calls `onOverdue` if a background write exceeds `limitMs` or fails with a StorageError. */
 export async function watchWrite<T>(write: Promise<T>, limitMs: number, onOverdue: () => void): Promise<T> {
   const timer = setTimeout(onOverdue, limitMs);
   try {

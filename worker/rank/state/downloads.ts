@@ -13,11 +13,11 @@ import { checkpointDirectory, findResumedJob } from './restore.ts';
 /** What rank 0 finds in the job's storage when an attempt begins. */
 interface JobState {
   isNew: boolean;
-  /** If the newest checkpoint refers to a base model on the Hub instead of storing frozen weights, that model. */
+  /** The base model on the Hub that holds the frozen weights, if the newest checkpoint omits these weights. */
   referenced?: ModelLocation | undefined;
   /**
    * Set if the job resumes another job's checkpoint (`checkpoint.resumeFrom`), and that checkpoint refers to a base
-   * model. The model may have moved since, so only the program knows its current location.
+   * model. The checkpoint's location of that model may be outdated, so the download waits until the program opens it.
    */
   inheritsReference?: boolean;
 }
@@ -55,7 +55,6 @@ export class Downloads {
     if (referenced !== undefined) this.prefetchBaseModel(referenced);
   }
 
-  /** Whether the job starts from its initial weights, and not from a checkpoint. */
   async isNewJob(): Promise<boolean> {
     return (await this.#state.promise).isNew;
   }
@@ -71,7 +70,7 @@ export class Downloads {
     if (this.downloadsBaseModel) await Promise.allSettled(this.#started.values());
   }
 
-  /** Prefetches a model that a built-in program has opened. A custom program may never load the weights. */
+  /** Prefetches an opened model, but only for a built-in program. A custom program may never load the weights. */
   opened(location: ModelLocation, kind: WeightsKind): void {
     if (this.#context.config.training.program.builtin === undefined) return;
     void this.prefetchInitialWeights(location, kind);
@@ -104,7 +103,7 @@ export class Downloads {
     return this.isInFirstPod || this.#isNeededByOtherPods;
   }
 
-  /** Cancels the download in all pods except rank 0's. Call this if only that pod turns out to read the base model. */
+  /** Cancels the base model's download in all pods except rank 0's. Call this if the other pods do not need it. */
   cancelInOtherPods(): void {
     this.#isNeededByOtherPods = false;
   }

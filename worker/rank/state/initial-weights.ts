@@ -125,8 +125,8 @@ export class PretrainedFiles {
   }
 
   /**
-   * Runs on rank 0. An export copies unused tensors, such as a vision tower, from the original model's files. Downloads
-   * and hashes those files, or returns undefined if there are none.
+   * Runs on rank 0. Downloads and hashes the base model's files that an export will copy tensors from. An export copies
+   * the tensors that training does not use, such as a vision tower. Returns undefined if there are no such files.
    * @throws WorkerError or StorageError
    */
   async digestsOfCopies(): Promise<BaseFile[] | undefined> {
@@ -137,7 +137,6 @@ export class PretrainedFiles {
     return await (this.#digestsOfCopies ??= digest().catch(throwAsWorkerError));
   }
 
-  /** Runs on rank 0. Returns whether the job is new. If it is new, first waits until the files are downloaded. */
   async fetchIfNewJob(): Promise<boolean> {
     const isNewJob = await this.downloads.isNewJob();
     if (isNewJob) await this.fetch();
@@ -159,7 +158,7 @@ export class PretrainedFiles {
     return files.flat();
   }
 
-  /** Whether this rank can help to read the weights. That requires all of `files`, and at least one sharded weight. */
+  /** Whether this rank can help to read the weights. Requires sharded weights, and all of `files` in the Hub cache. */
   canShareReading(files: readonly CachedFile[], state: TrainingState): boolean {
     if (this.#weights === undefined) return true;
     const { source, names } = this.#weights;
@@ -206,7 +205,7 @@ interface CachedFile {
 /**
  * Fills `state` with random weights, or with the program's `initialWeights`, which rank 0 reads. If weights are
  * sharded, all ranks must call this function concurrently. Each rank that can reach `source` then reads a part.
- * @param refersToBase see InitializeRequest. All ranks use rank 0's value.
+ * @param refersToBase whether to skip frozen weights that stay in the base model's files. All ranks use rank 0's value.
  * @returns a human-readable summary of how `initialWeights` match the model
  */
 export async function initializeWeights(

@@ -6,14 +6,14 @@ import type { Storage } from '../../io/storage/storage.ts';
 import type { Context } from '../context.ts';
 
 /**
- * Opens the job's storage. After SIGTERM, the request timeout is at least the pod's grace period. If the job sets no
- * timeout, requests are retried until an S3 outage ends. Exiting instead would lose the node and all unsaved steps.
+ * Opens the job's storage. If the job sets no timeout, requests are retried until an S3 outage ends, because exiting
+ * would lose the node and all unsaved steps. After SIGTERM, the request timeout is at least the pod's grace period.
  */
 export function jobStorage(context: Pick<Context, 'config' | 'stopping' | 'log' | 'outages'>): Storage {
   const { config, stopping, log, outages } = context;
   const { timeoutSeconds } = config.checkpoint;
-  // Wait out an outage only if the pod's own network works. With several workers, assume that it works, because peers
-  // would report a disconnected worker as lost. With one worker, check that the operator has polled it recently.
+  // Wait for an outage to end only if the pod's own network works. With several workers, assume that it works, because
+  // peers would report a disconnected worker as lost. With one worker, a recent poll by the operator proves it.
   const isConnected = () =>
     config.worldSize > config.processesPerWorker || config.rank > 0 || outages?.isPolled === true;
   return openStorage({

@@ -63,7 +63,6 @@ export async function restoreWithPeers(
   return { restored, isRestored, savesNow };
 }
 
-/** On rank 0: runs a task on the other ranks, and returns their results. */
 async function runOnPeers({ allGather }: ShardGroup, task: PeerTask): Promise<readonly string[]> {
   await allGather('restore', JSON.stringify(task));
   return (await allGather('restore', '')).slice(1);

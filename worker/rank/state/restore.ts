@@ -29,7 +29,6 @@ export function checkpointDirectory({ config, environment }: Pick<Context, 'conf
 
 type Requirements = Omit<CheckpointRequirements, 'jobUid'> & { onRead: (bytes: number) => void };
 
-/** The training state that a rank has found at startup, and where that state came from. */
 export interface Restored {
   state: TrainingState;
   /** Set on rank 0 if an earlier attempt already finished training. */
@@ -38,7 +37,10 @@ export interface Restored {
   unusable: readonly string[];
   /** The newest checkpoint that was skipped. It may belong to this job or to the job in checkpoint.resumeFrom. */
   skipped?: CheckpointSearch['skipped'][number] | undefined;
-  /** Set if `state` comes from another job's checkpoint, which may be deleted before this job saves its own. */
+  /**
+   * The other job, if `state` comes from another job's checkpoint. This job then saves `state` immediately, because the
+   * other job's checkpoint may be deleted.
+   */
   otherJob?: { directory: string; jobUid: string } | undefined;
   /** Describes the checkpoint or in-memory snapshot that `state` came from, for messages to the user. */
   resumedFrom?: string | undefined;
@@ -152,7 +154,7 @@ export function refusal(
   return configurationError({ reason, message: `${problem}. ${choices.join('; ')}` });
 }
 
-/** If an earlier attempt finished with these weights, returns its saved result, even if the program has changed. */
+/** If training already finished with the checkpoint's weights, returns the saved result. Program edits are ignored. */
 async function outcomeOf(
   context: Context,
   { state, newest }: CheckpointSearch,
@@ -232,11 +234,9 @@ function configurationError(problem: { reason: string; message: string }): Worke
   return new WorkerError({ class: 'configuration', ...problem, blamedRank: 0 });
 }
 
-/** A restored state, adapted to the job's changes since the state was saved. */
 export interface Resumed {
   state: TrainingState;
   history: History | undefined;
-  /** The warnings that this attempt has raised. */
   warnings: Warning[];
 }
 

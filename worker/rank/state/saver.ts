@@ -30,7 +30,7 @@ import { readModel } from '../../models/files/read-model.ts';
 import { baseOpener } from '../../models/hugging-face/base-model.ts';
 
 export interface SaverOptions extends Omit<WriteOptions, 'later' | 'unusable'> {
-  /** Detects writes that take too long. Wraps checkpoint writes and best-model writes, which delay checkpoints. */
+  /** Wraps each write of a checkpoint or of the best model, to detect writes that take too long. */
   watch: <T>(step: number, write: Promise<T>) => Promise<T>;
   onSaved: (step: number, file: string) => void;
   /** Reports how many bytes of a checkpoint or best model this rank has written. Not called for small models. */
@@ -105,12 +105,11 @@ export class Saver {
     await checkFreeSpace(attemptDirectory(this.#options), unwritten, this.#options.storage);
   }
 
-  /** Marks checkpoint files as unusable, so that they do not count toward the number of checkpoints to keep. */
   markUnusable(files: readonly string[]): void {
     this.#unusable = new Set(files);
   }
 
-  /** Sets the model topology and frozen weights for future checkpoints. With them, any checkpoint can be exported. */
+  /** Sets the model topology and frozen weights. Later checkpoints record both, so that they can be exported. */
   setModel(model: SavedModel | undefined, frozen: FrozenWeights): void {
     this.#model = model;
     this.#frozen = frozen;
@@ -141,9 +140,9 @@ export class Saver {
   }
 
   /**
-   * Removes checkpoints after `state.step`, and replaces or removes an outdated best model. An export then matches the
-   * job's status, since it uses the highest step and the stored best model. Call this after the final checkpoint.
-   * Throws StorageError.
+   * Makes the stored files match the job's final status, because an export uses the highest stored step and the stored
+   * best model. Removes checkpoints after `state.step`, and replaces or removes an outdated best model. Call this
+   * method after the final checkpoint. Throws StorageError.
    * @param savesBest whether validation stores each best model
    * @returns a warning if the stored best model is not from the best validation in `history`
    */
@@ -161,7 +160,8 @@ export class Saver {
     if (stored === undefined ? !savesBest || !expected : expected !== undefined && stored.step === expected)
       return undefined;
     if (expected === state.step) {
-      // If the state is sharded, copy the final checkpoint, since the other ranks have exited and cannot write shards.
+      // The final weights are the best model. If the state is sharded, the other ranks have exited and cannot write
+      // their shards again, so copy the final checkpoint instead.
       if (this.#writers !== undefined) await copyBest(this.#saved!.file, { ...this.#options, later: this.#later });
       else await this.#writeBest({ state, history });
       return undefined;
@@ -181,7 +181,6 @@ export class Saver {
     this.#writing ??= this.#run();
   }
 
-  /** Queues `state` as the best model, replacing the previous one. */
   saveBest(state: TrainingState, history: History | undefined): void {
     this.#best = { state, history };
     this.#writing ??= this.#run();
@@ -306,7 +305,7 @@ export class Saver {
         files.write(file, async function* () {
           for await (const chunk of chunksOf(content)) {
             yield chunk;
-            // Cap the count at `totalBytes`, which does not include file headers or retried writes.
+            // File headers and retried writes are counted here but are not part of `totalBytes`, so cap the count.
             progress.bytes = Math.min(progress.totalBytes, progress.bytes + chunk.length);
             onProgress({ ...progress });
           }

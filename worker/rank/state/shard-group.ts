@@ -26,7 +26,6 @@ import { jobStorage } from './job-storage.ts';
 import { checkpointDirectory } from './restore.ts';
 import type { TransferCounter } from './transfer-counter.ts';
 
-/** What a rank needs to save and restore a sharded training state together with the other ranks. */
 export interface ShardGroup extends ShardWriters {
   /** checkpoint.directory, as rank 0 resolves it. */
   directory: string;
@@ -90,7 +89,7 @@ export async function exchangePieces(
   open: DisposableStack,
 ): Promise<PieceExchange> {
   const { credentials } = group;
-  // Only the first process in a pod already has a control port. Every other process opens a port here.
+  // A pod's first process reuses its control port (a gRPC server). The pod's other processes open their own ports here.
   const control = retained.control ?? (await openControlPort({ host: environment.podIp, port: 0 }, credentials));
   if (control !== retained.control) open.defer(() => void control.close(0));
   const own = formatAddress({ host: (await group.host()) ?? '', port: control.port });
@@ -160,7 +159,7 @@ export async function requireSharedStorage(context: Context, member: Group['memb
   throw new WorkerError({ class: 'configuration', reason: 'StorageNotShared', message, blamedRank: 0 });
 }
 
-/** Finds the ranks that do not share rank 0's volume. Each rank tries to read rank 0's test file and to write. */
+/** Finds the ranks that do not share rank 0's volume. Each rank tries to read rank 0's test file and write a file. */
 async function probeStorage(context: Context, member: Group['member']): Promise<Probed> {
   const { rank, worldSize, processesPerWorker, job } = context.config;
   const own = checkpointDirectory(context);

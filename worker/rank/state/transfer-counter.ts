@@ -19,7 +19,7 @@ export class TransferCounter {
 
   readonly add = (bytes: number): void => {
     this.#bytes += bytes;
-    // The count can exceed the expected total, if a corrupt checkpoint was read before an older one.
+    // If a checkpoint is corrupt, an older checkpoint is read too, so the count can exceed the expected total.
     const totalBytes = Math.max(this.#bytes, this.totalBytes);
     if (this.#bytes > smallStateBytes) this.#report({ kind: this.#kind, bytes: this.#bytes, totalBytes });
   };

@@ -230,7 +230,7 @@ function scrapedMetrics({ bytesByCollective, memory, compilation, timeToFirstSte
   ];
 }
 
-/** Returns undefined if /proc is missing, where Node cannot read the RSS, so that the scrape does not fail. */
+/** Returns the resident set size. Without /proc, Node throws, so this returns undefined to keep the scrape working. */
 function residentBytes(): Sample {
   try {
     return process.memoryUsage.rss();

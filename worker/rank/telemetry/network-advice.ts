@@ -36,7 +36,7 @@ export function waitingAdvice(
   { algorithm }: Pick<WorkerConfig['communication'], 'algorithm'>,
 ): string | undefined {
   const measured = withMeasuredTimes(operations, steps);
-  // Give advice only if the last step waited for the network. The link may have been slow only when it was measured.
+  // The link may have been slow only during calibration. So give advice only if the last step also had to wait.
   const waitedSeconds = secondsIn(steps[steps.length - 1]!, ['wait']);
   if (waitedSeconds <= maxWaitedShare * (waitedSeconds + computeSecondsOf(measured))) return undefined;
   const device = constants.allReduceTimes ? 'gpu' : 'cpu';

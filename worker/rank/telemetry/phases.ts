@@ -20,7 +20,7 @@ export class PhaseTracker {
     return this.#phase;
   }
 
-  /** Ends the current phase and starts `phase`. Background work counts only while the rank is waiting for it. */
+  /** Ends the current phase and starts `phase`. For background work, a phase covers only the time spent waiting. */
   enter(phase: StartupPhase | 'training'): void {
     const nowMs = this.#clock();
     if (!this.#hasStepped && this.#phase !== 'training')
@@ -29,7 +29,7 @@ export class PhaseTracker {
     this.#sinceMs = nowMs;
   }
 
-  /** Switches from `planning` to `compiling`. A later compilation, as for validation, does not change the phase. */
+  /** Switches from `planning` to `compiling`. Compilations in other phases, such as `validating`, change nothing. */
   compilationStarted(): void {
     if (this.#phase === 'planning') this.enter('compiling');
   }

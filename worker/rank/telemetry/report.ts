@@ -123,7 +123,6 @@ export function withPoint(run: Run, done: StepDone, loss: number | undefined): R
 
 const maxRecorded = 6;
 
-/** Returns a copy of `plan` that has only the gradient buckets shown in timelines. */
 function gradientPlan(plan: AllReducePlan): AllReducePlan {
   return { ...plan, buckets: recordedBuckets(plan.buckets) };
 }
@@ -178,8 +177,8 @@ export function stepSeconds(run: Run): number | undefined {
 }
 
 /**
- * Estimates the remaining time from the recent step time and the mean pause for validation and checkpoints. During a
- * step, the estimate counts down by at most one step's time. Undefined before the first step and after the last step.
+ * Estimates the remaining time from the recent step time and the mean pause for validation and checkpoints. Time spent
+ * in the current step is subtracted, up to one mean step time. Undefined before the first step and after the last step.
  */
 export function remainingSeconds(run: Run, nowMs: number): number | undefined {
   const { period, trained, step, totalSteps } = run;
@@ -205,7 +204,6 @@ export function throughputOf(run: Run): Pick<WorkerReport, 'tokensPerSecond' | '
   };
 }
 
-/** The history to store in checkpoints and show in the HTML report. */
 export function historyOf(run: Run, { job, training }: WorkerConfig, now: Date): History {
   const { program } = training;
   return {
@@ -345,7 +343,7 @@ function fineTuningOf(run: Run): Pick<FinalReport, 'fineTuned' | 'completion' | 
   const { pretrained } = built?.model ?? {};
   const { completions = [] } = predictions ?? {};
   const cut = (text: string) => (text.length > maxShownCharacters ? `${text.slice(0, maxShownCharacters)}…` : text);
-  // An evaluation-only job exports no model or report that shows its completions, so return all completions here.
+  // An evaluation-only job writes no model and no HTML report, so only the final report can show all its completions.
   if (totalSteps === 0) {
     const all = completions.flatMap(({ samples }) => samples);
     return all.length === 0

@@ -78,7 +78,7 @@ interface RestoredRun {
   initialWeights?: MatchSummary | undefined;
 }
 
-/** After this many steps of an attempt, the step time is known well enough to check the grace period. */
+/** The number of steps to time before checking that the pod's termination grace period is long enough. */
 const stepsUntilTimed = 5;
 
 /** Maintains this rank's metrics, status, TensorBoard logs and final report. */
@@ -98,7 +98,7 @@ export class Telemetry {
   #saving: WorkerReport['saving'];
   #firstStep = 0;
   #run: Run;
-  /** The steps that still wait for their mean loss over all ranks. The mean arrives within two heartbeats. */
+  /** Steps are plotted once their mean loss over all ranks arrives. Until then, they wait in this list. */
   readonly #pending: (StepDone & { timeMs: number })[] = [];
   #ready = false;
   #lostPeer: WorkerReport['lostPeer'];
@@ -130,8 +130,7 @@ export class Telemetry {
   }
 
   /**
-   * Starts the HTTP server, which outlives attempts. Resolves to a function that stops the server. Throws
-   * PortInUseError.
+   * Starts the HTTP server for all attempts, and resolves to a function that stops it. Throws PortInUseError.
    * @param current returns the telemetry of the current attempt
    */
   static async serve(current: () => Telemetry): Promise<() => Promise<void>> {
@@ -153,13 +152,12 @@ export class Telemetry {
     };
   }
 
-  /** Flushes the TensorBoard logs and the callbacks. */
   async close(): Promise<void> {
     for (const step of this.#pending.splice(0)) this.#plot(step, step.ownLoss);
     await Promise.all([this.#board?.close(), this.#callbacks?.end('interrupted', times.callbacksInterruptedMs)]);
   }
 
-  /** Records that another rank was lost. This worker becomes unready, and its status tells the operator which rank. */
+  /** Records that another rank was lost. This worker becomes unready, and reports the lost rank to the operator. */
   lostPeer({ blamedRank: rank, message }: Termination): void {
     if (rank !== undefined) this.#lostPeer = { rank, message };
   }
@@ -182,8 +180,8 @@ export class Telemetry {
   #status(): WorkerReport | undefined {
     const { config, outages } = this.#context;
     const { directory } = config.checkpoint;
-    // The operator polls rank 0 all the time, so rank 0 probes S3 only during an outage. The operator polls other ranks
-    // only when something is wrong, so those ranks probe S3 on every poll.
+    // The operator polls rank 0 all the time. To save requests, rank 0 probes S3 only during an outage. Other ranks are
+    // polled only when something is wrong, so they can afford to probe S3 on every poll.
     const mayProbe = isS3(directory) && (config.rank > 0 || outages?.has('Storage'));
     const services = outages?.report(mayProbe ? () => reachesStorage(directory) : undefined) ?? {};
     if (this.#lostPeer !== undefined) return { ...workerReport(this.#run), ...services, lostPeer: this.#lostPeer };
@@ -488,8 +486,8 @@ export class Telemetry {
   }
 
   /**
-   * Returns the final report and the last /status response. If the working directory is writable, also writes the final
-   * report there. On Kubernetes, the directory is read-only. Throws StorageError.
+   * Returns the final report and the last /status response. Also writes the final report to the working directory,
+   * unless that directory is read-only, as on Kubernetes. Throws StorageError.
    */
   async report(): Promise<RunResult> {
     const seconds = (this.#context.clock() - this.#startedMs) / 1000;

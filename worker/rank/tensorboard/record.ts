@@ -13,7 +13,7 @@ export function encodeRecord(data: Uint8Array): Buffer {
   return record;
 }
 
-/** Masks a CRC as TFRecord requires. Masking is needed because a CRC is weak on data that contains its own CRC. */
+/** Applies the rotation and offset that the TFRecord format requires for every stored CRC. */
 function masked(checksum: number): number {
   return (((checksum >>> 15) | (checksum << 17)) + 0xa282ead8) >>> 0;
 }

@@ -10,7 +10,6 @@ import { fileHeader, scalarsEvent } from './record.ts';
 
 export interface TensorBoardOptions {
   config: Pick<WorkerConfig, 'job' | 'training'>;
-  /** The checkpoint directory. */
   directory: string;
   /** Steps completed before this attempt. */
   step: number;
@@ -53,7 +52,7 @@ export class TensorBoardRun {
   }
 
   validated({ step, metrics }: ValidationResult): void {
-    // Start the validation log at the checkpoint's step, because a resumed job validates that step again.
+    // A resumed job validates its checkpoint's step again. Open the log at that step, so the old result is replaced.
     this.#validation ??= this.#open('validation', this.#options.step);
     this.#validation.append(scalarsEvent({ step, values: metrics }, this.#options.now()));
   }

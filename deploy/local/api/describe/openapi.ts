@@ -10,9 +10,9 @@ export interface OpenApi {
 }
 
 /**
- * Builds the subset of OpenAPI v3 that kubectl reads. The `fieldValidation` parameter enables server-side validation,
- * and the schemas serve `kubectl explain`. Strategic merge patch is not advertised, because clients would then look for
- * merge keys in the schemas.
+ * Builds the subset of OpenAPI v3 that kubectl reads. The `fieldValidation` parameter makes kubectl leave validation to
+ * the server, and `kubectl explain` shows the schemas. Strategic merge patch is not advertised, because clients would
+ * then expect merge keys in the schemas.
  */
 export function openApi(types: readonly ResourceType[]): OpenApi {
   const documents = new Map<string, object>();

@@ -2,7 +2,6 @@ import type { IncomingMessage, Server, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 
 export interface ConnectionLimits {
-  /** Maximum number of unauthenticated connections. */
   unauthenticated: number;
   /** Maximum number of authenticated connections, including watches. */
   clients: number;

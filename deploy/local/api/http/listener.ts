@@ -5,7 +5,6 @@ import { admittedPath } from '../access.ts';
 import { notImplemented, StatusError } from '../errors.ts';
 
 class EmbeddedApiError extends Error {
-  /** Code of the failed system call, for example EADDRINUSE. */
   readonly code: string;
   readonly retryable = false;
 
@@ -38,7 +37,7 @@ export function notInteractive(verb: string): StatusError {
   );
 }
 
-/** Rejects protocol upgrades (exec, attach, port-forward) and suggests an alternative. */
+/** Rejects the protocol upgrade that `kubectl exec`, `attach` and `port-forward` request. Suggests an alternative. */
 export function rejectUpgrade(request: IncomingMessage, socket: Duplex, secret: string, port: number): void {
   const refusal = upgradeRefusal(request, secret, port);
   const body = JSON.stringify(refusal.toStatus());

@@ -26,7 +26,6 @@ export interface ResourceTarget {
 export interface WriteOptions {
   dryRun: boolean;
   fieldValidation: 'Strict' | 'Warn' | 'Ignore';
-  /** Collects the response's Warning headers. */
   warnings: string[];
 }
 
@@ -97,7 +96,7 @@ export function booleanParameter(query: URLSearchParams, name: string): boolean 
 
 /** kube-apiserver has the same limit. */
 const maxBodyBytes = 3 * 1024 * 1024;
-/** An oversized body gets a 413 response up to this size. For a larger body, the connection is simply closed. */
+/** An oversized body is read up to this size, so that a 413 can be sent. Beyond that, the connection is closed. */
 const maxIgnoredBytes = 64 * 1024 * 1024;
 /** Limit on the bodies of all in-flight requests, including {@link chunkOverheadBytes} per chunk. */
 const maxInFlightBytes = 64 * 1024 * 1024;
@@ -159,7 +158,7 @@ export function parseBody(body: Buffer, mediaType: string | undefined, accepted:
     type === 'application/vnd.kubernetes.protobuf' ? decodeProtobuf(body) : parseText(body.toString(), type);
   const { bytes, depth } = extentOf(value, { bytes: maxBodyBytes, depth: maxDepth });
   if (depth > maxDepth) throw badRequest(`the body is nested deeper than ${maxDepth} levels`);
-  // YAML aliases can expand to far more than the body's size.
+  // A small YAML body can expand to a huge value through aliases, so check the size again after parsing.
   if (bytes > maxBodyBytes && type.endsWith('yaml'))
     throw tooLarge(`Request entity too large: limit is ${maxBodyBytes}`);
   return value;
@@ -232,7 +231,7 @@ export function sendError(
   }
 }
 
-// Node can interrupt a vm script and the functions that it calls. This gives synchronous code a timeout.
+// `work` is called from a vm script, because Node can interrupt a script after a timeout, even in synchronous code.
 const script = new Script('work()');
 const context: { work?: () => unknown } = createContext({});
 
@@ -269,7 +268,6 @@ function cpuTimeMs(): number {
   return (user + system) / 1000;
 }
 
-/** The version, discovery and OpenAPI documents, by path. */
 export function serverDocuments(types: readonly ResourceType[]): Map<string, object | undefined> {
   const { index, documents } = openApi(types);
   const paths = new Map<string, object | undefined>([

@@ -144,7 +144,7 @@ function secret(object: KubeObject): KubeObject {
   return { type: 'Opaque', ...rest, data };
 }
 
-/** Validates core objects only in part. It finds the errors that would mislead the user if the object were accepted. */
+/** Validates a Pod or an Event. Checks only for mistakes that would mislead the user if they were accepted. */
 export function* coreCauses(object: KubeObject, old?: KubeObject): Generator<StatusCause> {
   const spec = isObject(object['spec']) ? object['spec'] : {};
   if (object.kind === 'Pod') {

@@ -81,14 +81,13 @@ export function jsonEqual(a: unknown, b: unknown): boolean {
   return keys.every((key) => Object.hasOwn(b, key) && jsonEqual(a[key], b[key]));
 }
 
-/** Serializes with sorted keys, so that equal values give equal strings. */
 export function canonicalText(value: unknown): string {
   const sorted = (_: string, inner: unknown): unknown =>
     isObject(inner) ? Object.fromEntries(Object.entries(inner).sort(([a], [b]) => (a < b ? -1 : 1))) : inner;
   return JSON.stringify(value, sorted) ?? 'null';
 }
 
-/** Reads an own field. Inherited properties are ignored, since field names are user input and may be `constructor`. */
+/** Reads a field, but ignores inherited properties, because `name` is user input and could be `constructor`. */
 export function ownField(object: JsonObject, name: string): Json | undefined {
   return Object.hasOwn(object, name) ? object[name] : undefined;
 }

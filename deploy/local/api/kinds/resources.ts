@@ -17,10 +17,8 @@ export interface ResourceType {
   shortNames: string[];
   categories: string[];
   namespaced: boolean;
-  /** Whether the kind has a /status subresource. */
   status: boolean;
   scale?: ScalePaths;
-  /** Whether the kind has a /log subresource. */
   log?: boolean;
   verbs: string[];
   /** Custom resources only. */

@@ -59,7 +59,6 @@ function typeName(value: unknown): string {
   return typeof value;
 }
 
-/** Returns the format name that kube-apiserver reports for a number. */
 function formatName(value: unknown): string {
   if (typeof value !== 'number') return '';
   return Number.isInteger(value) ? 'int64' : 'float64';

@@ -18,7 +18,6 @@ export function liveObject(backend: Backend, request: Pick<WriteRequest, 'type' 
   return live;
 }
 
-/** PUT: the body replaces the object, or its status. */
 export function replaceObject(backend: Backend, request: WriteRequest, body: Json): KubeObject {
   const wanted = readObject(body, request);
   const live = liveObject(backend, request);
@@ -80,7 +79,8 @@ function nextObject(request: WriteRequest, live: KubeObject, wanted: KubeObject)
     const message = `Forbidden: no new finalizers can be added if the object is being deleted, found new finalizers []string{${names}}`;
     throw invalid(type, live.metadata.name, [{ reason: 'FieldValueForbidden', message, field: 'metadata.finalizers' }]);
   }
-  // A binding sets a pod's nodeName, which is otherwise immutable. So do not validate a binding against the old object.
+  // A binding sets a pod's nodeName, which validation against the old object would reject as a change to an immutable
+  // field. So validate a binding without the old object.
   checkValid(type, candidate, subresource === 'binding' ? undefined : live);
   if (!hasGeneration(type) || jsonEqual(desiredState(candidate), desiredState(live))) return candidate;
   return { ...candidate, metadata: { ...candidate.metadata, generation: (live.metadata.generation ?? 0) + 1 } };
@@ -109,7 +109,6 @@ function storeNext(backend: Backend, request: WriteRequest, live: KubeObject, ne
   return backend.store.putBounded(key, next);
 }
 
-/** Returns the accepted patch media types. Only core kinds support strategic merge patch. */
 export function patchTypes(type: ResourceType): string[] {
   return [
     'application/json-patch+json',
@@ -145,10 +144,9 @@ function isStrategic(patch: Json): boolean {
   return Object.entries(patch).some(([field, value]) => field.startsWith('$') || isStrategic(value));
 }
 
-/** Prepares a patched object for the update. The update is unconditional unless the patch has a resourceVersion. */
+/** Completes the metadata of a patched object. A conflict is possible only if the patch sets a resourceVersion. */
 function preparePatched(patched: JsonObject, live: KubeObject, body: Json): JsonObject {
   const metadata = isObject(patched['metadata']) ? patched['metadata'] : {};
-  // If the patch removed `uid` or `creationTimestamp`, restore them.
   const { uid, creationTimestamp } = live.metadata;
   const kept = { uid: uid ?? null, creationTimestamp: creationTimestamp ?? null, ...metadata } as JsonObject;
   const named = isObject(body) && isObject(body['metadata']) ? body['metadata']['resourceVersion'] : undefined;

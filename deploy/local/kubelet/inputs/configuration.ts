@@ -9,7 +9,6 @@ export interface ConfigurationSource {
   optional: boolean;
 }
 
-/** The data of each ConfigMap and Secret, by {@link sourceKey}. */
 export type Configuration = ReadonlyMap<string, Readonly<Record<string, string>>>;
 
 /** Reads the data of a ConfigMap or Secret. Resolves to undefined if the object does not exist. */

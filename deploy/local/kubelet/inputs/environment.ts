@@ -16,7 +16,6 @@ export interface PodRuntime {
   volume: string;
   /** The directory that holds the training program's files from a ConfigMap, if any. */
   program?: string;
-  /** Directory with the files of the job's Secret, if any. */
   credentials?: string;
   /** The pod's GPUs, as CUDA_VISIBLE_DEVICES ids. */
   gpus: readonly string[];
@@ -75,14 +74,15 @@ export function podEnvironment(
   const env = inheritedVariables(host);
   // Make NCCL use the loopback interface, which connects local pods. By default, NCCL prefers any other interface.
   env['NCCL_SOCKET_IFNAME'] ??= 'lo';
-  // As in the worker images, malloc asks for transparent huge pages, which avoid most page faults on large tensors.
+  // As in the worker images, make malloc use transparent huge pages, which avoid most page faults on large tensors.
   env['GLIBC_TUNABLES'] ??= 'glibc.malloc.hugetlb=1';
   env['PATH'] = [dirname(nodePath), env['PATH'] ?? '/usr/local/bin:/usr/bin:/bin'].join(delimiter);
   // As in a cluster, a pod that requests no GPU sees none. HAYATE_DEVICE=gpu exposes the host's GPUs to all pods.
   const shared = host['HAYATE_DEVICE'] === 'gpu' ? host['CUDA_VISIBLE_DEVICES'] : '';
   if (shared !== undefined) env['CUDA_VISIBLE_DEVICES'] = shared;
   env['HOSTNAME'] = pod.spec.hostname ?? pod.metadata.name;
-  // Rename inherited variables such as http_proxy to uppercase, or they would override the manifest's HTTP_PROXY.
+  // The worker prefers http_proxy to HTTP_PROXY. Rename the inherited variables to uppercase, so that the manifest's
+  // HTTP_PROXY can override them.
   for (const name of ['HTTP_PROXY', 'HTTPS_PROXY', 'NO_PROXY']) {
     const value = env[name.toLowerCase()];
     if (value) env[name] = value;
@@ -101,7 +101,7 @@ export function podEnvironment(
 }
 
 export function inheritedVariables(host: NodeJS.ProcessEnv): Record<string, string> {
-  // No prototype, so that $(constructor) does not expand.
+  // `env` has no prototype. Otherwise `$(constructor)` in a manifest would expand to an inherited property.
   const env = Object.create(null) as Record<string, string>;
   for (const [name, value] of Object.entries(host)) {
     if (value !== undefined && (inherited.includes(name) || inheritedPrefixes.test(name))) env[name] = value;

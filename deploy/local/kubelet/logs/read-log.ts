@@ -5,7 +5,6 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { LogOptions } from '../../api/logs.ts';
 import { logFiles, logText } from './logs.ts';
 
-/** A subset of Kubernetes' PodLogOptions. */
 export type LogQuery = Omit<LogOptions, 'limitBytes' | 'signal'>;
 
 const pollMs = 150;
@@ -94,7 +93,7 @@ class LogReader {
     }
   }
 
-  /** Opens the next newer log file, or else the oldest file. Undefined if that file does not exist yet. */
+  /** Opens the next newer log file, if there is one. If the current file is unset or deleted, opens the oldest file. */
   async #next(): Promise<OpenFile | undefined> {
     for (;;) {
       const inodes = this.#inodes();

@@ -21,7 +21,6 @@ export interface Machine {
   nodeHeaders: string | undefined;
   freeBytes: number;
   gpus: readonly Gpu[];
-  /** CUDA_VISIBLE_DEVICES. */
   visibleDevices: string | undefined;
   /** HAYATE_GPU_MEMORY_LIMIT_MIB, or undefined for no limit. */
   memoryLimitMib: number | undefined;
@@ -49,13 +48,11 @@ export function visibleGpus(machine: Pick<Machine, 'gpus' | 'visibleDevices'>): 
   return visibleDevices(machine).map(({ gpu }) => gpu);
 }
 
-/** A GPU and the CUDA_VISIBLE_DEVICES value that selects it. */
 export interface VisibleDevice {
   name: string;
   gpu: Gpu;
 }
 
-/** Like {@link visibleGpus}, but also returns the CUDA_VISIBLE_DEVICES value that selects each GPU. */
 export function visibleDevices({
   gpus,
   visibleDevices: names,
@@ -118,7 +115,7 @@ export function isAtLeast(version: string, [major, minor]: readonly [number, num
   return has > major || (has === major && hasMinor >= minor);
 }
 
-/** The error message if several GPUs are visible. A process uses one GPU, but XLA would create a context on each. */
+/** The error message if several GPUs are visible. XLA would create a CUDA context on every GPU, but use only one. */
 export function multipleGpusMessage(count: number): string {
   return `${count} GPUs are visible, but exactly one is required; ${oneGpuAdvice}`;
 }

@@ -75,8 +75,8 @@ export interface NativeClient extends Pick<Diagnostics, 'mark' | 'between' | 'cl
 /** See xla/addon/collectives. NCCL's errors have the code ABORTED. */
 export interface NativeAllReduce {
   /**
-   * Connects to all ranks. Until {@link close}, a background thread polls the `cancelled` flag. If `ranksPerPod` is
-   * positive, also creates communicators within each pod and between pods.
+   * Connects to all ranks. Until {@link close}, a background thread polls `cancelled`, and cancels a blocked collective
+   * if the flag is set. If `ranksPerPod` is positive, also creates communicators within each pod and between pods.
    */
   connect(
     nccl: string,

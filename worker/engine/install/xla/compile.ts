@@ -8,7 +8,6 @@ import { includeDirectories } from './wheels.ts';
 export interface HeaderDirectories {
   /** The directory with the PJRT and FFI headers, which are unpacked from `headerWheels`. */
   xla: string;
-  /** Contains node_api.h. */
   node: string;
 }
 

@@ -34,7 +34,7 @@ export function xlaFlags(device: 'cpu' | 'gpu', userFlags = ''): string {
   return device === 'cpu' || isFileName ? flags : `${gpuFlags.join(' ')} ${flags}`.trim();
 }
 
-/** Advises on a plugin that fails to load. The user must remove it first, as the installer keeps damaged files. */
+/** Advice for a plugin that fails to load. The installer skips existing files, so the user must remove them first. */
 export function reinstallAdvice(device: 'cpu' | 'gpu', env: NodeJS.ProcessEnv): string {
   const { root, wheels } = xlaPaths(env, device);
   const run = `run npx hayate install ${device}`;
@@ -55,7 +55,7 @@ export function loadPlugin(device: 'cpu' | 'gpu', env: NodeJS.ProcessEnv): Loade
   const addon = loadXlaAddon(addonFile, command);
   const flags = xlaFlags(device, env['XLA_FLAGS']);
   addon.setEnvironment('XLA_FLAGS', flags);
-  // Hide XLA's error log, which also reports slow autotuning. XLA returns real errors to the caller anyway.
+  // Hide XLA's error log, which has noise such as slow autotuning. XLA still returns real errors to the caller.
   addon.setEnvironment('TF_CPP_MIN_LOG_LEVEL', env['TF_CPP_MIN_LOG_LEVEL'] ?? '3');
   try {
     const cuda = cudaFiles(file, env);

@@ -28,12 +28,11 @@ export const xlaCompilerFlags: readonly string[] = [
 
 export interface XlaPaths {
   root: string;
-  /** The path of the Node addon for both CPU and GPU. Without a prebuilt addon, this is the path of a local build. */
+  /** The path of the Node addon, which serves both CPU and GPU. The addon is either prebuilt or compiled locally. */
   addon: string;
   plugin: string;
   /** Whether HAYATE_XLA_PLUGIN names the plugin. */
   isExternal: boolean;
-  /** The Python wheels that contain the plugin. Undefined if `isExternal` is set. */
   wheels: WheelSet | undefined;
 }
 
@@ -47,7 +46,7 @@ export function xlaPaths(env: NodeJS.ProcessEnv, device: 'cpu' | 'gpu'): XlaPath
   return { root, addon, plugin: path.join(directoryOf(root, wheels), pluginFiles[device]), isExternal: false, wheels };
 }
 
-/** Whether XLA is installed for `device`. The path in HAYATE_XLA_PLUGIN is not checked here, but when XLA is loaded. */
+/** Whether XLA is installed for `device`. Does not check that the file in HAYATE_XLA_PLUGIN exists. */
 export function isInstalled(env: NodeJS.ProcessEnv, device: 'cpu' | 'gpu'): boolean {
   const { plugin, addon, isExternal } = xlaPaths(env, device);
   // Use an external plugin only for GPU jobs, because HAYATE_XLA_PLUGIN usually names a CUDA plugin.

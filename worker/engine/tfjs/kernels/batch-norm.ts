@@ -68,7 +68,7 @@ function batchNormGrad(
   }
   const scale = scales(device.floats(inputs.gamma), variance, epsilon);
   const rows = x.length / channels;
-  // dx = scale · (dy − mean(dy) − (x − mean) · mean(dy · (x − mean)) / (variance + epsilon)), as slope · x + offset
+  // dx = scale · (dy − mean(dy) − (x − mean) · mean(dy · (x − mean)) / (variance + epsilon))
   const slope = product.map((value, c) => (-scale[c]! * value) / rows / (variance[c]! + epsilon));
   const offset = sum.map((value, c) => (-scale[c]! * value) / rows);
   for (let at = 0; at < x.length; at += channels) {

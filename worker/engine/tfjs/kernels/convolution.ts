@@ -27,7 +27,7 @@ function forward(kernel: string) {
   };
 }
 
-/** Computes the input gradient as a convolution of `dy` with the flipped filter. TensorFlow.js uses a slow loop. */
+/** Computes the input gradient by convolving `dy` with the flipped filter, to avoid TensorFlow.js's slow loop. */
 function inputGradient(device: WasmDevice, { dy, filter }: Inputs<'dy' | 'filter'>, attrs: { inputShape: number[] }) {
   const w = convWindow(attrs.inputShape, filter.shape, attrs);
   const flipped = flip(device, filter, w);

@@ -33,7 +33,7 @@ export const depthwiseGradients: Kernels = {
     }),
 };
 
-/** Calls `visit` for each pair of output pixel and filter position, except in padding. Offsets are for channel 0. */
+/** Calls `visit` with the offsets of channel 0, for each output pixel and filter position. Skips the padding. */
 function eachTap(w: Window, visit: (xAt: number, dyAt: number, filterAt: number) => void): void {
   for (let n = 0; n < w.batchSize; n++) {
     for (let oh = 0; oh < w.outHeight; oh++) {

@@ -24,10 +24,10 @@ function map(device: Device, x: TensorInfo, dtype: DType, formula: (value: numbe
 }
 
 export const elementwise: Kernels<WasmDevice> = {
-  // When casting to bool, every nonzero value must become true. TensorFlow.js's kernel keeps only the lowest byte.
+  // Cast to bool in JavaScript, because TensorFlow.js's kernel keeps only the lowest byte, so 256 would be false.
   Cast: (device, { x }: Inputs<'x'>, { dtype }: { dtype: DType }) => {
     if (dtype === x.dtype) return device.alias(x);
-    // When only shapes are computed, avoid TensorFlow.js's kernel. It would still convert every element in JavaScript.
+    // If the device only infers shapes, also skip TensorFlow.js's kernel, which would still convert every element.
     if (dtype !== 'bool' && device.computes) return device.call('Cast', { x }, { dtype });
     return map(device, x, dtype, (value) => Number(value !== 0));
   },

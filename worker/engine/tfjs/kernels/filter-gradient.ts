@@ -9,7 +9,7 @@ import { copyRow, transpose } from './permute.ts';
 /** Up to this many input channels, {@link byPatches} is faster and uses less memory than {@link byConvolution}. */
 const fewChannels = 4;
 
-/** Images are processed in groups. A group's temporaries should fit in `bytes`, and `images` is its minimum size. */
+/** Images are processed in groups. `bytes` limits the temporaries of a group. `images` is the minimum group size. */
 const limits = { patches: { bytes: 2 ** 20, images: 1 }, convolution: { bytes: 2 ** 23, images: 16 } };
 
 /**

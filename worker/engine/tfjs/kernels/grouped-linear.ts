@@ -65,7 +65,7 @@ function groupedLinearGrad(
 
 /** Splits each matrix's assignments into blocks. If only shapes are computed, one empty block stands for all blocks. */
 function assignBlocks(device: Device, groups: TensorInfo, numGroups: number) {
-  // A block is half as large as the mean group, so padding adds 25 % more rows on average.
+  // Use half the mean number of assignments per matrix. Padding each last block then adds 25 % more rows on average.
   const blockRows = Math.ceil(elementsOf(groups.shape) / numGroups / 2);
   const blocksByGroup = new Map<number, number[][]>();
   if (!device.computes) return { blockRows, blocksByGroup: blocksByGroup.set(0, [[]]) };

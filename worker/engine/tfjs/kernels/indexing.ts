@@ -53,7 +53,7 @@ function segmentSum(device: Device, { x, segmentIds }: Inputs<'x' | 'segmentIds'
   });
 }
 
-/** Sums over leading axes in one pass, which speeds up bias gradients. TensorFlow.js transposes the input first. */
+/** Sums over leading axes, as for a bias gradient. It is faster than TensorFlow.js, which transposes `x` first. */
 function sum(device: WasmDevice, { x }: Inputs<'x'>, attrs: { axis: number[]; keepDims?: boolean }) {
   const axes = util.parseAxisParam(attrs.axis, x.shape);
   const leading = axes.every((axis, index) => axis === index) && axes.length < x.shape.length;

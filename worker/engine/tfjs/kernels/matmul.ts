@@ -30,7 +30,7 @@ function product(device: WasmDevice, kernel: string, inputs: Factors, attrs: Ker
   const columns = b.shape.at(-1)!;
   const outer = broadcast_util.assertAndGetBroadcastShape(a.shape.slice(0, -2), b.shape.slice(0, -2));
   const count = elementsOf(outer);
-  // TensorFlow.js's kernel flattens the batch axes, so it can broadcast either all batch axes or none.
+  // TensorFlow.js's kernel cannot broadcast only some batch axes. Each operand must have one matrix or a full batch.
   const isFlatBatch = [a, b].every(({ shape }) => [1, count].includes(elementsOf(shape.slice(0, -2))));
   // Fused matmuls must avoid TensorFlow.js's scalar loop for small matrices, because that loop misindexes the bias.
   const isSmall = rows * inner * columns < smallProduct && kernel === 'BatchMatMul';
@@ -40,7 +40,7 @@ function product(device: WasmDevice, kernel: string, inputs: Factors, attrs: Ker
     return reshaped(multiply(device, kernel, flat, attrs), [rows, columns]);
   }
   const out = device.allocate([...outer, rows, columns]);
-  // If only shapes are computed, one product is enough, because all products allocate the same amount of memory.
+  // If the device only tracks shapes and memory, run one product, because each product allocates the same amount.
   for (let i = 0; i < (device.computes ? count : Math.min(count, 1)); i++) {
     const part = device.withSlice(a, matrixIndex(a, outer, i) * rows * inner, [1, rows, inner], (left) =>
       device.withSlice(b, matrixIndex(b, outer, i) * inner * columns, [1, inner, columns], (right) =>

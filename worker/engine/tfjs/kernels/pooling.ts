@@ -65,7 +65,6 @@ function routeWindows(w: Window, x: Float32Array, dy: Float32Array, target: Host
   });
 }
 
-/** Whether the fast path applies: 2 × 2 windows with stride 2, where each element is in exactly one window. */
 function is2x2Stride2(w: Window): boolean {
   const sizes = [w.filterHeight, w.filterWidth, w.strideHeight, w.strideWidth];
   return sizes.every((size) => size === 2) && w.inHeight === 2 * w.outHeight && w.inWidth === 2 * w.outWidth;

@@ -4,7 +4,7 @@ import type { Inputs, Kernels } from '../device.ts';
 import type { WasmDevice } from '../wasm.ts';
 import { copyRow } from './permute.ts';
 
-/** Kernels whose output shares the buffer of their input. The stock kernels may copy the input instead. */
+/** Kernels whose output shares the buffer of their input. TensorFlow.js's own kernels may copy the input instead. */
 export const aliases = {
   Cast: (device, { x }: Inputs<'x'>, attrs: { dtype: DType }) =>
     x.dtype === attrs.dtype ? device.alias(x) : device.runStock('Cast', { x }, attrs),
@@ -15,7 +15,7 @@ export const aliases = {
     device.alias(x, util.inferFromImplicitShape(shape, elementsOf(x.shape))),
 } satisfies Kernels;
 
-/** Tiles a tensor by copying contiguous blocks. The stock kernel is slower: it computes an index for every element. */
+/** Tiles a tensor by copying whole blocks. TensorFlow.js's kernel is slower: it computes an index per element. */
 export function tile(device: WasmDevice, { x }: Inputs<'x'>, { reps }: { reps: number[] }): TensorInfo {
   if (x.dtype !== 'float32' || x.shape.length === 0) return device.call('Tile', { x }, { reps });
   const shape = x.shape.map((size, axis) => size * reps[axis]!);

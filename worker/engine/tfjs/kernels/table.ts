@@ -22,7 +22,7 @@ const common: Kernels = {
   ReluGrad: reluGrad,
 };
 
-/** The custom kernels of each backend. They add to `common` where TensorFlow.js's kernel is missing, wrong or slow. */
+/** The custom kernels of each backend: `common`, plus replacements for missing, wrong or slow built-in kernels. */
 export const customKernels: Readonly<Record<Device['name'], Kernels<never>>> = {
   cpu: common,
   node: { ...common, ...aliases },

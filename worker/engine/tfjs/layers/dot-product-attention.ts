@@ -12,11 +12,9 @@ export interface AttentionCall {
   mask: tf.Tensor | undefined;
   /** Int32 `[batchSize, queries]`: each query's position in its document. Keys of earlier documents are hidden. */
   positions?: tf.Tensor;
-  /** The maximum number of documents that are packed into one sample. */
   maxDocuments?: number | undefined;
   /** `[heads]`: the attention sinks. A sink is an extra, unscaled logit in the softmax, and has no value vector. */
   sinks?: tf.Tensor | undefined;
-  /** Query i attends to keys 0 to i. */
   causal: boolean;
   /** With `causal`, each query attends to at most this many keys, including the key at its own position. */
   window?: number | undefined;
@@ -47,8 +45,9 @@ export function dotProductAttention(call: AttentionCall): tf.Tensor {
 }
 
 /**
- * Causal attention of a chunk of new tokens to itself and to the KV cache. Keys are cached without rotary embedding.
- * Scores depend only on relative positions, so each chunk is rotated as if the cache were full.
+ * Causal attention of a chunk of new tokens to itself and to the KV cache. Keys are cached without rotary embedding,
+ * and each call rotates them by their index in the cache. The chunk always starts at position `past`, as if the cache
+ * were full. This shift is harmless, because rotary scores depend only on the distance between a query and a key.
  */
 export function cachedAttention(
   cache: DecodingCache,

@@ -87,8 +87,8 @@ function deltaRule(chunks: Chunks, [q, k, v, beta]: [...Three, tf.Tensor]): tf.T
 }
 
 /**
- * Inverts I + L, where L is the strictly lower triangle of `x`. Each iteration inverts diagonal blocks of twice the
- * size. A power series in L would be no faster, and is unstable: its terms reach 1e17 if a token repeats.
+ * Inverts I + L, where L is the strictly lower triangle of `x`. It inverts diagonal blocks, and doubles their size in
+ * each iteration. A power series in L would be no faster, and is unstable: its terms reach 1e17 if a token repeats.
  */
 function unitLowerInverse(x: tf.Tensor): tf.Tensor {
   const size = x.shape.at(-1)!;

@@ -2,7 +2,7 @@ import * as tf from '@tensorflow/tfjs-core';
 import type { Shape } from '@tensorflow/tfjs-layers';
 import { CausalAttention } from './causal-attention.ts';
 
-/** Multi-head latent attention (MLA). Builds ordinary heads, to reuse the fused attention kernel and the KV cache. */
+/** Multi-head latent attention (MLA). Expands its inputs to ordinary heads, so the fused kernel and KV cache work. */
 export class LatentAttention extends CausalAttention {
   static override readonly className = 'LatentAttention';
 
@@ -31,7 +31,7 @@ export class LatentAttention extends CausalAttention {
     const queries = tf.concat([forSharedKey!, forOwnKeys!], 3);
     const keys = tf.concat([sharedKeys, ownKeys!], 3);
 
-    // The fused kernel needs equal head sizes for q, k and v, so pad them with zeros. The scores do not change.
+    // The fused kernel needs equal head sizes for q, k and v. Pad with zeros, which do not change the attention scores.
     const headDim = Math.max(queryDim, valueDim);
     const padded = (x: tf.Tensor) => {
       const paddings = x.shape.map((size, axis): [number, number] => [0, axis === 3 ? headDim - size : 0]);

@@ -42,7 +42,8 @@ export class Mamba2 extends ConfiguredLayer<Mamba2Options> {
     const { channels } = this.sizes;
     this.kernel = this.createWeight('conv_kernel', [kernelSize, 1, channels], kernelInitializer);
     if (useBias) this.bias = this.createWeight('conv_bias', [channels]);
-    // The ranges follow Mamba-2's reference code. For small time steps, log approximates the inverse of softplus.
+    // The initial ranges follow Mamba-2's reference code. A time step is softplus(dt + dt_bias), so `dt_bias` should be
+    // the inverse softplus of the initial time step. For such small values, the logarithm is a close approximation.
     this.logRate = this.createWeight('a_log', [numHeads], logUniform(1, 16));
     this.stepBias = this.createWeight('dt_bias', [numHeads], logUniform(0.001, 0.1));
     this.skip = this.createWeight('d', [numHeads], initializers.ones());

@@ -30,13 +30,12 @@ export function zeroForPadding(x: tf.Tensor): tf.Tensor {
   return cache === undefined ? x : tf.mul(x, tf.expandDims(cache.isToken, 2));
 }
 
-/** The same chunk length as in flash-linear-attention. Longer chunks and more chunks both cost memory. */
+/** The chunk length of flash-linear-attention. It balances the memory within a chunk against the number of chunks. */
 const maxChunkLength = 64;
 
 /**
- * Cuts sequences into `count` chunks of `size` tokens. Matmuls combine a chunk's tokens into one update of the
- * recurrent state. Chunked tensors are `[count × batchSize, heads, size, features]`. Each new document resets the
- * state.
+ * Cuts sequences into `count` chunks of `size` tokens, so that matmuls can update the recurrent state once per chunk.
+ * Chunked tensors are `[count × batchSize, heads, size, features]`. Each new document resets the state.
  */
 export class Chunks {
   /** Entry [i, j] is the decay factor from token j to token i of a chunk. The last axis has length `size`. */
@@ -127,7 +126,10 @@ function chunkMasks(size: number, positions: tf.Tensor | undefined) {
   };
 }
 
-/** Maps a state S to decay · S + matrix · S + offset. `decay` is kept separate, as bfloat16 would round 0.999 to 1. */
+/**
+ * Maps a state S to decay · S + matrix · S + offset. `decay` is not added to the diagonal of `matrix`, because a
+ * bfloat16 matmul would round a decay of 0.999 to 1.
+ */
 interface Update {
   decay: tf.Tensor;
   matrix: tf.Tensor | undefined;

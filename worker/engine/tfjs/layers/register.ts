@@ -38,7 +38,7 @@ export const layerClasses = {
   trainableTokensHead: TrainableTokensHead,
 };
 
-/** The activation `relu2`, which is max(x, 0)² (So et al., 2021). TensorFlow.js finds activations by their name. */
+/** The activation `relu2`, which is max(x, 0)² (So et al., 2021). */
 class SquaredRelu extends serialization.Serializable {
   static readonly className = 'relu2';
 

@@ -32,7 +32,6 @@ export function rotate(x: tf.Tensor4D, rotary: Rotary, first = 0): tf.Tensor4D {
   );
 }
 
-/** Splits `x` into the first half of the rotated features, the second half, and any features that are not rotated. */
 function splitHalves(x: tf.Tensor4D, pairs: number): tf.Tensor[] {
   const sizes = [pairs, pairs, x.shape[3] - 2 * pairs].filter((size) => size > 0);
   return tf.split(x, sizes, 3);
@@ -42,7 +41,7 @@ function splitHalves(x: tf.Tensor4D, pairs: number): tf.Tensor[] {
 function splitPairs(x: tf.Tensor4D, pairs: number): tf.Tensor[] {
   const unrotated = x.shape[3] - 2 * pairs;
   const [rotated, ...rest] = unrotated > 0 ? tf.split(x, [2 * pairs, unrotated], 3) : [x];
-  // Transpose first. Without XLA, splitting a last axis of size 2 would cost one call per value.
+  // Transpose before splitting. Without XLA, a split along a last axis of size 2 would copy each value separately.
   const halves = tf.transpose(tf.reshape(rotated!, [-1, pairs, 2]), [0, 2, 1]);
   return [...tf.split(tf.reshape(halves, x.shape.with(3, 2 * pairs)), 2, 3), ...rest];
 }

@@ -149,14 +149,13 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
     return tf.mul(tf.add(tf.clipByValue(up!, -limit, limit), 1), tf.mul(capped, tf.sigmoid(tf.mul(capped, alpha))));
   }
 
-  /** Adds each expert's bias. Uses a matmul, since the gradient of a gather is not deterministic on GPUs. */
+  /** Adds each expert's bias. A one-hot matmul selects it, since a gather's gradient is not deterministic on GPUs. */
   private withGateUpBias(gateUp: tf.Tensor, experts: tf.Tensor): tf.Tensor {
     if (this.biases === undefined) return gateUp;
     const isChosen = tf.oneHot(tf.reshape(experts, [-1]), this.options.numExperts, 1, 0, 'float32');
     return tf.add(gateUp, tf.reshape(tf.matMul(isChosen, this.biases.gate_up.read()), gateUp.shape));
   }
 
-  /** Adds the down projection's bias of each chosen expert, multiplied by that expert's routing weight. */
   private withDownBias(sums: tf.Tensor, experts: tf.Tensor, weights: tf.Tensor): tf.Tensor {
     if (this.biases === undefined) return sums;
     const isChosen = tf.oneHot(experts, this.options.numExperts, 1, 0, 'float32');

@@ -10,7 +10,7 @@ export interface TiedOutputHeadOptions<Embedding = layers.Layer> extends LayerOp
   useBias?: boolean;
 }
 
-/** An output head that shares its weights with an embedding layer. A loaded head finds the embedding by its name. */
+/** An output head that shares the weights of an embedding layer. A saved head refers to that layer by name. */
 export class TiedOutputHead extends ConfiguredLayer<TiedOutputHeadOptions<{ name: string }>> {
   static readonly className = 'TiedOutputHead';
   private embedding!: layers.Layer;

@@ -2,7 +2,7 @@ import type { KernelCall } from '../../kernel-call.ts';
 import type { Tensor } from './stablehlo/builder.ts';
 import { materialize, reshape } from './stablehlo/ops.ts';
 
-/** A weight that is used at least this often indicates a loop. Two uses are more likely a Siamese network. */
+/** This many uses of one weight indicate a loop. Two uses are too few, since a Siamese network also has two. */
 const minIterations = 3;
 
 /**

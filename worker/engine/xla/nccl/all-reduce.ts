@@ -87,7 +87,8 @@ export class NcclAllReduce implements DeviceAllReduce {
     if (this.#membership === undefined) return undefined;
     const buffer = tensor.buffer as DeviceBuffer;
     const address = this.#addresses.get(buffer);
-    // Check that XLA has not moved the donated buffer. Otherwise the ranks would reduce stale memory and diverge.
+    // NCCL reduces the memory at `address`, so XLA must have written the bucket in place. If XLA has moved the buffer,
+    // the ranks would reduce stale memory and diverge.
     if (address === undefined || (tensorBytes(buffer) > 0 && this.#client.addressOf(buffer.id) !== address)) {
       throw new EngineError(
         'kernelFailed',
@@ -166,7 +167,6 @@ export class NcclAllReduce implements DeviceAllReduce {
   }
 }
 
-/** Lays out `buffers` in one allocation. Returns the allocation's size and each buffer's offset. */
 export function layOutBuffers(buffers: readonly CommunicationBuffer[]): { bytes: number; offsets: number[] } {
   const offsets: number[] = [];
   let bytes = 0;
@@ -193,7 +193,7 @@ export function translateError(
     case 'CANCELLED':
       return new AllReduceError('peerLost', `rank ${rank} aborted the all-reduce: ${message}`, { cause: error });
     case 'DEADLINE_EXCEEDED': {
-      // Blame no rank, because the rank that times out first is only waiting for some other rank.
+      // Blame no rank. This rank timed out while waiting for another rank, and it cannot tell which rank is late.
       const seconds = (membership?.watch.timeoutMs ?? 0) / 1000;
       const advice = message.includes('connect')
         ? `${reachAdvice}, or raise communication.timeoutSeconds`

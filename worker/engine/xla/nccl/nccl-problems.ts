@@ -48,7 +48,8 @@ const problems: readonly Problem[] = [
     advice: "install the network's plugin in the image and add its directory to LD_LIBRARY_PATH, or unset NCCL_NET",
   },
   {
-    // Match this before "out of memory", the driver's text for an NVSwitch without multicast slots (NVIDIA/nccl#2077).
+    // This entry must precede the "out of memory" entry. If an NVSwitch has no free multicast slots, the driver's
+    // message also says "out of memory" (NVIDIA/nccl#2077).
     pattern: /Failed to bind NVLink SHARP/,
     code: 'kernelFailed',
     summary: 'cannot use NVLink SHARP',
@@ -74,10 +75,9 @@ const problems: readonly Problem[] = [
   },
 ];
 
-/** Advice for ranks that are running but cannot connect to each other. */
 export const reachAdvice = 'let workers reach each other on all ports, and check NCCL_SOCKET_IFNAME';
 
-/** Errors that indicate a network fault. A peer that has exited causes closed or refused connections instead. */
+/** Errors that indicate a network fault. Closed or refused connections are not listed: they mean that a peer exited. */
 const networkErrors = [
   {
     pattern: /NET\/(?:IB|OFI)|ibv_\w+/,

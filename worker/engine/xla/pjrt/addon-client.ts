@@ -9,7 +9,6 @@ import type { BufferId, Executable, PjrtClient, XlaOptions } from './client.ts';
 import { attempt } from './errors.ts';
 
 export interface Device extends Pick<PjrtClient, 'platform' | 'deviceName' | 'computeCapability' | 'fingerprint'> {
-  /** Undefined for the CPU. */
   memory?: Omit<MemoryPool, 'reserve'>;
   /** @param poolBytes a fixed size for the GPU's memory pool */
   open: (poolBytes?: number) => NativeClient;
@@ -18,10 +17,10 @@ export interface Device extends Pick<PjrtClient, 'platform' | 'deviceName' | 'co
 /** The minimum interval between queries of free GPU memory. A query can take as long as a small training step. */
 const freeMemoryIntervalMs = 1000;
 
-/** Compilations are polled, so that a worker thread can terminate without waiting for them. */
+/** The interval for polling a compilation. Unlike a blocking wait, polling lets a worker thread terminate at once. */
 const compilePollMs = 4;
 
-/** Keeps open clients from being garbage collected, since a pending copy from the GPU may still write to an array. */
+/** Keeps open clients from being garbage collected. A client holds the arrays that pending GPU copies write to. */
 const openClients = new Set<AddonClient>();
 
 export class AddonClient implements PjrtClient {
@@ -57,7 +56,7 @@ export class AddonClient implements PjrtClient {
     openClients.add(this);
   }
 
-  /** Opens a GPU on first use. Opening fixes the size of the memory pool, which is known only after planning. */
+  /** Opens the GPU lazily, because opening fixes the memory pool's size, and that size is known only after planning. */
   get native(): NativeClient {
     return (this.#native ??= this.#open());
   }

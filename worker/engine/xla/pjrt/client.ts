@@ -55,7 +55,6 @@ export interface PjrtClient extends Pick<Diagnostics, 'mark' | 'between' | 'clea
 
   /** Undefined on the CPU. */
   memory(): DeviceMemory | undefined;
-  /** Resets the allocator's peak, if the plugin supports it. */
   resetPeak(): void;
   /** Page-locks host memory until the client is disposed. Does nothing on the CPU. */
   pin(memory: Uint8Array): void;

@@ -15,7 +15,7 @@ export function attempt<T>(operation: string, body: () => T): T {
 export function engineErrorOf(operation: string, error: unknown): EngineError {
   if (error instanceof EngineError) return error;
   const { code, message } = error as NodeJS.ErrnoException;
-  // Also check the message. The autotuner and executions after a failed allocation report it with other error codes.
+  // Check the message too, because XLA sometimes reports running out of memory with another code, as in autotuning.
   if (code === 'RESOURCE_EXHAUSTED' || /out.of.memory/i.test(message)) return outOfMemory(operation, error);
   return new EngineError('kernelFailed', `${operation} failed: ${message.trim().slice(0, maxMessageLength)}`, {
     cause: error,

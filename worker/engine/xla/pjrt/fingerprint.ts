@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { closeSync, existsSync, fstatSync, openSync, readFileSync, readSync } from 'node:fs';
 
-/** Only a library's first bytes are hashed, since a full hash takes seconds. They hold the ELF headers and build ID. */
+/** Hashing a whole library takes seconds. Only its first bytes are hashed, which hold the ELF headers and build ID. */
 const headBytes = 65_536;
 
 /** Returns a SHA-256 of `facts` and of each binary's size and first bytes. Paths and missing binaries are ignored. */

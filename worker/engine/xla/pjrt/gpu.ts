@@ -52,8 +52,8 @@ export function warmUpGpu(native: NativeClient): void {
     native.finishCompile(id);
     return id;
   };
-  // Compile a convolution to initialize cuDNN now. If all executables are cached, cuDNN would otherwise initialize
-  // during CUDA graph capture and fail.
+  // Compiling a convolution initializes cuDNN, so compile a dummy convolution now. If all executables come from the
+  // cache, nothing else is compiled. cuDNN would then initialize during CUDA graph capture, which fails.
   native.unload(compile(convolution));
   const probe = compile(streamProbe);
   const input = native.upload(new Uint8Array(4), 'f32', []);

@@ -18,7 +18,6 @@ export interface Chart {
   readings: readonly string[];
 }
 
-/** If a series has at most this many points, each point gets a marker. */
 const maxMarkers = 24;
 /** Size of the SVG viewBox, which is stretched to fit the page. */
 const size = 1000;

@@ -18,7 +18,6 @@ export function completionsHtml({ completions = [] }: Predictions): string {
   return figure('completions', 'Sample completions', 'greedy decoding', ['Prompt', ...titles], rows);
 }
 
-/** Renders the confusion matrix. Each cell is shaded in proportion to its share of the row's total. */
 export function confusionMatrixHtml({ confusionMatrix: matrix }: Predictions, classes: readonly string[] = []): string {
   if (matrix === undefined) return '';
   const names = matrix.map((_, label) => classes[label] ?? String(label));

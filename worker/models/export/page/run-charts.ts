@@ -37,7 +37,6 @@ function smoothed(spans: readonly Span[]): readonly Span[] {
   return spans.length > 64 ? smoothed(downsample(spans)) : spans;
 }
 
-/** Strips trailing decimal zeros from a tick label. */
 const short = (text: string) => text.replace(/(\.\d*?)0+(?!\d)/, '$1').replace(/\.(?!\d)/, '');
 const threeDigits = (value: number) => String(Number(value.toPrecision(3)));
 

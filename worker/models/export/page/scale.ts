@@ -1,7 +1,6 @@
 export interface Scale {
   /** 0 is the start of the axis, 1 its end. */
   position: (value: number) => number;
-  /** Round numbers to label on the axis, in ascending order. */
   ticks: readonly number[];
   isLogarithmic: boolean;
 }

@@ -14,7 +14,6 @@ const width = 1000;
 const left = 150;
 const computeHeight = 26;
 const rowHeight = 18;
-/** If there are more gradient buckets than this, several buckets share a row of the figure. */
 const maxRows = 16;
 
 const style = `svg.step{--ink:#1f2530;--quiet:#69707c;--rule:#e5e3dc;--forward:#14748a;--backward:#b8570f;--busy:#8a9099;--wait:#d3382f;--sent:#5b8fd0;font:12px system-ui,sans-serif}

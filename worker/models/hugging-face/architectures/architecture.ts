@@ -93,7 +93,7 @@ export const size = z
   .int()
   .min(1)
   .max(2 ** 24);
-/** Depth and width are limited, because layers take memory before any weight is read. Llama 3.1 405B has 126 layers. */
+/** Limits keep a bad config.json from exhausting memory while the layers are built. Llama 3.1 405B has 126 layers. */
 export const depth = size.max(256);
 export const width = size.max(2 ** 15);
 export const positive = z.number().positive();

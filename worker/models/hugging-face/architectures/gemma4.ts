@@ -140,7 +140,7 @@ function headsOf(config: Config, layer: number): { headDim: number; keyHeads: nu
   };
 }
 
-/** Some layers compute no keys and values. They reuse the latest keys and values from a layer of the same type. */
+/** Builds attention. Some layers reuse the keys and values of the last layer of their type (sliding or full). */
 function attention(nn: Modules, config: Config): NonNullable<DecoderOptions['attention']> {
   const norm = { epsilon: config.rms_norm_eps };
   const keysAndValues = new Map<string, SymbolicTensor[]>();
@@ -204,7 +204,8 @@ function feedForward(nn: Modules, config: Config, path: string, layer: number): 
 function endOfLayer(nn: Modules, config: Config, task: Task): NonNullable<DecoderOptions['afterLayer']> {
   const { hidden_size_per_layer_input: units, num_hidden_layers: layers } = config;
   const { layers: tfLayers } = nn.tf;
-  // Each layer crops its embedding off `remaining`. Slicing the whole tensor would cost a full-size gradient per layer.
+  // `remaining` holds the per-layer embeddings of the current layer and all later layers, and shrinks with each layer.
+  // If every layer sliced the full tensor instead, every layer would produce a gradient of the full size.
   let remaining: SymbolicTensor | undefined;
   const crop = (before: number, after: number) =>
     tfLayers.cropping2D({

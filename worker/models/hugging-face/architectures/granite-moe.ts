@@ -27,6 +27,6 @@ defineArchitecture({
 
 export function graniteExperts(nn: Modules, config: z.output<typeof graniteMoeConfig>, path: string): Module {
   const { num_local_experts: numExperts, num_experts_per_tok: topK, intermediate_size: units } = config;
-  // Granite applies softmax to the top-k logits. This equals the default routing: softmax, top-k, renormalize.
+  // Use the default routing (softmax, top-k, renormalize). It gives the same result as Granite's softmax after top-k.
   return mixtureOfExperts(nn, config, `${path}.block_sparse_moe`, { numExperts, topK, units, router: 'router' });
 }

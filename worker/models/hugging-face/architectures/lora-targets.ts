@@ -39,7 +39,6 @@ const cannotBeSaved: readonly ModuleKind[] = ['attention', 'experts'];
 
 const endsWith = (module: string, suffix: string) => `.${module}`.endsWith(`.${suffix}`);
 
-/** Whether the name of `module`, or of one of its parent modules, ends with one of `suffixes`. */
 export const isWithin = (module: string, suffixes: readonly string[]) =>
   suffixes.some((suffix) => `.${module}.`.includes(`.${suffix}.`));
 
@@ -254,7 +253,8 @@ export class LoraTargets {
     const isSameSelection = [selected, asList].some((modules) => isDeepStrictEqual(modules, adapted));
     // For all-linear, do not compare the experts: whether PEFT includes them depends on the model.
     if (targetModules === 'all-linear' || isSameSet(targetModules, own.targetModules)) return isSameSelection;
-    // Check that no name selects experts that the adapter leaves frozen. Skip names of adapted or excluded modules.
+    // The names must not select experts that the adapter leaves frozen. Test only the names that match no adapted or
+    // excluded module.
     const excluded = Array.isArray(own.excludeModules) ? own.excludeModules : [];
     const others = targetModules.filter((name) => ![...adapted, ...excluded].some((module) => endsWith(module, name)));
     const given = this.#replayed({ targetModules: others });
@@ -264,7 +264,7 @@ export class LoraTargets {
   #isSavedBy(modulesToSave: string[]): boolean {
     const selected = this.#selectedBy({ modulesToSave }, 'saved');
     const listed = this.#selectedBy({ modulesToSave: this.#adapter!.modulesToSave }, 'saved');
-    // Accept the modules that the adapter's config lists, or the modules actually saved, which may add a tied head.
+    // The selection must equal the modules in the adapter's config, with or without an output head tied to them.
     return [listed, this.modulesThatAre('saved')].some((modules) => isDeepStrictEqual(modules, selected));
   }
 
@@ -272,7 +272,7 @@ export class LoraTargets {
     return this.#replayed(config).modulesThatAre(treatment);
   }
 
-  /** Repeats the selection of this model's modules with a different LoRA config. */
+  /** Runs the module selection again with a different LoRA config, and returns the result. */
   #replayed(config: LoraConfig | InitialAdapter): LoraTargets {
     const targets = new LoraTargets({ modulesToSave: this.modulesThatAre('saved'), ...config });
     for (const [module, { kind }] of this.#modules) targets.select(module, kind);
@@ -289,7 +289,7 @@ export class LoraTargets {
     if (namesExcept('other') === '') return ['LoRA needs linear modules, but the model has none; remove lora'];
     const isMatched = (target: string) =>
       [...this.#modules].some(([module, { kind }]) => isTarget(module, kind, target));
-    // Require only one default target to match, because a hybrid model may lack some layer types of its architecture.
+    // Of the default targets, only one has to match. A hybrid model may lack the layer types that other defaults name.
     const required = this.#hasDefaultTargets && this.#targets.some(isMatched) ? [] : this.#targets;
     return [
       ...required

@@ -4,7 +4,7 @@ import { positive, size } from './architecture.ts';
 import type { DecoderConfig } from './decoder.ts';
 import type { Module, Modules } from './modules.ts';
 
-/** The schema of a size setting of Mamba-2. For scale, Nemotron-H 56B has 256 heads and a state size of 256. */
+/** The schema of Mamba-2's sizes. The limit is generous: Nemotron-H 56B has 256 heads and a state size of 256. */
 export const mambaSize = size.max(1024);
 
 const noLimit = z.object({ __float__: z.literal('Infinity') }).transform(() => undefined);
@@ -18,9 +18,8 @@ export const attentionLayerType = z.enum(['attention', 'full_attention']).transf
 
 interface MambaMixerOptions extends Mamba2Options {
   numGroups: number;
-  /** Whether `in_proj` and `out_proj` have biases. */
   useProjectionBias: boolean;
-  /** Whether PEFT allows LoRA on `out_proj`. It may not, because the fused CUDA kernel would bypass the adapter. */
+  /** Whether LoRA may adapt `out_proj`. PEFT refuses it in some models, whose fused CUDA kernel skips the adapter. */
   isOutputAdaptable: boolean;
 }
 

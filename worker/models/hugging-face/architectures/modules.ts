@@ -70,7 +70,7 @@ export interface ExpertsOptions
       RoutedExpertsOptions,
       'numExperts' | 'topK' | 'units' | 'gated' | 'loadBalancingWeight' | 'useBias' | 'clampedSwiGlu'
     > {
-  /** The name of the router module. If `e_score_correction_bias` or `per_expert_scale` is used, this module has it. */
+  /** The name of the router module, which also holds `e_score_correction_bias` and `per_expert_scale` if they exist. */
   router: string;
   /** The name of the weight matrix within the router module. Default: `weight`. */
   routerKey?: string;
@@ -144,8 +144,8 @@ export class Modules {
   }
 
   /**
-   * An output head that shares the weight of `embedding`. If LoRA trains only the head or only the embedding, PEFT
-   * unties them. The head is then a linear layer that starts as a copy of the embedding.
+   * An output head that shares the weight of `embedding`. If LoRA trains only the head or only the embedding, the head
+   * is untied, as in PEFT. The head is then a linear layer that starts as a copy of the embedding.
    * @param options if the tied `nn.Linear` is a submodule of `name`, `linear` gives the submodule's full name
    */
   tiedHead(name: string, embedding: Layer, { useBias = false, linear = name } = {}): Layer {
@@ -162,7 +162,7 @@ export class Modules {
       mappingOf(`${name}/kernel`).tiedTo = `${embedding.name}.weight`;
       return head;
     }
-    // A tied head cannot share the embedding's LoRA matrices. Return a placeholder, and refuse the model later.
+    // Sharing the embedding's LoRA matrices is unsupported. Return a placeholder; build-model.ts then throws the error.
     if (lora?.tiesHead && lora.adapted.modules.includes(name))
       return this.tf.layers.dense({ name, units: Number(embedding.getConfig()['inputDim']) });
     if (useBias) this.#map(name, { bias: 'bias' });
@@ -301,7 +301,7 @@ export class Modules {
   /** `nn.Embedding`. */
   embedding(name: string, inputDim: number, outputDim: number): Layer {
     const { treatment, trainable, role } = this.#select(name, 'embedding');
-    // Every model creates its token embedding first, so no weights have been recorded at that point.
+    // Every model creates its token embedding first. If no weights are recorded yet, this is the token embedding.
     const isOfTokens = this.weights.length === 0;
     this.#map(name, { embeddings: 'weight' }, 'same', role);
     if (isOfTokens && this.#trainsTokenRows('embedding', treatment))

@@ -130,7 +130,7 @@ function mlp(nn: Modules, { mlp_bias: useBias, ...config }: Config, name: string
     );
 }
 
-/** If `moe_latent_size` is set, only the routed experts run at that size. The router and the shared expert do not. */
+/** If `moe_latent_size` is set, the input is projected to that size, but only for the routed experts. */
 function mixtureOfMlps(nn: Modules, config: Config, name: string): Module {
   const latentProjection = (module: string, units: number | undefined) =>
     config.moe_latent_size === undefined ? [] : [nn.linear(`${name}.${module}`, units!, { useBias: config.mlp_bias })];

@@ -15,7 +15,7 @@ const common = {
 const scaled = { ...common, factor: positive };
 const factors = z.array(positive).max(2048);
 
-/** Ignored keys. transformers never reads this max_position_embeddings, and mrope does not affect plain text. */
+/** Rotary parameters to ignore. transformers never reads max_position_embeddings here, and text does not need mrope. */
 const unused = /^(max_position_embeddings|mrope_section|mrope_interleaved)$/;
 
 /** Renames `type`, which older config files use, to `rope_type`. If a file has both keys, `rope_type` wins. */
@@ -74,7 +74,7 @@ export const yarnGain = (factor: number, slope: number) => 1 + 0.1 * slope * Mat
 /** `maxLength` is `max_position_embeddings`, and `length` is the sequence length of the samples. */
 type Sizes = Record<'headDim' | 'maxLength' | 'length', number>;
 
-/** Computes the rotary frequencies. Most types move each frequency f toward f / `factor`, by a `share` from 0 to 1. */
+/** Computes the rotary frequencies. Most RoPE types interpolate each frequency f between f and f / `factor`. */
 export function rotaryOf(parameters: RopeParameters, { headDim, maxLength, length }: Sizes): Rotary {
   const { rope_theta = 10_000, original_max_position_embeddings: pretrained = maxLength } = parameters;
   const features = Math.floor(headDim * (parameters.partial_rotary_factor ?? 1));
@@ -102,7 +102,8 @@ export function rotaryOf(parameters: RopeParameters, { headDim, maxLength, lengt
       const shareOf = (frequency: number) => (high - (pretrained * frequency) / (2 * Math.PI)) / (high - low);
       return { frequencies: scale(factor, shareOf) };
     }
-    // Peng et al., 2023. Pairs with over beta_fast turns per context are unscaled; under beta_slow turns, fully scaled.
+    // YaRN (Peng et al., 2023). A feature pair keeps its frequency if it turns more than beta_fast times over the
+    // pretrained context. If it turns fewer than beta_slow times, its frequency is divided by `factor`.
     case 'yarn': {
       const { factor, beta_fast, beta_slow, truncate, mscale, mscale_all_dim } = parameters;
       const pairWith = (turns: number) =>
@@ -118,7 +119,8 @@ export function rotaryOf(parameters: RopeParameters, { headDim, maxLength, lengt
           parameters.attention_factor ?? (mscale && mscale_all_dim ? gain(mscale) / gain(mscale_all_dim) : gain(1)),
       };
     }
-    // Ding et al., 2024. The factors depend on `length` here, and on each batch's longest sequence in transformers.
+    // LongRoPE (Ding et al., 2024). The fixed sample `length` selects the long or the short factors. This differs from
+    // transformers, which selects them for each batch by its longest sequence.
     case 'longrope': {
       const { factor = maxLength / pretrained, short_factor, long_factor } = parameters;
       const divisors = length > pretrained ? long_factor : short_factor;

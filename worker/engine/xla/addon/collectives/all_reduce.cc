@@ -89,7 +89,7 @@ void GpuAllReduce::Broadcast(std::span<char> memory) {
     Start({0, Collective::kBroadcast, buffer.data(), bytes, nccl::kUint8});
     WaitFor(0);
     cuda::Check(driver_.stream_synchronize(compute_), what);
-    // Check for failure before copying to the host. This rank may restart from `memory`, so it must not be corrupted.
+    // Check for failure first, so that a failed broadcast cannot corrupt `memory`. This rank may restart from it.
     communicator().ThrowIfFailed();
     if (!is_root) cuda::Check(driver_.to_host(&memory[first], address, bytes, compute_), what);
   }

@@ -33,7 +33,7 @@ class GpuAllReduce {
   void AwaitOnHost(size_t bucket, std::span<char> sums);
   // Copies rank 0's host `memory` to all ranks. The data passes through the gradient buffers and overwrites them.
   void Broadcast(std::span<char> memory);
-  // Returns the milliseconds that the GPU has stalled in finished Join calls with `is_timed`, and resets that total.
+  // Returns and resets the GPU's total stall time in ms. Only finished Join calls with `is_timed` count.
   double TakeWaited();
 
  private:

@@ -11,7 +11,7 @@
 
 namespace hayate {
 
-// The size and number of host buckets, which all-reduce a few values from host memory.
+// The size and number of host buckets. A host bucket is a small buffer for all-reducing values in host memory.
 inline constexpr size_t kHostBucketBytes = 4096, kHostBuckets = 8;
 
 // Holds zero-initialized device memory, and page-locked memory for the host buckets. Destroy an arena only when no

@@ -10,7 +10,6 @@ namespace {
 using cuda::Check;
 using Lock = std::unique_lock<std::mutex>;
 
-// Polling interval for detecting lost ranks.
 constexpr std::chrono::milliseconds kWatchInterval{5};
 // Most NCCL calls finish within 300 µs, and sleeping adds 50 µs of latency, so spin first.
 constexpr std::chrono::microseconds kSpinDuration{300}, kSleepDuration{50};
@@ -48,7 +47,7 @@ void Communicator::Start(const Launch& launch, std::optional<cuda::Stream> compu
   if (failure_.has_value()) return;
   if (bucket.done == nullptr) bucket.done = events_.Take();
   const cuda::Event ready = compute ? events_.Take() : nullptr;
-  // Unlock first. event_record blocks if the driver's launch queue is full, and the watchdog needs the mutex to abort.
+  // Unlock around event_record, which can block on a full launch queue. The watchdog needs the mutex to abort a hang.
   lock.unlock();
   if (compute) Check(driver_.event_record(ready, *compute), "starting a collective");
   lock.lock();
@@ -102,8 +101,9 @@ void Communicator::Run() {
   }
 }
 
-// Aborts the collectives if the thread of Run() is stuck in the driver. While XLA loads a kernel, the driver blocks
-// other threads until all running kernels end. If a running collective has lost a peer, its kernel never ends.
+// The watchdog. It aborts the collectives if the thread of Run() is stuck in the CUDA driver. This happens if XLA loads
+// a kernel after a peer was lost. The load blocks other threads until all running kernels end, but the kernel of a
+// collective waits forever for the lost peer.
 void Communicator::WatchThread() {
   Lock lock(mutex_);
   while (!failure_.has_value()) {
@@ -129,7 +129,7 @@ void Communicator::Fail(const Failure& failure) {
 }
 
 void Communicator::Split(int color, nccl::Communicator* child) {
-  // The new communicator is nonblocking like its parent, so an NCCL thread sets `*child` only after split returns.
+  // The split is asynchronous: an NCCL thread sets `*child` after the call has returned. Poll until `*child` is set.
   const nccl::Result result = nccl_.split(communicator_, color, membership_.rank, child, nullptr);
   Await(communicator_, result == nccl::kSuccess ? nccl::kInProgress : result);
   const auto since = Clock::now();

@@ -7,7 +7,7 @@
 namespace hayate::nccl {
 namespace {
 
-// NCCL before 2.26 ignores NCCL_LAUNCH_ORDER_IMPLICIT, so concurrent communicators could deadlock.
+// Require NCCL 2.26. Older versions ignore NCCL_LAUNCH_ORDER_IMPLICIT, so concurrent communicators could deadlock.
 constexpr int kOldest = 22600;
 
 Library FindAll(const std::string& name) {

@@ -54,10 +54,10 @@ struct Library {
   Result (*receive)(void*, size_t elements, DataType, int peer, Communicator, cuda::Stream);
 };
 
-// Throws Failure FAILED_PRECONDITION if NCCL is missing or older than 2.26. A process loads only one NCCL.
+// Loads NCCL on the first call. Throws Failure FAILED_PRECONDITION if NCCL is missing or older than 2.26.
 const Library& Load(const std::string& file);
 
-// Builds a Failure from `result` and NCCL's last error. That error is process-wide, so no communicator is passed.
+// Builds a Failure from `result` and NCCL's last error message, which is shared by all communicators.
 inline Failure FailureOf(const Library& library, Result result) {
   return Failure(Code::kAborted, std::string(library.error_text(result)) + "\n" + library.last_error(nullptr));
 }

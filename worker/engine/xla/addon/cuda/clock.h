@@ -1,4 +1,3 @@
-// Measures GPU time on a CUDA stream.
 #pragma once
 
 #include <cstddef>

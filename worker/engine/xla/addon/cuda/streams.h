@@ -21,7 +21,6 @@ class GpuPriorityStream {
   cuda::Stream stream_ = nullptr;
 };
 
-// A pool of reusable events.
 class GpuEvents {
  public:
   // `flags` are CUDA event flags, such as kEventDisableTiming in cuda/driver.h.

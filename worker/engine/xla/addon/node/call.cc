@@ -26,7 +26,7 @@ const char* NameOf(Code code) {
 
 Napi::Error ErrorOf(Napi::Env env, Code code, const std::string& message) {
   Napi::Error error = Napi::Error::New(env, message);
-  // Ignore the returned status, because setting a property fails while a worker thread is terminating.
+  // This call fails if the worker thread is terminating. That failure is harmless, so ignore the returned status.
   napi_set_named_property(env, error.Value(), "code", Napi::String::New(env, NameOf(code)));
   return error;
 }

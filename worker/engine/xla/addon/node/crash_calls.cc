@@ -103,8 +103,8 @@ void OnCrash(int number, siginfo_t* info, void* context) {
   Report(number, __builtin_return_address(0));
   signal(number, SIG_DFL);
   raise(number);
-  // PID 1 in a container survives raise(). After a hardware fault, returning repeats the fault and kills the process.
-  // If the signal was sent by software, exit explicitly.
+  // raise() does not kill PID 1 in a container, so the code may get here. After a hardware fault, simply return: the
+  // faulting instruction runs again and kills the process. A signal sent by software does not recur, so exit instead.
   if (info->si_code <= 0) _exit(128 + number);
 }
 

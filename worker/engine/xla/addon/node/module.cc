@@ -13,7 +13,8 @@ Napi::Object OpenClient(Call call) {
   if (plugin.is_gpu) cuda::UsePrimaryContext();
   auto* const slot = new ClientSlot(std::in_place, plugin);
   if (plugin.compute_stream != nullptr) (*slot)->clock.emplace(plugin.compute_stream);
-  // Destroy the client in a cleanup hook. At that point, the target arrays of pending downloads still exist.
+  // The client's destructor waits for pending downloads, which write to JavaScript arrays. So destroy the client in a
+  // cleanup hook, which runs while those arrays still exist.
   env.AddCleanupHook([slot] { delete slot; });
   const Exports exports{Napi::Object::New(env), slot};
   AddClientCalls(exports);

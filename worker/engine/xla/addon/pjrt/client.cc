@@ -106,7 +106,7 @@ Id Client::View(void* address, const BufferType& type) {
 }
 
 Id Client::Download(Id buffer, std::span<char> target) {
-  // Use a dummy destination for an empty target, since PJRT treats null as a query for the size.
+  // An empty `target` may have a null pointer, which PJRT treats as a query for the size. Pass a dummy address instead.
   static char empty;
   const auto result = PJRT_CALL(plugin, Buffer_ToHostBuffer, .src = Lookup(buffers_, buffer, "buffer"),
                                 .dst = target.empty() ? &empty : target.data(), .dst_size = target.size());

@@ -30,7 +30,7 @@ class Client {
 
   Id StartCompile(std::string text, std::string options);
   bool IsCompiled(Id compilation);
-  // Blocks until the compilation ends. The executable gets the compilation's id.
+  // Blocks until the compilation ends. Afterwards, the id `compilation` refers to the compiled executable.
   void FinishCompile(Id compilation);
   Id Deserialize(std::string_view bytes);
   const Executable& executable(Id id);
@@ -72,7 +72,7 @@ class Client {
   std::unordered_map<Id, PJRT_Buffer*> buffers_;
   std::unordered_map<Id, Event> transfers_;
   std::vector<void*> pinned_;
-  // The executions in flight. They are tracked only on a CPU, which has no stream to synchronize with.
+  // The executions in flight, on a CPU only. A CPU has no stream, so Synchronize waits for these events instead.
   std::deque<Event> executions_;
 };
 

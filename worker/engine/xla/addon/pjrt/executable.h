@@ -13,7 +13,7 @@ class Executable {
  public:
   using Future = std::future<std::unique_ptr<Executable>>;
 
-  // Compiles StableHLO on a new thread. `options` is a serialized CompileOptionsProto. Callers may drop the future.
+  // Compiles StableHLO on a detached thread. `options` is a serialized CompileOptionsProto.
   static Future Compile(const Plugin& plugin, std::string text, std::string options);
   // Like Compile, but without a GPU. Returns only the size of the executable's scratch memory.
   static std::future<int64_t> CompileDeviceless(const Plugin& plugin, std::string text, std::string options);

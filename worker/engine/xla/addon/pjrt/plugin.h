@@ -28,7 +28,7 @@ struct Pool {
 // client until the process exits.
 class Plugin {
  public:
-  // The first call in a process determines the pool. Later calls ignore `pool`.
+  // Opens the plugin. Only the first call in a process configures the memory pool; later calls ignore `pool`.
   static Plugin& Open(const std::string& file, Pool pool);
   // Loads a plugin without a client, to compile without a GPU driver. `target_config` is a text GpuTargetConfigProto.
   static Plugin& Describe(const std::string& file, const std::string& target_config);
@@ -62,7 +62,6 @@ class Plugin {
 // Loads a plugin without opening a device. Throws Failure FAILED_PRECONDITION if the plugin is incompatible.
 const PJRT_Api* LoadPjrtApi(const std::string& file, bool is_gpu);
 
-// Null if the plugin lacks the extension.
 const PJRT_Extension_Base* FindExtension(const PJRT_Api* api, PJRT_Extension_Type type);
 
 // Calls PJRT_<name> with the given designated initializers, and returns the argument struct with its outputs.

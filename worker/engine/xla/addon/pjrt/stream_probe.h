@@ -10,7 +10,8 @@ namespace hayate {
 PJRT_Error* RegisterStreamProbe(const PJRT_Extension_Base* ffi_extension);
 
 // Returns the compute stream that `hayate_stream_probe` recorded. Throws Failure if the probe did not run on this
-// thread. This check proves that PJRT's Execute enqueues its work before returning. CUDA event ordering relies on that.
+// thread. That would mean that PJRT's Execute can return before it has enqueued its work. A CUDA event recorded after
+// Execute could then precede that work.
 cuda::Stream TakeProbedStream();
 
 }  // namespace hayate

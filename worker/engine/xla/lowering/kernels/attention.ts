@@ -33,7 +33,7 @@ import { perRow, softmax, softmaxStatistics } from './softmax.ts';
 type AttentionInputs = Inputs<'q' | 'k' | 'v', 'mask' | 'positions' | 'sinks'>;
 type AttentionAttrs = { causal: boolean; scale: number; window?: number; maxDocuments?: number };
 
-/** The attention score of a masked key. A finite power of two lets cuDNN's online softmax rescale it exactly. */
+/** The score of a masked key, used instead of -Infinity. It is a power of two, so cuDNN scales it without rounding. */
 const maskedScore = -(2 ** 41);
 
 /** The query index minus the key index. The last two axes of `shape` are the queries and the keys. */
@@ -48,7 +48,7 @@ function documentBias(positions: Tensor): Tensor {
   return select(isVisible, 0, positions.builder.constant(maskedScore, 'f32'));
 }
 
-/** Adds a bias to the operands. A sliding window is merged into the bias, since cuDNN rejects a bias with a window. */
+/** Adds a bias to the operands. cuDNN rejects a bias plus a sliding window, so the window is folded into the bias. */
 function withBias(operands: AttentionOperands, bias: Tensor): AttentionOperands {
   const { q, k, window } = operands;
   if (window === undefined) return { ...operands, bias };

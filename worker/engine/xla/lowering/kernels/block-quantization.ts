@@ -52,7 +52,7 @@ function scalesOf(blocks: Tensor, bits: QuantizedBits): Tensor {
   // Compare the bits of the magnitudes as integers, so that NaN is the maximum on every platform.
   const largest = bitcast(reduce('max', and(bitcast(blocks, 'i32'), magnitudeMask), [2]), 'f32');
   const exact = div(largest, largestLevel(bits));
-  // Use reduce_precision, because XLA would optimize away a conversion to bfloat16 and back.
+  // Round the scales to bfloat16 with reduce_precision. XLA would optimize away a conversion to bfloat16 and back.
   const bfloat16 = { exponent_bits: '8 : i32', mantissa_bits: '7 : i32' };
   const scales = materialize(exact.builder.op('reduce_precision', [exact], exact, bfloat16));
   return reshape(scales, [...scales.shape, 1]);

@@ -81,7 +81,8 @@ export function cudnnAttentionGrad(
   const workspaceBytes = isDeviceless ? cudnnWorkspaceBytes({ q, k }, documents?.perSample ?? 1) : 0;
   const results = [...[q, k, v].map(headsFirst), workspace(workspaceBytes)];
   return customCall('SoftmaxBackward', attention, operands, results, {
-    // Set this flag on every call. XLA itself would set it on only one of several identical calls, and then fail.
+    // Set force_deterministic explicitly. If several attention calls are identical, XLA sets the flag on only one call
+    // and then fails.
     ...(deterministic && { force_deterministic: true }),
     bmm1_grad_gemm1_dot_dimension_numbers: dotDimensions(2, 1, 1),
     bmm1_grad_gemm2_dot_dimension_numbers: dotDimensions(3, 1, 1),

@@ -42,7 +42,7 @@ interface Sorted {
   sizes: Tensor;
 }
 
-/** Sorts token-matrix pairs by matrix. Identical ops are emitted only once, so a layer's matmuls share one sort. */
+/** Sorts token-matrix pairs by matrix. Duplicate ops are merged, so all matmuls of a layer share one sort. */
 function sortByGroup(groups: Tensor, numGroups: number): Sorted {
   const groupOf = reshape(groups, [elementsOf(groups.shape)]);
   const sizes = sum(oneHotMask(groupOf, numGroups), [0]);
@@ -158,7 +158,7 @@ function gradientOnCpu({ x, dy, groups }: GradientInputs, numGroups: number, { p
 interface GpuLayout {
   first: Blocks;
   extra: Blocks;
-  /** A group that overflows its first block gets extra blocks. This holds each one's group, `[maxExtraBlocks]`. */
+  /** A group that overflows its first block gets extra blocks. This `[maxExtraBlocks]` tensor maps them to groups. */
   groupOfExtra: Tensor;
   /** For each token-matrix pair, its row in the concatenation of the blocks in `first` and `extra`. */
   slots: Tensor;

@@ -26,7 +26,8 @@ function matMul(inputs: Inputs<'a' | 'b'> & EpilogueInputs, attrs: MatMulAttrs, 
   const ofMatrices = (x: Tensor, w: Tensor) => {
     if (context.platform === 'cuda' || left !== 'mk' || right !== 'nk' || !isMuchLarger(w, x))
       return einsum(`${left},${right}->mn`, x, w, precision);
-    // For x · Wᵀ, XLA on CPUs would transpose the large W. Compute (W · xᵀ)ᵀ, behind an optimization barrier.
+    // For x · Wᵀ, XLA on CPUs would transpose the large W. So compute W · xᵀ and transpose the small result instead.
+    // `materialize` is an optimization barrier, which keeps XLA from undoing this.
     return transpose(materialize(einsum('nk,mk->nm', w, x, precision)), [1, 0]);
   };
   const product =

@@ -42,8 +42,8 @@ function channelSums(a: Tensor, b: Tensor): [Tensor, Tensor] {
 }
 
 /**
- * Mean and biased variance by channel. The one-pass formula E[x²] − E[x]² loses precision if the mean is large, so
- * float32 input is shifted by its first sample. bf16 input is not shifted, because its rounding error dominates.
+ * Mean and biased variance by channel. The one-pass formula E[x²] − E[x]² loses precision if the mean is large, so each
+ * channel's first value is subtracted from float32 input. bf16 input is too imprecise to benefit from this shift.
  */
 function statistics({ x }: Inputs<'x'>, _: unknown, { precision }: Context): [Tensor, Tensor] {
   const axes = batchAxes(x);
@@ -91,8 +91,8 @@ function batchNormGrad(
   const inverse = inverseDeviation(inputs.variance, attrs.epsilon);
   const scale = mul(gamma, inverse);
   const centered = sub(f32(x), inputs.mean);
-  // The gradient reads x twice, and recomputes the ReLU's mask each time. The two passes deliberately apply the mask
-  // with different ops. With identical ops, XLA would compute the masked gradient once and keep it in memory.
+  // Two passes below need `dy` with the ReLU's mask applied. They deliberately apply the mask with different ops, so
+  // that each pass recomputes it. With identical ops, XLA would compute the masked `dy` once and keep it in memory.
   const masked = (applyMask: (margin: Tensor) => Tensor) => {
     if (y === undefined) return f32(inputs.dy);
     if (beta === undefined) return f32(reluGrad({ dy: inputs.dy, y }, attrs));

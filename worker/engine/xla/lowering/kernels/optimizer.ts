@@ -82,8 +82,8 @@ function updateRule(state: State, step: UpdateStep): Update {
 /**
  * Applies the formulas of tfjs/optimizer.ts in float32. Returns the new variable and its optimizer state (`slots`).
  * `scalars` holds the learning rate, the gradient scale and Adam's two bias corrections. `squaredNorm` is the squared
- * gradient norm before scaling. If a gradient element is not finite, the variable's element becomes NaN. The failure
- * can then be detected without a reduction.
+ * gradient norm before scaling. If a gradient element is not finite, the variable's element becomes NaN. A later check
+ * of the variable finds the NaN, so the update needs no extra reduction to check the gradient.
  */
 function applyOptimizer(
   inputs: Inputs<'variable' | 'gradient' | 'scalars', 'squaredNorm'> & { slots?: Tensor[] },

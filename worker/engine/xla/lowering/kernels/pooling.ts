@@ -67,7 +67,7 @@ function maxPool({ x }: Inputs<'x'>, attrs: KernelAttrs): Tensor {
   return reduceWindow('max', x, sliding(window));
 }
 
-/** Returns each window's maximum and the label of its position. If several positions tie, the first position wins. */
+/** Returns each window's maximum, and the entry of `labels` for its position. In a tie, the first position wins. */
 function firstMaximum(x: Tensor, window: Window, labels: readonly Tensor[]): { value: Tensor; label: Tensor } {
   return taps(x, window, -Infinity)
     .map((value, at) => ({ value, label: broadcast(labels[at] as Tensor, value.shape) }))

@@ -39,7 +39,7 @@ function split({ x }: Inputs<'x'>, attrs: Axis & { numOrSizeSplits: number | num
 /** An Unpack with at least this many slices is assumed to be the input of an unrolled loop, such as an RNN. */
 const minLoopLength = 8;
 
-/** Unstacks a tensor. With many slices, it hides their offsets from XLA, so that loop iterations share kernels. */
+/** Unstacks a tensor. If there are many slices, uses dynamic offsets so that loop iterations can share kernels. */
 function unpack({ value }: Inputs<'value'>, attrs: Axis, { builder }: Context): Tensor[] {
   const axis = axisOf(attrs.axis, value.shape.length);
   if (sizeOf(value, axis) < minLoopLength) return unstack(value, axis);

@@ -12,7 +12,7 @@ export interface SpatialAxis {
   stride: number;
   dilation: number;
   before: number;
-  /** The padding after the input that the last window covers. Negative if the last window ends inside the input. */
+  /** How far the last window extends past the end of the input. Negative if that window ends inside the input. */
   after: number;
 }
 
@@ -34,7 +34,7 @@ export function forwardPadding(window: Window): Padding {
   return spatialAxes(window).map(({ before, after }) => [before, Math.max(0, after)]);
 }
 
-/** The padding for computing the input gradient. It applies to the output gradient after dilation by the stride. */
+/** The padding of the convolution that computes the input gradient from the stride-dilated output gradient. */
 export function backwardPadding(window: Window): Padding {
   return spatialAxes(window).map(({ extent, before, after }) => [extent - 1 - before, extent - 1 - after]);
 }

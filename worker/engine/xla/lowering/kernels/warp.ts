@@ -60,7 +60,7 @@ function cropAndResize(
   const shape = [sizeOf(boxes, 0), ...attrs.cropSize];
   const coordinate = (axis: number) => {
     const size = shape[axis] as number;
-    // Divide on the host. XLA's approximate division could push a box's last coordinate outside the image.
+    // Divide in JavaScript. XLA's division is approximate, and could push a box's last coordinate outside the image.
     const fractions = range(size).map((at) => (size > 1 ? at / (size - 1) : 0.5));
     const weight = broadcast(image.builder.constant(fractions, 'f32', [size]), shape, [axis]);
     return mul(lerp(parameter(boxes, axis - 1), parameter(boxes, axis + 1), weight), sizeOf(image, axis) - 1);

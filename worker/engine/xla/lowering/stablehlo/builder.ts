@@ -20,7 +20,7 @@ export class Builder {
     this.#prefix = prefix;
   }
 
-  /** Returns a builder for a nested region. It uses a new name prefix, because a region also sees the outer names. */
+  /** Returns a builder for a nested region. A new name prefix keeps its names from clashing with outer names. */
   nested(): Builder {
     return new Builder(`${this.#prefix}n`);
   }

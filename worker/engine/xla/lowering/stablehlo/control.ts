@@ -6,7 +6,7 @@ import { add, compare, reshape } from './ops.ts';
 /** Makes a tensor from outside a loop usable in its body. */
 export type Capture = (outer: Tensor) => Tensor;
 
-/** Runs `body` `count` times. `carried` starts as `initial`, and is then the previous result. `index` is an i32. */
+/** Runs `body` `count` times. Each call gets an i32 `index` and the previous result, or `initial` the first time. */
 export function forLoop(
   count: Tensor,
   initial: Tensor,

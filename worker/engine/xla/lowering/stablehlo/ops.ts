@@ -11,7 +11,6 @@ export function broadcastShape(a: Shape, b: Shape): Shape {
   return broadcast_util.assertAndGetBroadcastShape([...a], [...b]);
 }
 
-/** Type promotion and NumPy broadcasting. */
 function promote(a: Operand, b: Operand, minShape: Shape = []): [Tensor, Tensor] {
   const tensors = [a, b].filter((operand) => typeof operand !== 'number');
   const { builder } = tensors[0] as Tensor;
@@ -178,7 +177,6 @@ export function range(length: number, first = 0): number[] {
   return Array.from({ length }, (_, index) => first + index);
 }
 
-/** A negative `axis` counts from the end. */
 export function sizeOf(x: Tensor, axis: number): number {
   return x.shape.at(axis) as number;
 }
@@ -332,7 +330,6 @@ export function reduceWindow(reducer: Reducer, x: Tensor, window: SlidingWindow)
   ]);
 }
 
-/** Reduces each element with its neighbors along `axis`. */
 export function reduceNeighbors(reducer: Reducer, x: Tensor, axis: number, before: number, after: number): Tensor {
   const ones = x.shape.map(() => 1);
   const padding = x.shape.map((): [number, number] => [0, 0]).with(axis, [before, after]);
