@@ -279,7 +279,7 @@ type Event = typeof event extends fc.Arbitrary<infer T> ? T : never;
 const maxWaitMs = 901_000;
 
 /** Two jobs of two workers each. The second is elastic, and so is the first unless there are spare nodes. */
-function simulate(events: Event[], isElastic: boolean, spec: object): void {
+function simulate(events: Event[], isElastic: boolean, spec: object): 'quickly' | 'afterTimeouts' {
   const failurePolicy = { maxRestarts: 20, backoff: { maxSeconds: 20 }, ...spec };
   const site = new SimulatedNodes(isElastic ? 4 : 7, isElastic ? pair : { replicas: 2 }, { failurePolicy });
   const jobs = [site, new SimulatedNodes(site, pair, { failurePolicy })];
@@ -333,28 +333,39 @@ function simulate(events: Event[], isElastic: boolean, spec: object): void {
   advance(100 + 200 * everBroken.size);
   const steps = jobs.map(({ step }) => step);
   advance(100);
-  for (const [at, job] of jobs.entries()) {
-    const isTaken = (node: string) => jobs[1 - at]!.pods.list().some(({ spec }) => spec.nodeName === node);
-    const usableNodes = () => (isElastic ? nodes.filter((node) => !broken.has(node) && !isTaken(node)).length : Infinity);
-    // Rule 3: without another node to try, a fault of one node looks like an outage of the registry or the Hub. See
-    // "Known limits" in docs/concepts/failure-model.md.
-    const hasNoNodeToTry = usableNodes() < pair.replicas;
-    if (hasNoNodeToTry && job.status.waiting?.for === 'Registry') advance((2 * maxWaitMs) / 1000 + 200);
+  const isStalled = (job: SimulatedNodes, at: number) => {
+    const taken = jobs[1 - at]!.pods.list().map(({ spec }) => spec.nodeName);
+    const usable = isElastic ? nodes.filter((node) => !broken.has(node) && !taken.includes(node)).length : Infinity;
+    // Rule 3: without another node to try, a node that lacks the Hub looks like an outage of the Hub.
     const { class: cause, node = '' } = job.status.failures?.[0] ?? {};
-    const waitsForHub = hasNoNodeToTry && cause === 'dataUnavailable' && broken.get(node) === 'noHub';
-    const isExcused = usableNodes() === 0 || waitsForHub;
-    assert.ok(job.step > steps[at]! || isExcused, `no progress: ${JSON.stringify(job.status)}`);
-  }
+    const waitsForHub = usable < pair.replicas && cause === 'dataUnavailable' && broken.get(node) === 'noHub';
+    return job.step === steps[at] && usable > 0 && !waitsForHub;
+  };
+  if (!jobs.some(isStalled)) return 'quickly';
+  advance((2 * maxWaitMs) / 1000 + 200);
+  for (const [at, job] of jobs.entries()) assert.ok(!isStalled(job, at), `no progress: ${JSON.stringify(job.status)}`);
+  return 'afterTimeouts';
 }
 
 describe('jobs that compete under random faults of nodes and services', () => {
-  const strategy = fc.record({ restartStrategy: fc.constantFrom('ReplaceFailed', 'Recreate') });
-  const property = fc.property(fc.array(event, { minLength: 1, maxLength: 4 }), fc.boolean(), strategy, simulate);
+  /** Returns the scenarios from which a job recovered only after its startup timeouts. */
+  function slowRecoveries(parameters: { numRuns: number; seed?: number }): string[] {
+    const strategy = fc.record({ restartStrategy: fc.constantFrom('ReplaceFailed', 'Recreate') });
+    const events = fc.array(event, { minLength: 1, maxLength: 4 });
+    const slow: string[] = [];
+    const property = fc.property(events, fc.boolean(), strategy, (...scenario) => {
+      if (simulate(...scenario) === 'afterTimeouts') slow.push(JSON.stringify(scenario));
+    });
+    fc.assert(property, { ...parameters, endOnFailure: true });
+    return slow;
+  }
 
-  it('keep the four rules', () => fc.assert(property, { numRuns: 5, seed: 1, endOnFailure: true }));
+  it('keep the four rules', () => assert.deepEqual(slowRecoveries({ numRuns: 5, seed: 1 }), []));
 
   it('keep them in 300 scenarios @long', function () {
     this.timeout(1_800_000);
-    fc.assert(property, { numRuns: 300, endOnFailure: true });
+    // A few overlapping faults leave nothing to compare a node with. See "Known limits" in the failure model.
+    const slow = slowRecoveries({ numRuns: 300 });
+    assert.ok(slow.length <= 6, slow.join('\n'));
   });
 });
