@@ -7,6 +7,7 @@ interface PolicyRule {
   verbs: string[];
 }
 
+/** Returns the operator's RBAC rules for `scope`. If `scope` is omitted, returns the rules for all scopes. */
 export function policyRules(permissions: readonly Permission[], scope?: Permission['scope']): PolicyRule[] {
   return permissions
     .filter((permission) => permission.scope === (scope ?? permission.scope))

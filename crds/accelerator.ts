@@ -30,8 +30,8 @@ function isGpu([name, count]: [string, string]): boolean {
 }
 
 /**
- * Returns the extended resource allocated to each worker process: `resourceName`, or `nvidia.com/gpu` if the worker
- * container's limits request it. Otherwise returns an empty string.
+ * Returns the name of the extended resource that each worker process gets. This is `resourceName` if set, or else
+ * `nvidia.com/gpu` if the worker container has a limit for that resource. Otherwise returns an empty string.
  */
 export function acceleratorOf(workers: Workers): string {
   if (workers.resourceName !== '') return workers.resourceName;
@@ -76,7 +76,7 @@ function resourcesIn(workers: string) {
   ].join(' && ');
   const exist = `${hasResources} && has(${first}.resources.limits)`;
   const hasClaims = `${hasResources} && has(${first}.resources.claims) && size(${first}.resources.claims) > 0`;
-  // CEL escapes characters that are invalid in identifiers.
+  // Escape `.` and `/` in the resource name, because CEL does not allow these characters in an identifier.
   const path = (name: string) =>
     `${first}.resources.limits.${name.replaceAll('.', '__dot__').replaceAll('/', '__slash__')}`;
   return {

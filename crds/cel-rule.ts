@@ -1,6 +1,5 @@
 import type { z } from 'zod';
 
-/** A CEL validation rule of the CRD. `message` is shown to the user if the rule fails. */
 export interface CelRule {
   rule: string;
   message: string;
@@ -11,7 +10,7 @@ export interface CelRule {
 export interface Rule<Value> extends CelRule {
   /** The same check as `rule`, in TypeScript. Unset if `rule` reads `oldSelf`, which only an API server has. */
   holds?: (value: Value) => boolean;
-  /** A schema of the fields that `holds` reads. If they are valid, `holds` runs even if other fields are invalid. */
+  /** A schema of the fields that `holds` uses. If set, `holds` runs whenever these particular fields are valid. */
   reads?: z.ZodType;
 }
 

@@ -13,7 +13,7 @@ export const sharedStorageAdvice =
 
 export const isS3Url = (location: string): boolean => location.startsWith('s3://');
 
-/** Both patterns work in RE2 and JavaScript. `urlPattern` needs only one slash, to catch the typo `s3:/bucket`. */
+/** These patterns must work in both RE2 and JavaScript. `urlPattern` also matches the typo `s3:/bucket`. */
 const urlPattern = '^ *[A-Za-z][A-Za-z0-9+.-]*:/';
 const s3Pattern = '^s3://[a-z0-9][a-z0-9.-]+[a-z0-9](/|$)';
 

@@ -27,7 +27,10 @@ export const credentialsReference = z.object({
 });
 export type CredentialsReference = z.output<typeof credentialsReference>;
 
-/** Hashes the whole PEM file, to detect an appended certificate. TLS would trust every certificate in the file. */
+/**
+ * Hashes the whole PEM file, so that an appended certificate is detected. Such a certificate would be dangerous,
+ * because TLS trusts every certificate in the file.
+ */
 export function certificateDigest(certificate: string): string {
   return createHash('sha256').update(certificate).digest('hex');
 }

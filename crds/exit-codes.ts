@@ -26,13 +26,14 @@ export type FailureClass = keyof typeof exitCodes | 'killed' | 'unknown';
 /** The termination reason of a worker that exits with `networkFailed` because its own network link is down. */
 export const linkDown = 'LinkDown';
 
+/** Whether the untrusted string `word` is a failure class other than `done`. */
 export function isFailure(word: string): word is Exclude<FailureClass, 'done'> {
   return word !== 'done' && Object.hasOwn(failureMessages, word);
 }
 
 /**
- * Classifies a container exit code. Container runtimes report signal n as 128 + n; 143 (SIGTERM) is a requested
- * termination.
+ * Classifies a container exit code. Container runtimes report a process killed by signal n as 128 + n. The code 143
+ * (SIGTERM) is classified as `terminated` and not as `killed`, because the termination was requested.
  */
 export function failureClass(exitCode: number): FailureClass {
   for (const [name, code] of Object.entries(exitCodes)) {
@@ -41,7 +42,7 @@ export function failureClass(exitCode: number): FailureClass {
   return exitCode > 128 ? 'killed' : 'unknown';
 }
 
-/** Non-retryable classes: the same input would fail again. */
+/** The failure classes that are not retried, because the same input would fail again. */
 export const permanentClasses: ReadonlySet<FailureClass> = new Set<FailureClass>([
   'configuration',
   'program',
@@ -51,8 +52,8 @@ export const permanentClasses: ReadonlySet<FailureClass> = new Set<FailureClass>
 ]);
 
 /**
- * Orders the classes for root-cause analysis: 0 can be the root cause, and higher values are more likely a consequence.
- * For example, a program error explains why another rank lost a peer, but not vice versa.
+ * How far each failure class is from the root cause. A class with distance 0 can be the root cause. Higher distances
+ * are more likely consequences: for example, one rank's program error makes another rank fail with `peerLost`.
  */
 export const causeDistances: Readonly<Record<FailureClass, number>> = {
   peerLost: 3,

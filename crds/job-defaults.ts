@@ -99,7 +99,8 @@ export function withJobDefaults<S extends Spec>(spec: S, defaults: JobDefaults |
   if (defaults === undefined) return spec;
   const { queueName } = defaults;
   const own: Template = spec.workers.template ?? {};
-  // The worker is the first container of each pod template. Containers are merged by name, so give both the same name.
+  // The worker is the first container, both in the job's template and in the default template. Containers are merged by
+  // name, so give these two containers the same name.
   const name = own.spec?.containers?.[0]?.name ?? defaultWorkerName;
   const withWorker = ({ spec: pod, ...rest }: Template) => {
     const [worker, ...sidecars] = pod?.containers ?? [];

@@ -42,7 +42,7 @@ const memoryRetry = z.object({
 });
 export type MemoryRetry = z.output<typeof memoryRetry>;
 
-/** The maximum length of `status.memoryRetries`. Each worker count of an elastic job can add two entries. */
+/** The maximum length of `status.memoryRetries`. An elastic job can add two entries per number of workers. */
 export const maxMemoryRetryEntries = 16;
 
 export const memoryRetries = z

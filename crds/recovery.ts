@@ -16,7 +16,7 @@ interface Attempts {
   recovery?: Recovery | undefined;
 }
 
-/** The last attempt that created all pods. It identifies the process group, which survives when a pod is replaced. */
+/** The last attempt that created all pods. This number identifies the process group, even after a pod is replaced. */
 export function groupAttemptOf(status: Attempts): number {
   return status.recovery?.groupAttempt ?? status.attempt ?? 0;
 }
@@ -30,8 +30,9 @@ export function podAttemptOf(status: Attempts, index: number): number {
 export const replacement = z.strictObject({
   groupAttempt: z.int().min(1),
   /**
-   * The addresses of the running workers that this pod must tell about the new attempt. The first replacement pod tells
-   * all workers, and any further pod tells one. At most 50 KiB, so the list fits in an environment variable (128 KiB).
+   * The addresses of the running workers that this pod must notify of the new attempt. The first replacement pod
+   * notifies all of these workers. Each further replacement pod notifies only one worker. The list takes at most
+   * 50 KiB, so it fits in an environment variable (128 KiB).
    */
   survivors: z.array(z.string()).min(1),
   /** The address of rank 0, if its pod kept running. */

@@ -6,7 +6,7 @@ const secretName =
   /(TOKEN|SECRET|PASS(WORD|WD|PHRASE)|_PWD|(^|_)(PASS|PAT|(API)?KEY(_ID)?|AUTH(ORIZATION)?|CREDENTIALS?|SIGNATURE|COOKIE))_?\d*$/i;
 /** This variable is not masked: it names a file, whose path an error message must show. */
 const credentialsFile = 'GOOGLE_APPLICATION_CREDENTIALS';
-/** Shorter secrets are not masked: they also occur in ordinary text, which would become unreadable. */
+/** A secret below this length is not masked, because masking it would also garble ordinary text. */
 const minSecretLength = 8;
 
 /** Matches the `user:password@` of a URL, even if the password has a slash. Does not match `//host:80/@scope`. */
@@ -49,7 +49,7 @@ export class Redactor {
     return json === undefined ? value : (JSON.parse(json) as T);
   }
 
-  /** Redacts every write to `stream`. Guarding the main thread's stdout or stderr also covers worker threads. */
+  /** Redacts every write to `stream`. For the main thread's stdout or stderr, this includes worker threads' output. */
   guard(stream: Pick<NodeJS.WritableStream, 'write'>): void {
     const write = stream.write.bind(stream) as (...parameters: unknown[]) => boolean;
     stream.write = (chunk: string | Uint8Array, ...rest: unknown[]) => {

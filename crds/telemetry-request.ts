@@ -6,6 +6,7 @@ export interface TelemetryRequest {
   path: string;
   /** Timeout for the whole response. */
   timeoutMs: number;
+  /** Maximum size of the response. Unlimited by default. */
   maxBytes?: number;
 }
 

@@ -206,7 +206,6 @@ export const trainingJobSpec = withRules(
 const time = z.iso.datetime();
 const decimal = z.string().max(32).describe('A decimal number encoded as a string.');
 
-/** The conditions that this release sets. */
 export type ConditionType =
   | 'Accepted'
   | 'Admitted'

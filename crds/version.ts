@@ -13,6 +13,7 @@ export function compatibilityWith(other: string): 'same' | 'compatible' | 'incom
   return mine?.[1] === theirs?.[1] && distance <= 1 ? 'compatible' : 'incompatible';
 }
 
+/** Error message for an unsupported version skew between operator and worker. */
 export function versionAdvice(operator: string): string {
   return `the operator is Hayate ${operator} and this worker's image ${version}: run the worker from an image of version ${operator}, or update the operator to ${version} with helm upgrade`;
 }

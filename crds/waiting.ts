@@ -1,6 +1,6 @@
 import { z } from 'zod';
 
-/** Services that all workers share. If such a service is down, no node is at fault, and a restart does not help. */
+/** Services that all workers share. If a shared service is down, no node is at fault, and a restart does not help. */
 export const sharedServices = ['DNS', 'Storage', 'Registry', 'DataSource'] as const;
 /** What a job may wait for without a timeout: capacity, a shared service, other jobs or the user. */
 export const unboundedWaits = [

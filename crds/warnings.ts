@@ -1,8 +1,8 @@
 import { z } from 'zod';
 
 /**
- * Maps the reason of each worker warning to the type of the job condition that shows the warning. Workers cannot cause
- * any other condition through a warning. Each reason needs an entry in docs/guides/runbook.md.
+ * Maps the reason of each worker warning to a job condition type. The operator shows the warning in that condition. A
+ * warning can set only the condition types that are listed here. Each reason needs an entry in docs/guides/runbook.md.
  */
 export const warningConditions = {
   SocketFallback: 'NetworkDegraded',

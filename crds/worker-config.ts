@@ -37,6 +37,7 @@ export const workerConfig = z.strictObject({
   }),
   /** Rank of the worker's first process. Its other processes have consecutive ranks. */
   rank: z.int().min(0),
+  /** Total number of processes across all workers. */
   worldSize: z.int().min(1),
   /** The world size that the job's spec asks for. Set for an elastic job, which may run with fewer workers. */
   maxWorldSize: z.int().min(1).optional(),
@@ -54,6 +55,7 @@ export const workerConfig = z.strictObject({
   replacement: replacement.optional(),
   /** The last step and last checkpoint of earlier attempts, from the job status. Used to detect lost progress. */
   reached: z.strictObject({ step: z.int(), checkpointStep: z.int() }).optional(),
+  /** The pod's terminationGracePeriodSeconds, if the template sets it. */
   gracePeriodSeconds: z.int().optional(),
   /** The pod's resources. If unset, the planner assumes enough host memory and shared storage. */
   pod: podResources.optional(),
@@ -61,7 +63,7 @@ export const workerConfig = z.strictObject({
 
 type WorkerDocument = z.output<typeof workerConfig>;
 
-/** The configuration as one process sees it: `rank` is its own rank, `peers[w]` the address of worker w. */
+/** The configuration of one process. `rank` is the process's own rank, and `peers[w]` is the address of worker w. */
 export type WorkerConfig = WorkerDocument & { peers: string[] };
 
 export function encodeWorkerConfig(config: WorkerDocument): string {
@@ -77,7 +79,7 @@ export function parseRank(text: string): number | undefined {
   }
 }
 
-/** An operator of a different version may send unknown fields. They are dropped and listed in `ignored`. */
+/** `ignored` lists unknown fields that were dropped. An operator of a different version may send such fields. */
 export type ParsedConfig = { ok: true; config: WorkerConfig; ignored: string[] } | { ok: false; problems: string[] };
 
 /**
@@ -161,7 +163,7 @@ export const weightMismatchPrefix = 'WARNING: ';
 /** Messages that say how well the initial weights match the model. Rank 0 sets them after loading the weights. */
 const initialWeights = z.array(z.string()).optional();
 
-/** Messages that say how many rows of each text dataset were kept, truncated and dropped, and how much is padding. */
+/** Messages on each text dataset: how many rows were kept, truncated and dropped, and how many tokens are padding. */
 const data = z.array(z.string()).optional();
 
 /** A rank that slows down all other ranks. `delaySeconds` is its delay per step at the time of detection. */
@@ -176,7 +178,6 @@ export function describeStraggler({ rank, cause, delaySeconds }: Straggler): str
   return `rank ${rank} is a straggler: it ${action} ${Number(delaySeconds.toPrecision(2))} s longer per step than the median rank; ${advice}`;
 }
 
-/** The network of a job with several ranks. */
 const network = z.object({
   /** NCCL's name for the network, such as `IB`, `AWS Libfabric` or `Socket`. On CPUs, `TCP` or `gRPC`. */
   name: z.string(),
@@ -184,7 +185,6 @@ const network = z.object({
   nodes: z.int32().optional(),
   /** Bus bandwidth of the all-reduce, measured at startup. */
   busBytesPerSecond: z.number().optional(),
-  /** Advice for the user on settings that would suit the measured bandwidth better. */
   advice: z.string().optional(),
 });
 export type Network = z.output<typeof network>;
@@ -199,13 +199,12 @@ const transfer = z.object({
 });
 export type Transfer = z.output<typeof transfer>;
 
-/** The `ip:port` of each peer that a worker has called, grouped by whether the peer has answered. */
+/** The `ip:port` of each peer that a worker has tried to connect to, grouped by whether the peer has answered. */
 const reachedPeers = z.object({ reached: z.array(z.string()), unreached: z.array(z.string()) });
 export type Reachability = z.output<typeof reachedPeers>;
 
-/** The startup of all ranks, as rank 0 sees it. */
 const groupStartup = z.object({
-  /** Grows whenever any rank makes progress. */
+  /** A counter that increases whenever any rank makes progress. */
   advances: z.int(),
   /** The rank that is holding up the startup, and its {@link StartupPhase}. Unset once all ranks are ready. */
   slowestRank: z.int32().optional(),
@@ -228,7 +227,6 @@ export const workerReport = z.object({
   estimatedPlans: z.int().optional(),
   /** Progress of downloading pretrained weights, or of another `kind` of transfer, until training starts. */
   download: transfer.optional(),
-  /** Progress of exporting the model, after training. */
   export: z.object({ bytes: z.int(), totalBytes: z.int(), remainingSeconds: z.int().optional() }).optional(),
   /** Progress of writing rank 0's part of a large checkpoint. */
   saving: z.object({ bytes: z.int(), totalBytes: z.int() }).optional(),
@@ -247,7 +245,7 @@ export const workerReport = z.object({
   isPoorMatch: z.boolean().optional(),
   data,
   loss: z.number().optional(),
-  /** The step that `loss` belongs to. It may lag behind `step`, because all ranks must first report their loss. */
+  /** The step at which `loss` was computed. It may lag behind `step`, because every rank must report its loss first. */
   lossStep: z.int().optional(),
   ...validations,
   samplesPerSecond: z.number().optional(),

@@ -44,7 +44,7 @@ const claims = z
   .max(64)
   .describe("Entries of the pod's resourceClaims that this container uses. A worker with claims runs on GPUs.");
 
-/** Declares a template field that the operator sets itself. A CEL rule can only reject fields that are declared. */
+/** Declares a field that the operator sets itself. If the field were undeclared, no CEL rule could reject it. */
 const reserved = <T extends z.ZodType>(schema: T, note: string) => schema.optional().describe(note);
 const inSidecars = 'Only for sidecars: the operator sets it in the worker container.';
 

@@ -11,7 +11,7 @@ export function splitBatch(globalBatchSize: number, worldSize: number): { batchS
   return { batchSize, paddingSamples: batchSize * worldSize - globalBatchSize };
 }
 
-/** Says how much computation the padding wastes, as a text to follow the word "padding". Undefined without padding. */
+/** Describes how much computation is wasted on padding the batch. Returns undefined if there is no padding. */
 export function describePadding(globalBatchSize: number, worldSize: number): string | undefined {
   const { batchSize, paddingSamples } = splitBatch(globalBatchSize, worldSize);
   if (paddingSamples === 0) return undefined;

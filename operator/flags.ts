@@ -111,7 +111,10 @@ export function readFlags(argv: string[], env: NodeJS.ProcessEnv): Flags | 'help
   };
 }
 
-/** Tests --job-defaults on a minimal job, so that a mistake stops the operator's startup instead of every new job. */
+/**
+ * Parses --job-defaults and applies the defaults to a minimal job as a test. Invalid defaults therefore fail when the
+ * operator starts, instead of failing every new job.
+ */
 function parseJobDefaults(json: string): JobDefaults {
   const { data: defaults, error } = strictJobDefaults.safeParse(JSON.parse(json));
   if (error !== undefined)

@@ -258,7 +258,10 @@ function unlessForeign({ isForeign }: ControllerOptions, parts: ControllerParts)
     isForeign(key.split('/')[0] ?? '') ? { requeueAfterMs: foreignRequeueMs } : reconcile(key, signal);
 }
 
-/** The key of the job that owns an object. A pod with a finalizer but no owner is matched by its job label. */
+/**
+ * Returns `namespace/name` of the job that owns an object. If a pod has lost its owner reference but still has a
+ * finalizer, the job's name is read from the pod's labels instead.
+ */
 function jobKeyOf(object: KubeObject): string | undefined {
   const { namespace = '', labels: own, finalizers } = object.metadata;
   const { kind, name } = controllerOf(object) ?? { kind: finalizers && 'TrainingJob', name: own?.[labels.job] };

@@ -43,7 +43,7 @@ export class Leadership {
     this.#otherReleases = new OtherReleases({ client, clock, namespace, ownLease: `${lease.namespace}/${lease.name}` });
   }
 
-  /** `preflight`: the checks are pending or failing. `standby`: ready to take over from the current leader. */
+  /** In `preflight`, the startup checks have not passed yet. In `standby`, this process is ready to become leader. */
   get state(): 'preflight' | 'standby' | 'leader' {
     return this.#state;
   }
@@ -53,6 +53,7 @@ export class Leadership {
     return this.#election?.leadsForMs() ?? Number.POSITIVE_INFINITY;
   }
 
+  /** True for a namespace that another operator manages. */
   isForeign(namespace: string): boolean {
     return this.#otherReleases?.manages(namespace) ?? false;
   }
@@ -110,6 +111,7 @@ export class Leadership {
     });
   }
 
+  /** True if this process may not reconcile jobs. The reason is recorded in {@link Problems}. */
   async #isBlocked(): Promise<boolean> {
     const blockers = await this.#blockers();
     this.#options.problems.set('cluster', blockers.length === 0 ? undefined : blockers.join('; '));

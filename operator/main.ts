@@ -23,7 +23,10 @@ export interface OperatorOptions extends ControllerSettings {
   metricsHost?: string;
   clock?: Clock;
   log: Log;
-  /** Cancels the startup, such as the wait for the lease. `startOperator` then still resolves, and `close` works. */
+  /**
+   * Aborts the startup, for example while the operator waits for the lease. After an abort, `startOperator` still
+   * resolves, and the caller can call `close` as usual.
+   */
   signal?: AbortSignal;
 }
 

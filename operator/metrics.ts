@@ -66,6 +66,7 @@ export class OperatorMetrics {
     this.#rounds.inc({ resource, kind });
   }
 
+  /** Registers the leader gauge, which is evaluated on each scrape. */
   watchLeadership(leads: () => boolean): void {
     const gauge: Gauge = new Gauge({
       name: 'hayate_leader',

@@ -3,7 +3,7 @@ import type { Clock } from './kube/clock.ts';
 import { type Lease, leaseResource, type ObservedLease } from './kube/leader/lease.ts';
 import { keyOf } from './kube/object.ts';
 
-/** `component` labels every operator's lease. The annotation `watches` holds the operator's watched namespace. */
+/** Every operator's lease has the label `component`. Its annotation `watches` names the watched namespace. */
 const component = { label: 'hayate.dev/component', value: 'operator' };
 const watches = 'hayate.dev/watches';
 const allNamespaces = '*';
@@ -31,7 +31,7 @@ export interface OtherReleasesOptions {
 export class OtherReleases {
   readonly #options: OtherReleasesOptions;
   #seen = new Map<string, ObservedLease>();
-  /** Has one entry per running release. It maps the watched namespace to the key of the release's lease. */
+  /** Maps the namespace that each running release watches to the key of that release's lease. */
   #running = new Map<string, string>();
 
   constructor(options: OtherReleasesOptions) {
@@ -70,6 +70,7 @@ export class OtherReleases {
   }
 }
 
+/** Whether a lease is held and has not expired, by the same rule as in leader election. */
 function isLive({ lease, monotonicMs }: ObservedLease, nowMs: number): boolean {
   const { holderIdentity = '', leaseDurationSeconds = 0 } = lease.spec ?? {};
   return holderIdentity !== '' && nowMs - monotonicMs < leaseDurationSeconds * 1000;

@@ -4,7 +4,12 @@ export interface Permission {
   /** Plural resource name, optionally with a subresource: `trainingjobs/status`. */
   resource: string;
   verbs: readonly string[];
-  /** `jobs`: in every watched namespace. `lease`: in the lease's namespace. `cluster`: cluster-wide, and optional. */
+  /**
+   * Where the permission is needed:
+   * - `jobs`: in every namespace that the operator watches.
+   * - `lease`: in the namespace of the leader election Lease.
+   * - `cluster`: in the whole cluster. Cluster-wide permissions are optional.
+   */
   scope: 'jobs' | 'lease' | 'cluster';
   purpose: string;
 }

@@ -64,6 +64,7 @@ async function crdProblem({ client, namespace }: PreflightOptions): Promise<stri
   return [`the cluster's ${kind} CRD is older than this operator and would drop the fields ${some}; ${howToInstall}`];
 }
 
+/** Paths of the fields in `expected` that `served` would drop. */
 export function missingFields(expected: StructuralSchema, served: StructuralSchema, path = ''): string[] {
   if (served['x-kubernetes-preserve-unknown-fields'] === true) return [];
   const items =

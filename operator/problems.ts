@@ -16,6 +16,7 @@ export class Problems {
     return [...new Set(this.#messages.values())];
   }
 
+  /** Sets the problem of a source, or clears it if `message` is undefined. */
   set(source: string, message: string | undefined): void {
     const before = this.#messages.get(source);
     if (message === before) return;

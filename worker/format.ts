@@ -1,3 +1,4 @@
+/** Formats bytes with three significant digits and binary units. */
 export function formatBytes(bytes: number): string {
   const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
   let value = bytes;
@@ -27,6 +28,7 @@ export function digits(value: number): string {
   return value.toFixed(2);
 }
 
+/** Formats a throughput with at least three significant digits. */
 export const formatRate = (perSecond: number) => (perSecond < 1 ? perSecond.toPrecision(3) : digits(perSecond));
 
 /** Formats validation metrics: `loss 0.0712, accuracy 97.8 %`. */
@@ -44,6 +46,7 @@ export function formatMetric(name: string, value: number): string {
   return isAccuracy(name) ? formatPercent(value) : String(Number(value.toPrecision(3)));
 }
 
+/** Formats a fraction as a percentage: 0.9787 → `97.9 %`. */
 export function formatPercent(share: number): string {
   return `${(share * 100).toFixed(1)} %`;
 }

@@ -20,7 +20,10 @@ import { launchRanks } from './rank/processes/launcher.ts';
 import { bindToNumaNode } from './rank/processes/numa.ts';
 import { exitCode, finished, terminationOf, terminationText } from './rank/termination.ts';
 
-/** Replaces an invalid configuration, so that the environment can still be checked and all errors reported together. */
+/**
+ * Used in place of an invalid configuration. The worker can then still check its environment, and report all errors
+ * together.
+ */
 const fallbackConfig = { device: 'cpu', training: { precision: 'Float32' }, communication: {} } as const;
 
 sizeLibuvPool(process.env, availableParallelism());
@@ -54,7 +57,8 @@ process.on('SIGTERM', () => {
   stopping.abort();
 });
 process.on('SIGINT', () => {
-  // Ctrl-C also reaches a managing parent, such as the local kubelet. If there is one, let it stop this worker.
+  // If a parent process such as the local kubelet manages this worker, ignore Ctrl-C. The parent receives the signal
+  // too, and then stops this worker.
   if (!environment.parentOnStdin) stopping.abort();
 });
 if (environment.parentOnStdin) {
@@ -113,6 +117,7 @@ if (process.env[standbyVariable] !== undefined) {
   terminate(termination);
 }
 
+/** Writes the termination message and exits. Defaults to success. */
 function terminate(termination: Termination = finished): never {
   if (termination !== finished) log.error(termination.message);
   // Redact secrets first. `terminationText` shortens the message, and half of a secret would not be recognized.
@@ -142,6 +147,7 @@ function exitProcess(code: number): never {
   process.exit(code);
 }
 
+/** Exits when the parent process dies, since nothing else would terminate this worker. */
 function orphaned(): never {
   exitProcess(1);
 }

@@ -25,7 +25,7 @@ export function emptyDashboard(
     .withVariable(new dashboard.DatasourceVariableBuilder('datasource').label('Data source').type('prometheus'));
 }
 
-/** Serializes a dashboard. Drops the SDK's `placement`, which would hide links and annotations in a collapsed menu. */
+/** Serializes a dashboard without the Grafana SDK's `placement` field, which hides links and annotations in a menu. */
 export function dashboardJson(builder: dashboard.DashboardBuilder): string {
   const visible = (key: string, value: unknown) =>
     key === 'placement' && value === 'inControlsMenu' ? undefined : value;

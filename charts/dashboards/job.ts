@@ -4,7 +4,10 @@ import { datasource, statPanel, tablePanel, timeSeriesPanel } from './panels.ts'
 
 const selector = 'namespace="$namespace", job_name="$job"';
 
-/** Query for the mean seconds per step of the metric `part`, over all workers. Empty while no steps complete. */
+/**
+ * Returns a query for the mean seconds per step, averaged over all workers. `part` names a histogram of durations, such
+ * as `hayate_data_wait_seconds`. While no steps complete, the query returns no data.
+ */
 const perStep = (part: string) =>
   `sum(rate(${part}_sum{${selector}}[$__rate_interval])) / (sum(rate(hayate_step_seconds_count{${selector}}[$__rate_interval])) > 0)`;
 

@@ -64,6 +64,7 @@ function fill<B extends Builder>(builder: B, panel: Panel, height: number, kind:
   return builder;
 }
 
+/** Grafana's name of a query: A, B, C, … */
 function refId(at: number): string {
   return String.fromCharCode('A'.charCodeAt(0) + at);
 }
@@ -96,6 +97,7 @@ export function statPanel(
   return builder;
 }
 
+/** A time series panel. Use `stacked` if the series add up to a meaningful total. */
 export function timeSeriesPanel(panel: Panel & { stacked?: boolean; max?: number }): timeseries.PanelBuilder {
   const builder = fill(new timeseries.PanelBuilder(), panel, 8, 'range');
   builder

@@ -38,7 +38,6 @@ export interface PrinterColumn {
   priority?: number;
 }
 
-/** JSON paths for the scale subresource, such as `.spec.workers.replicas`. */
 export interface ScalePaths {
   specReplicasPath: string;
   statusReplicasPath: string;

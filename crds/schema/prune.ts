@@ -49,8 +49,9 @@ export const objectMeta: StructuralSchema = {
 };
 
 /**
- * Returns a copy of `value` without the fields that `schema` does not declare. Appends their paths, such as
- * `spec.a[0].b`, to `unknown`. Preserving unknown fields applies to one object only, and not to its declared children.
+ * Returns a copy of `value` without the fields that `schema` does not declare. Appends the path of each removed field,
+ * such as `spec.a[0].b`, to `unknown`. An object with `x-kubernetes-preserve-unknown-fields` keeps its undeclared
+ * fields, but the objects in its declared fields are still pruned.
  */
 export function pruneFields(schema: StructuralSchema, value: unknown, path: string, unknown: string[]): unknown {
   if (Array.isArray(value)) {

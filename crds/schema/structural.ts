@@ -17,7 +17,10 @@ const understood = new Set([...copied, 'properties', 'items', 'additionalPropert
  */
 export function toStructural(schema: z.ZodType): StructuralSchema {
   const problems: string[] = [];
-  /** Each zod refinement needs a CEL rule. This set holds the paths of refined fields with no rule found so far. */
+  /**
+   * The paths of fields that have a zod refinement, and so must also have a CEL rule. A path is removed from this set
+   * once the field's CEL rule is found.
+   */
   const refined = new Set<string>();
   const raw = z.toJSONSchema(schema, {
     target: 'openapi-3.0',

@@ -54,6 +54,7 @@ export function validateTrainingJob(raw: unknown): Validated {
 
 const texts = z.record(z.string(), z.string().nullable()).nullish();
 
+/** The metadata fields that users set. The API server owns the rest. */
 const metadataFields = z.object({
   metadata: z.object({
     namespace: z.string().nullish(),
@@ -92,7 +93,7 @@ function unknownProblem(field: string): Problem {
   return { field, message: `${field} is not a known field; ${hint}${near === undefined ? '.' : ''}` };
 }
 
-/** Describes the allowed values, to complete "it must be ...". */
+/** Describes the allowed values. The result is inserted into an error message after "it must be". */
 function allowed(node: StructuralSchema | undefined): string {
   if (node === undefined) return 'something else';
   if (node.enum !== undefined) return listed(node.enum.map((value) => JSON.stringify(value)));

@@ -264,7 +264,7 @@ export function helpTexts(): [string, string][] {
 
 type Commands = ReturnType<typeof defineCommands>;
 
-/** Names a command's positional argument by its type, such as `files` for a list. Commander infers no names. */
+/** Gives a command's positional argument a name based on its type. For example, a list of strings is named `files`. */
 type NamedArgument<Args> = Args extends [string[]]
   ? { files: string[] }
   : Args extends [infer Value]

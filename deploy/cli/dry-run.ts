@@ -16,7 +16,7 @@ import { plainScreen, terminalScreen } from './progress/screen.ts';
 /** The CLI prints a warning if a function of the user's program runs longer than this. */
 const warnAfterMs = 4000;
 
-/** Dry-runs a job with the environment variables and program files of its pod. Errors name the manifest file. */
+/** Dry-runs a job with the environment variables and program files that the job's pod would have. */
 export async function dryRunJob<Task extends DryRunTask>(
   job: Manifest,
   configuration: readonly Configuration[],
@@ -116,6 +116,7 @@ function variablesOf(job: Manifest, configuration: readonly Configuration[]): Re
   return Object.fromEntries(Object.entries(variables).filter(([name, value]) => !isOnlyInCluster(name, value)));
 }
 
+/** Whether a variable works only in the cluster: a proxy, or a CA file that this machine does not have. */
 function isOnlyInCluster(name: string, value: string): boolean {
   return /^(https?|no)_proxy$/i.test(name) || (/_CA_BUNDLE$|^SSL_CERT_FILE$/.test(name) && !existsSync(value));
 }

@@ -8,10 +8,12 @@ export function formatRoundedSeconds(seconds: number): string {
   return rounded < 60 ? `${rounded} s` : formatSeconds(rounded);
 }
 
+/** `1 worker`, `4 workers`. */
 export function count(n: number, word: string): string {
   return `${n} ${word}${n === 1 ? '' : 's'}`;
 }
 
+/** Formats a path for display: relative if it is under `cwd`, otherwise absolute. */
 export function displayPath(path: string, cwd: string): string {
   if (isS3Url(path)) return path;
   const short = relative(cwd, path) || '.';
@@ -36,6 +38,7 @@ export function logTail(pod: string, lines: readonly string[], path?: string): s
   return output.length === 0 ? [`  see the log of ${source}`] : block('output', output);
 }
 
+/** Formats a table. The last column is left-aligned; the others are right-aligned. */
 export function table(rows: readonly (readonly string[])[]): string[] {
   const widths = (rows[0] ?? []).map((_, column) => Math.max(...rows.map((row) => row[column]?.length ?? 0)));
   return rows.map((row) => {

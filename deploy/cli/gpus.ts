@@ -10,6 +10,7 @@ export async function machineGpus(jobs: readonly Manifest[], env: NodeJS.Process
   return offerGpus(jobs, await visibleGpus(env), env);
 }
 
+/** Allocates the GPUs for the largest job. */
 export function offerGpus(jobs: readonly Manifest[], devices: VisibleGpus, env: NodeJS.ProcessEnv): OfferedGpus {
   const ranks = Math.max(0, ...jobs.map(workersOf).filter(requestsGpus).map(worldSizeOf));
   return allocateGpus(ranks, devices, env);

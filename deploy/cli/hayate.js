@@ -1,5 +1,6 @@
 #!/usr/bin/env node
-// This file is plain JavaScript, so that any Node version can run it. main.ts needs Node 24, which npm installs.
+// This file is plain JavaScript, so that any Node version can run it. main.ts needs Node 24. If the current Node is
+// older, this file runs main.ts with the copy of Node 24 that npm installs as an optional dependency.
 import { spawn } from 'node:child_process';
 import { readFileSync, readlinkSync } from 'node:fs';
 import nodeModule, { createRequire } from 'node:module';

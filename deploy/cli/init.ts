@@ -52,7 +52,10 @@ export function init(project: string, terminal: Pick<Terminal, 'write' | 'cwd'>)
   return 0;
 }
 
-/** Derives a job name from a directory name. The result is an RFC 1035 label, short enough to add pod name suffixes. */
+/**
+ * Derives a job name from a directory name. The job name is an RFC 1035 label. It is kept short, because pod names
+ * consist of the job name and a suffix.
+ */
 function jobName(directory: string): string {
   const words = directory
     .toLowerCase()

@@ -7,7 +7,7 @@ interface SignalSource {
   on(signal: Interrupt, listener: () => void): unknown;
 }
 
-/** Returns a controller that aborts on the first of `signals`. A second signal calls `forceExit`. */
+/** Returns a controller that aborts when any of `signals` arrives. If a second signal arrives, calls `forceExit`. */
 export function abortOnInterrupt(
   source: SignalSource,
   signals: readonly Interrupt[],

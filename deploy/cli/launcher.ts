@@ -12,7 +12,7 @@ const pollMs = 500;
 export function watchLaunchers(launchers: readonly number[], onGone: () => void): () => void {
   let missed = 0;
   const timer = setInterval(() => {
-    // Check that each launcher is still an ancestor. A live PID is no proof, because PIDs can be reused.
+    // Check that each launcher is still an ancestor. Checking that its PID exists is not enough, since PIDs are reused.
     const isIntact = launchers.every((pid, i) => (i === 0 ? process.ppid : parentOf(launchers[i - 1] ?? 0)) === pid);
     // Wait for a second failed check. If a signal hit both this process and its launcher, the delay lets this process's
     // signal handler run before `onGone`.

@@ -45,7 +45,7 @@ async function execute(command: ParsedCommand, terminal: Terminal, signal: Abort
         : trainLocally({ ...command, ...read, args: process.argv.slice(2) }, terminal, signal);
     }
     case 'submit': {
-      // Do not require the program's file, which may exist only in the worker image.
+      // Do not check that the training program's file exists on this machine. It may exist only in the worker image.
       const read = readJobs(command, terminal, () => true);
       return read === undefined
         ? 2
@@ -54,7 +54,7 @@ async function execute(command: ParsedCommand, terminal: Terminal, signal: Abort
     case 'up':
       return (await import('./up.ts')).up(command, terminal, signal, await gpusFor([]));
     case 'validate': {
-      // Do not require the program's file, which may exist only in the worker image.
+      // Do not check that the training program's file exists on this machine. It may exist only in the worker image.
       const read = readJobs(command, terminal, () => true);
       return read === undefined ? 2 : (await import('./validate.ts')).validate(read, terminal, signal);
     }
@@ -121,7 +121,10 @@ function readFile(path: string): ManifestFile {
   }
 }
 
-/** Errors with a code have a user-facing message. Any other error is a bug in Hayate, so its stack is printed. */
+/**
+ * Returns the text to print for an error. If the error has a `code`, its message is meant for the user and is returned.
+ * Any other error is a bug in Hayate, so its stack trace is returned.
+ */
 function messageOf(error: unknown, command: ParsedCommand): string {
   const { code, message, path, stack } = error as NodeJS.ErrnoException;
   if (error instanceof CommandError || code === undefined)

@@ -20,7 +20,7 @@ export interface ManifestProblem {
   message: string;
 }
 
-/** A job from a manifest, without defaults. `name` is a display name: metadata.name, or generateName plus `…`. */
+/** A job from a manifest, before defaults are applied. `name` is metadata.name, or generateName followed by `…`. */
 export interface Manifest {
   file: string;
   namespace: string;
@@ -37,7 +37,7 @@ export interface ManifestFile {
   text: string;
 }
 
-/** A ConfigMap or Secret that jobs take environment variables from. */
+/** A ConfigMap or Secret that provides environment variables to jobs. */
 export interface Configuration extends KubeObject {
   kind: 'ConfigMap' | 'Secret';
   data?: Record<string, string>;
@@ -101,6 +101,7 @@ type FieldProblem = Pick<ManifestProblem, 'message'> & { field: string };
 
 const withoutJob = (file: string): ManifestProblem => ({ file, message: `contains no ${resource.kind}` });
 
+/** Reports a duplicate job name within a namespace. */
 function duplicateProblems(read: Manifest | Configuration, jobs: readonly Manifest[]): FieldProblem[] {
   if (!('file' in read) || read.name.endsWith(generated)) return [];
   const duplicate = jobs.find((job) => job.name === read.name && job.namespace === read.namespace);

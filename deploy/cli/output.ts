@@ -5,7 +5,6 @@ import { finishedEvent, type JobResult, reportLines } from './progress/report.ts
 import { plainScreen, terminalScreen } from './progress/screen.ts';
 import { eventLines, plainProgress, progressLine } from './progress/view.ts';
 
-/** Reports the progress of a run as text or JSON. */
 export interface Output {
   cluster(cluster: Cluster): void;
   event(event: JobEvent, state: JobState): void;
@@ -13,6 +12,7 @@ export interface Output {
   /** Called when a job finishes. `tail` is the log tail of the worker that failed first. */
   finished(result: JobResult, tail: readonly string[]): void;
   notice(line: string): void;
+  /** Called last, with human-readable closing lines. */
   end(lines: readonly string[], interrupted: boolean): void;
 }
 

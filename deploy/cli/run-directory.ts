@@ -42,6 +42,7 @@ export function lockDirectory(path: string, pid: number): LockedDirectory {
   return { path: real, release: () => rmSync(lock, { force: true }) };
 }
 
+/** PID of the live process that holds the directory's lock, if any. */
 function holderOf(path: string): number | undefined {
   const [id, start = ''] = readOptional(join(path, lockFile)).trim().split(' ');
   const pid = Number(id);
@@ -61,6 +62,7 @@ function startOf(pid: number): string {
   return statOf(pid)[19] ?? '';
 }
 
+/** Parent PID, or 0 if the process is not running. */
 export function parentOf(pid: number): number {
   return Number(statOf(pid)[1] ?? 0);
 }
@@ -94,7 +96,10 @@ export function createRunDirectory(root: string, kind: 'start' | 'run', nowMs: n
 /** Path of the shared volume, relative to a run directory of `hayate run`. */
 export const sharedVolume = '../../volume';
 
-/** Links a run to the volume shared by all runs and `hayate up`, so that later jobs find the run's checkpoints. */
+/**
+ * Creates the symlink `<run>/volume`, which points to `<root>/volume`. All runs and `hayate up` share that volume, so
+ * later jobs can find this run's checkpoints.
+ */
 function shareVolume(root: string, run: string): void {
   mkdirSync(join(root, 'volume'), { recursive: true });
   symlinkSync(sharedVolume, join(run, 'volume'));

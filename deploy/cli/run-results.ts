@@ -5,6 +5,7 @@ import { type FinalReport, finalReport, terminationMessage } from '@hayate/crds/
 import { lastLines } from '@hayate/local/kubelet/logs/read-log.ts';
 import { runDirectory, workDirectory } from '@hayate/local/kubelet/pod-process.ts';
 
+/** Reads the final reports from a job's working directory, sorted by rank. */
 export function readReports(directory: string, jobUid: string): FinalReport[] {
   const path = join(workDirectory(runDirectory(directory), jobUid), 'reports');
   const reports: FinalReport[] = [];
@@ -25,7 +26,7 @@ export function readSavedStep(directory: string, jobUid: string): number | undef
   return steps.length === 0 ? undefined : Math.max(...steps);
 }
 
-/** Resolves symlinks in the model's path. Otherwise a later job of the same name would redirect the path. */
+/** Resolves symlinks in the model's path, because a later job with the same name would point them at its own model. */
 function withRealModelPath(report: FinalReport): FinalReport {
   const { model } = report;
   return model !== undefined && existsSync(model) ? { ...report, model: realpathSync(model) } : report;

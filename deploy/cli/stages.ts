@@ -26,7 +26,7 @@ export function orderProblems(jobs: readonly Manifest[]): ManifestProblem[] {
     const cycle = dependencyPath(job.name, job.name, dependenciesOf);
     if (cycle !== undefined)
       return [problem(`spec.dependsOn forms a cycle: ${cycle.join(' → ')}; remove one of these dependencies`)];
-    // Search from the job's own dependencies, because a job with generateName cannot be found by its name.
+    // Start the search at the job's dependencies. The job itself has no name to look up if it uses `generateName`.
     const awaits = (other: string) =>
       dependencyNames(job.object.spec).some((name) => name === other || dependencyPath(name, other, dependenciesOf));
     return earlierStages(job, jobs)
@@ -103,8 +103,8 @@ interface StandIn {
 }
 
 /**
- * Prepares a job with `model: job:NAME` for a dry run. The job NAME has not trained yet, so its initial model is used
- * instead of its result. Both models have the same architecture, tokenizer and adapter sizes.
+ * Prepares a job with `model: job:NAME` for a dry run. The job NAME has not trained yet, so the dry run uses the model
+ * that NAME starts from. That model has the same architecture, tokenizer and adapter sizes as the trained model.
  * @param jobs must have no {@link orderProblems}
  */
 export function withStandInModel(job: Manifest, jobs: readonly Manifest[]): StandIn {

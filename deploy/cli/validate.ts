@@ -23,7 +23,8 @@ export async function validate(
     const { job, note, isWholeModel } = withStandInModel(written, jobs);
     const notes = note === undefined ? [] : [note];
     const lacking = whyUnchecked(job, configuration);
-    // Dry-run a built-in program even if its Secret is missing: its data may be public, or local credentials may work.
+    // If the job uses a built-in program, try the dry run even if a Secret is missing. The dry run may still succeed,
+    // because the data may be public, or this machine may have its own credentials.
     const isTried = lacking === undefined || job.object.spec.training.program.builtin !== undefined;
     const tried = isTried ? await dryRunJob(job, configuration, { kind: 'validate' }, signal) : undefined;
     const isAboutMergedAdapter = isWholeModel && tried?.ok === false && /contradicts the adapter/.test(tried.problem);
@@ -57,8 +58,9 @@ export async function validate(
 }
 
 /**
- * Validates an elastic job at two smaller worker counts. The first is `minReplicas`, which needs the most memory. The
- * second is the count that pads batches the most. Failures are warnings, since the operator skips counts that fail.
+ * Validates an elastic job at two reduced worker counts. The first count is `minReplicas`, where each worker needs the
+ * most memory. The second is the count at which batches need the most padding. A failure is only a warning, because the
+ * operator skips a worker count at which the job cannot run.
  */
 async function reducedSizeWarnings(
   job: Manifest,

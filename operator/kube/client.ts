@@ -30,6 +30,7 @@ export interface WatchOptions {
   resourceVersion: string;
   /** The server closes the watch after this time. */
   timeoutSeconds: number;
+  /** Idle timeout of the connection. */
   idleMs: number;
   onOpen?: () => void;
   signal: AbortSignal;
@@ -51,7 +52,10 @@ export interface ClientOptions {
   userAgent?: string;
   /** Called for every request with its HTTP status, or 0 if there was no response. */
   onRequest?: (method: string, code: number) => void;
-  /** Returns how much longer this replica is sure to be the leader. At 0, writes are rejected. Unlimited by default. */
+  /**
+   * Returns how much longer this operator replica is certain to remain the leader. Once the result is 0, the client
+   * refuses to send writes. If this option is omitted, writes are always allowed.
+   */
   mayWriteForMs?: (() => number) | undefined;
   requestTimeoutMs?: number;
   /** Throttles every request and retry. Watches and log requests are exempt. Unlimited by default. */
@@ -256,7 +260,10 @@ export class KubeClient {
     }
   }
 
-  /** How long a request may take. A write must end while this process is the leader. Throws if no time is left. */
+  /**
+   * Returns how long a request may take. Reads have no limit here. A write must finish while this process is still the
+   * leader, so this method throws if no time is left for the write.
+   */
   #allowedMs(method: Method, path: string): number {
     const { mayWriteForMs } = this.#options;
     if (method === 'GET' || mayWriteForMs === undefined) return Number.POSITIVE_INFINITY;

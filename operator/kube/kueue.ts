@@ -99,7 +99,7 @@ export function hasQuota(workload: Workload): boolean {
   return trueCondition(workload, 'QuotaReserved') !== undefined;
 }
 
-/** Returns the node labels that Kueue's topology-aware scheduling uses to place the pods. Undefined if not in use. */
+/** Returns the node label keys that Kueue places the pods by. Undefined without topology-aware scheduling. */
 export function topologyLevels({ status }: Workload): string[] | undefined {
   return status?.admission?.podSetAssignments[0]?.topologyAssignment?.levels;
 }
@@ -108,7 +108,7 @@ export function isOnHold(workload: Workload): boolean {
   return workloadCondition(workload, 'QuotaReserved')?.reason === 'OnHold';
 }
 
-/** Returns the hostnames of the nodes that Kueue chose for the pods. Undefined if Kueue did not choose single nodes. */
+/** Returns the hostnames of the nodes that Kueue chose for the pods. Undefined if Kueue chose no specific nodes. */
 export function assignedHostnames({ status }: Workload): string[] | undefined {
   const { levels, slices = [] } = status?.admission?.podSetAssignments[0]?.topologyAssignment ?? {};
   if (levels?.at(-1) !== hostnameLabel) return undefined;

@@ -14,6 +14,7 @@ export interface Resource {
   plural: string;
 }
 
+/** The `namespace/name` key used by queues and caches. */
 export function keyOf(object: KubeObject): string {
   return `${object.metadata.namespace ?? ''}/${object.metadata.name}`;
 }

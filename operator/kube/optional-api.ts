@@ -11,13 +11,13 @@ export interface OptionalCache<T extends KubeObject = KubeObject> {
   readonly store: Cache<T>;
 }
 
-/** Watches an API that may be installed or removed at any time. A new API is detected by retrying the failed watch. */
+/** Watches an API that may be installed or removed at any time. While the API is missing, the watch is retried. */
 export class OptionalApi<T extends KubeObject = KubeObject> implements OptionalCache<T> {
   readonly #reflector: Reflector<T>;
   readonly #responded = Promise.withResolvers<void>();
   #availability: Availability = 'missing';
 
-  /** `onChange` is called with each change of an object. If `availability` changes, it is called with no argument. */
+  /** `onChange` receives each change to an object. It is also called, with no argument, when `availability` changes. */
   constructor(options: Omit<ReflectorOptions<T>, 'onResponse'>, onChange: (change?: Change<T>) => void) {
     const set = (availability: Availability) => {
       const hasChanged = availability !== this.#availability;
@@ -50,7 +50,7 @@ export class OptionalApi<T extends KubeObject = KubeObject> implements OptionalC
     return this.#reflector.store;
   }
 
-  /** Resolves after the first list request, even if it fails. A broken API must not delay jobs that do not use it. */
+  /** Resolves after the first list request, even if it fails. Otherwise a broken API would delay unrelated jobs. */
   start(): Promise<void> {
     this.#reflector.start();
     return Promise.race([this.#responded.promise, this.#reflector.waitForSync()]);

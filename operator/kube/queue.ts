@@ -65,6 +65,7 @@ export class KeyedQueue {
     this.addAfter(key, Math.max(atLeastMs, Math.min(maxDelayMs, firstDelayMs * 2 ** Math.min(failures, 30))));
   }
 
+  /** Resets the key's backoff after a success. */
   forget(key: string): void {
     this.#failures.delete(key);
   }

@@ -40,7 +40,7 @@ export function nextState(state: ReflectorState, input: ReflectorInput): Reflect
     }
     case 'failed': {
       const failures = failuresOf(state) + 1;
-      // A first 410 Gone only means that the resource version has expired, so list again without a backoff.
+      // A 410 Gone only means that the resource version expired. If it is the first failure, list again at once.
       if (input.relist && failures === 1) return { kind: 'Listing', failures };
       return backoff(failures, input.relist ? undefined : versionOf(state), input.retryAfterMs);
     }

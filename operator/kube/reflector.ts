@@ -17,7 +17,7 @@ export interface ReflectorOptions<T extends KubeObject> {
   random: () => number;
   /** A hook for metrics. Called for every list request, watch request and 410 Gone response. */
   onRound?: (kind: 'list' | 'watch' | 'gone') => void;
-  /** Called after each successful list and when the server accepts a watch. */
+  /** Called after each successful list request, and whenever the server accepts a watch request. */
   onResponse?: () => void;
   /** Called for every error. The reflector retries automatically. */
   onError: (error: unknown) => void;

@@ -47,6 +47,7 @@ export class Runner {
     this.#workers = Array.from({ length: this.#options.concurrency }, () => this.#work());
   }
 
+  /** Stops starting new reconciles, and waits for the running reconciles to end. */
   async close(): Promise<void> {
     this.#stop.abort();
     this.queue.close();

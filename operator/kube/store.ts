@@ -39,6 +39,7 @@ export class Store<T extends KubeObject> implements Cache<T> {
     return [...(this.#index.get(value) ?? [])].map((key) => this.#objects.get(key)!);
   }
 
+  /** Replaces the contents. Objects that are not in the list are deleted. */
   replace(objects: readonly T[]): Change<T>[] {
     const listed = new Set(objects.map(keyOf));
     const missing = this.list().filter((object) => !listed.has(keyOf(object)));

@@ -15,7 +15,10 @@ export function isFinished(status: TrainingJobStatus): boolean {
   return isTrue(status, 'Succeeded') || isTrue(status, 'Failed');
 }
 
-/** Whether the job has completed a step. Until it has, an apparent service outage may really be a misconfiguration. */
+/**
+ * Whether the job has completed a step. Before the first step, an error that looks like an outage of a service, such as
+ * the image registry, may really be a misconfiguration.
+ */
 export function hasTrained({ progress }: TrainingJobStatus): boolean {
   return (progress?.step ?? 0) > 0;
 }
@@ -97,7 +100,10 @@ export function withConditions(
   return { ...next, conditions: [...others, ...kstatusOf(next, phase)], phase };
 }
 
-/** Returns the kstatus condition Stalled or Reconciling. If a job has neither, Helm and Flux consider it healthy. */
+/**
+ * Returns the `Stalled` or `Reconciling` condition of the kstatus convention, if one applies. Helm and Flux consider a
+ * job healthy if it has neither condition.
+ */
 function kstatusOf(status: TrainingJobStatus, phase: Phase): Condition[] {
   const validity = conditionOf(status, 'Accepted');
   const rejection = validity?.status === 'False' ? validity : undefined;

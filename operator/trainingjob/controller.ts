@@ -59,6 +59,7 @@ export function trainingJobController(parts: ControllerParts): Reconcile {
 
 const createsPod = ({ kind }: Action) => kind === 'createPod';
 
+/** Returns a function that runs the tasks of each key one after another. */
 function serializeByKey() {
   const lasts = new Map<string, Promise<unknown>>();
   return async <T>(key: string, task: () => Promise<T>): Promise<T> => {
@@ -72,7 +73,7 @@ function serializeByKey() {
   };
 }
 
-/** If `plan` starts an attempt, ensures that the job's TLS Secret exists. If that fails, returns a plan that waits. */
+/** If `plan` starts an attempt, ensures that the job's TLS Secret exists. On an API error, returns a plan to wait. */
 async function issueCredentials(
   issuer: CredentialsIssuer,
   key: string,
@@ -102,6 +103,7 @@ async function writeStatus(observed: Observed, status: TrainingJobStatus, api: A
   try {
     await api.patchStatus(jobResource, identity.namespace, identity.name, body);
   } catch (error) {
+    // Ignore NotFound, which means that the job was deleted during this reconcile.
     if (!isNotFound(error)) throw error;
   }
 }

@@ -62,7 +62,10 @@ export type Wait =
   | { for: (typeof unboundedWaits)[number]; message: string }
   | { for: (typeof boundedWaits)[number]; message: string; leftMs: number };
 
-/** The result of planning one reconcile. A decision is first saved in `status`, and the next reconcile acts on it. */
+/**
+ * The result of planning one reconcile. When the operator makes a decision, the plan only records that decision in
+ * `status`. The next reconcile reads the saved decision and acts on it.
+ */
 export interface Plan {
   actions: Action[];
   status: TrainingJobStatus;
@@ -71,10 +74,14 @@ export interface Plan {
   wait: Wait | 'Nothing';
   requeueAfterMs?: number;
   reportSource?: ReportSource;
-  /** If set, the workers' Secret is requested first. On success, a reference to it is added to `status.credentials`. */
+  /**
+   * If set, the operator makes sure that the workers' TLS Secret exists before it applies this plan. If that succeeds,
+   * the operator stores a reference to the Secret in `status.credentials`.
+   */
   credentialsRequest?: CredentialsRequest;
 }
 
+/** Returns a copy of `plan` that reconciles the job again within `afterMs`. */
 export function withRequeue(plan: Plan, afterMs: number): Plan {
   return { ...plan, requeueAfterMs: Math.min(afterMs, plan.requeueAfterMs ?? afterMs) };
 }

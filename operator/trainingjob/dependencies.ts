@@ -1,4 +1,4 @@
-/** Holds a job back until the jobs of its `spec.dependsOn` have succeeded. See docs/design/operator-and-recovery.md. */
+/** Keeps a job waiting until all jobs in its `spec.dependsOn` succeed. See docs/design/operator-and-recovery.md. */
 import { isDeepStrictEqual } from 'node:util';
 import { dependencyNames, dependencyPath } from '@hayate/crds/depends-on.ts';
 import { isManagedExternally } from '@hayate/crds/managed-by.ts';
@@ -17,7 +17,6 @@ type Dependency =
   | { name: string; state: 'Succeeded'; uid: string }
   | { name: string; state: 'Failed' | 'Unfinished' | 'Missing' };
 
-/** The reason and message of the condition DependenciesMet. */
 interface Verdict {
   reason: `Dependency${'Failed' | 'Cycle' | 'NotFound' | 'Pending'}` | 'DependenciesSucceeded';
   message: string;
@@ -56,7 +55,7 @@ export function planDependencies(observed: Observed, job: Job): Plan | undefined
   return { actions: [], status, events: isNew ? [eventOf(reason, message)] : [], wait: { for: 'Job', message } };
 }
 
-/** Returns the state of the dependency `name`. If that job is gone, uses a success recorded in the status, if any. */
+/** Returns the state of the job `name`. A deleted job counts as Succeeded if its success was recorded earlier. */
 function observeDependency(observed: Observed, name: string): Dependency {
   const stored = existingJob(observed, name);
   if (stored === undefined) {
@@ -96,7 +95,7 @@ function verdictOn(dependencies: readonly Dependency[], observed: Observed): Ver
   return { reason: 'DependenciesSucceeded', message: `${namesOf('Succeeded')} succeeded` };
 }
 
-/** Delays the deletion of `job` by omitting its TTL, until all jobs that wait for it have recorded its success. */
+/** Omits the TTL of `job` until every dependent job has recorded that `job` succeeded. This delays its deletion. */
 export function withTtlDeferred({ jobs, stored }: Observed, job: Job): Job {
   const { ttlSecondsAfterFinished, ...cleanup } = job.spec.cleanup;
   if (ttlSecondsAfterFinished === undefined) return job;
@@ -105,8 +104,8 @@ export function withTtlDeferred({ jobs, stored }: Observed, job: Job): Job {
 }
 
 /**
- * Returns the keys of the jobs to reconcile after a job has changed. Jobs that wait for the changed job may now be able
- * to start. Jobs that it depends on may now be deleted after their TTL, if it no longer needs their result.
+ * Returns the keys of the jobs to reconcile after a job has changed. These are the changed job's dependents, which may
+ * now be able to start, and its dependencies, whose deletion may no longer need to be delayed.
  */
 export function affectedByDependency(change: Change<StoredJob>, jobs: Cache<StoredJob>): string[] {
   const factsOf = (job: StoredJob) => {

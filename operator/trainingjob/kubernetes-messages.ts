@@ -5,12 +5,12 @@
 import { parseQuantity } from '@hayate/crds/quantity.ts';
 import type { Pod, Terminated } from '../kube/core.ts';
 
-/** What the scheduler's Unschedulable message says. It covers all nodes, so several causes can hold at once. */
+/** The causes in the scheduler's Unschedulable message. Different nodes may be rejected for different causes. */
 export interface SchedulingFailure {
   message: string;
   /** The resources that at least one node is short of, such as `nvidia.com/gpu`. */
   insufficient: string[];
-  /** Whether other pods block this pod through a node's pod limit, claimed devices, host ports or anti-affinity. */
+  /** Whether other pods block this pod for another reason: the pod limit, devices, host ports or anti-affinity. */
   hasOtherConflict: boolean;
   /** Whether suitable nodes are occupied, so that the pod may fit once other pods end. */
   isContended: boolean;
@@ -22,7 +22,7 @@ export interface SchedulingFailure {
   blamesHostPorts: boolean;
 }
 
-/** Matches what the scheduler's VolumeBinding and VolumeZone plugins report if a node cannot reach a volume. */
+/** Matches the scheduler's messages for a node that cannot reach a volume (plugins VolumeBinding and VolumeZone). */
 const volumeElsewhere =
   /volume node affinity conflict|PersistentVolume's node affinity|no available volume zone|plugin\(s\) \[[^\]]*VolumeBinding/;
 
@@ -42,6 +42,7 @@ export function parseSchedulingFailure(message: string): SchedulingFailure {
   };
 }
 
+/** Shortens a scheduler message by removing the long explanation of why preemption would not help. */
 export function withoutPreemption(message: string): string {
   return message.replace(/(no new claims to deallocate, )?preemption: .*$/s, '').replace(/[.\s]+$/, '');
 }
@@ -110,7 +111,7 @@ export function hasFailedAdmission({ status }: Pod): boolean {
   return /^(OutOf|NodeAffinity$|UnexpectedAdmissionError$|TaintToleration$)/.test(status?.reason ?? '');
 }
 
-/** Whether the container vanished, as in a reboot. containerd and the kubelet each report this in their own way. */
+/** Whether containerd or the kubelet reports that the container was lost, for example because the node rebooted. */
 export function hasVanished({ exitCode, reason }: Terminated): boolean {
   return (exitCode === 255 && reason === 'Unknown') || reason === 'ContainerStatusUnknown';
 }
@@ -165,7 +166,8 @@ const known: readonly (readonly [RegExp, string])[] = [
   ],
   [/failed calling webhook/, 'the job continues once the webhook responds: ask the administrator to restore it'],
   [/free ports/, 'jobs that share the host network of a node need different values of communication.port'],
-  // The first match wins. If suitable nodes are full, advice on taints or labels is useless, so this entry comes first.
+  // The first matching entry is used. This entry precedes the entries for taints and labels, because their advice does
+  // not help if the suitable nodes are full.
   [/Insufficient \S/, 'no suitable node has enough room: wait for other jobs, add nodes, or lower the requests'],
   // Kubernetes taints nodes that are down. Do not match those taints, because advice to tolerate them would be wrong.
   [
@@ -180,7 +182,6 @@ export function volumeAdvice(claims: readonly string[]): string {
   return `the nodes that are left cannot reach ${volume}: wait for nodes in its zone, or use storage that all nodes reach, such as S3`;
 }
 
-/** Appends advice to a Kubernetes message, if any applies. `pod` is the pod that the message is about. */
 export function withAdvice(message: string, pod?: Pod): string {
   // Advice about a volume takes precedence. If nodes cannot reach the volume, their taints and labels are irrelevant.
   const claims = (pod?.spec.volumes ?? []).flatMap(({ persistentVolumeClaim: claim }) => claim?.claimName ?? []);

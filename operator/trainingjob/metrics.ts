@@ -17,6 +17,7 @@ type Sample = [value: number, labels?: Record<string, string>];
 
 interface JobMetric {
   name: string;
+  /** Defaults to gauge. Prometheus interprets a decreasing counter as a reset. */
   type?: 'counter';
   help: string;
   labels?: readonly string[];
@@ -37,8 +38,9 @@ export const jobMetrics: readonly JobMetric[] = [
     read: (job) => [[waitingSeconds(job)]],
   },
   {
-    // This is a gauge, not a counter, because the value can fall. Until a state change reaches the job's status, time
-    // is still added to the old state. The status update then takes that time back.
+    // This is a gauge, not a counter, because the value can fall. When the job enters a new state, its status shows the
+    // change only after a delay. During the delay, this metric keeps adding time to the old state. Once the status is
+    // updated, that extra time is subtracted from the old state again.
     name: 'hayate_job_state_seconds',
     help: "Wall time since the job's creation, or since its dependencies succeeded, by state. Goodput is the fraction in the state Training.",
     labels: ['state'],
@@ -149,7 +151,8 @@ function known(value: number | string | undefined): Sample[] {
 function waitingSeconds({ status, createdMs, nowMs }: JobSnapshot): number {
   const { phase = 'Pending' } = status;
   if (!['Pending', 'Queued', 'Starting', 'Restarting'].includes(phase)) return 0;
-  // The wait began when the last attempt ended, the job was resumed or its dependencies succeeded, whichever is latest.
+  // Measure the wait from the latest of these events: the job was created, its last attempt ended, it was resumed, or
+  // its dependencies succeeded.
   const types = ['Running', 'Suspended', 'DependenciesMet'] as const;
   const times = types.flatMap((type) => changedMs(status, type) ?? []);
   return Math.max(0, nowMs - Math.max(createdMs, ...times)) / 1000;

@@ -42,7 +42,6 @@ interface Reported {
   /** Messages on how well the initial weights match the model. Empty if this attempt did not load them. */
   initialWeights: readonly string[];
   isPoorMatch: boolean;
-  /** Messages on how the rows of each text dataset were used. */
   data?: readonly string[] | undefined;
   straggler: WorkerReport['straggler'];
   warnings: readonly ReportedWarning[];
@@ -60,7 +59,7 @@ export interface Observed {
   job: Job | undefined;
   problems: string[];
   status: TrainingJobStatus;
-  /** The stored status without the fields that this operator version does not know. Status patches are based on it. */
+  /** The base for status patches: the stored status, without any fields that are unknown to this operator version. */
   written: object;
   /** The job's worker pods from all attempts. Ownership is matched by UID. */
   pods: Pod[];
@@ -70,15 +69,14 @@ export interface Observed {
   reservations: Pod[];
   /** Pods left behind by a deleted job of the same name. */
   orphans: Pod[];
-  /** Pods of other jobs, in all namespaces. */
   otherPods: () => Pod[];
   jobs: Cache<StoredJob>;
   /** Jobs that wait for nodes, or for quota in this namespace. May include this job. */
   waitingJobs: (shortage: Shortage) => StoredJob[];
   podsOf: (other: StoredJob) => Pod[];
-  /** Undefined if the operator may not list nodes. */
+  /** Undefined if the operator has no permission to list nodes. */
   nodes: Cache<Node> | undefined;
-  /** Empty or undefined if the operator may not list volumes. Indexed by `claimKeyOf`. */
+  /** Empty or undefined if the operator has no permission to list volumes. Indexed by `claimKeyOf`. */
   volumes: Cache<PersistentVolume> | undefined;
   service: Service | undefined;
   networkPolicy: NetworkPolicy | undefined;
@@ -88,7 +86,7 @@ export interface Observed {
   /** Set while rank 0 tokenizes text or downloads weights. */
   preparation: Omit<NonNullable<TrainingJobStatus['preparation']>, 'time'> | undefined;
   pollAnswers: readonly PollAnswer[];
-  /** The attempt of rank 0's pod, if the operator has seen that pod succeed. Stays set after the pod is deleted. */
+  /** The attempt number of a rank 0 pod that the operator has seen succeed. Stays set after that pod is deleted. */
   succeededAttempt?: number | undefined;
   nowMs: number;
   timeLeft: TimeLeft;
@@ -137,6 +135,7 @@ export function observe(
   const written = trainingJobStatus.safeParse(stored.status ?? {});
   const isPollCurrent = poll?.uid === uid && poll.attempt === written.data?.attempt;
   const pollAnswers = isPollCurrent ? poll.pollAnswers : [];
+  // Sort by name so that plans are deterministic.
   const owned = caches.pods
     .indexed(key)
     .filter(isOwned)
@@ -180,7 +179,7 @@ export function observe(
   };
 }
 
-/** Returns `status`. If a pod belongs to a later attempt than `status.attempt`, raises that field to match. */
+/** Returns `status`, with `attempt` raised to the highest attempt number among `pods` if that number is higher. */
 function readStatus(status: TrainingJobStatus = {}, pods: readonly Pod[] = []): TrainingJobStatus {
   const newest = Math.max(0, ...pods.map(attemptOf));
   return newest > (status.attempt ?? 0) ? { ...status, attempt: newest } : status;

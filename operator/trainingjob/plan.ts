@@ -165,7 +165,7 @@ function warnOfOverdueCheckpoint(plan: Plan, before: TrainingJobStatus): Plan {
   return { ...plan, events: [warning('CheckpointOverdue', overdue.message), ...plan.events] };
 }
 
-/** Records the worker image in the status. `hayate export` runs this image to read the job's volume later. */
+/** Records the worker image in the status. Later, `hayate export` starts a pod from it to read the job's volume. */
 function recordImage(plan: Plan, { observed, job, settings }: Planning): Plan {
   const { attempt = 0, workerImage } = plan.status;
   const isCurrent = workerImage !== undefined && attempt === observed.status.attempt;
@@ -193,7 +193,10 @@ function reportWait({ status: before, deleting, nowMs }: Observed, plan: Plan): 
   return 'leftMs' in wait && wait.leftMs > 0 ? withRequeue(reported, wait.leftMs) : reported;
 }
 
-/** Updates `status.goodput`. Waiting for `spec.dependsOn` is not counted, since the cluster is not at fault. */
+/**
+ * Updates `status.goodput`. Time spent waiting for the jobs in `spec.dependsOn` does not count as lost time, because
+ * the cluster does not cause that wait.
+ */
 function countGoodput(observed: Observed, plan: Plan): Plan {
   if (awaitsDependencies(observed.stored.spec, observed.status)) return plan;
   return { ...plan, status: withGoodput(observed, plan.status) };

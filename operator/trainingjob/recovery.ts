@@ -37,6 +37,7 @@ export function isRecovering(status: TrainingJobStatus): boolean {
   return status.recovery !== undefined && !isTrue(status, 'Running');
 }
 
+/** Returns the indices of the workers that get a new pod in `attempt`. */
 export function replacedIn(recovery: Recovery | undefined, attempt: number): number[] {
   return Object.entries(recovery?.podAttempts ?? {}).flatMap(([index, at]) => (at === attempt ? Number(index) : []));
 }
@@ -64,14 +65,18 @@ export function pendingRecovery(observed: Observed, job: Job): Recovery | undefi
   return isPending(observed.status) ? keepRunningPods(observed, job) : undefined;
 }
 
-/** Returns the failures of pods that the next attempt was going to keep. Omits failures caused by another worker. */
+/**
+ * Returns the failures of surviving pods, which are the pods that the next attempt was going to keep. A failure is
+ * omitted if it is only a consequence of another worker's failure.
+ */
 export function survivorFailures({ status, pods, nowMs }: Observed): Termination[] {
   if (!isPending(status)) return [];
   return pods.flatMap((pod) => {
     const state = workerState(pod, nowMs);
     if (state.kind !== 'failed' || attemptOf(pod) !== podAttemptOf(status, indexOf(pod))) return [];
     const { termination } = state;
-    // Ignore deleted pods, because the operator itself deletes the survivors that turn out to be unable to rejoin.
+    // Ignore a deleted pod unless it was evicted. The operator itself deletes a surviving pod if the pod turns out to
+    // be unable to join the next attempt.
     const isDeleted = pod.metadata.deletionTimestamp !== undefined && termination.class !== 'evicted';
     return isDeleted || secondaryCauses.has(termination.class) ? [] : termination;
   });

@@ -20,10 +20,14 @@ const outageRetryMs = 10_000;
 const transientMs = 5000;
 
 /**
- * Adjusts a plan after the API server rejected one of its actions. The job retries until `limits.startupSeconds` after
- * the attempt started. If its pods are still rejected then, the cause decides what happens. After a quota error or a
- * transient error, such as an unreachable webhook, the job gives up its pods and its Kueue admission. After any other
- * error, the job fails. A rejected deletion never fails a job.
+ * Adjusts a plan after the API server rejected one of its actions. The job retries for up to `limits.startupSeconds`
+ * from the start of the attempt. If the API server still refuses to create pods after that time:
+ *
+ * - For a quota error or a transient error, such as an unreachable webhook, the job gives up its pods and its Kueue
+ *   admission.
+ * - For any other error, the job fails.
+ *
+ * A rejected deletion never fails a job.
  */
 export function afterRejection(observed: Observed, planned: Plan, rejection: ApiError): Plan {
   const { job, status, nowMs } = observed;

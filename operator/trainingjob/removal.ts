@@ -52,7 +52,10 @@ export function removePods(observed: Observed, job: WithFailurePolicy, pods: rea
 
 export const isTerminating = ({ metadata }: Pod) => metadata.deletionTimestamp !== undefined;
 
-/** Force-deletes stuck pods of a deleted job with the same name, because pods on a lost node keep their volumes. */
+/**
+ * Force-deletes stuck pods that a deleted job with the same name has left behind. If their node is lost, these pods
+ * would otherwise never release their volumes.
+ */
 export function deleteOrphans(observed: Observed, plan: Plan): Plan {
   const terminating = observed.orphans.filter(isTerminating);
   if (observed.job === undefined || terminating.length === 0) return plan;
@@ -75,7 +78,7 @@ export function waitForEnd({ timeLeft }: Observed, job: WithFailurePolicy, pod: 
 /** How long a pod may outlast its grace period before it counts as stuck. The kubelet needs time to confirm a kill. */
 const confirmationMs = 10_000;
 
-/** Whether a stuck pod may block new pods. A pod on a lost node can block them only by holding a volume claim. */
+/** Whether a stuck pod may block new pods. If its node is lost, it does so only if it has a PersistentVolumeClaim. */
 function mayBlock({ nodes }: Observed, pod: Pod): boolean {
   const hasClaim = pod.spec.volumes?.some(({ persistentVolumeClaim }) => persistentVolumeClaim !== undefined) === true;
   return hasClaim || !hasSilentKubelet(pod, nodes);
@@ -83,11 +86,17 @@ function mayBlock({ nodes }: Observed, pod: Pod): boolean {
 
 /** The grace period after a worker fails. The other workers need about 4 s to notice, agree on the cause and exit. */
 const shortGraceSeconds = 5;
-/** Must not be 0: the pod would vanish before its devices are free, and the kubelet would reject the next pod. */
+/**
+ * The shortest grace period. With a period of 0, a pod would disappear from the API before its devices are free. The
+ * kubelet would then reject the next pod that needs those devices.
+ */
 const minGraceSeconds = 1;
 const usualGraceSeconds = 30;
 
-/** Returns a shortened grace period if the pod has no checkpoint to save. Undefined means the pod's own period. */
+/**
+ * Returns a shortened grace period if the pod has no checkpoint to save. Returns undefined if the pod should keep its
+ * `terminationGracePeriodSeconds`.
+ */
 function graceSeconds({ status, nodes }: Observed, pod: Pod): number | undefined {
   const own = pod.spec.terminationGracePeriodSeconds ?? usualGraceSeconds;
   const failure = status.failures?.find((each) => each.attempt === status.attempt || each.pod === pod.metadata.name);

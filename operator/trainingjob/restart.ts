@@ -111,6 +111,7 @@ export function hasRun(pod: Pod): boolean {
   return (state?.running ?? state?.terminated ?? lastState?.terminated) !== undefined;
 }
 
+/** Parses the worker's termination message. Returns undefined if it is missing or invalid. */
 export function terminationMessageOf(pod: Pod): TerminationMessage | undefined {
   return parseMessage(workerStatus(pod)?.state?.terminated?.message);
 }
@@ -149,7 +150,10 @@ export function workerState(pod: Pod, nowMs: number): WorkerState {
   return { kind: 'waiting', problem: waitingProblem(pod, stuck) };
 }
 
-/** The maximum length of a log excerpt. It leaves room for the pod, container and reason in a Kubernetes event. */
+/**
+ * The maximum length of a log excerpt. The excerpt must fit in a Kubernetes event, together with the pod name, the
+ * container name and the failure reason.
+ */
 const excerptLength = 700;
 
 function logTailOf({ message = '' }: Terminated): string | undefined {
@@ -174,8 +178,8 @@ function terminationOf(pod: Pod, terminated: Terminated, nowMs: number): Termina
   const isTooLarge = exceedsArgumentLimit(terminated);
   const kind = isTooLarge ? 'configuration' : failureClass(terminated.exitCode);
   const logTail = reported === undefined ? logTailOf(terminated) : undefined;
-  // If a signal stopped the worker, its log does not explain why, so omit the log. A single line is kept, because it
-  // may be the node's own explanation and not log output.
+  // If a signal stopped the worker, its log does not explain why, so omit the log. But if the text is only one line,
+  // keep it, because it may be an explanation from the node rather than log output.
   const isUnrelated = (kind === 'killed' || kind === 'terminated') && logTail?.includes('\n') === true;
   const excerpt = isUnrelated ? undefined : logTail?.slice(-excerptLength);
   return {
@@ -195,6 +199,7 @@ function terminationOf(pod: Pod, terminated: Terminated, nowMs: number): Termina
   };
 }
 
+/** Termination of a worker that left no termination message. */
 export function podTermination(
   pod: Pod,
   kind: CauseClass,
@@ -265,7 +270,10 @@ function isStoppedByDeletion({ metadata }: Pod, { class: kind, reason, timeMs }:
   return kind === 'killed' && reason !== 'OOMKilled' && deletedMs <= timeMs;
 }
 
-/** Whether the pod exceeded `activeDeadlineSeconds`. Checks its age too, since the kubelet may report this late. */
+/**
+ * Whether the pod exceeded `activeDeadlineSeconds`. The kubelet may be late to report `DeadlineExceeded`, so this
+ * function also compares the pod's running time with the deadline.
+ */
 function isPastDeadline({ spec, status }: Pod, { timeMs }: Termination): boolean {
   const activeSeconds = (timeMs - Date.parse(status?.startTime ?? '')) / 1000;
   return status?.reason === 'DeadlineExceeded' || activeSeconds >= (spec.activeDeadlineSeconds ?? Infinity);
@@ -333,10 +341,13 @@ function explained({ reason = '', message = '' }: { reason?: string; message?: s
   return message === '' ? reason : withAdvice(`${reason}: ${message}`);
 }
 
-/** {@link causeDistances}, plus the classes that only the operator detects. Lower means more likely the root cause. */
+/**
+ * Extends {@link causeDistances} with the failure classes that only the operator detects. The lower the distance of a
+ * class, the more likely it is the root cause.
+ */
 const distances: Readonly<Record<CauseClass, number>> = {
   ...causeDistances,
-  // Deleting one pod makes all workers exit as `terminated`. So rank the deletion ahead of `terminated`.
+  // Deleting one pod makes all workers exit as `terminated`, so the deletion gets a lower distance than `terminated`.
   podDeleted: 0.5,
   exitCodeUnknown: 1,
   startupTimeout: 1,
@@ -366,8 +377,9 @@ export const causeGraceMs = 3000;
 export type RootCause = { kind: 'known'; termination: Termination } | { kind: 'wait'; delayMs: number };
 
 /**
- * Selects the root cause by class (see {@link causeDistances}), then by finish time, then by rank. If all terminations
- * are due to lost peers and some workers still run, asks the caller to wait `leftMs` for the actual cause.
+ * Selects the termination that is the root cause. Terminations are compared by failure class (see
+ * {@link causeDistances}), then by finish time, then by rank. If every termination is due to a lost peer, the actual
+ * cause may be in a worker that is still running. In that case, the result asks the caller to wait `leftMs`.
  * @param others the number of workers that are still running
  */
 export function rootCause(
@@ -398,6 +410,7 @@ export function isGracefulStop(failure: Failure): boolean {
   return gracefulCauses.has(failure.class);
 }
 
+/** Converts a class to a condition reason: `allReduceTimeout` → `AllReduceTimeout`. */
 export function capitalised<Word extends string>(word: Word): Capitalize<Word> {
   return (word.charAt(0).toUpperCase() + word.slice(1)) as Capitalize<Word>;
 }

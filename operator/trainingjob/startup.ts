@@ -24,8 +24,9 @@ export type Startup =
   | { kind: 'timedOut'; termination: Termination };
 
 /**
- * A job whose image cannot be pulled fails at its startup timeout, but only if `startupSeconds` is at least this long.
- * This time allows five pulls. After a shorter timeout the error may be transient, so the job restarts instead.
+ * If a job's image still cannot be pulled at the startup timeout, the job fails permanently. This rule applies only if
+ * `startupSeconds` is at least this value, which gives the kubelet time to try five pulls. With a shorter timeout, the
+ * pull error may be transient, so the job restarts instead of failing.
  */
 const minImagePullSeconds = 300;
 
@@ -34,9 +35,10 @@ const usualDelayMs = 10_000;
 
 /**
  * Checks an attempt that is not training yet. The `limits.startupSeconds` timeout starts when the last worker is
- * scheduled. It restarts whenever a rank reports progress or an outage ends. A partially scheduled job releases its
- * nodes `startupSeconds` after its first worker was scheduled. Releasing the nodes also breaks deadlocks with workloads
- * that the operator cannot see.
+ * scheduled. The timeout is reset whenever a rank reports progress or an outage ends.
+ *
+ * If only some workers get scheduled, the job releases its nodes `startupSeconds` after the first worker was scheduled.
+ * This also ends a deadlock if a workload that the operator cannot see is waiting for those nodes.
  */
 export function checkStartup(observed: Observed, job: Job, members: readonly Member[]): Startup {
   const { attempt = 0, recovery, attemptStartTime } = observed.status;
@@ -79,7 +81,10 @@ export function waitForScheduler(attempt: number): Wait {
 /** What keeps an attempt from starting, as reported by Kubernetes or by a worker. */
 type Obstacle = Exclude<Wait, { leftMs: number }> | { for: 'Pod'; message: string };
 
-/** Returns the first obstacle to startup. Short waits are normal and ignored, so check again after `recheckMs`. */
+/**
+ * Returns the first obstacle to startup. A pod that has waited only briefly does not count as an obstacle yet. It may
+ * become an obstacle after the returned `recheckMs`, so the caller should check again then.
+ */
 function findObstacle(observed: Observed, members: readonly Member[]): { obstacle?: Obstacle; recheckMs: number } {
   const { status, pollAnswers } = observed;
   const { attempt = 0, avoidedNodes } = status;
@@ -111,7 +116,10 @@ function findObstacle(observed: Observed, members: readonly Member[]): { obstacl
 
 const isScheduled = (pod: Pod) => scheduledMs(pod) !== undefined;
 
-/** What a pod waits for. If the job has trained before, its image exists, so a pull error means a registry outage. */
+/**
+ * Returns what a pod is waiting for. If the job has trained before, its image is known to exist. An image pull error
+ * then counts as a registry outage.
+ */
 function waitCauseOf(pod: Pod, status: TrainingJobStatus): Obstacle['for'] {
   if (isScheduled(pod)) return isPullError(stuckContainer(pod)?.reason) && hasTrained(status) ? 'Registry' : 'Pod';
   if (pod.status?.conditions?.some(({ reason }) => reason === 'SchedulingGated')) return 'Queue';
@@ -120,7 +128,10 @@ function waitCauseOf(pod: Pod, status: TrainingJobStatus): Obstacle['for'] {
 
 type Compilation = TrainingJobStatus['compilation'];
 
-/** The current attempt's compilation progress and when it last changed. Both survive an operator restart. */
+/**
+ * Returns the current attempt's compilation progress, and the time at which the progress last changed. Both are kept in
+ * the job's status, so they survive an operator restart.
+ */
 export function compilationOf({ status, compilation: reported, nowMs }: Observed): Compilation {
   const known = status.compilation?.attempt === status.attempt ? status.compilation : undefined;
   if (reported === undefined || reported.attempt !== status.attempt) return known;
@@ -145,6 +156,7 @@ export function preparationOf(observed: Observed, isUnhindered: boolean): Traini
   return { ...reported, time: isSame ? known.time : timestamp(nowMs) };
 }
 
+/** Time at which a pod was scheduled, or undefined if it has no node. */
 export function scheduledMs({ metadata, spec, status }: Pod): number | undefined {
   const condition = status?.conditions?.find(({ type }) => type === 'PodScheduled');
   if (condition?.status === 'False') return undefined;
@@ -192,7 +204,7 @@ function startupTimeout(observed: Observed, job: Job, members: readonly Member[]
     return podTermination(pod, 'configuration', 'ContainerCannotStart', message, nowMs);
   const termination = podTermination(pod, 'startupTimeout', 'StartupTimeout', message, nowMs);
   // If a worker on another node is further along in its startup, this pod's node may be at fault. Otherwise the delay
-  // is probably not specific to the node, so omit the node from the termination.
+  // is probably not specific to the node. In that case, clear `node` in the result, so that the node is not blamed.
   const isAhead = (other: Member) => (state.kind === 'waiting' ? hasRun(other.pod) : isUp(other.state));
   const isCompared = members.some((other) => other.pod.spec.nodeName !== pod.spec.nodeName && isAhead(other));
   return isCompared ? termination : { ...termination, node: undefined };
@@ -208,8 +220,8 @@ export function rescheduleDelayMs({ uid, spec: { limits, failurePolicy } }: Job,
 }
 
 /**
- * Describes a pod that has no sandbox yet. The message points to `kubectl describe`, because the kubelet reports the
- * cause only in an event, and the operator may not read events.
+ * Describes a pod that has no sandbox yet. The message refers the user to `kubectl describe`. The kubelet reports the
+ * cause only in an event, and the operator has no permission to read events.
  */
 function sandboxProblem({ metadata, status }: Pod): string | undefined {
   const type = 'PodReadyToStartContainers';

@@ -108,8 +108,8 @@ function promptOf(document: Document): string {
 }
 
 /**
- * Returns the first three validation documents of the first data source. Documents of a different `kind` than the first
- * document are skipped, because the chat template is applied either to all prompts or to none.
+ * Returns the first three validation documents of the first data source. Only documents with the same `kind` as the
+ * first document are returned, because the chat template is applied either to all prompts or to none.
  */
 async function validationDocuments(parameters: Parameters): Promise<Document[]> {
   const [source] = parameters.validationData ?? parameters.data;

@@ -32,8 +32,8 @@ export default defineTraining<Parameters, Targets, Logits>({
   model: async (tf, parameters) => {
     const { build, isAdapter } = await openLanguageModel(parameters);
     const options = { ...(await data.describe(parameters)).shape, packed: true, ...buildOptions(parameters) };
-    // If the starting model is a LoRA adapter, keep the adapter unmerged in the reference model. Merging would change
-    // the reference's base weights, and the policy could then no longer share them.
+    // If training starts from a LoRA adapter, keep the adapter unmerged in the reference model. The policy shares the
+    // reference model's base weights, and merging would change those weights.
     const referenceLora = isAdapter && options.lora ? { ...options.lora, dropout: 0 } : undefined;
     const reference = build(tf, { ...options, lora: referenceLora });
     const policy = build(tf, options);

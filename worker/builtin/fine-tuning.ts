@@ -101,7 +101,7 @@ export type Split = 'training' | 'validation';
  * @param blockSize above 1, and not necessarily an integer
  */
 export function splitOf(index: number, blockSize = 10): Split {
-  // The 1e-6 keeps floating-point error from moving the last sample out of the last block.
+  // The tolerance of 1e-6 prevents a rounding error from moving the dataset's last sample into an extra block.
   const startOf = (block: number) => Math.ceil(block * blockSize - 1e-6);
   const block = Math.floor((index + 1e-6) / blockSize);
   const mixed = Math.imul(block, 0x9e3779b1);
@@ -110,7 +110,7 @@ export function splitOf(index: number, blockSize = 10): Split {
   return index === chosen ? 'validation' : 'training';
 }
 
-/** Returns a function that assigns each of `total` samples to a split. Throws ProgramError if training gets none. */
+/** Returns a function that assigns each sample to a split. Throws ProgramError if no training samples are left. */
 export function splitterOf(
   { validationData, validationSplit = 0.1 }: Parameters,
   total: number,

@@ -72,6 +72,7 @@ function* trainingBatches({
 
 let known: Digits | undefined;
 
+/** Reads the digits once per thread. */
 function allDigits(): Digits {
   known ??= readDigits();
   return known;

@@ -41,7 +41,7 @@ export default defineTraining({
 });
 
 function parts(tf: Tf) {
-  /** A convolution followed by batch normalization, which makes a bias redundant. */
+  /** A convolution followed by batch normalization. The convolution has no bias, as normalization would cancel it. */
   const convolution = (x: Node, window: { filters: number; kernelSize: number; strides: number }): Node => {
     const settings = { padding: 'same', useBias: false, kernelInitializer: 'heUniform' } as const;
     const convolved = tf.layers.conv2d({ ...window, ...settings }).apply(x);

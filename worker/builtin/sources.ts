@@ -44,7 +44,8 @@ export function sourceParameters<Format extends z.ZodType<Source['format']>>(for
 }
 
 /**
- * Returns the path or URL of a source's files. With a subset or split, this is the Hub's Parquet copy of the dataset.
+ * Returns the path or URL of a source's files. If the source names a subset or a split, the URL points to the Parquet
+ * copy of the dataset on the Hugging Face Hub.
  * @throws ProgramError if `path` looks like `owner/name`, but is not a local folder and has no subset or split
  */
 export function locationOf({ path, subset, split }: Source): string {

@@ -31,7 +31,7 @@ export function widened(channels: number, width: number): number {
   return Math.max(1, Math.round(channels * width));
 }
 
-/** Number of distinct images. It is prime, so that successive batches cycle through all start offsets. */
+/** Number of distinct images. It is prime, so that over successive batches every image comes first in a batch. */
 const distinct = 61;
 
 /**

@@ -47,7 +47,8 @@ const data = textData<Parameters>({
     const values = labelled.every((label) => names.includes(label)) ? names : indicesOf(classes);
     const classOf = corpus.labels.map((label) => {
       if (values.includes(label)) return values.indexOf(label);
-      // Treat -1 as "unlabelled" only if all classes occur in the data. If a class is absent, -1 may denote that class.
+      // The label -1 means "unlabelled" only if every class already occurs in the data under another label. Otherwise
+      // -1 might stand for the missing class, so report an error.
       if (label === noLabel && labelled.length === classes.length) return -1;
       const problem = `column ${parameters.labelColumn} of the ${options.name} has ${textOf(label)}, and not ${textOf(values)}`;
       throw new ProgramError('badBatch', `${problem}; correct it, or list all classes in classes`);

@@ -34,12 +34,11 @@ interface TextTask<P> {
     corpus: Corpus,
     options: SampleOptions,
     parameters: P,
-    /** The distinct classes of the training data. */
     labels: readonly string[],
   ) => IndexedDataset | Promise<IndexedDataset>;
 }
 
-/** Upper bounds of the default `sequenceLength`. The bound for plain text is lower, since text can be split freely. */
+/** Limits of the default `sequenceLength`. Plain text has a lower limit than other rows, as it can be cut anywhere. */
 const maxTextLength = 1024;
 const maxRowLength = 4096;
 
@@ -54,7 +53,7 @@ interface DataDescription {
 }
 
 export function textData<P extends Parameters>(task: TextTask<P>) {
-  /** Opens the sources. Rows are split into training and validation before packing, so no document is in both. */
+  /** Opens the data sources. Rows are split before packing, so no document is in both training and validation data. */
   async function open(parameters: P) {
     const common = await task.corpusOptions(parameters);
     const openAll = (sources: readonly Source[]) =>
@@ -119,8 +118,8 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
   async function describe(parameters: P): Promise<DataDescription> {
     const withoutData = async (error: unknown) => {
       // Ignore data errors, so that `hayate validate` works without the data. The program's `data` function reports the
-      // errors later. But on a worker, rethrow if the data is unavailable. The model's shape depends on the data, so
-      // this worker could otherwise build a different model than the other workers.
+      // errors later. But if a worker cannot reach the data, rethrow the error. The model's shape depends on the data,
+      // so a worker that went on without the data could build a different model than the other workers.
       if (error instanceof DataUnavailableError && configVariable in dataScope().host.env) throw error;
       const sequenceLength = parameters.sequenceLength ?? (await withinContext(maxTextLength, parameters));
       return { shape: { sequenceLength } };
@@ -150,7 +149,8 @@ function splitRows(parameters: Parameters, corpora: readonly Corpus[], dataRows:
   const key = JSON.stringify(['row numbers', corpora.map(({ checksum, numRows }) => [checksum, numRows])]);
   const numbers = sharedAcrossThreads(key, () => numberRows(corpora.map(({ rowHashes }) => rowHashes)));
   const distinct = numbers.subarray(0, dataRows).reduce((count, number) => Math.max(count, number + 1), 0);
-  // If all rows are identical, split by row index instead. The data summary then reports that the splits overlap.
+  // Identical rows normally get the same split. If all rows are identical, that would leave one split empty, so split
+  // by row index instead. The dataset's summary then tells the user that training and validation overlap.
   const isByPosition = distinct === 1;
   const splitOfNumber = splitterOf(parameters, isByPosition ? dataRows : distinct);
   return {
@@ -161,8 +161,9 @@ function splitRows(parameters: Parameters, corpora: readonly Corpus[], dataRows:
 }
 
 /**
- * Chooses one sample shape for all datasets. `sequenceLength` comes from the dataset with the most tokens.
- * `maxDocuments` is the maximum over the training datasets. For preference pairs, validation datasets count too.
+ * Chooses one sample shape for all datasets. `sequenceLength` is chosen for the training dataset with the most tokens.
+ * `maxDocuments` is the largest value that any training dataset needs. If the data consists of preference pairs,
+ * `maxDocuments` also covers the validation datasets.
  */
 function commonShape(
   partsOf: (split: Split, shape: SampleShape) => { corpus: Corpus; options: SampleOptions }[],
@@ -182,7 +183,7 @@ function commonShape(
 const tokensOf = ({ ends }: Corpus) => ends.at(-1) ?? 0;
 const hasPairs = ({ formats }: Corpus) => formats[0] === 'preference';
 
-/** The longest sequence or pair, rounded up to a size that suits tensor cores. */
+/** The length of the longest sequence or preference pair, rounded up to a multiple that suits tensor cores. */
 function paddedLengthOf(corpus: Corpus): number {
   const { ends } = corpus;
   const longest = hasPairs(corpus)

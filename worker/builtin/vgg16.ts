@@ -1,6 +1,7 @@
 import { defineTraining } from '../program/define.ts';
 import { imageParameters, syntheticImages, widened } from './synthetic.ts';
 
+/** Convolution channels of each block. Each block ends with max pooling. */
 const blocks = [
   [64, 64],
   [128, 128],

@@ -10,7 +10,8 @@ import { readLayout } from './tensor-file.ts';
 import type { WriteOptions } from './write.ts';
 
 /**
- * Writes the best model so far, and removes the best models of earlier attempts. A best model is not a checkpoint.
+ * Writes the best model so far, and removes the best models of earlier attempts. A best model has the file format of a
+ * checkpoint, but training never resumes from it.
  * @param content output of encodeCheckpoint
  * @throws StorageError
  */

@@ -35,7 +35,8 @@ export async function digestState(state: TrainingState): Promise<StateDigests> {
 
 /**
  * Hashes the counters (such as the step) and the unsharded tensors, so that ranks can check that their copies agree.
- * Tensors use CRC-32, which detects accidental differences. SHA-256 would take as long as loading the weights.
+ * Tensors are hashed with CRC-32, because SHA-256 would take as long as loading the weights. CRC-32 is enough to detect
+ * accidental differences.
  */
 export async function replicaDigest(state: TrainingState): Promise<string> {
   const tensors = replicated(allTensors(state));

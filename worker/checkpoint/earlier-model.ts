@@ -5,6 +5,7 @@ import { attemptDirectory, jobDirectory, jobFileName, listAttempts, listCheckpoi
 import { earlierJob, type JobFile, missingJobMessage } from './jobs.ts';
 import { readFinalReport } from './result.ts';
 
+/** The name in `job:NAME`, or undefined if `source` is a path or URL. */
 export function jobIn(source: string): string | undefined {
   return /^job:(.+)$/.exec(source)?.[1];
 }
@@ -18,6 +19,7 @@ export interface EarlierModelRequest {
   /** The job's checkpoint.directory. */
   directory: string;
   job: JobFile;
+  /** False if the job only evaluates. */
   exportsModel: boolean;
 }
 
@@ -40,7 +42,8 @@ export async function finishedModel(
   if (name === job.name && exportsModel)
     return { kind: 'invalid', problem: 'this job would replace the model that it starts from; give it another name' };
   const location = modelDirectory(directory, { ...job, name });
-  // If this job has a checkpoint, skip the checks below. Otherwise a rerun of the earlier job could fail this job.
+  // If this job already has a checkpoint, do not check that job `name` has finished. Otherwise, this job would fail if
+  // it restarted while job `name` was being run again.
   if ((await listCheckpoints({ directory, jobUid: job.uid }, storage)).length > 0) return { location };
 
   const latest = await earlierJob(directory, { ...job, name }, storage, startedMs);

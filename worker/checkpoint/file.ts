@@ -62,6 +62,7 @@ export function memoryFile(content: Uint8Array): ReadableFile {
   return { bytes: content.length, read };
 }
 
+/** Reads up to `length` bytes at `offset`. Returns fewer only at end of file. */
 export async function readBytes(file: ReadableFile, offset = 0, length = file.bytes): Promise<Buffer> {
   const bytes = Buffer.alloc(length);
   return bytes.subarray(0, await file.read(offset, bytes));

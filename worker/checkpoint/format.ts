@@ -16,8 +16,9 @@ import { blockBytes, byteChunks, totalBytes } from './state-buffer.ts';
  * safetensors.torch.load_file('step-100.safetensors'). The header's metadata has these keys:
  * - `sha256`: a digest of the length and the header.
  * - `hayate`: JSON with the non-tensor state that is needed to resume.
- * - `referenced`: the frozen weights that stay in the base model's files, if any. Inside `hayate`, this field would
- *   make Hayate 0.4 discard the checkpoint as corrupt. As a separate key, it makes 0.4 report a different model.
+ * - `referenced`: the frozen weights that stay in the base model's files, if any. This key is separate because of
+ *   Hayate 0.4, which does not know it. If the key were inside `hayate`, 0.4 would discard the checkpoint as corrupt.
+ *   Instead, 0.4 reports that the checkpoint belongs to a different model.
  *
  * The main checkpoint file stores the replicated tensors and only lists the sharded tensors. Each shard has its own
  * file in the same format. That file stores one shard of each tensor, as a vector.
@@ -61,7 +62,10 @@ const metadataSchema = z.strictObject({
       pretrained: z.custom<PretrainedInfo>((value) => typeof value === 'object' && value !== null).optional(),
     })
     .optional(),
-  /** An unreadable history, e.g. from another version, is dropped so that the weights stay usable. */
+  /**
+   * If the history is unreadable, for example because another version wrote it, it is dropped. The weights can then
+   * still be loaded.
+   */
   history: historySchema.optional().catch(undefined),
 });
 type Metadata = z.output<typeof metadataSchema>;
@@ -185,7 +189,10 @@ export function safetensorsHeader(
   return header;
 }
 
-/** Returns how many bytes {@link decodeLayout} needs, given the start of a file. 0 if the file is not a checkpoint. */
+/**
+ * Reads the header length from `prefix`, the first bytes of a file. Returns how many bytes of the file {@link
+ * decodeLayout} needs, or 0 if the file is not a checkpoint.
+ */
 export function headBytes(prefix: Uint8Array): number {
   if (prefix.length < prefixBytes) return 0;
   const bytes = Buffer.from(prefix.buffer, prefix.byteOffset, prefixBytes);
@@ -194,6 +201,7 @@ export function headBytes(prefix: Uint8Array): number {
   return lengthBytes + Number(header);
 }
 
+/** Decodes a checkpoint header. `bytes` is the whole file or a prefix of it. */
 export function decodeLayout(bytes: Uint8Array): Decoded<Layout> {
   if (bytes.length < prefixBytes) return invalid(`truncated: it has only ${bytes.length} bytes`);
   const headerEnd = headBytes(bytes);
@@ -213,6 +221,7 @@ export function decodeLayout(bytes: Uint8Array): Decoded<Layout> {
   }
 }
 
+/** Throws if the header is inconsistent. */
 function buildLayout(info: Metadata, entries: ReadonlyMap<string, unknown>, headerEnd: number) {
   let end = 0;
   const locate = ({ name, sha256, shape: shardedShape }: Metadata['state'][number]): TensorEntry => {

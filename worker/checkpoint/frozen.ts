@@ -12,7 +12,10 @@ import { loadTensors, openTensors, readLayout, type StoredTensor } from './tenso
 
 export const namesOf = (tensors: readonly { name: string }[]) => tensors.map(({ name }) => name);
 
-/** Splits frozen weights into `stored`, which the job writes, and `referenced`, which stay in base model files. */
+/**
+ * Splits the frozen weights into two lists. The job writes the `stored` weights to its checkpoint directory. The
+ * `referenced` weights are not written, because they are read from the base model's files.
+ */
 export function splitFrozen<T extends TensorSpec>(frozen: readonly T[], referencedNames: readonly string[]) {
   const names = new Set(referencedNames);
   const { stored = [], referenced = [] } = Object.groupBy(frozen, ({ name }) =>
@@ -21,7 +24,10 @@ export function splitFrozen<T extends TensorSpec>(frozen: readonly T[], referenc
   return { stored, referenced };
 }
 
-/** The file's name is a hash of the weights, so a stale attempt cannot overwrite the file with different weights. */
+/**
+ * Returns the name of the file that holds the frozen weights. The name contains a hash of the weights, so that an old
+ * attempt that is still running cannot overwrite the file with different weights.
+ */
 function frozenName(frozen: Layout['frozen']): string {
   const text = JSON.stringify(frozen.map(({ name, shape, sha256 }) => [name, shape, sha256]));
   return `frozen-${createHash('sha256').update(text).digest('hex').slice(0, 16)}.safetensors`;

@@ -22,7 +22,7 @@ export const validationResult = z.object({
   step: z.int().min(0),
   /** Keyed by name. Always includes `loss`. */
   metrics: z.record(z.string(), z.number()),
-  /** Whether this result has the best value so far of the metric that selects the best model. */
+  /** Whether this is the best result so far, judged by the metric that selects the best model. */
   isBest: z.boolean(),
 });
 export type ValidationResult = Readonly<z.output<typeof validationResult>>;
@@ -31,7 +31,7 @@ const completion = z.object({ prompt: z.string(), completion: z.string() });
 export type Completion = z.output<typeof completion>;
 
 const predictions = z.object({
-  /** Text that the model generated for sample prompts: before training, and at the latest step that generated text. */
+  /** Completions of sample prompts. Two sets are kept: the set from before training, and the most recent set. */
   completions: z.array(z.object({ step: z.int().min(0), samples: z.array(completion) })).optional(),
   /** The confusion matrix of the latest validation, by actual and predicted class. */
   confusionMatrix: z.array(z.array(z.number())).optional(),

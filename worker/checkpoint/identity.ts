@@ -12,12 +12,16 @@ import type { Counters } from './state.ts';
 interface Rule {
   /** How messages name the compared value, for example "the seed". */
   what: string;
-  /** The message for a change. The default message shows the old and new values, so set this if they are digests. */
+  /**
+   * The message to show if the value has changed. By default, the message shows the old and the new value. Set this
+   * field if the values are digests, which mean nothing to users.
+   */
   change?: string;
+  /** The dataset that the aspect describes, if any. */
   dataset?: 'training' | 'validation';
   /** The setting that users must check or restore if the value differs. */
   setting: string;
-  /** What happens if the value has changed on resume: the job fails with the reason `refuse`, or warns with `warn`. */
+  /** What a resumed job does if the value has changed: fail (`refuse`) or warn (`warn`). The string is the reason. */
   onResume: { refuse: string } | { warn: 'SettingsChanged' | 'DatasetChanged' };
   /** Set if a change makes earlier validation results incomparable, so that the best result is reset. */
   resetsBest?: true;
@@ -36,7 +40,10 @@ const validation = {
   resetsBest: true,
 } as const;
 
-/** The values that are compared. Causes come before their effects, because ranks report only the first difference. */
+/**
+ * The values that are compared. Ranks report only the first difference that they find. So if one value affects another,
+ * the cause is listed first.
+ */
 const rules = {
   seed: { what: 'the seed', setting: 'training.seed', onResume: settings },
   adapterBase: {
@@ -44,7 +51,7 @@ const rules = {
     setting: 'the model and revision of fromPretrained',
     onResume: { refuse: 'BaseModelChanged' },
   },
-  // A new base model only causes a warning. In full fine-tuning, a resumed job takes all weights from the checkpoint.
+  // In full fine-tuning, a changed base model only causes a warning, because all weights come from the checkpoint.
   baseModel: {
     what: 'the base model, whose weights are not loaded again,',
     setting: 'the model and revision of fromPretrained',
@@ -103,15 +110,24 @@ const text = z.string().max(4096);
 export const baseFile = z.object({ name: text.regex(/^[^/]+\.safetensors$/), sha256: text });
 export type BaseFile = z.output<typeof baseFile>;
 
-/** What a checkpoint's tensors depend on. Messages show these values, so secrets are stored only as digests. */
+/**
+ * The settings and data that a checkpoint's tensors depend on. These values may appear in messages to the user, so a
+ * secret must be stored as a digest.
+ */
 export const identitySchema = z.object({
   /** The value of each {@link Aspect}. An empty or missing value means unknown, and never counts as a change. */
   aspects: z.record(text, text),
   /** The version of Hayate's rules for turning text rows into tokens. Absent if the job has no text dataset. */
   encodingVersion: z.int().optional(),
-  /** The base model's files. Set if a resume reads the frozen weights from them. They may move, but not change. */
+  /**
+   * The base model's files. Set if a resumed job reads its frozen weights from these files. The files may be moved, but
+   * their content must not change.
+   */
   baseFiles: z.array(baseFile).max(10_000).optional(),
-  /** The base model's files that an export copies from. Set instead of `baseFiles` if checkpoints store all weights. */
+  /**
+   * The base model's files, if checkpoints store all weights but exporting the model still copies some tensors from
+   * these files. In that case, `baseFiles` is not set.
+   */
   copiedFiles: z.array(baseFile).max(10_000).optional(),
   /** The name of the built-in program. Empty if the job runs the user's own program. */
   builtin: text,
@@ -149,13 +165,19 @@ export function sharedParts({ aspects }: JobIdentity): { name: string; digest: s
 
 /** The decision on resuming from a checkpoint. If there is no refusal and no warning, nothing important has changed. */
 export interface Resumption {
-  /** Set if the job must not resume. `undo` is the remedy, worded to follow "apply it again with". */
+  /**
+   * Set if the job must not resume. `undo` tells the user what to change back, such as "the old program". It completes
+   * the advice "To resume, delete the job and apply it again with ...".
+   */
   refusal?: { reason: string; problem: string; undo: string };
   warnings: Warning[];
   /** Set if the best validation result must be reset. The text says what has changed. */
   bestReset?: string;
   decayShift: number;
-  /** The warning to extend with advice to start a new job. Set if the training data or the program has changed. */
+  /**
+   * Set if the training data or the program has changed. It is the `reason` of one of the `warnings`. The caller
+   * appends advice to that warning on how to start a new job instead of resuming.
+   */
   newStageWarning?: Warning['reason'];
 }
 
@@ -176,7 +198,7 @@ export function planResume(
   const decay = continueDecay(before, now, state);
   const refused = changes.find(({ onResume }) => 'refuse' in onResume);
   const isEncodedAnew = now.encodingVersion !== undefined && now.encodingVersion !== before.encodingVersion;
-  // Checkpoints do not record Hayate's version. A checkpoint from before 0.4 is recognized by lacking `validationRows`.
+  // Checkpoints do not record Hayate's version. If `validationRows` is missing, the checkpoint is from before 0.4.
   const isTooOld = 'validationRows' in now.aspects && !('validationRows' in before.aspects);
 
   let refusal: Resumption['refusal'];
@@ -241,11 +263,11 @@ function changedAspects(before: JobIdentity, now: JobIdentity) {
   const { batchSize, globalBatchSize } = before.schedule;
   if (batchSize !== now.schedule.batchSize || globalBatchSize !== now.schedule.globalBatchSize)
     ignored.add('firstBatch');
-  // Prefer the digests of rows to the digests of files. In built-in text programs, a file digest covers both training
-  // and validation files, so a change to one dataset would be reported for both.
+  // If digests of the rows are available, ignore the digests of the files. In built-in text programs, one file digest
+  // covers both the training and the validation files. A change to one dataset would thus be reported for both.
   if (isKnown('dataRows')) ignored.add('dataFiles').add('validationFiles');
-  // New training rows can change the sequence length, and with it the samples made from the validation rows. If the
-  // validation rows are unchanged, do not report that as a change of the validation data.
+  // New training rows can change the sequence length. The validation samples then change too, even if their rows are
+  // the same. In that case, do not report that the validation data has changed.
   if (differs('dataRows') && isKnown('validationRows') && !differs('validationRows'))
     ignored.add('validationSize').add('validationInputs').add('validationTargets');
 
@@ -299,7 +321,10 @@ function programChanges(before: JobIdentity, now: JobIdentity): string[] {
   ];
 }
 
-/** Lists the changed `training.parameters`. This catches changes that no digest covers, such as new augmentation. */
+/**
+ * Lists the `training.parameters` that have changed. A parameter may control something that no other check covers, such
+ * as data augmentation.
+ */
 export function parameterChanges(
   { parameters }: JobIdentity,
   now: JobIdentity,

@@ -8,17 +8,17 @@ import { removeOrphans } from './shard-files.ts';
 /*
  * Layout of <checkpoint.directory>/<job UID>/:
  *   job.json                       identifies the job, for users and for resumeFrom
- *   frozen-<digest>.safetensors    frozen weights that the base model's files lack, for all checkpoints
+ *   frozen-<digest>.safetensors    frozen weights not found in the base model's files; shared by all checkpoints
  *   executables/                   the compilation cache on Kubernetes (rank/start/executables.ts)
  *   tokens/<id>/                   the tokens of a text dataset (rank/start/tokens.ts)
  *   <attempt>/step-N.safetensors   checkpoints
  *   <attempt>/best.safetensors     the model with the best validation result
  *   <attempt>/result.json          the result of a finished run
  *
- * The shards of a file, if it has any, are next to it: <name>.shard-I-of-N.<digest>.safetensors.
+ * If a file is sharded, its shards are in the same directory: <name>.shard-I-of-N.<digest>.safetensors.
  *
  * Each attempt writes only to its own directory, since a worker on a lost node may keep writing after the next attempt
- * has started. Exported models (rank/state) and TensorBoard logs (rank/tensorboard) are stored next to the jobs.
+ * has started. Exported models (rank/state) and TensorBoard logs (rank/tensorboard) are stored outside this directory.
  */
 
 export interface AttemptLocation {
@@ -90,8 +90,8 @@ export async function beginAttempt(
 ): Promise<LaterAttempts> {
   const { attempt } = location;
   const attemptPath = attemptDirectory(location);
-  // If the job has written here before, `startError` treats errors as temporary. Until the listing below succeeds,
-  // assume that the job has written here unless this is its first attempt.
+  // `existed` says whether the job's directory already had files. If so, `startError` treats errors as temporary. The
+  // listing below may itself fail, so start with a guess: the files exist unless this is the first attempt.
   let existed = attempt > 1;
   try {
     existed = (await storage.list(jobDirectory(location))).length > 0;
@@ -113,7 +113,10 @@ export async function beginAttempt(
   }
 }
 
-/** Throws StorageError if a later attempt has started. `before` lists stale attempt directories to ignore. */
+/**
+ * Throws StorageError if a later attempt has started, which shows as a directory with a higher attempt number. The
+ * attempts in `before` are ignored, because their directories already existed when this attempt began.
+ */
 export async function throwIfFenced(location: AttemptLocation, before: LaterAttempts, storage: Storage): Promise<void> {
   const { attempt } = location;
   const next = (await listAttempts(location, storage)).find((other) => other > attempt && !before.has(other));

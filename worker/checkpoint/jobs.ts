@@ -32,6 +32,7 @@ export async function listJobs(directory: string, storage: Storage): Promise<Job
   return jobs;
 }
 
+/** The mtime of a job's newest checkpoint, or undefined if it has none. */
 export async function lastWrittenMs(directory: string, jobUid: string, storage: Storage): Promise<number | undefined> {
   const times: number[] = [];
   for (const { path: file } of await listCheckpoints({ directory, jobUid }, storage)) {

@@ -16,13 +16,16 @@ export interface RankRange {
   end: number;
 }
 
-/** Part of a flattened tensor. The piece's element k belongs at index first + ⌊k / width⌋ × stride + k mod width. */
+/**
+ * A part of a flattened tensor. The piece consists of rows of `width` elements, and the rows start `stride` elements
+ * apart in the tensor. So element k of the piece has the tensor index first + ⌊k / width⌋ × stride + k mod width.
+ */
 export interface Piece {
   name: string;
   first: number;
   width: number;
   stride: number;
-  /** The index k of `data[0]`. It is above 0 if this piece was cut out of a larger piece. */
+  /** The position of `data[0]` within the piece that was originally read. It is 0 unless that piece has been split. */
   offset: number;
   /** The level of the routing tree where the piece is split next. It is 0 on the rank that read the piece. */
   depth: number;
@@ -42,7 +45,10 @@ export interface Peers {
   send: SendPiece;
 }
 
-/** Creates a piece that starts at element `first`. With `width` and `stride`, it covers `width` columns of a matrix. */
+/**
+ * Creates a piece that starts at index `first` of the flattened tensor. By default, the piece is contiguous. To cover
+ * only some columns of a matrix, set `width` to the number of those columns and `stride` to the length of a full row.
+ */
 export function pieceOf(
   name: string,
   data: Floats,
@@ -62,10 +68,16 @@ function within(piece: Piece, range: ElementRange): Piece {
   return { ...piece, offset: start, data: data.subarray(start - offset, end - offset) };
 }
 
-/** A buffer for converting bfloat16 to float32. It is small enough to stay in the CPU cache until it is copied out. */
+/**
+ * A buffer for converting bfloat16 to float32. It is small, so that the converted values are still in the CPU cache
+ * when they are copied to the target tensor.
+ */
 const widened = new Float32Array(2 ** 15);
 
-/** Copies a piece into `target`. Throws RangeError if it does not fit. Dtypes must match unless `target` is float32. */
+/**
+ * Copies a piece into `target`. If `target` is not float32, the piece must have the same dtype as `target`. Throws
+ * RangeError if the piece does not fit into `target`.
+ */
 export function placePiece(piece: Piece, target: HostTensor): void {
   const { first, width, stride, offset, data } = piece;
   const start = first - rangeOf(target).first;
@@ -124,7 +136,10 @@ export interface Route {
   depth: number;
 }
 
-/** The routing tree's branching factor. With 2, ranks need a third fewer connections but send a third more data. */
+/**
+ * The branching factor of the tree along which pieces are forwarded. With a factor of 2 instead of 4, each rank would
+ * need a third fewer connections, but would send a third more data.
+ */
 const fanOut = 4;
 
 /**

@@ -17,7 +17,7 @@ const permanentCodes: ReadonlySet<string | undefined> = new Set([
 
 /**
  * Classifies a write failure at the start of an attempt. If the volume is full, the job waits. An error in
- * `permanentCodes` fails the job, unless the job has written there before. Any other error is retried.
+ * `permanentCodes` fails the job, unless the job has written to this location before. Other errors are retried.
  */
 export function startError(error: StorageError, hasWritten: boolean): StorageError {
   if (error.code === 'full') return new StorageError('noSpace', error.message, error.cause);
@@ -25,7 +25,7 @@ export function startError(error: StorageError, hasWritten: boolean): StorageErr
   return new StorageError(isPermanent ? 'unusable' : error.code, error.message, error.cause);
 }
 
-/** Throws StorageError if `directory` has no room for a checkpoint of `state`, so the job finds out before training. */
+/** Checks before training that `directory` has room for a checkpoint of `state`. Throws StorageError if not. */
 export async function checkFreeSpace(directory: string, state: TrainingState, storage: Storage): Promise<void> {
   const freeBytes = await storage.freeBytes(directory).catch((cause: unknown) => {
     throw storageError(directory, 'check free space', cause);

@@ -22,7 +22,7 @@ export interface CheckpointRequirements {
   jobUid: string;
   /** The tensors to load into. Their names and shapes must match the checkpoint. A failed load may overwrite them. */
   initial: TrainingState;
-  /** The job's total steps, or a function that computes the total. A checkpoint beyond the total is not used. */
+  /** The job's total number of steps, or a function that computes it. Checkpoints from later steps are ignored. */
   steps: number | ((start: Pick<TrainingState, 'step' | 'samples'>) => number);
   /**
    * Fills `initial` with the state of step 0. If `refersToBase` is true, the base model's weights are skipped. If the
@@ -46,7 +46,7 @@ export interface CheckpointSearch {
   skipped: readonly { file: string; reason: string; step: number; isBeyondEnd: boolean }[];
 }
 
-/** The limit on searches. A search is repeated if a file vanishes, as when an earlier attempt prunes checkpoints. */
+/** The maximum number of searches for a checkpoint. A search restarts if a listed file is deleted before it is read. */
 const maxSearches = 5;
 
 /**
@@ -104,7 +104,8 @@ async function searchOnce(
       loadState({ ...opened, path: file.path }, requirements, storage),
     );
     if (read.ok) return { ...read.value, newest, skipped, hasVanishedFiles };
-    // Tell a deleted checkpoint from a corrupt checkpoint by its index file, which is deleted before the shard files.
+    // Check whether the checkpoint is corrupt or is being deleted. Deletion removes the index file before the shard
+    // files, so a missing index file means that the checkpoint was deleted.
     skip(file, { ...read, isGone: (await modifiedMs(file.path, storage)) === undefined });
   }
   return { state: undefined, skipped, hasVanishedFiles };

@@ -15,8 +15,8 @@ const resultSchema = outcome.extend({
 });
 
 /**
- * Redacts secrets from a final report. The model's location is left intact, because `hayate export` needs it. Redaction
- * could damage the location, since an S3 bucket often has the same name as its access key.
+ * Redacts secrets from a final report. The model's location is not redacted, because `hayate export` needs the exact
+ * URL. Redaction could damage that URL: the name of an S3 bucket is often the same string as the S3 access key.
  */
 export function redactedReport({ model, ...rest }: FinalReport): FinalReport {
   return { ...new Redactor(process.env).value(rest), ...(model !== undefined && { model }) };

@@ -76,7 +76,10 @@ export function entryDigests(
 /** The name of a test file. Ranks use it at startup to find out whether they share a volume. */
 export const probeName = 'probe';
 
-/** Files are removed concurrently for speed: a large job has many shard files, and every save waits for the cleanup. */
+/**
+ * How many files are removed at a time. A large job has many shard files, and each checkpoint save waits until the old
+ * files are removed.
+ */
 const concurrentRemovals = 16;
 
 /**
@@ -88,7 +91,8 @@ export async function removeOrphans(directory: string, storage: Storage): Promis
   const orphans = new Set(
     [...names].filter((name) => {
       const stem = shardFilePattern.exec(name)?.[1];
-      // If a step's index file exists, keep its shards. An attempt saves a step only once, so none of them are stale.
+      // If a step's index file exists, keep all shard files of that step. An attempt saves each step only once, so none
+      // of these files can be left over from an earlier save.
       return stem === undefined ? name.startsWith(probeName) : !(stem !== 'best' && names.has(`${stem}.safetensors`));
     }),
   );

@@ -27,7 +27,7 @@ export function heldElements(tensor: Omit<TensorSpec, 'name'>): number {
   return end - first;
 }
 
-/** Returns a view of one shard of `tensor`. Returns `tensor` itself if it is a shard or `shard` is undefined. */
+/** Returns a view of one shard of `tensor`. If `tensor` is already a shard, returns it unchanged. */
 export function takeShard(tensor: StateTensor, shard: Shard | undefined): StateTensor {
   if (shard === undefined || tensor.shard !== undefined) return tensor;
   const { first, end } = rangeOf({ ...tensor, shard });
@@ -47,6 +47,7 @@ export function overlap(a: ElementRange, b: ElementRange): ElementRange {
   return { first: Math.max(a.first, b.first), end: Math.min(a.end, b.end) };
 }
 
+/** The indices of the shards that have elements of `range`. */
 export function shardsOverlapping(shape: readonly number[], count: number, { first, end }: ElementRange): number[] {
   if (first >= end) return [];
   const length = shardElements(elementsOf(shape), count);

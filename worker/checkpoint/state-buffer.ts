@@ -8,7 +8,7 @@ export interface StateLayout<T extends TensorSpec = TensorSpec> {
   frozen?: readonly T[];
 }
 
-/** A training state up to this size is small: copying or hashing it is too fast to be worth another thread. */
+/** Up to this size, copying or hashing a training state is so fast that using another thread does not pay off. */
 export const smallStateBytes = 16 << 20;
 
 export function allTensors<T extends TensorSpec>({ tensors, frozen = [] }: StateLayout<T>): T[] {
@@ -78,7 +78,10 @@ export function byteChunks({ buffer, byteOffset, byteLength }: Floats, maxBytes 
   });
 }
 
-/** A tensor to send to another thread. It avoids typed arrays, whose offset and length postMessage cuts to 32 bits. */
+/**
+ * A tensor to send to another thread. It holds a raw buffer instead of a typed array, because postMessage truncates a
+ * typed array's offset and length to 32 bits.
+ */
 export interface PackedTensor extends TensorSpec {
   buffer: ArrayBufferLike;
   byteOffset: number;

@@ -17,7 +17,10 @@ export const counters = z.object({
    * changes too, and this offset keeps the learning rate from jumping. Absent if 0.
    */
   decayShift: z.number().optional(),
-  /** How many streams a sharded dataset interleaves. A resize keeps this number, to preserve the sample order. */
+  /**
+   * The number of sequential readers (streams) whose samples a sharded dataset interleaves. The number stays the same
+   * when the job is resized, so that the sample order does not change.
+   */
   dataStreams: z.int().min(1).optional(),
 });
 export type Counters = z.output<typeof counters>;
@@ -31,6 +34,6 @@ export interface TrainingState extends Counters {
   tensors: readonly StateTensor[];
   /** Set on rank 0 only. */
   earlyStopping?: EarlyStoppingState | undefined;
-  /** Non-trainable weights. Absent in the compute thread's copies of the state, as the main thread already has them. */
+  /** Non-trainable weights. The compute thread does not send them back, because the main thread already has them. */
   frozen?: readonly StateTensor[];
 }

@@ -24,7 +24,7 @@ interface Block extends ElementRange {
 export interface StoredTensor extends TensorSpec {
   sha256: string;
   ranges: () => ElementRange[];
-  /** Lists the blocks that overlap `range` in order, and opens their files. Throws CorruptError or StorageError. */
+  /** Returns the blocks that overlap `range`, in order, and opens their files. Throws CorruptError or StorageError. */
   blocks: (range: ElementRange) => Promise<Block[]>;
 }
 
@@ -122,7 +122,7 @@ export async function loadTensors(
 ): Promise<string | undefined> {
   const byName = new Map(stored.map((tensor, position) => [tensor.name, { ...tensor, position }]));
   const reads: (() => Promise<unknown>)[] = [];
-  // The blocks that no other rank shares. They are read directly into their target tensor, and verified afterwards.
+  // The blocks that only this rank needs. Each block is read directly into its target tensor, and verified afterwards.
   const inner: (StateTensor & { block: Block })[] = [];
   try {
     for (const target of targets) {
@@ -170,6 +170,7 @@ export async function* streamTensor(tensor: StoredTensor, range: ElementRange): 
   }
 }
 
+/** Returns the part of the block that is in `range`. */
 async function readVerified(
   block: Block,
   range: ElementRange,

@@ -16,7 +16,10 @@ import { removeOrphans } from './shard-files.ts';
 export interface WriteOptions extends AttemptLocation {
   /** Number of checkpoints to retain, across all attempts. */
   keep: number;
-  /** Attempts that have a higher number than the current attempt but ran earlier. `beginAttempt` returns them. */
+  /**
+   * Old attempts whose number is higher than the current attempt's number. They exist if the job's status was lost,
+   * because attempt numbers then restart at 1. `beginAttempt` returns this set.
+   */
   later?: ReadonlySet<number>;
   /** Files that were corrupt when this attempt started. They do not count towards `keep`. */
   unusable?: ReadonlySet<string>;

@@ -32,7 +32,11 @@ export interface AllReduce<Data = Float32Array | Uint16Array> {
   submit(bucket: number): void;
   /** Blocks until the bucket is reduced. Returns the wait in seconds. Throws `AllReduceError`. */
   await(bucket: number): number;
-  /** Returns the gradients summed over all ranks. They are in the `outgoing` buffer, so refilling it destroys them. */
+  /**
+   * Returns the gradients summed over all ranks. The result shares memory with `outgoing`, so read the result before
+   * writing to `outgoing` again.
+   */
   reduced(bucket: number): Data;
+  /** Timing of the bucket's last all-reduce, or undefined if there was none. */
   transfer(bucket: number): Transfer | undefined;
 }

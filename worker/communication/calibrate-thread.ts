@@ -9,6 +9,7 @@ import type { LinkConstants } from './types.ts';
 export interface CalibrateData {
   rank: number;
   ranksPerHost: number;
+  /** One connection per rank. The entry for this rank is undefined. */
   connections: readonly (Connection | undefined)[];
 }
 

@@ -38,7 +38,10 @@ export interface Endpoint {
   channels: number;
 }
 
-/** A channel is a comm thread with its own connection to each peer. More than four give no further speedup. */
+/**
+ * A channel is a communication (comm) thread that has its own connection to each peer. Using more than four channels
+ * gives no further speedup.
+ */
 const maxChannels = 4;
 
 /** Uses one channel per four cores, which leaves enough CPU for training. */
@@ -53,7 +56,10 @@ export async function startChannels(options: ChannelsOptions): Promise<Channels>
   return new Channels(options, transport, mesh);
 }
 
-/** The compute thread and each comm thread have their own {@link Mesh} connection to a peer, at these indexes. */
+/**
+ * The {@link Mesh} has several connections to each peer. These are the indexes of the compute thread's connection and
+ * of the first comm thread's connection.
+ */
 const computeChannel = 1;
 const firstThreadChannel = 2;
 
@@ -196,6 +202,7 @@ export class Channels {
     for (const listener of this.#listeners) listener(error);
   }
 
+  /** Notifies peers that this rank is leaving, and stops the threads. */
   async close(): Promise<void> {
     this.#isClosing = true;
     this.#broadcast({ kind: 'leaving' });
@@ -241,7 +248,7 @@ export class Channels {
   /** Blames `suspect` for a broken connection, unless a failure report arrives first. */
   async #blameAfterGracePeriod(suspect: number): Promise<void> {
     await sleep(rootCauseTimeoutMs);
-    // A failure report may be waiting in a busy event loop, so process pending messages first.
+    // If the event loop was busy, a failure report may have arrived but not been handled. Process such messages first.
     await setImmediate();
     this.abort(peerLostError(suspect, 'it closed the connection'));
   }

@@ -74,8 +74,8 @@ export class ChunkTransport {
   }
 
   /**
-   * Receives rank 0's message that says which bucket to reduce next, and how many of its slices. `waiting` is a bucket
-   * that is ready on this rank. It is used only in error messages.
+   * Receives a `turn` message, in which rank 0 announces the next bucket and how many of its slices to reduce.
+   * @param waiting a bucket that is ready on this rank. It is used only in error messages.
    */
   receiveTurn(plan: number, waiting: number): { bucket: number; slices: number } {
     this.#transfer('read', 0, waiting, 1, 0, 0);
@@ -138,7 +138,6 @@ const rootCauseTimeoutMs = 5000;
 
 export interface Waiting {
   state: SharedState;
-  /** Thread index in `state`. */
   thread: number;
   rank: number;
   bucket: number;

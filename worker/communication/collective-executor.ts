@@ -32,7 +32,8 @@ export class CollectiveExecutor {
   readonly #kernel: Kernel;
 
   /**
-   * @param thread the index of the communication thread. The compute thread uses the index after the last such thread.
+   * @param thread the index of this executor's thread. With n communication threads, their indices are 0 to n − 1, and
+   *   the compute thread has the index n.
    * @param queue if set, a sender thread takes writes from this queue and sends them. See transport/queued-stream.ts.
    */
   constructor(shared: SharedAllReduce, thread: number, queue?: Ring) {
@@ -83,7 +84,8 @@ export class CollectiveExecutor {
     const wordsAt = (start: number) => new Uint32Array(memory.buffer, start, bytes / 4);
     // This bit pattern is NaN whether it is read as one float32 or as two bfloat16 values.
     if (plan.propagatesNonFinite) return void wordsAt(address).fill(0x7fc0_7fc0);
-    // The sum is not finite. Only this rank has all inputs of the sum, so it must find out which ranks sent bad values.
+    // The sum is not finite, so find out which ranks sent NaN or infinite values. This check must run here, because no
+    // other rank has all inputs of the sum.
     const exponents = isBfloat16 ? [0x7f80_0000, 0x7f80] : [0x7f80_0000];
     const isFinite = (source: number) =>
       exponents.every((bits) => wordsAt(source).every((word) => (word & bits) !== bits));

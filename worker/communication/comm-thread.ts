@@ -3,9 +3,9 @@
  * channels. This thread all-reduces the slices of its channel, one at a time.
  *
  * All ranks must process slices in the same order, but their gradients become ready at different times. Rank 0
- * therefore announces its most urgent ready slice, and each other rank waits until it has that slice too. If no more
- * urgent bucket can follow in this step, rank 0 announces all remaining slices of the bucket at once. In FIFO order or
- * with sharding, nothing is announced: slices run in submission order, which is the same on all ranks.
+ * therefore announces its most urgent ready slice, and each other rank waits until it has that slice too. If all
+ * buckets of higher priority have completed in this step, rank 0 announces the bucket's remaining slices at once. In
+ * FIFO order or with sharding, nothing is announced: slices run in submission order, which is the same on all ranks.
  */
 import { workerData } from 'node:worker_threads';
 import { AllReduceError, corruptFrameError } from '../errors/all-reduce-error.ts';
@@ -25,7 +25,10 @@ import { bucketRows, bucketWords } from './types.ts';
 export interface CommThreadData {
   channel: number;
   shared: SharedAllReduce;
-  /** The sender thread's queue. Undefined if the socket buffers suffice without it. See transport/queued-stream.ts. */
+  /**
+   * The queue of outgoing data for the sender thread. Undefined if the socket buffers are large enough that no queue is
+   * needed. See transport/queued-stream.ts.
+   */
   queue: SharedArrayBuffer | undefined;
 }
 

@@ -46,6 +46,7 @@ export function openAllReduce(shared: SharedAllReduce, firstStep = 0): AllReduce
   };
 }
 
+/** Runs the callback and propagates an AllReduceError to all threads. */
 function orFail(state: SharedState, operation: () => void): void {
   try {
     operation();
@@ -62,7 +63,7 @@ function orFail(state: SharedState, operation: () => void): void {
  */
 class SmallBuckets {
   readonly #thread: CollectiveExecutor;
-  /** The operations of each bucket's all-reduce. `send` runs `sent`, and `reduceUntil` runs `summed`. */
+  /** The operations of each bucket's all-reduce, split into the sending operation and the summing operations. */
   readonly #programs: readonly { sent: Step | undefined; summed: readonly Step[] }[];
   readonly #submitted: { bucket: number; step: number }[] = [];
 
@@ -81,6 +82,7 @@ class SmallBuckets {
     if (sent !== undefined) this.#thread.execute(sent, { bucket, step, first: 0 });
   }
 
+  /** Reduces submitted buckets in order, up to and including the given one. */
   reduceUntil(lastBucket: number): void {
     while (this.#submitted.some(({ bucket }) => bucket === lastBucket)) {
       const { bucket, step } = this.#submitted.shift()!;

@@ -1,6 +1,6 @@
 import type { Step } from './collective/step.ts';
 
-/** A slice of a gradient bucket. `program` lists the operations, such as sends, that this rank runs to reduce it. */
+/** A slice of a gradient bucket. `program` lists this rank's send and receive operations for reducing the slice. */
 interface Part {
   /** Element offset in the bucket. */
   offset: number;
@@ -8,16 +8,16 @@ interface Part {
 }
 
 /**
- * Pipelines the programs of consecutive slices. The next slice's first sends are issued before the current slice's last
- * receives, so the link does not idle. Message order between each pair of ranks is preserved.
+ * Merges the operations of all slices into one sequence. To keep the network busy, each slice starts sending before the
+ * previous slice has finished receiving. Message order between each pair of ranks is preserved.
  */
 export function* pipelineSlices(parts: readonly Part[]): Generator<{ operation: Step; offset: number }> {
   let rest: { operation: Step; offset: number }[] = [];
   for (const { offset, program } of parts) {
     const steps = program.map((operation) => ({ operation, offset }));
     const first = firstMessages(program);
-    // Only the operations after the last send or flush may be delayed. A flush waits for earlier sends to finish. If it
-    // ran after the next slice's sends, two ranks would deadlock: each reads those sends only after its own flush.
+    // Delay only the operations that follow the last send or flush. A flush blocks until the peer reads earlier sends.
+    // If a flush ran after the next slice's sends, two ranks could both block in a flush, and neither would read.
     const last = program.findLastIndex(({ kind }) => kind === 'send' || kind === 'flush');
     yield* steps.slice(0, first);
     yield* rest;

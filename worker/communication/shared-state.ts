@@ -20,13 +20,18 @@ const words = {
 
 /** The maximum number of threads that a rank uses for communication, including its compute thread. */
 export const maxThreads = 16;
-/** Each thread stores its message count (`moved`). While blocked, it also stores `bucket` and `peer` (as rank + 1). */
+/**
+ * The layout of each thread's words in the shared array. `moved` counts the messages that the thread has sent or
+ * received. While the thread is blocked, `bucket` is the gradient bucket that it is transferring, and `peer` is the
+ * other rank's number plus 1.
+ */
 const wordsPerThread = 4;
 const threadWords = { moved: 0, peer: 1, bucket: 2 } as const;
 
 /**
- * Each bucket stores how many of its all-reduces were `submitted` and are `done`. `left` counts the unfinished slices
- * of the current all-reduce. `ticket` is the sequence number of the latest `submit` call for the bucket.
+ * The layout of each gradient bucket's words in the shared array. `submitted` and `done` count the bucket's submitted
+ * and finished all-reduces. `left` counts the unfinished slices of the current all-reduce. `ticket` is the sequence
+ * number of the latest `submit` call for the bucket.
  */
 const wordsPerBucket = 4;
 const bucketWords = { submitted: 0, done: 1, left: 2, ticket: 3 } as const;
@@ -44,6 +49,7 @@ export function stateBytes(buckets: number): number {
 export interface Blocked {
   peer: number;
   bucket: number;
+  /** Messages sent or received by the thread so far. */
   moved: number;
 }
 
@@ -75,6 +81,7 @@ export class SharedState {
     return Atomics.load(this.#words, this.#at(bucket, 'submitted'));
   }
 
+  /** Sequence number of the bucket's last submit. */
   ticket(bucket: number): number {
     return Atomics.load(this.#words, this.#at(bucket, 'ticket'));
   }

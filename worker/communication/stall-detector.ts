@@ -1,15 +1,14 @@
 import type { Blocked } from './shared-state.ts';
 
 export interface Stall {
-  /** The rank that is blocking the all-reduce. */
   rank: number;
-  /** The bucket that the local rank is waiting for. */
   bucket: number;
 }
 
 /**
- * Finds the rank that stalls an all-reduce. The peer that a rank waits for is often just waiting too. So after half the
- * timeout, each rank broadcasts which peer it waits for. After the full timeout, a rank follows this chain to its end.
+ * Finds the rank that stalls an all-reduce. A blocked rank cannot simply blame the peer that it waits for, because that
+ * peer is often waiting too. So after half the timeout, each blocked rank broadcasts which peer it waits for. After the
+ * full timeout, these reports are followed from peer to peer, and the last rank in the chain is blamed.
  */
 export class StallDetector {
   readonly #timeoutMs: number;

@@ -66,6 +66,7 @@ export class TransferTimes {
     this.#all[at + fields.endedMs] = nowMs;
   }
 
+  /** Timing of the last all-reduce of `bucket`, merged over all threads. Undefined if there was none. */
   read(bucket: number): Transfer | undefined {
     const threads = this.#all.length / (fieldsPerBucket * this.#buckets);
     const noted = Array.from({ length: threads }, (_, thread) => {

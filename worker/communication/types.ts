@@ -39,7 +39,7 @@ export interface Bucket {
   layer: number;
   elements: number;
   parts: readonly BucketPart[];
-  /** If set, the bucket holds no gradients, but counts from the host, such as token counts. See step/loss-scales.ts. */
+  /** If set, the bucket holds host-side counts, such as token counts, and no gradients. See step/loss-scales.ts. */
   holdsCounts?: boolean;
   /** 2 if the bucket is all-reduced in bfloat16. Defaults to 4. */
   elementBytes?: number | undefined;
@@ -49,7 +49,7 @@ export interface Bucket {
   level?: Level | undefined;
   /** The number of ranks that take part in the collective. Set only if {@link phase} is set. */
   shards?: number | undefined;
-  /** Buckets with the same `region` number share one buffer, so each must be read before the next bucket is filled. */
+  /** Buckets with the same `region` number share one buffer. Read each bucket before filling the next bucket. */
   region?: number;
   /** How often the collective runs per step, on average. Defaults to 1. */
   repeats?: number;
@@ -128,7 +128,10 @@ export interface AllReducePlan extends Ranks {
   chunkBytes: number;
   /** Large buckets are reduced in slices of this size. An urgent bucket can run between two slices. Default: 4 MiB. */
   sliceBytes?: number;
-  /** If set, a non-finite sum does not fail a CPU all-reduce. All ranks receive NaN instead, as GPU ranks always do. */
+  /**
+   * By default, a CPU all-reduce fails if a sum is not finite. If this flag is set, all ranks receive NaN instead. A
+   * GPU all-reduce always behaves as if the flag were set.
+   */
   propagatesNonFinite?: boolean;
   buckets: readonly ScheduledBucket[];
 }

@@ -28,7 +28,8 @@ export async function fewestRanks(planner: Planner): Promise<number | undefined>
   const smallest = (await search.smallest()).strategy;
   const maxSharding = request.quantizedBits === undefined ? 'Full' : 'Hybrid';
   const kind = sharding === 'Auto' ? maxSharding : sharding;
-  // Split the forward pass into as many segments as possible. Models with repeated layers already have short segments.
+  // Split the forward pass into as many segments as possible. If the model has repeated layers, keep the current number
+  // of segments, because the segments are already short.
   const forwardSegments = traces.training.graph.repeats ? smallest.forwardSegments : maxForwardSegments;
   const sharded =
     smallest.sharding === kind ? smallest : { ...smallest, sharding: kind, regathered: 1, forwardSegments };

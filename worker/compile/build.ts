@@ -102,9 +102,15 @@ export interface CompiledTraining {
   optimizerCosts: readonly string[];
   data: DataSource;
   buckets: readonly Bucket[];
-  /** Computes each loss term's denominator, such as its number of unmasked tokens. Unset if all are constant. */
+  /**
+   * The plan that computes each loss term's denominator, such as the number of unmasked tokens. Undefined if all
+   * denominators are constant.
+   */
   counts: CountPlan | undefined;
-  /** The all-reduce bucket in which ranks agree to skip a step with non-finite values. Set if skipping is enabled. */
+  /**
+   * The ranks all-reduce this bucket to agree on whether to skip a step that has non-finite values. Undefined if the
+   * job does not skip non-finite steps.
+   */
   skipVote: Bucket | undefined;
   /** The engine that computes `counts`. It is never XLA, because reading the counts would stall XLA in every step. */
   countEngine: Engine;
@@ -117,10 +123,11 @@ export interface CompiledTraining {
   shardingComparison: ShardingComparison | undefined;
   strategy: Strategy;
   sharding: PlannedSharding;
+  /** Set if weights are sharded. */
   gathers: WeightGathers | undefined;
   device: 'cpu' | 'gpu';
   initializers: StateInitializers;
-  /** The names of the weights that a new job reads from its base model instead of storing them in checkpoints. */
+  /** The names of the weights that a new job leaves out of its checkpoints, because its base model has them. */
   baseWeights: ReadonlySet<string>;
   model: SavedModel;
   objective: Objective;
@@ -261,7 +268,8 @@ export function hostMemoryProblem(planned: PlannedTraining, pod: PodResources | 
 
 export async function describeTraining(training: CompiledTraining): Promise<BuildSummary> {
   const { request, captured: graph, optimizer } = training;
-  // Predicting the peak memory of stock TensorFlow.js needs another trace. Only rank 0 reports it, so others skip it.
+  // Predicting the peak memory of unmodified TensorFlow.js requires tracing the model again. Only rank 0 reports this
+  // prediction, so the other ranks skip it.
   const comparesWithStock = (request.rank ?? 0) === 0 && request.engine.compiler === undefined;
   return {
     kind: 'built',

@@ -16,18 +16,25 @@ import type { Planner } from './planner.ts';
 /** The result of a strategy search. With it, another rank or a later attempt can build the same plan. */
 interface Choice {
   strategy: Strategy;
-  /** The peak memory used to size the GPU memory pool. All ranks reuse it, so that their pools have the same size. */
+  /**
+   * The GPU memory pool is sized for a peak of this many bytes. All ranks use the same value, so that their pools have
+   * the same size.
+   */
   reservedForBytes: number;
   autotuningBytes: number;
   /** If the fastest plan was not chosen, a message that tells the user why, and how much slower this plan is. */
   searchNote?: string | undefined;
-  /** The best sharded strategy if `strategy` is unsharded, and vice versa. It may be faster on another network. */
+  /**
+   * The best strategy of the opposite kind: sharded if `strategy` is unsharded, and unsharded if `strategy` is sharded.
+   * On a network with a different speed, this alternative may be faster than `strategy`.
+   */
   alternative?: Candidate | undefined;
   /** The estimated time and memory of `strategy`. Unset if only one strategy was possible. */
   estimate?: Candidate | undefined;
 }
 
 interface ChosenPlan extends CompiledPlan, Omit<Choice, 'reservedForBytes' | 'autotuningBytes'> {
+  /** The size of the GPU memory pool, if a pool was reserved for the plan. */
   poolBytes?: number | undefined;
   isStored?: true;
 }
@@ -77,8 +84,9 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
 }
 
 /**
- * Fragmentation can keep a plan from fitting the memory pool although its peak is below the limit. The plan's peak is
- * then taken to be the limit times this factor, so that the search looks for a smaller plan.
+ * Because of fragmentation, a plan may not fit in the memory pool even if its peak is below the memory limit. The
+ * search is then told that the plan's peak is the limit multiplied by this factor. This makes the search look for a
+ * plan that needs less memory.
  */
 const fragmentedExcess = 1.02;
 const maxOverestimate = 1.25;
@@ -92,8 +100,9 @@ async function searchAndCompile(
   const refusal = async (smallest: Candidate, isEstimated: boolean) =>
     new ConfigurationError([await explainRefusal(planner, smallest, isEstimated)], 'memoryBudget');
 
-  // Compile even if the estimate is a little over the budget, since the estimate may be too high. Refuse a plan that is
-  // far over: compiling takes minutes, and autotuning could itself run out of GPU memory.
+  // Compile a plan even if its estimated memory is a little over the budget, because the estimate may be too high. If
+  // the estimate is far over the budget, reject the plan without compiling it. Compiling takes minutes, and autotuning
+  // could itself run out of GPU memory.
   const estimated = await search.choose(budgetBytes);
   const promisingBytes = target.compiler ? Math.min(maxOverestimate * budgetBytes, capacityBytes) : Infinity;
   const isWorthCompiling = canRun(estimated, { ...machine, deviceBytes: Math.max(budgetBytes, promisingBytes) });

@@ -16,9 +16,10 @@ import { withWholeFeeds } from './rewrites/micro-batches.ts';
 import { type ModelledUpdate, timeOfUpdate, type WeightedUpdate } from './update-operations.ts';
 
 /*
- * Estimates the memory and time of a strategy by building its plan without compiling it. If a deep model has identical
- * layers, the estimator builds two shallow versions and extrapolates, because all costs grow linearly with the depth.
- * An estimate thus takes the same time at any depth.
+ * Estimates the memory and time of a strategy, which is a choice of memory-saving settings. The estimator plans the
+ * training step with those settings, but does not compile the step. If a deep model has identical layers, the estimator
+ * builds two shallow versions of the model and extrapolates, because all costs grow linearly with the depth. An
+ * estimate thus takes the same time at any depth.
  */
 
 interface Sample {
@@ -127,7 +128,10 @@ export class Estimator {
     };
   }
 
-  /** The bytes that validation needs on top of the resident memory. Cached, since many strategies share the result. */
+  /**
+   * Returns the bytes that validation needs in addition to the memory that stays allocated between steps. The result is
+   * cached, because it is the same for many strategies.
+   */
   async #validationBytesOf(strategy: Strategy, step: OrderedStep, periods: number | undefined): Promise<number> {
     const gathering = step.gathers && [strategy.sharding, strategy.forwardSegments];
     const key = JSON.stringify([periods, strategy.microBatches, strategy.lossChunks, gathering]);
@@ -155,13 +159,14 @@ function updatesOf(samples: Samples): WeightedUpdate[] {
 }
 
 /**
- * Picks two shallow depths and the weights that extrapolate from them to the full depth. Depths are counted in periods,
- * which are the repeated groups of layers. Both shallow models end in the same segments (separately compiled parts) as
- * the full model. Returns undefined if the shallow models would save no work.
+ * Picks the depths of two shallow versions of the model. Each depth has a `weight`, so that the weighted sum of the two
+ * estimates extrapolates to the full depth. Depths are counted in periods, and a period is one repeated group of
+ * layers. Both versions end in the same segments (separately compiled parts) as the full model. Returns undefined if
+ * building both versions would be no less work than building the full model.
  */
 function shallowDepths(repeats: Repeats, forwardSegments: number): { periods: number; weight: number }[] | undefined {
   const segmentBlocks = blocksPerSegment(repeats, forwardSegments);
-  // A cycle is the smallest number of periods that fills whole segments.
+  // Find `cycle`, the smallest number of periods (repeated groups of layers) that fills a whole number of segments.
   let cycle = 1;
   while ((cycle * repeats.blocks) % segmentBlocks !== 0) cycle += 1;
   // Build at least two segments, because the first segment differs from all later segments.
@@ -176,7 +181,10 @@ function shallowDepths(repeats: Repeats, forwardSegments: number): { periods: nu
   ];
 }
 
-/** Splits a strategy with a fractional setting into a weighted sum: level 2.25 is 0.75 × level 2 + 0.25 × level 3. */
+/**
+ * Expresses a strategy with a fractional setting as a weighted sum of strategies with integer settings. For example,
+ * recomputation level 2.25 becomes 0.75 × level 2 + 0.25 × level 3.
+ */
 function uniformStrategies(strategy: Strategy): { strategy: Strategy; weight: number }[] {
   const dimension = (['recomputation', 'regathered'] as const).find((name) => !Number.isInteger(strategy[name]));
   if (dimension === undefined) return [{ strategy, weight: 1 }];

@@ -33,6 +33,7 @@ function checksum(key: string, executable: Uint8Array): Buffer {
 }
 
 interface Entries {
+  /** Undefined if the file is absent. */
   read(file: string): Promise<Uint8Array | undefined>;
   write(file: string, entry: Uint8Array): Promise<void>;
 }
@@ -51,7 +52,8 @@ export function openExecutableCache(
   const fileOf = (key: string) => joinLocation(directory, `${key}.xla`);
   let hasFailed = false;
   const attempt = async <T>(verb: string, operation: () => Promise<T>) => {
-    // After an error, stop using S3, because its retries delay startup. A local directory may still be readable.
+    // After an error, stop using an S3 cache, because S3 retries delay startup. Keep using a local cache, because a
+    // directory that cannot be written may still be readable.
     if (hasFailed && isS3(directory)) return undefined;
     return await operation().catch(({ message }: Error) => {
       if (!hasFailed)

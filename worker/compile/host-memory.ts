@@ -25,14 +25,17 @@ interface State {
   baseWeights: ReadonlySet<string>;
 }
 
-/** The host memory for {@link runtimeBytes}, the training state, its snapshot, and weight load or export buffers. */
+/**
+ * Estimates the host memory for the runtime ({@link runtimeBytes}), the training state, an in-memory snapshot of that
+ * state, and the buffers for loading or exporting weights.
+ */
 export function stateHostBytes(state: State, { worldSize, ranksPerPod, device, precision }: Machine): number {
   const layout = stateLayout(state);
   const { stored, referenced } = splitFrozen(layout.frozen ?? [], [...state.baseWeights]);
   // At most two ranks hold the in-memory snapshot. Count it for every rank anyway, since all pods request equal memory.
   const snapshotBytes = worldSize === 1 || shardCount(layout) ? 0 : totalBytes(layout.tensors);
   const typed = referenced.map((each) => ({ ...each, isBfloat16: precision === 'bfloat16' && each.shape.length > 1 }));
-  // On a GPU, count the staged weights twice, because XLA copies them into page-locked memory before the transfer.
+  // On a GPU, count the buffer for loading weights twice, because XLA copies it into page-locked memory for the upload.
   const loadBytes = (device === 'gpu' ? 2 : 1) * stagingBytes(planRounds(typed));
   // To export sharded weights, rank 0 holds one whole tensor at a time. A pod needs that memory only once, and this
   // estimate is per rank, so divide by the ranks per pod.
@@ -48,7 +51,10 @@ interface Step {
   sharding: PlannedSharding;
   device: 'cpu' | 'gpu';
   optimizer: OptimizerOptions;
-  /** Whether batches are loaded one optimizer update early, because the loss is divided by their total token count. */
+  /**
+   * Whether the batches of each optimizer update are loaded one update early, so that their tokens can be counted. The
+   * count is needed in advance, because the loss of each batch is divided by the total count.
+   */
   countsAhead: boolean;
 }
 

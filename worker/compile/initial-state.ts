@@ -49,6 +49,7 @@ export function stateLayout(
   });
 }
 
+/** Fills the tensors of `state` with their initial values, in parallel. Leaves the `skipped` tensors unchanged. */
 export async function initializeState(
   initializers: StateInitializers,
   state: TrainingState,
@@ -65,7 +66,7 @@ export async function initializeState(
   await runTasks(fills, ({ fill }) => ({ kind: 'fill', fill }));
 }
 
-/** The names of a variable's state tensors. A gradient accumulator has none, because it is zero at every checkpoint. */
+/** The names of a variable's tensors in a checkpoint. Gradient accumulators are not saved, since they are zero then. */
 export function tensorNames({ name, kind }: Variable, optimizer: OptimizerOptions): string[] {
   if (kind === 'accumulated') return [];
   return kind === 'averaged' ? [name] : [name, ...slotNamesOf(optimizer).map((slot) => `${name}/${slot}`)];

@@ -30,7 +30,10 @@ export interface Speeds {
   memoryBytesPerSecond: number;
   /** The time to launch a kernel that is not fused. */
   kernelSeconds: number;
-  /** The time to launch a segment, a separately compiled part of a step. Includes the cost of missed kernel fusion. */
+  /**
+   * The time to launch a segment, which is a separately compiled part of a step. It includes the time that is lost
+   * because kernels in different segments cannot be fused.
+   */
   segmentSeconds: number;
   /** The fixed overhead of each collective in sharded training. On a CPU, this is the time to wake up threads. */
   collectiveSeconds: number;
@@ -46,9 +49,11 @@ export interface MachineOptions extends MemoryOptions {
   bitsPerSecond?: number | undefined;
   link?: LinkOverrides | undefined;
   pod?: PodResources | undefined;
+  /** See `memory.sharding`. Defaults to `Auto`. */
   sharding?: ShardingKind | 'Auto' | undefined;
 }
 
+/** The network that is assumed by default: ordinary Ethernet. */
 const defaultLink = { bitsPerSecond: 25e9, latencySeconds: 50e-6 };
 
 /** The fraction of a GPU's published peak speed that kernels reach. Fitted to the H200 times in docs/benchmarks.md. */
@@ -65,6 +70,7 @@ const core = { flopsPerSecond: 4e10, memoryBytesPerSecond: 4e9 };
 const maxCoresForMemory = 8;
 const loopbackBitsPerSecond = 16e9;
 
+/** @param gpu undefined for CPUs */
 export function machineOf(
   options: MachineOptions,
   gpu: GpuModel | undefined,
@@ -82,7 +88,8 @@ export function machineOf(
     deviceBytes: options.budgetBytes ?? Infinity,
     // By default, assume that a node has at least as much host memory as GPU memory.
     hostBytes: memoryBytes ?? ranksPerPod * (gpu?.memoryBytes ?? Infinity),
-    // If the user chose `Full` sharding, assume the shared storage that it needs. The operator and workers verify it.
+    // `Full` sharding needs shared storage. If the user chose `Full`, assume that the storage is shared. The operator
+    // and the workers check this assumption.
     hasSharedStorage: hasSharedStorage || options.sharding === 'Full',
     // Assume at least one core per rank. A CPU request is only a minimum, so a rank usually gets a whole core.
     speeds: gpu ? gpuSpeeds(gpu, precision) : cpuSpeeds(Math.max(1, cpus / ranksPerPod)),

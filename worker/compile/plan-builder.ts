@@ -146,6 +146,7 @@ export class PlanBuilder {
     return graphs.every((graph) => this.#folded(graph, periods) !== undefined);
   }
 
+  /** Traces a micro-batch, folds its layers, adds the accumulators, and chunks the loss. */
   async #stepGraph({ microBatches, lossChunks, sharding }: Strategy, periods: number | undefined) {
     const whole = this.traces.training.graph;
     const traced = await this.#ofMicroBatch(whole, microBatches, async (request) => {
@@ -154,7 +155,8 @@ export class PlanBuilder {
     });
     const folded = traced && this.#folded(traced, periods);
     if (folded === undefined) return undefined;
-    // A sharded step needs no accumulator variables, because it sums its gradients directly in their shards.
+    // A sharded step needs no extra variables for gradient accumulation. It accumulates directly into the gradient
+    // shards.
     const accumulates =
       sharding === 'None' && microBatches * (this.traces.optimizer.gradientAccumulationSteps ?? 1) > 1;
     return this.#derive(folded, { kind: 'step', lossChunks, accumulates }, () => {
@@ -198,7 +200,10 @@ export class PlanBuilder {
   }
 }
 
-/** Swallows a GraphError. When tracing at a new batch size, that error means that the model hard-codes the size. */
+/**
+ * Ignores a GraphError, and rethrows any other error. If tracing with a different batch size throws a GraphError, the
+ * model has a hard-coded batch size.
+ */
 export function ignoreFixedBatchSize(error: unknown): undefined {
   if (!(error instanceof GraphError)) throw error;
 }

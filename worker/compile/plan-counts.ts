@@ -12,7 +12,10 @@ export interface CountPlan {
   terms: number;
   /** Whether the loss is a single sum divided by its count, with no other terms. */
   isSingleMean: boolean;
-  /** The bucket that all-reduces the counts. Its id comes after the gradient buckets. Undefined for a single rank. */
+  /**
+   * The communication bucket that sums the counts over all ranks. Its id is the next id after the ids of the gradient
+   * buckets. Undefined if there is only one rank.
+   */
   bucket: Bucket | undefined;
 }
 
@@ -32,7 +35,10 @@ export function planCounts(graph: Graph, gradients: readonly Bucket[], isSingleM
   return { graph, schedule: steady, terms, isSingleMean, bucket };
 }
 
-/** Plans a one-element bucket. Its all-reduce counts the ranks that saw a non-finite value. See step-skipper.ts. */
+/**
+ * Returns a communication bucket with one element. The ranks all-reduce this bucket to count how many of them saw a
+ * non-finite value, and so agree on whether to skip the training step. See step-skipper.ts.
+ */
 export function planSkipVote(earlier: readonly Bucket[]): Bucket {
   return { id: earlier.length, layer: 1, elements: 1, parts: [], holdsCounts: true };
 }

@@ -30,7 +30,7 @@ export interface DecodingRequest extends Pick<CompletionOptions, 'model' | 'maxN
   promptLength: number;
 }
 
-/** The size limit of the KV cache. The cache is in host memory, and must fit in the host's `runtimeBytes` reserve. */
+/** The maximum size of the KV cache. It must fit in `runtimeBytes`, the host memory set aside for the runtime. */
 const maxCacheBytes = { cpu: 2 ** 29, gpu: 2 ** 31 };
 
 /**
@@ -93,13 +93,14 @@ function fastestShape(
   return { batchSize: prompts, chunkLength, maxLength: promptLength + maxNewTokens };
 }
 
-/** The most rows of logits that validation holds at once. Decoding may hold as many without exceeding the budget. */
+/** How many rows of logits validation holds at once. Decoding stays within the memory budget if it holds no more. */
 function headRowsOf(training: CompiledTraining): number {
   const { request, validation } = training;
   const { batchSize, lossChunks } = validation?.evaluation ?? { ...request, lossChunks: 1 };
   return Math.ceil((batchSize * trainedLengthOf(training)) / lossChunks);
 }
 
+/** Undefined if the model cannot use a cache. */
 async function traceDecoding(training: CompiledTraining, { model }: DecodingRequest, shape: DecodingShape) {
   const { request, captured } = training;
   const program: TrainingProgram = { ...request.program, model: (tf) => model(tf, shape.maxLength) };
@@ -115,7 +116,7 @@ async function traceDecoding(training: CompiledTraining, { model }: DecodingRequ
 
 const isModelError = (error: unknown) => error instanceof GraphError || error instanceof ProgramError;
 
-/** Returns the token id predicted at `position`, a one-hot `[1, length]` tensor. It takes the place of the loss. */
+/** Replaces the loss during decoding. Returns the token id predicted at `position`, a one-hot `[1, length]` tensor. */
 const nextToken: LossFunction = (tf, position, logits) => {
   // Take the argmax of every row before selecting the position, so that the output head can run in chunks.
   const tokens = tf.cast(tf.argMax(logits, -1), 'float32');

@@ -14,11 +14,11 @@ export interface EvaluationPlan extends EvaluationGraph {
   /** The traced graph, with one node per kernel. In contrast, `graph` may have one node per compiled segment. */
   captured: Graph;
   schedule: Schedule;
-  /** The all-gathers of `schedule`. A rank with no batches still runs them, since its peers need its weight shards. */
+  /** The schedule for a rank without a batch. It has only the all-gathers, because peers need the rank's shards. */
   idle: Schedule | undefined;
   /** Maps the ids of frozen weights, shards and buffers in this graph to their ids in the training graph. */
   shared: ReadonlyMap<ValueId, ValueId>;
-  /** Peak bytes on top of the memory that training keeps resident. */
+  /** The peak memory that validation needs in addition to the tensors that training keeps allocated. */
   extraBytes: number;
   batchSize: number;
   lossChunks: number;

@@ -21,6 +21,7 @@ import { segmentTraining } from './segments/segments.ts';
 
 export interface StepOptions {
   recycling: boolean;
+  /** The world size is 1, so there is no all-reduce. */
   singleRank?: boolean;
   /** If positive, even a single rank collects its gradients in buckets, to check that they are finite. */
   maxSkippedSteps?: number | undefined;
@@ -32,7 +33,7 @@ export interface StepOptions {
   bucketSizes?: BucketSizes;
   /** The dtype of gradients in XLA's all-reduce. With sharding, it applies only between pods. Default: f32. */
   gradientType?: 'f32' | 'bf16';
-  /** The bits per value for `communication.quantization`. `gradientFormatOf` decides whether quantization applies. */
+  /** The bits per value for `communication.quantization`. See `gradientFormatOf` for when this setting is ignored. */
   quantizedBits?: QuantizedBits | undefined;
   /** Each of the next four options overrides one field of the `Strategy`. The planner chooses the unset fields. */
   forwardSegments?: number | undefined;
@@ -47,11 +48,12 @@ export interface OrderedStep {
   nodes: readonly Node[];
   buckets: readonly Bucket[];
   sharding: PlannedSharding;
+  /** Set if weights are sharded. */
   gathers?: WeightGathers | undefined;
   /** The work of one micro-batch's forward pass, and the part that activation checkpointing recomputes. */
   recomputation: RecomputedWork;
   secondsOf: (node: Node, speeds: Speeds) => number;
-  /** Plans the memory. `globalNormBytes` is how much clipping by global norm adds to the peak, or 0 if unknown. */
+  /** Plans the memory. `globalNormBytes` is the extra peak memory for gradient norm clipping, or 0 if unknown. */
   plan: (bytesOf: PlanTarget['bytesOf']) => { plan: Plan; globalNormBytes: number };
 }
 
@@ -153,7 +155,7 @@ export function plannedSharding(captured: Graph, kind: ShardingKind, ranks: PodR
   return { kind, shards: ranks?.worldSize ?? 1, frozenShards, weights };
 }
 
-/** Whether the loss, which is summed over micro-batches, must be zeroed between gradient accumulation steps. */
+/** Whether the running sum of the micro-batch losses must be zeroed between gradient accumulation steps. */
 function resetsLoss({ gradientAccumulationSteps = 1 }: OptimizerOptions, { microBatches = 1 }: StepOptions): boolean {
   return gradientAccumulationSteps > 1 && microBatches > 1;
 }
@@ -172,7 +174,6 @@ function constraintBytes(graph: Graph, bytesOf: PlanTarget['bytesOf'], recycling
   );
 }
 
-/** Plans a weight constraint such as max-norm. A constraint overwrites one variable and needs no communication. */
 export function planConstraint(graph: Graph, nodeBytes: (node: Node) => number, recycling: boolean): Plan {
   return planStep({ graph, nodeBytes, buckets: [], optimizerSlots: 0, singleRank: true, recycling });
 }

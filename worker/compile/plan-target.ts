@@ -42,7 +42,10 @@ export function targetOf(engine: Engine): PlanTarget {
 export interface MemoryOptions {
   /** The limit for a rank's predicted peak memory. By default there is no limit. */
   budgetBytes?: number | undefined;
-  /** Returns the budget for a given number of ranks. The budget varies, because NCCL's own memory use varies. */
+  /**
+   * Returns the memory budget if the job ran on the given ranks. The budget depends on the number of ranks, because the
+   * GPU memory that NCCL needs for itself does too.
+   */
   budgetBytesOn?: (ranks: Ranks) => number;
   /** The job's `memory.budget` setting. Unlike `budgetBytes`, it is not capped at the GPU's capacity. */
   requestedBudgetBytes?: number | undefined;
@@ -115,7 +118,9 @@ export function estimatedBytes({ compiler, bytesOf }: PlanTarget): PlanTarget['b
   return () => oncePerNode((node) => estimateSegmentBytes(computationOf(node), gpu));
 }
 
-/** Memoizes `bytesOf`, because a plan simulates each node for several variants of the step. */
+/**
+ * Memoizes `bytesOf`. The planner compares several variants of a training step, so it asks about each node repeatedly.
+ */
 export function oncePerNode(bytesOf: (node: Node) => number): (node: Node) => number {
   const known = new Map<Node, number>();
   return (node) => known.get(node) ?? (known.set(node, bytesOf(node)).get(node) as number);
@@ -144,6 +149,7 @@ export function nodeBytes(engine: Engine, graph: Graph): (node: Node) => number 
   return oncePerNode((node) => engine.runBytes(node, valueOf));
 }
 
+/** Bytes of a node's outputs, excluding engine-specific temporaries. */
 export function outputBytes(graph: Graph): (node: Node) => number {
   return ({ outputs }) => outputs.reduce((sum, id) => sum + (graph.values[id] as Value).bytes, 0);
 }

@@ -23,7 +23,7 @@ import { microBatchObstacle } from './rewrites/micro-batches.ts';
  * `estimator`. `builder` then builds that strategy's plan. See choose-plan.ts.
  */
 export class Planner {
-  /** The caller's request, with its gradient precision and quantization replaced by the settings that take effect. */
+  /** The caller's request, except that the gradient precision and quantization are the values actually used. */
   readonly request: PlanRequest;
   readonly target: PlanTarget;
   readonly traces: Traces;
@@ -33,6 +33,7 @@ export class Planner {
   readonly builder: PlanBuilder;
   readonly estimator: Estimator;
   readonly search: ShardingSearch;
+  /** The reason why the batch cannot be split into micro-batches. Undefined if it can be split. */
   readonly microBatchObstacle: string | undefined;
   readonly ignoredSettings: readonly string[];
   readonly #requested: PlanRequest;
@@ -71,7 +72,7 @@ export class Planner {
     this.search = new ShardingSearch(options, this.estimator, this.machine);
   }
 
-  /** Copies the planner with new options or a new target. `changes` must not affect the graph, which is reused. */
+  /** Copies the planner with new options or a new target. The graph is reused, so `changes` must not affect it. */
   with(changes: Partial<PlannerOptions> & { gradientAccumulationSteps?: number }, target = this.target): Planner {
     const { gradientAccumulationSteps, ...options } = changes;
     const { budgetBytes, budgetBytesOn } = this.#requested;

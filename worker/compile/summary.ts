@@ -24,7 +24,10 @@ export interface BuildSummary {
   gradientAccumulationSteps: number;
   /** Notes for the user about the planner's choices for this device, and about the cost of the optimizer's options. */
   choices: readonly string[];
-  /** The buckets to all-reduce: the gradient buckets in layer order, and then any bucket for token or other counts. */
+  /**
+   * The buckets to all-reduce. The gradient buckets come first, in layer order. They may be followed by a bucket that
+   * holds counts, such as the number of tokens.
+   */
   buckets: readonly Bucket[];
   /** Whether all gradients must be reduced before any weight is updated, as with clipping by global norm. */
   awaitsAll: boolean;
@@ -44,7 +47,7 @@ export interface BuildSummary {
   datasetSize?: number | undefined;
   /** The estimated time of each layer, as a fraction of the step time. */
   work: readonly Layer[];
-  /** False with gradient accumulation, micro-batches, sharding or training.maxSkippedSteps. */
+  /** False if the job uses gradient accumulation, micro-batches, sharding or `training.maxSkippedSteps`. */
   allReducesEveryStep: boolean;
   /** The operations of one optimizer update, used to predict its duration. */
   operations: readonly Operation[];

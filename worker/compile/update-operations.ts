@@ -12,18 +12,17 @@ import type { Plan } from '../memory/plan.ts';
 import type { UpdateTime } from './budget/estimate.ts';
 import type { Machine, Speeds } from './machine.ts';
 
-/** Describes one optimizer update of a plan, so that its duration can be predicted for any network. */
+/** A model of one optimizer update. It is used to predict the update's duration at any network speed. */
 export interface ModelledUpdate {
   sharding: ShardingKind;
   buckets: readonly Bucket[];
   awaitsAll: boolean;
-  /** The operations of one optimizer update, at the speeds of the job's `Machine`. */
   operations: readonly Operation[];
 }
 
 /**
- * A deep model's update time is extrapolated from copies of the model that have fewer layers. This is the update of one
- * such copy, with its weight in the extrapolation. See estimator.ts.
+ * A deep model's update time is extrapolated as a weighted sum over shallower copies of the model. This type is one
+ * term of that sum: `update` describes a shallower copy, and `weight` is its coefficient. See estimator.ts.
  */
 export interface WeightedUpdate {
   weight: number;
@@ -46,7 +45,8 @@ export function timeOfUpdate(terms: readonly WeightedUpdate[], machine: Machine)
     waitedSeconds += weight * predictUpdate(operations, plan, constants).waitedSeconds;
     if (terms.length > 1) linkSeconds += weight * predictUpdate(scaled(operations, 0), plan, constants).seconds;
   }
-  // An extrapolated wait can be too short. The true wait is at least the transfer time minus the compute time.
+  // Extrapolation can underestimate the time spent waiting for communication. So apply a lower bound: the total
+  // transfer time minus the compute time.
   return { computeSeconds, exposedSeconds: Math.max(0, waitedSeconds, linkSeconds - computeSeconds) };
 }
 
@@ -108,7 +108,7 @@ export function updateOperations(
   ];
 }
 
-/** Returns an event's activity on the timeline, such as `forward`. Undefined if the previous activity continues. */
+/** Returns the timeline activity that `event` starts, such as `forward`. Undefined if it starts no new activity. */
 export function activityOf(
   event: Event,
   { graph, bucketLayers }: { graph: Graph; bucketLayers: readonly number[] },

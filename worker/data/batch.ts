@@ -7,6 +7,7 @@ import { isPixels, normalized, type Preprocessing } from '../program/pixels.ts';
 import { isTfDataset, tfDataBatches } from './elements.ts';
 import { type DataPart, rejectUnknownKeys } from './samples.ts';
 
+/** Iterates over a program's batches. Errors thrown by the program are wrapped in a {@link ProgramError}. */
 export async function* batchesOf(
   part: DataPart,
   dataset: IterableDataset | TfDataset,
@@ -70,6 +71,7 @@ export function feedsOf(specs: readonly FeedSpec[], batch: Batch, which: string)
   const problems = [...problemsOfParts(specs, batch)];
   if (problems.length > 0) throw new ProgramError('badBatch', `${which}: ${problems.join('; ')}`);
   const feeds = specs.map((feed) => {
+    // Sample weights default to 1.
     const data =
       dataOf(batch, feed) ?? (feed.part === 'sampleWeight' ? new Float32Array(feed.shape[0] ?? 0).fill(1) : undefined);
     const converted = isPixels(data) && feed.preprocessing === undefined ? normalized(data) : data;
@@ -87,7 +89,7 @@ function* problemsOfParts(feeds: readonly FeedSpec[], batch: Batch): Iterable<st
     const names = own.map(({ name }) => name);
     const data = batch[part] ?? {};
     const isSingle = ArrayBuffer.isView(data);
-    // mapBatch converts a list to a record keyed by index.
+    // Detect a list by its key 0, because `mapBatch` has converted any list to a record that is keyed by index.
     const isList = !isSingle && Object.hasOwn(data, 0) && !names.includes('0');
     if (isList && own[0]?.index !== undefined) {
       const { length } = Object.keys(data);
@@ -125,7 +127,8 @@ function problemsOf(feed: FeedSpec, data: unknown): string[] {
     const wrong = `${name} has ${data.length} values, but shape [${shape.join(', ')}] needs ${elements}`;
     return [wrong + adviceOn(feed, data.length / elements)];
   }
-  // Labels should be in [0, 1], but scaling can push them slightly outside. So reject only labels at or beyond -1 or 2.
+  // Probability labels should be in [0, 1], but scaling can push them slightly outside that range. So reject a label
+  // only if it is at most -1 or at least 2.
   const outside = feed.isProbability && data.find((label) => label <= -1 || label >= 2);
   if (outside !== undefined) {
     const advice = 'number two classes 0 and 1, or for more, write sparseSoftmaxCrossEntropy';

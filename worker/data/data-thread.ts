@@ -13,7 +13,7 @@ import type { DataShard, DataSource, StepRange } from './source.ts';
 export interface DataTimeouts {
   /** Timeout for the first batch. */
   openMs: number;
-  /** Timeout for each later batch. */
+  /** Timeout for each batch after the first. */
   batchMs: number;
   /** Delay after which a slow batch triggers a warning. */
   slowMs: number;
@@ -36,7 +36,7 @@ export class DataThread implements DataSource {
   /** For each pending read, a function that restarts its timeout. */
   readonly #restarts = new Set<() => void>();
   #hasExited = false;
-  /** The memory of the last validation pass's batch queue. The next validation pass reuses it. */
+  /** The buffer that held the batch queue of the previous validation pass. The next validation pass reuses it. */
   #spare: SharedArrayBuffer | undefined;
   readonly #failed = Promise.withResolvers<Error>();
 
@@ -104,6 +104,7 @@ export class DataThread implements DataSource {
     }
   }
 
+  /** Awaits `pending`. Warns after `slowMs` and terminates the thread after `maxMs`. */
   async #withTimeout<T>(pending: Promise<T>, maxMs: number, what: string): Promise<T> {
     const late = (ms: number) => `data of the training program has not yielded ${what} in ${ms / 1000} s`;
     const onTimeout = () => this.#fail(new DataUnavailableError(late(maxMs), { blamedRank: this.#rank }));

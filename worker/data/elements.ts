@@ -31,7 +31,7 @@ function batchOf(element: unknown): Batch {
   };
 }
 
-/** Whether `y` lists the targets of several outputs. A list of numbers, nested or not, is a single target. */
+/** Whether `y` is a list of targets, one per model output. A plain or nested list of numbers counts as one target. */
 const isListOfArrays = (y: unknown): y is unknown[] =>
   Array.isArray(y) && y.length > 0 && y.every((each) => isTensor(each) || ArrayBuffer.isView(each));
 

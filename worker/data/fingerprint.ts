@@ -28,7 +28,10 @@ export interface DataFingerprint {
   /** Digest of this rank's first batch, if the program shards its data itself. */
   firstBatch: string;
   tokenizer: string;
-  /** A warning, set if the program's randomness may give ranks identical batches or leak validation samples. */
+  /**
+   * A warning message about the program's use of random numbers. It is set if several ranks may get identical batches,
+   * or if validation samples may also appear in the training data.
+   */
   randomnessProblem: string | undefined;
   /** A warning, set if the data is an iterator and the global batch size is not a multiple of the number of ranks. */
   paddingProblem?: string | undefined;
@@ -53,11 +56,12 @@ export function digestBatches(batches: readonly (Batch | undefined)[]): SampleDi
 }
 
 /**
- * Computes the digests of a dataset. They cover a whole in-memory dataset, some samples of an indexed dataset, or the
- * first batch of a stream. Samples are read twice, to detect random augmentation. This function never throws, because
- * training reports unreadable data later.
+ * Computes the digests of a dataset. An in-memory dataset is hashed in full. For an indexed dataset, only some samples
+ * are hashed, and for a stream, only the first batch is hashed. In these two cases, the data is read twice to detect
+ * random augmentation. This function never throws, because training reports unreadable data later.
  * @param open returns the dataset. A stream must restart from its beginning on each call.
- * @returns the digests, whether reading called Math.random, and whether both reads had the same inputs
+ * @returns the digests and two flags. `isRandom` is true if reading the data called Math.random. `isStable` is false if
+ *   the two reads gave different inputs.
  */
 export async function probe(
   open: () => Dataset | Promise<Dataset>,

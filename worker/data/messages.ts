@@ -13,7 +13,6 @@ export interface OpenRequest {
   program: ProgramSource;
   /** Base directory for the program's path. */
   directory: string;
-  /** The unparsed parameters from the manifest. */
   rawParameters: Readonly<Record<string, unknown>>;
   context: Omit<DataContext<unknown>, 'tf' | 'parameters' | 'globalBatchSize'> & Pick<DataShard, 'globalBatchSize'>;
 }

@@ -10,7 +10,8 @@ import { type DataPart, isMapStyle, peekSample } from './samples.ts';
 const maxReadMs = 2000;
 
 /**
- * Finds the first NaN or infinity in a dataset. Returns a message that names its input and its zero-based sample index.
+ * Finds the first NaN or infinity in a dataset. Returns a message with the zero-based index of the affected sample and
+ * the name of the affected tensor, such as `x`.
  * @param clock returns the time in milliseconds
  */
 export async function findNonFinite(

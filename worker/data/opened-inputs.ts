@@ -3,11 +3,15 @@ import { basename } from 'node:path';
 import { crc32 } from 'node:zlib';
 
 /*
- * Dataset functions such as `imageFolder` register each file that they open, so that the data fingerprint covers it.
- * The dataset that a program returns may not reveal its files, because programs wrap, split and concatenate datasets.
+ * Dataset functions such as `imageFolder` register each file that they open here. The registered files go into the data
+ * fingerprint, a hash that identifies the job's data. Registration is needed because programs wrap, split and
+ * concatenate datasets, so the final dataset may not reveal its files.
  */
 
-/** The kind of a registered input. Only the built-in text programs register `rows`, once for each split. */
+/**
+ * The kind of a registered input. `rows` stands for the rows selected for one split, such as the validation split. Only
+ * the built-in text programs register `rows`.
+ */
 type Kind = 'files' | 'tokenizer' | 'rows';
 
 /** The inputs that this thread has opened. Undefined on threads that compute no fingerprint. */

@@ -68,6 +68,7 @@ export class ProgramData implements DataSource {
   readonly #randomness: Randomness;
   /** The iterator started by `open`, reused by the first call to `training`. */
   #opened: { first: Batch; rest: BatchGenerator } | undefined;
+  /** Cached result of validation.data, if it can be iterated repeatedly. */
   #validationData: Dataset | undefined;
 
   private constructor(
@@ -100,7 +101,8 @@ export class ProgramData implements DataSource {
     const opened = { data, scope, pool: new LoaderPool(scope, options.pool) };
     if (isTfDataset(data)) {
       const elements = batchesOf('data', data);
-      // Read the first element for the data fingerprint, which the ranks compare. Training reads the element again.
+      // Read the dataset's first element now, because the ranks compare a fingerprint of their data. Training later
+      // starts a new iterator, so the element is not lost.
       const { value: first, isRandom: isReadRandom } = await withMathRandom(0, 'probe', () => elements.next());
       await elements.return();
       const example = first.done === true ? undefined : { ...first.value, isElement: true };
@@ -148,7 +150,8 @@ export class ProgramData implements DataSource {
       const { worldSize, batchSize, globalBatchSize = worldSize * batchSize } = this.#context;
       const isPadded = globalBatchSize < worldSize * batchSize;
       return {
-        // The files of a stream are left out of the fingerprint, because each rank may open different files.
+        // If the dataset is a stream, leave its files out of the fingerprint, because each rank may open different
+        // files.
         training: {
           inputs: samples.inputs,
           targets: samples.targets,
@@ -287,7 +290,10 @@ export class ProgramData implements DataSource {
     }
   }
 
-  /** Returns the batches from `shard.startStep` on. Reuses the iterator of `open` if it has the same shard and step. */
+  /**
+   * Returns the batches of `shard`, starting at `shard.startStep`. If `open` has already started an iterator for the
+   * same shard and start step, that iterator is reused.
+   */
   async #from(shard: DataShard & StepRange): Promise<BatchGenerator> {
     const opened = this.#opened;
     this.#opened = undefined;

@@ -1,7 +1,7 @@
 import { type DType, elementsOf, type HostData } from '../engine/tensor.ts';
 import type { Preprocessing } from '../program/pixels.ts';
 
-/** A batch as the input tensors of a graph, in the order of the graph's inputs. */
+/** A batch, converted to the input tensors of a graph. `feeds` has the same order as the graph's inputs. */
 export interface PreparedBatch {
   samples: number;
   /** Valid until the next batch is requested. */
@@ -39,7 +39,7 @@ export type QueueOutcome = Exclude<(typeof ends)[number], 'open'>;
 /** A queue holds at least three batches: one in use, one ready, and one being written. */
 const minSlots = 3;
 const maxSlots = 64;
-/** Target size of a queue. It fits many small batches, so the writer and reader rarely need to wake each other. */
+/** Target size of a queue. Many small batches fit in it, so the writer and reader rarely need to wake each other. */
 const defaultBytes = 4 << 20;
 
 const aligned = (part: TensorSpec) => Math.ceil(((part.preprocessing ? 1 : 4) * elementsOf(part.shape)) / 64) * 64;
@@ -93,7 +93,7 @@ export async function writeBatches(
   }
 }
 
-/** Marks the queue as done or failed, and wakes the reader. Also call it if the writer's thread exits early. */
+/** Marks the queue as done or failed, and wakes the reader. */
 export function closeQueue(queue: BatchQueue, end: QueueOutcome): void {
   Atomics.store(queue.counters, ended, ends.indexOf(end));
   notifyReader(queue);

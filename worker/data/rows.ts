@@ -15,7 +15,6 @@ export function specsForBatchSize(specs: readonly FeedSpec[], samples: number): 
   return specs.map((each) => ({ ...each, shape: [samples, ...each.shape.slice(1)] }));
 }
 
-/** Splits batches of any size into single samples. `batchName` labels a batch in error messages. */
 export async function* rowsOf(
   batches: AsyncIterable<Batch>,
   specs: readonly FeedSpec[],
@@ -36,6 +35,7 @@ export async function* rowsOf(
   }
 }
 
+/** Infers the batch size from the length of the first input. */
 function samplesIn(batch: Batch, specs: readonly FeedSpec[], which: string): number {
   const [input] = specs;
   if (input === undefined) return 0;
@@ -91,7 +91,8 @@ export async function* repeated(
 
 /**
  * Groups samples into the batches of one rank. Each global batch is split into consecutive blocks of `batchSize`, one
- * block per rank. A short block is padded with the global batch's last sample. The final batch may be smaller.
+ * block per rank. If a global batch is too small to fill every block, its last sample is repeated as padding. If the
+ * samples run out, the final batch is not padded and may be smaller.
  */
 export async function* batchesOfRows(
   rows: AsyncIterable<Row>,

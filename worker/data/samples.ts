@@ -84,9 +84,7 @@ export async function* batchesOfSamples(
   }
 }
 
-/**
- * Throws {@link ProgramError} if `batch` has keys that would be silently ignored, such as a misspelled `sampleWeight`.
- */
+/** Throws {@link ProgramError} if `batch` has keys that would be ignored, such as a misspelled `sampleWeight`. */
 export function rejectUnknownKeys(
   what: string,
   batch: object,
@@ -99,7 +97,7 @@ export function rejectUnknownKeys(
 
 const maxReplacements = 100;
 
-/** A dataset that can limit where a corrupt sample's replacement comes from, to avoid expensive random reads. */
+/** A dataset that limits which samples may replace a corrupt sample, because reading an arbitrary sample is slow. */
 export interface SampleSource extends IndexedDataset {
   /** Returns the indices that may replace the corrupt sample at `index`. Must be pure. Default: all indices. */
   replacementRange?: (
@@ -110,8 +108,9 @@ export interface SampleSource extends IndexedDataset {
 
 /**
  * Loads one sample with `getItem`. The random generator is seeded by `position`, the sample's place in the training
- * order, so augmentation is independent of threads, ranks and restarts. If the sample is corrupt, calls `skip` and
- * returns undefined. With `replace`, returns a reproducibly chosen substitute instead, so later samples do not shift.
+ * order. Augmentation is therefore independent of threads, ranks and restarts.
+ * If the sample is corrupt, calls `skip` and returns undefined. But if `replace` is true, returns another sample, so
+ * that later samples keep their positions. The replacement is random but reproducible.
  */
 export async function loadSample(
   data: SampleSource,
@@ -143,7 +142,7 @@ export async function loadSample(
   );
 }
 
-/** Reads a sample for inspection. Returns undefined for a corrupt sample, which is reported when training reads it. */
+/** Reads a sample for inspection. If it is corrupt, returns undefined and leaves it to training to report the error. */
 export async function peekSample(data: IndexedDataset, index: number): Promise<Batch | undefined> {
   try {
     return await data.getItem(index, generator(0, index));

@@ -76,7 +76,7 @@ export function withScope<T>(scope: DataScope, body: () => T): T {
   return storage.run(scope, body);
 }
 
-/** The scope of the program's current `data` or `validation.data` call. Call it only while creating a dataset. */
+/** Returns the scope of the running `data` or `validation.data` function. Use it only while creating a dataset. */
 export function dataScope(): DataScope {
   return storage.getStore() ?? createScope();
 }
@@ -91,7 +91,7 @@ export function sharedAcrossThreads<T>(key: string, create: () => T): T | Awaite
   if (!shared.has(key)) {
     const value = withoutSeed(create);
     shared.set(key, value);
-    // Do not cache a rejected promise. The program may catch the error, and loader threads must not get it again.
+    // Do not cache a rejected promise. If the program has caught the error, loader threads must not receive it again.
     if (value instanceof Promise) value.catch(() => shared.delete(key));
   }
   return shared.get(key) as T;

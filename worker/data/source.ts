@@ -5,7 +5,10 @@ import type { FeedSpec } from './batch.ts';
 import type { PreparedBatch } from './queue.ts';
 
 export interface DataShard extends Pick<DataContext<unknown>, 'rank' | 'worldSize' | 'batchSize' | 'seed'> {
-  /** Defaults to `worldSize` × `batchSize`. If it is smaller, a repeated sample fills the rest of each batch. */
+  /**
+   * The number of samples per step across all ranks. Defaults to `worldSize` × `batchSize`. If the number is smaller
+   * than that default, each global batch is padded by repeating one sample.
+   */
   globalBatchSize?: number;
   /** How many streams of samples a sharded dataset interleaves. */
   dataStreams?: number | undefined;

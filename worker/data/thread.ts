@@ -52,7 +52,10 @@ process.once('beforeExit', () =>
 );
 serveData().catch(failed);
 
-/** Drops the input `x`, which may be large. A `tf.data` batch keeps `x`, whose length gives the number of samples. */
+/**
+ * Returns `example` without its input `x`, which may be large. An example from a `tf.data` dataset is returned
+ * unchanged, because the length of its `x` is needed to count the samples.
+ */
 function withoutInput(example: Example): Example {
   return example.isElement === true ? example : { ...example, x: new Float32Array() };
 }

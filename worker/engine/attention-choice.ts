@@ -15,8 +15,8 @@ export interface AttentionTarget extends Omit<EngineSettings, 'device'> {
 export type AttentionShapes = Record<'q' | 'k', TensorType> & Partial<Record<'mask' | 'positions', TensorType>>;
 
 /**
- * The chosen attention kernel. To hide keys, cuDNN either adds a `bias` to the attention scores, or uses the `offsets`
- * at which packed documents start to skip the keys of other documents.
+ * The chosen attention kernel. `masking` says how cuDNN hides keys. With `bias`, cuDNN adds a mask to the attention
+ * scores. With `offsets`, cuDNN is told where each packed document starts, and skips the keys of other documents.
  */
 export type AttentionChoice =
   | { kernel: 'cudnn'; masking: 'none' | 'bias' | 'offsets' }
@@ -51,7 +51,8 @@ export function chooseAttention(
   const maxHeadSize = isHopper ? 256 : 128;
   if (headSize % 8 !== 0 || headSize > maxHeadSize)
     return plain(`the head size must be a multiple of 8 and at most ${maxHeadSize}, but is ${headSize}`);
-  // Avoid lengths of 1: PyTorch does not use cuDNN for one key, and cuDNN switches to decoding kernels for one query.
+  // Do not use cuDNN if there is only one key or only one query. PyTorch also avoids cuDNN for a single key. For a
+  // single query, cuDNN would switch to its decoding kernels.
   if (queries === 1 || keys === 1) return plain('it needs more than one query and key');
   if (cudnnRefusal !== undefined) return plain(`cuDNN refused it: ${cudnnRefusal}`);
 

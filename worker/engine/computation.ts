@@ -33,7 +33,10 @@ export interface Computation {
   /** The type of each tensor. A kernel's output is converted to the type that is declared here. */
   values: readonly TensorType[];
   parameters: readonly number[];
-  /** The kernel calls, in topological order. `origin` names the layer in errors. `isFloat32` disables bfloat16. */
+  /**
+   * The kernel calls, in topological order. A call's `origin` is the layer name to show in error messages. If
+   * `isFloat32` is set, the call does not use bfloat16.
+   */
   calls: readonly (KernelCall & { origin?: string; isFloat32?: boolean })[];
   /** The values that are returned in new buffers. */
   results: readonly number[];

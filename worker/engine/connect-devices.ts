@@ -21,7 +21,7 @@ export function warmUpCollectives(allReduce: DeviceAllReduce, buckets: readonly 
     allReduce.start({ bucket: 0, phase, level, first: 0, elements }, tensor!);
     allReduce.join(0);
   }
-  // Allocating an empty list waits for the collectives, and returns their buffer to the pool.
+  // `allocate([])` waits for the collectives above to finish, and then returns their buffer to the memory pool.
   allReduce.allocate([]);
   allReduce.check();
 }
@@ -44,7 +44,10 @@ const sizesBytes = Array.from({ length: 9 }, (_, at) => 4096 * 4 ** at);
 /** Once an all-reduce takes this long, its latency is negligible, so larger sizes need not be measured. */
 const longSeconds = 0.015;
 const rounds = 3;
-/** How many all-reduces are timed back to back, as in training. An untimed all-reduce first synchronizes the ranks. */
+/**
+ * The number of timed all-reduces in a measurement. They run back to back, as in training. One more all-reduce runs
+ * before them to synchronize the ranks, and is not timed.
+ */
 const timedLaunches = 2;
 /** Measured times are raised to this minimum. The clock may report 0, but the cost model needs positive times. */
 const minSeconds = 1e-7;

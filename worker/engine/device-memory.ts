@@ -1,9 +1,9 @@
 import { formatBytes } from '../format.ts';
 
 /*
- * How a rank's GPU memory is divided. XLA allocates from one pool, which also holds the buffers of the collectives. The
- * CUDA driver allocates more memory outside the pool, and the amount is not known in advance. For each of the driver's
- * uses, an estimated amount is therefore reserved. This amount is called an allowance.
+ * How a rank's GPU memory is divided. XLA allocates from one pool, which also holds the buffers of the collectives.
+ * Outside the pool, the CUDA driver allocates memory for its context, for executables and for NCCL communicators. These
+ * amounts are not known in advance, so an estimate is reserved for each. Such an estimate is called an allowance.
  */
 
 export interface GpuMemory {
@@ -47,10 +47,12 @@ export function nominalBytesOf(reportedBytes: number): number {
 }
 
 /**
- * The memory reserved for each use outside XLA's pool: a share of the GPU's memory, up to `maxBytes`. A communicator
- * took about 1.3 GiB on an H100 with NVLink SHARP (openxla/xla#9845). Qwen3-30B-A3B loads up to 1,900 executables,
- * which are assumed to take 1 MiB each. `npm run gpu-report` checks `context` and `executables`, but not
- * `communicator`.
+ * The memory reserved for each kind of allocation outside XLA's pool: `share` of the GPU's memory, up to `maxBytes`.
+ *
+ * - An NCCL communicator took about 1.3 GiB on an H100 with NVLink SHARP (openxla/xla#9845).
+ * - Qwen3-30B-A3B loads up to 1,900 executables, which are assumed to take 1 MiB each.
+ *
+ * `npm run gpu-report` checks the values for `context` and `executables`, but not for `communicator`.
  */
 const allowances = {
   context: { share: 0.05, maxBytes: 1.25 * gib },
@@ -58,7 +60,10 @@ const allowances = {
   communicator: { share: 0.03, maxBytes: 1.5 * gib },
 };
 
-/** The allowances depend only on the job's spec and the GPU model, so that all ranks and restarts get the same plan. */
+/**
+ * Returns the memory to reserve outside XLA's pool. The result depends only on the job's spec and the GPU model, so
+ * that every rank computes the same memory plan, even after a restart.
+ */
 export function allowancesOf({ totalBytes }: GpuMemory, ranks: Ranks): Allowances {
   const bytesOf = ({ share, maxBytes }: typeof allowances.context) => Math.ceil(Math.min(share * totalBytes, maxBytes));
   return {
@@ -90,7 +95,10 @@ export function defaultBudgetOf(gpu: GpuMemory, ranks: Ranks): number {
 
 /** XLA's autotuner puts each buffer between two red zones of 8 MiB. */
 const redZonesBytes = 16 * 2 ** 20;
-/** The workspace assumed for autotuning. If an algorithm's workspace does not fit, XLA waits 10 s and then skips it. */
+/**
+ * The workspace that is set aside for XLA's autotuner. If an algorithm needs more workspace than is free, XLA waits 10
+ * s and then skips that algorithm.
+ */
 const autotuningWorkspaceBytes = gib;
 
 /** The memory that XLA needs to autotune one matmul or convolution, including two copies of the op's result. */
@@ -99,14 +107,17 @@ export function autotuningBytesOf(operandSizes: readonly number[], resultSizes: 
   return sizes.reduce((sum, bytes) => sum + bytes + redZonesBytes, autotuningWorkspaceBytes);
 }
 
-/** The pool exceeds the planned peak by at most `bytes` plus `share` of the peak, unless autotuning needs more. */
+/**
+ * Limits the headroom that XLA's pool gets above the planned peak to `bytes + share × peak`. The pool exceeds this
+ * limit only if autotuning needs more memory.
+ */
 const maxPoolHeadroom = { bytes: 2 * gib, share: 1 / 8 };
 
 /**
- * The size of XLA's memory pool: the planned peak plus headroom. The headroom takes at most half of the spare memory.
- * The other half stays outside the pool, in case the driver needs more than was estimated.
- * @param autotuningBytes the memory to autotune the plan's largest op. It is a minimum size and is not added to the
- * peak, because the pool holds nothing else during compilation.
+ * The size of XLA's memory pool: the planned peak plus headroom. The headroom takes at most half of the spare memory,
+ * `capacityBytes - plannedBytes`. The other half stays outside the pool, in case the driver needs more than estimated.
+ * @param autotuningBytes the memory needed to autotune the plan's largest op. It is a lower bound for the pool's size.
+ * It is not added to the peak, because the pool holds nothing else during compilation.
  */
 export function poolBytesOf(plannedBytes: number, capacityBytes: number, autotuningBytes = 0): number {
   if (plannedBytes >= capacityBytes) return capacityBytes;
@@ -115,6 +126,7 @@ export function poolBytesOf(plannedBytes: number, capacityBytes: number, autotun
   return Math.max(usualBytes, Math.min(autotuningBytes, capacityBytes));
 }
 
+/** Splits the GPU's memory by use. The parts add up to the total. */
 export function partsOf(account: MemoryAccount) {
   const { totalBytes, poolBytes, peakBytes, collectiveBytes } = account;
   const { contextBytes, executablesBytes, communicatorsBytes } = account;
@@ -130,6 +142,7 @@ export function partsOf(account: MemoryAccount) {
   };
 }
 
+/** Describes the breakdown of the GPU's memory in one sentence, without a period. */
 export function describeAccount(account: MemoryAccount): string {
   const { totalBytes, poolBytes, peakBytes, collectiveBytes } = account;
   const { contextBytes, executablesBytes, communicatorsBytes } = account;

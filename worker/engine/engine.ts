@@ -22,7 +22,7 @@ export interface EngineSettings {
 
 export const hostFloat32: EngineSettings = { device: 'cpu', precision: 'float32' };
 
-/** Identifies a device-to-host copy. 0 means already complete. */
+/** Identifies a device-to-host copy. The id 0 means that the copy has already completed. */
 export type Transfer = number;
 
 export interface Transfers {
@@ -74,7 +74,7 @@ export interface ExecutableStore {
   put(key: string, executable: Uint8Array): Promise<void>;
 }
 
-/** Counts of distinct executables. `done` includes `cached`. */
+/** Counts of distinct executables. `done` includes the executables that were loaded from the cache. */
 export interface CompileProgress {
   done: number;
   cached: number;
@@ -87,7 +87,7 @@ export interface CompileOptions {
   onProgress?: ((progress: CompileProgress) => void) | undefined;
 }
 
-/** The name of the kernel that runs a compiled {@link Computation}, given in the call's `computation` attribute. */
+/** The name of the kernel that runs a compiled {@link Computation}. Its attribute `computation` says which to run. */
 export const segmentKernel = 'Segment';
 
 export function computationOf({ attrs }: KernelCall): Computation {
@@ -161,7 +161,6 @@ export interface Diagnostics {
   clearMarks(): void;
 }
 
-/** Cancellation flag and timeout for waits on other ranks. */
 export interface AllReduceWatchdog {
   /** A flag in shared memory. Setting it to 1 from another thread aborts all waits within milliseconds. */
   cancelled: Int32Array;
@@ -179,7 +178,7 @@ export interface DevicePlace {
 /** One collective on a range of a gradient buffer. `first` and `elements` count elements, not bytes. */
 export interface DeviceCollective {
   bucket: number;
-  /** The kind of collective, or undefined for an all-reduce. If set, the range has one equal shard per participant. */
+  /** Undefined for an all-reduce. Any other kind of collective splits its range equally among the participants. */
   phase?: Phase | undefined;
   /** Whether the collective runs within or between pods. Ignored unless {@link DevicePlace.ranksPerPod} is set. */
   level?: Level | undefined;
@@ -229,7 +228,7 @@ export interface DeviceAllReduce {
    * All ranks must call this method with arrays of the same sizes. It blocks, and throws like {@link check}.
    */
   broadcast(arrays: readonly Uint8Array[]): void;
-  /** Returns how many seconds the GPU has stalled in {@link join} calls with `isTimed` since this method last ran. */
+  /** Returns the seconds that the GPU has waited for timed {@link join} calls, and resets that total to zero. */
   waitedSeconds(): number;
   /** Throws AllReduceError after a failure. Values read from the GPU are valid only if a later check succeeds. */
   check(): void;

@@ -2,8 +2,9 @@ import { nf4BlockSize, nf4Runs, quantizeNf4 } from './nf4.ts';
 import { fillUniform, generator } from './random.ts';
 
 /**
- * With `limit`, a normal distribution with standard deviation `scale`, truncated at `limit` standard deviations.
- * Without `limit`, a uniform distribution in `mean` ± `scale`.
+ * A distribution for initializing a tensor. If `limit` is set, it is a normal distribution with standard deviation
+ * `scale`, truncated at `limit` standard deviations. Otherwise it is uniform between `mean` − `scale` and `mean` +
+ * `scale`.
  */
 export interface Distribution {
   mean: number;
@@ -38,7 +39,10 @@ export function initializeTensor(target: Float32Array, initialization: Initializ
   return target;
 }
 
-/** A chunk is 256 KiB of floats, so it stays in the CPU cache between sampling and quantization. */
+/**
+ * A quantized matrix is generated in chunks of this many NF4 blocks. A chunk is 256 KiB of floats, so it stays in the
+ * CPU cache between sampling and quantization.
+ */
 const nf4BlocksPerChunk = 1024;
 
 function fillQuantized({ nf4, elements }: QuantizedFill, target: Float32Array, first: number): void {
@@ -90,7 +94,10 @@ const stripArea = 9.91256303526217e-3;
 
 const density = (x: number) => Math.exp(-0.5 * x * x);
 
-/** The ziggurat covers the density with strips of equal area. These are their widths, bottom first, followed by 0. */
+/**
+ * The ziggurat method covers the normal density curve with horizontal strips of equal area. This array holds the width
+ * of each strip, from bottom to top. The last entry is 0.
+ */
 const widths = new Float64Array(strips + 1);
 widths.set([stripArea / density(tailStart), tailStart]);
 for (let strip = 2; strip < strips; strip++) {
@@ -100,7 +107,8 @@ for (let strip = 2; strip < strips; strip++) {
 const heights = widths.map(density);
 
 /**
- * Converts uniform samples in [0, 1) to normal samples in place. Without truncation, 97 % need only a table lookup.
+ * Converts uniform samples in [0, 1) to normal samples in place, using the ziggurat method. If the distribution is not
+ * truncated, 97 % of the samples need only a table lookup.
  * @param limit where to truncate the distribution, in standard deviations
  * @param random draws replacements for rejected samples
  */
@@ -115,7 +123,11 @@ function toNormal(samples: Float32Array, mean: number, stddev: number, limit: nu
   }
 }
 
-/** Handles a sample in the tail or at the edge of its strip. Returns NaN to reject the sample. */
+/**
+ * The slow path of the ziggurat method, for a sample `x` that may lie outside the density curve. For the bottom strip,
+ * draws a new sample from the distribution's tail. For any other strip, returns `x` to accept the sample, or NaN to
+ * reject it.
+ */
 function sampleAtEdge(x: number, strip: number, random: () => number): number {
   if (strip === 0) return Math.sign(x) * tail(random);
   const bottom = heights[strip] as number;

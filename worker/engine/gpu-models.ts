@@ -8,7 +8,7 @@ export interface GpuModel {
   /** The memory size that CUDA reports, rounded down. */
   memoryBytes: number;
   memoryBytesPerSecond: number;
-  /** The one-way bandwidth between GPUs: over NVLink if NVLink connects all GPUs of a node, and otherwise over PCIe. */
+  /** The one-way bandwidth between two GPUs. Assumes PCIe, unless NVLink connects all GPUs of a node. */
   linkBytesPerSecond: number;
   /** The peak throughput, without sparsity and with float32 accumulation. */
   flopsPerSecond: Readonly<Record<EngineSettings['precision'], number>>;
@@ -50,6 +50,7 @@ export const gpuModels: readonly GpuModel[] = Object.entries(rows).map(
   }),
 );
 
+/** Stands in for a GPU whose model is unknown. */
 export const defaultGpu = gpuModels.find(({ name }) => name === 'h100')!;
 
 /** Looks up a device name such as 'NVIDIA H200'. Returns undefined for a MIG instance, which is only part of a GPU. */

@@ -8,7 +8,10 @@ import { elementsOf } from './tensor.ts';
 
 const aligned = (size: number, rows: number) => Math.min(rows, 16 * Math.ceil(size / 16));
 
-/** The blocks on a GPU. A group's first block reads the group's weights in place. Extra blocks copy the weights. */
+/**
+ * How a GPU splits the rows of a grouped matmul into blocks. The first block of each group reads the group's weights in
+ * place. Any further block is called an extra block, and needs its own copy of the weights.
+ */
 export interface GpuBlocking {
   blockRows: number;
   /** The worst-case number of extra blocks. It suffices for any routing, so no row is ever dropped. */
@@ -19,8 +22,9 @@ export interface GpuBlocking {
 const minGpuBlockRows = 256;
 
 /**
- * Sets the block size to half the mean group size. The groups' first blocks then have room for half of `rows`, and the
- * extra blocks for all of `rows`. A GPU also multiplies empty blocks, so it processes about 1.5 times `rows`.
+ * Chooses a block size of half the mean group size. Together, the first blocks of all groups can then hold half of
+ * `rows`. The extra blocks can hold all of `rows`. A GPU multiplies every block, even an empty block, so it processes
+ * about 1.5 times `rows`.
  */
 export function gpuBlocking(rows: number, numGroups: number): GpuBlocking {
   const blockRows = aligned(Math.max(rows / numGroups / 2, minGpuBlockRows), rows);
@@ -64,7 +68,10 @@ export interface BlockedWork {
   macs: number;
   /** The total elements in temporary copies of rows and weights. A CPU needs copies of only two blocks at a time. */
   temporaries: number;
-  /** The elements of `temporaries` that are copies of `weights` and of `x`. Matmuls on a GPU can share such copies. */
+  /**
+   * How many of the `temporaries` elements are copies of the input `weights`, and how many are copies of the input `x`.
+   * On a GPU, matmuls with the same input and the same routing can share these copies.
+   */
   sharedCopies: { weights: number; x: number };
 }
 

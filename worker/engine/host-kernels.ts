@@ -35,6 +35,7 @@ interface Kernels {
   ) => void;
 }
 
+/** Node's type declarations lack `WebAssembly`. */
 declare const WebAssembly: {
   Module: new (bytes: Uint8Array) => object;
   Instance: new (module: object) => { exports: Kernels };

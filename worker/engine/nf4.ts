@@ -30,9 +30,9 @@ export const nf4Blocks = (shape: readonly number[]) => Math.ceil(elementsOf(shap
 export const nf4Shape = (shape: readonly number[]) => [nf4Blocks(shape) * (1 + nf4WordsPerBlock)];
 
 /**
- * Returns where the elements from `first` up to `end` belong in a quantized matrix. The result has two ranges of words:
- * the block maxima and the codes. `from` is a range's offset when these elements are quantized alone. `to` is the
- * range's offset in the whole quantized matrix. `first` must be the start of a block.
+ * Supports quantizing a matrix in parts. The part from element `first` up to `end` is quantized on its own, and then
+ * copied into the whole quantized matrix. Returns the two ranges to copy: the block maxima and the codes. `from` is the
+ * word offset in the part, and `to` is the word offset in the whole matrix. `first` must be the start of a block.
  */
 export function nf4Runs(elements: number, first: number, end: number): { from: number; to: number; length: number }[] {
   const block = first / nf4BlockSize;
@@ -46,7 +46,6 @@ export function nf4Runs(elements: number, first: number, end: number): { from: n
 /** This many blocks fit into one page of WebAssembly memory. */
 const blocksPerCall = 128;
 
-/** Returns the WebAssembly kernels and views of their memory. Copies `table` to the byte offset `tableAt`. */
 function kernelWith(table: Float32Array) {
   const kernel = kernelsWith(pageBytes);
   const { buffer } = kernel.memory;

@@ -28,7 +28,6 @@ const tables = {
   e8m0: ofEachByte((byte) => [byte === 255 ? Number.NaN : 2 ** (byte - 127)]),
 };
 
-/** Decodes E8M0 scales, which are powers of two, into `scales`. */
 export function fromE8m0(bytes: Uint8Array, scales: Float32Array): void {
   for (let at = 0; at < bytes.length; at++) scales[at] = tables.e8m0[bytes[at]!]!;
 }

@@ -1,3 +1,4 @@
+/** Element type of a tensor. A bool takes one byte, the others four. */
 export type DType = 'float32' | 'int32' | 'bool';
 
 /** Elements of a tensor on the host, row-major, in the array type of its {@link DType}. */
@@ -21,12 +22,14 @@ export function elementsOf(shape: readonly number[]): number {
   return shape.reduce((product, size) => product * size, 1);
 }
 
+/** The size of a tensor. `dtype` is a string so that TensorFlow.js dtypes are accepted too. */
 export function bytesOf({ shape, dtype }: { shape: readonly number[]; dtype: string }): number {
   return elementsOf(shape) * (dtype === 'bool' ? 1 : 4);
 }
 
 export const hostArrays = { float32: Float32Array, int32: Int32Array, bool: Uint8Array };
 
+/** Converts `data` to the typed array for `dtype`, copying only if necessary. */
 export function ofType(data: HostData, dtype: DType): HostData {
   return data instanceof hostArrays[dtype] ? data : new hostArrays[dtype](data);
 }

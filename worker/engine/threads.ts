@@ -11,8 +11,8 @@ export function intraOpThreads(env: NodeJS.ProcessEnv, cores: number): number {
 }
 
 /**
- * Number of ranks that share the cores: the ranks of this worker or, if HAYATE_HOSTS_FILE is set, all ranks of the job.
- * An invalid configuration is tolerated here and reported elsewhere.
+ * Returns the number of ranks that share the CPU cores. Normally these are the ranks of this worker. If
+ * HAYATE_HOSTS_FILE is set, they are all ranks of the job. Does not throw for an invalid config; other code reports it.
  */
 export function localRankCount(env: NodeJS.ProcessEnv): number {
   const isShared = env['HAYATE_HOSTS_FILE'] !== undefined;

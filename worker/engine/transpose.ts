@@ -3,10 +3,16 @@ import { type Floats, floatsLike } from './tensor.ts';
 
 /** The matrix is transposed in square tiles with this many rows and columns. */
 const side = 512;
-/** The row stride of a tile. It is padded, because a power of two would map a whole column to one CPU cache set. */
+/**
+ * The row stride of a tile. It is padded so that it is not a power of two. Otherwise all values of a column would
+ * compete for the same CPU cache set.
+ */
 const pitch = side + 32;
 
-/** Transposes a matrix with `rows` rows. If `window` is given, turns `[rows, n, window]` into `[window, n, rows]`. */
+/**
+ * Transposes a matrix that has `rows` rows. If `window` is given, `values` is read as a tensor of shape `[rows, n,
+ * window]`, and the result has shape `[window, n, rows]`.
+ */
 export function transposeMatrix<T extends Floats>(
   values: T,
   rows: number,

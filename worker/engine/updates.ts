@@ -5,7 +5,7 @@ export type ReducedGradient = Float32Array | Handle;
 
 /** Clipping and regularization, applied in this order before the {@link OptimizerStep}'s update rule. */
 export interface GradientTransforms {
-  /** The maximum gradient norm. The norm is computed beforehand by steps of kind `gradientNorm`. */
+  /** The maximum gradient norm. An earlier {@link OptimizerStep} of kind `gradientNorm` must compute the norm. */
   clipNorm?: number;
   /** Clips each gradient element to [−clipValue, clipValue]. */
   clipValue?: number;

@@ -1,6 +1,6 @@
 import type { ComputeFailure } from './termination.ts';
 
-/** A data thread failure, which the compute thread forwards unchanged. */
+/** A failure on the data thread. The compute thread passes `failure` on to the main thread unchanged. */
 export class DataError extends Error {
   override readonly name = 'DataError';
   readonly code: string;

@@ -1,6 +1,9 @@
 import { ProgramError } from './program-error.ts';
 
-/** A data source is slow or unreachable. The job restarts even if this error recurs, unlike with other data errors. */
+/**
+ * Thrown if a data source is slow or unreachable. Other data errors fail the job if they recur, but after this error
+ * the job restarts even if the error recurs.
+ */
 export class DataUnavailableError extends ProgramError {
   readonly blamedRank: number | undefined;
   /** Set if a remote service does not answer. The job then retries for as long as the outage lasts. */

@@ -18,6 +18,7 @@ const alternatives: Readonly<Record<string, string>> = {
   Complex: 'compute spectra in data',
 };
 
+/** Converts a missing-kernel error to a GraphError. Returns undefined for any other error. */
 export function missingOp(error: unknown): GraphError | undefined {
   if (error instanceof EngineError && error.code === 'kernelMissing') {
     return new GraphError('unsupported', error.message, { cause: error });
@@ -30,7 +31,7 @@ export function missingOp(error: unknown): GraphError | undefined {
   });
 }
 
-/** Wraps an error that was thrown during tracing. `part` names the part of the training program that was traced. */
+/** Wraps an error that was thrown while tracing the training program. `part` says which part was being traced. */
 export function asGraphError(part: string, error: unknown, advice = ''): GraphError {
   if (error instanceof GraphError) return error;
   const message = error instanceof Error ? error.message : textOf(error);

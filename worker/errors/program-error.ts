@@ -38,7 +38,7 @@ export class ConfigurationError extends Error {
   }
 }
 
-/** Runs `body`, which calls the user's function named `part`. Wraps any error in a {@link ProgramError}. */
+/** Runs `body`, which calls user code. Wraps any error in a {@link ProgramError}. `part` is the function's name. */
 export function callProgram<T>(part: string, body: () => T): T {
   try {
     return body();
@@ -55,6 +55,7 @@ export function asProgramError(part: string, error: unknown): ProgramError {
   });
 }
 
+/** Returns a hint if `error` is an ENOENT for a relative path, and '' otherwise. */
 export function adviceOnPath(error: unknown): string {
   if (!isNativeError(error)) return '';
   const { code, path }: NodeJS.ErrnoException = error;

@@ -1,7 +1,6 @@
 import type { exitCodes, FailureClass } from '@hayate/crds/exit-codes.ts';
 import type { StartupPlan } from '@hayate/crds/worker-config.ts';
 
-/** Why a worker exits: its exit code class, a machine-readable reason and a human-readable message. */
 export interface Termination {
   class: FailureClass;
   reason: string;

@@ -34,7 +34,8 @@ export function comparesSamples(graph: Graph, batchSize: number): boolean {
     const operands = [inputs['a'], inputs['b']] as ValueId[];
     if (!operands.every((id) => fromBatch.has(id))) return false;
     const shape = shapeOf(graph, outputs[0]);
-    // A matmul that keeps samples apart, as in attention, has a matrix per sample. Fewer matrices mean mixed samples.
+    // If a batched matmul keeps the samples separate, as in attention, its output has at least one matrix per sample.
+    // So an output with fewer matrices than samples must combine different samples.
     if (kernel.endsWith('MatMul')) return shape.length === 2 || elementsOf(shape.slice(0, -2)) < batchSize;
     const isBroadcast = (axis: number) =>
       operands.some((id) => (shapeOf(graph, id).at(axis - shape.length) ?? 1) === 1);

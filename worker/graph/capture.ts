@@ -41,16 +41,18 @@ import { Recording } from './recording.ts';
 
 export interface CapturedTraining {
   graph: Graph;
-  /** Seeded initial values, by variable index. A large weight may have a placeholder and be initialized later. */
+  /** The initial values, by variable index. A large weight may have an empty placeholder, and get its values later. */
   initial: Float32Array[];
   /** The model's topology and frozen weights, for checkpoints and exports. */
   described: DescribedModel;
   objective: Objective;
-  /** Computes the denominators of the loss terms, such as a batch's token count. Unset if no term needs `lossScale`. */
+  /**
+   * Computes the denominators of the loss terms before a step, such as a batch's token count. Undefined if no
+   * denominator both depends on the batch and can be known before the step.
+   */
   countGraph: Graph | undefined;
   /** Whether the loss is one mean, without further terms or regularizers. */
   isSingleMean: boolean;
-  /** Human-readable notes on layers that fell back to a slower implementation. */
   notes: string[];
 }
 
@@ -93,8 +95,8 @@ async function captureStep<P>(request: CaptureRequest<P>, keepsStacks: boolean):
     const loss = recording.valueOf(run.result.loss);
     const trainable = recording.weights.filter((weight) => weight.trainable);
     const sources = trainable.map(({ value }) => value);
-    // Some engines lack kernels for 3D and indexing ops. A custom gradient may use these ops, so replace them with
-    // simpler ops in the backward pass too.
+    // Decompose 3D and indexing ops into simpler ops, because some engines have no kernels for them. This is needed in
+    // the backward pass too, since a custom gradient may use such ops.
     const gradients = backend.record(recording, () => {
       if (onlyEvaluates) return zeroGradients(recording, sources);
       using _kernels = decompose({ ...ops3d, ...indexing });
@@ -121,7 +123,6 @@ async function captureStep<P>(request: CaptureRequest<P>, keepsStacks: boolean):
   return captured;
 }
 
-/** @param obstacle the reason why padding the batch, or splitting it differently, would change the result */
 function unevenBatchError(obstacle: string): ConfigurationError {
   const problem = `the ranks do not divide training.globalBatchSize, and masking the spare places would change the result, because ${obstacle}`;
   return new ConfigurationError([`${problem}; make it a multiple of the number of ranks`], 'unevenBatch');
@@ -130,7 +131,7 @@ function unevenBatchError(obstacle: string): ConfigurationError {
 export interface EvaluationGraph {
   /** The graph evaluates one validation batch. Its only output is the concatenated statistics of all metrics. */
   graph: Graph;
-  /** The layout of each metric's statistics. The first metric is the loss. */
+  /** The first metric is the loss. */
   metrics: readonly MetricLayout[];
 }
 
@@ -274,6 +275,7 @@ function feedTargets({ recording }: Session, { targets }: Objective, { list }: F
 
 const decompositions = { ...ops3d, ...indexing, ...workarounds, Einsum: einsum };
 
+/** Runs `body`, recording its ops on the TensorFlow.js tape and its kernels in `recording`. */
 function forward<T>(session: Session, body: () => T): { result: T; tape: TapeNode[] } {
   const { backend, recording, seed } = session;
   const engine = tf.engine() as unknown as TapeEngine;

@@ -34,7 +34,7 @@ export function estimateLayerCosts(graph: Graph, stepSeconds: number): Layer[] {
   });
 }
 
-/** Estimates the time of a node, expressed as the bytes of memory traffic that would take as long. */
+/** Estimates a node's run time. The unit is the time that it takes to move one byte of memory. */
 export function nodeCost(graph: Graph, node: Node): number {
   const bytes = [...inputsOf(node), ...node.outputs].reduce((sum, id) => sum + bytesOf(graph.values[id]!), 0);
   return Math.max(macCount(graph, node) / macsPerByte, bytes);

@@ -14,7 +14,7 @@ export interface DecodingShape {
 
 /** A tensor of the decoding (KV) cache. The graph takes the tensor as an input, and outputs an update for it. */
 export interface CacheEntry {
-  /** A `past` has the shape `[batchSize, tokens, …]`, and each update is appended. A `state` is overwritten. */
+  /** A `past` entry is `[batchSize, tokens, …]`, and updates are appended to it. A `state` entry is overwritten. */
   kind: 'past' | 'state';
   shape: readonly number[];
   /** The index of the graph output that updates this entry. */
@@ -40,7 +40,7 @@ const cachingLayers = new Set([
   ...'PositionEmbedding CausalAttention LatentAttention GatedDeltaRule Mamba2'.split(' '),
 ]);
 
-/** Whether decoding in chunks with a cache gives the same logits as whole sequences. False for custom layers. */
+/** Whether decoding with a KV cache gives the same logits as a full forward pass. False if a layer is user-defined. */
 export function supportsCache(model: LayersModel): boolean {
   const [input, ...others] = model.inputs;
   if (others.length > 0 || input?.shape.length !== 2 || model.outputs.length > 1) return false;
@@ -84,7 +84,7 @@ export class CacheRecorder implements DecodingCache {
   readonly outputs: ValueId[] = [];
   readonly entries: CacheEntry[] = [];
   readonly #recording: Recording;
-  /** Maps a key or value tensor to its cache input, so that layers with shared keys and values share a cache entry. */
+  /** Maps attention keys or values to the graph input for their cache. Layers that share keys also share that input. */
   readonly #pastOf = new Map<string, ValueId>();
 
   constructor(

@@ -17,8 +17,9 @@ export interface DescribedModel {
 }
 
 /**
- * Reads the model's topology and initial weights. Call it before the model runs and changes its weights. Returns a
- * function that builds the model description for checkpoints. Weights that are not in `variables` count as frozen.
+ * Reads the model's topology and initial weights. Call it before the model runs, because running can change the
+ * weights. Returns a function that builds the model description for checkpoints. That function treats a weight as
+ * frozen unless the weight is in its `variables` argument.
  */
 export function describeModel<P>(
   model: LayersModel,

@@ -3,14 +3,16 @@ import { GraphError } from '../errors/graph-error.ts';
 import type { RandomInput } from './graph.ts';
 
 /**
- * Infers the distribution of `sample`, a random tensor that was drawn with `seed`. Draws standard uniform and standard
- * normal values with the same seed, and finds the draw that `sample` is an affine transform of.
+ * Infers the distribution of `sample`, a random tensor that was drawn with `seed`. The function draws a standard
+ * uniform tensor and a standard normal tensor with the same seed. It then checks which of the two can be scaled and
+ * shifted to equal `sample`.
  */
 export function distributionOf(sample: Float32Array, seed: number): RandomInput['distribution'] {
   const shape = [sample.length];
   const uniform = fit(sample, tf.randomUniform(shape, 0, 1, 'float32', seed));
   const normal = fit(sample, tf.randomNormal(shape, 0, 1, 'float32', seed));
-  // A sample of one or two values fits both distributions. Prefer parameters with fewer digits: users pick round ones.
+  // A sample of one or two values fits both distributions. In that case, choose the distribution whose parameters have
+  // fewer digits, because users tend to pick round numbers.
   const isNormal = normal !== undefined && (uniform === undefined || digits(normal) < digits(uniform));
   if (isNormal) return { kind: 'normal', mean: normal.offset, stddev: normal.factor };
   if (uniform !== undefined) return { kind: 'uniform', min: uniform.offset, max: uniform.offset + uniform.factor };
@@ -39,7 +41,8 @@ function fit(sample: Float32Array, reference: Tensor): { factor: number; offset:
   const exact = spread === 0 ? 0 : (sample[low] as number) - factor * (standard[low] as number);
   const tolerance = 1e-5 * (Math.abs(factor) + Math.abs(exact) + 1e-30);
   const nice = { factor: rounded(factor), offset: rounded(exact) };
-  // Also try the unrounded fit, for a parameter such as √2. Skip it for one or two values, which always fit exactly.
+  // Also try the unrounded parameters, because the true value may be a number such as √2. Do not try them if the sample
+  // has only one or two values, because they would then fit any distribution.
   const candidates = sample.length > 2 ? [nice, { factor, offset: exact }] : [nice];
   return candidates.find((fitted) =>
     sample.every((x, i) => Math.abs(x - fitted.factor * standard[i]! - fitted.offset) <= tolerance),

@@ -7,7 +7,10 @@ import type { ModelMetadata } from './saved-model.ts';
 export interface Example extends Batch {
   /** True if the example is an element of a `tf.data` dataset. It may then have any number of samples. */
   isElement?: boolean;
-  /** The number of samples. It is normally derived from `x`, so it is set only if the data thread has dropped `x`. */
+  /**
+   * The number of samples in the example. If unset, the number is derived from the length of `x`. This field is needed
+   * because the data-loading thread may remove the values of `x` from the example.
+   */
   samples?: number;
   metadata?: ModelMetadata;
 }
@@ -19,7 +22,7 @@ export interface Example extends Batch {
 export function exampleOf(batch: Batch, { classes, metadata: dataset }: DatasetInfo): Example {
   const inputs: [string, Preprocessing][] = [];
   let hasImages = false;
-  // Tolerate a null `y` here. The later validation of the batch reports it.
+  // Do not throw if `y` is null. The batch is validated later, and that validation reports the error.
   const converted = mapBatch({ ...batch, ...(batch.y === null && { y: {} }) }, (array, { part, name }) => {
     if (!isPixels(array)) return array;
     hasImages = true;

@@ -135,9 +135,9 @@ const normalizationRelu: FusionRule = (graph, node, soleProducer) => {
   if (node.kernel !== 'Relu') return undefined;
   const replaced = soleProducer(node.inputs['x'] as ValueId);
   if (replaced?.kernel !== 'BatchNormTraining' || replaced.outputs[0] !== node.inputs['x']) return undefined;
-  // Fusing discards the tensor before the ReLU. If the normalization's gradient does not read the ReLU's output `y`,
-  // the backward pass still needs the discarded tensor, so do not fuse. A normalization with a residual can always be
-  // fused, because a separate ReluGrad node handles its ReLU.
+  // Fusing discards the ReLU's input, so fuse only if the backward pass does not need that input. The input is not
+  // needed if the normalization's gradient node reads the ReLU's output `y`. Nor is it needed if the normalization has
+  // a residual, because a separate ReluGrad node then handles the ReLU.
   const isPlain = graph.nodes.some(({ inputs }) => inputs['mean'] === replaced.outputs[1] && inputs['y'] === undefined);
   if (isPlain && replaced.inputs['residual'] === undefined) return undefined;
   const outputs = [node.outputs[0] as ValueId, ...replaced.outputs.slice(1)];

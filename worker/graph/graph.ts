@@ -31,6 +31,7 @@ export interface Node extends KernelCall {
   role: Role;
   /** True if the node is part of a loss, a regularizer or a metric, including their gradients. */
   isLoss?: boolean;
+  /** The index of the node's chunk, if it is part of a chunked loss. See compile/rewrites/chunk-loss.ts. */
   chunk?: number;
 }
 
@@ -57,7 +58,10 @@ export interface Variable {
 export interface Constant {
   value: ValueId;
   data: Float32Array | Int32Array | Uint8Array;
-  /** Set if the constant is a frozen weight: the weight's name. A resumed run replaces `data` with saved values. */
+  /**
+   * If the constant is a frozen weight, this is the weight's name. When a job resumes, the weight's saved values
+   * replace `data`.
+   */
   weight?: string;
 }
 
@@ -86,7 +90,10 @@ export type Resident = { value: ValueId } & (
 export interface RandomInput {
   value: ValueId;
   distribution: { kind: 'uniform'; min: number; max: number } | { kind: 'normal'; mean: number; stddev: number };
-  /** Set for a recomputed op: the index of the original op's random input, whose random numbers are reused. */
+  /**
+   * Set if this input belongs to a recomputed op, which must see the same random numbers as the original op. The value
+   * is the index of the original op's random input.
+   */
   repeats?: number;
 }
 
@@ -102,9 +109,15 @@ export interface Feed {
   preprocessing?: Preprocessing;
   /** Set for the class indices of a built-in loss. */
   labels?: { classes: number; ignoreIndex: number | undefined };
-  /** True if the tensor holds probabilities: the labels of a sigmoid cross-entropy without a mask or weights. */
+  /**
+   * True if the tensor's values must be probabilities. This applies to the labels of a sigmoid cross-entropy loss that
+   * has no mask and no sample weights.
+   */
   isProbability?: true;
-  /** If the tensor holds indices such as token ids: the number of rows in the smallest table that they index. */
+  /**
+   * Set if the tensor holds indices into embedding tables, such as token ids. The value is the number of rows in the
+   * smallest of those tables.
+   */
   numEmbeddings?: number;
 }
 
@@ -133,6 +146,7 @@ export interface Graph {
   feeds: readonly (Feed | SampleMaskFeed | LossScaleFeed)[];
   loss?: ValueId;
   outputs: readonly ValueId[];
+  /** Layers are numbered from 1 to layerCount. */
   layerCount: number;
   /** Set for a deep model with identical layers. See `withRepeats`. */
   repeats?: Repeats | undefined;
@@ -172,6 +186,7 @@ export function batchFeeds(graph: Pick<Graph, 'feeds'>): Feed[] {
   return graph.feeds.filter((feed) => feed.part !== 'sampleMask' && feed.part !== 'lossScale');
 }
 
+/** Returns the values in `sources`, and all values that depend on them directly or indirectly. */
 export function dependentsOf(nodes: readonly Node[], sources: readonly { value: ValueId }[]): Set<ValueId> {
   const reached = new Set(sources.map(({ value }) => value));
   for (const node of nodes) {

@@ -2,7 +2,7 @@ import { type KernelCall, unaryKernels } from '../engine/kernel-call.ts';
 
 type Call = Pick<KernelCall, 'kernel'>;
 
-/** Whether a kernel runs on tensor cores: a matmul, grouped matmul, convolution or attention, or its gradient. */
+/** Whether a kernel runs on tensor cores. True for matmuls, convolutions, attention, and their gradient kernels. */
 export function isContraction({ kernel }: Call): boolean {
   return /MatMul|Conv[23][dD]|^Attention|^GroupedLinear/.test(kernel);
 }

@@ -9,12 +9,12 @@ const alternatives: Readonly<Record<string, string>> = {
     'TensorFlow.js infers the wrong output shape; resize images in data, or use upSampling2d or a pooling layer',
 };
 
-/** Advice for layer classes that fail with certain options. */
 const advice: Readonly<Record<string, string>> = {
   Softmax: 'write softmax({ axis: -1 }) for the last axis',
   SeparableConv2D: "write dataFormat: 'channelsLast', or useBias: false",
 };
 
+/** Throws a {@link GraphError} that lists all unsupported layers of the model, with alternatives. */
 export function rejectUnsupportedLayers(model: LayersModel): void {
   const problems = leafLayers(model).flatMap((layer) => {
     const why = alternatives[layer.getClassName()];
@@ -47,6 +47,7 @@ export function rejectUntrackedWeights(recording: Recording): void {
   );
 }
 
+/** Prefixes errors thrown inside a layer with the layer's name. */
 export function addLayerNameToErrors(model: LayersModel): void {
   for (const layer of leafLayers(model)) {
     const call = layer.call.bind(layer);
@@ -64,6 +65,7 @@ export function addLayerNameToErrors(model: LayersModel): void {
   }
 }
 
+/** Throws {@link GraphError} if a layer returned a promise. */
 function requireSync<T>(returned: T): T {
   if (!(returned instanceof Promise)) return returned;
   returned.catch(() => undefined); // it may reject later, because capture has no tensor data

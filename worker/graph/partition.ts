@@ -23,7 +23,7 @@ export interface Partition {
   middle: number;
 }
 
-/** More segments hide more communication and save more memory, but each segment adds a launch and limits fusion. */
+/** Using more segments hides communication and saves memory, but each segment adds a launch and limits fusion. */
 const maxForwardSegments = 8;
 /** The minimum work per segment, in the units of `nodeCost`. With smaller segments, a GPU would wait for the host. */
 const minGpuSegmentCost = 1e9;
@@ -36,20 +36,21 @@ const maxLiveValues = 8;
  * the middle segment, together with its backward pass. Otherwise hundreds of buffers would cross between segments.
  */
 const maxUncutNodes = 1000;
-/** A model with at least this many identical residual blocks (14 transformer layers) is cut only between blocks. */
+/** With at least this many identical residual blocks, cut only between blocks. A transformer layer is two blocks. */
 const minRepeatedBlocks = 28;
 /**
  * The target forward cost of a segment of identical blocks, in the units of `nodeCost`. At this size, launches take
  * only about 1 % of a segment's time, and larger segments would only take longer to compile.
  */
 const repeatedSegmentCost = { gpu: 1e11, cpu: 1e7 };
-/** Two cuts count as equally good if their live bytes differ by less than this factor, e.g. by a small tensor. */
+/** Two cuts count as equally good if the sizes of their live activations differ by less than this factor. */
 const narrowTolerance = 1.1;
 
 /**
  * Cuts the forward pass into segments of similar cost, at places where few bytes are live. The backward pass is cut at
  * the same places. Repeated residual blocks give identical segments, which are compiled only once.
- * @param count the approximate number of forward segments. With `graph.repeats`, only the repeated blocks count.
+ * @param count the approximate number of forward segments. If `graph.repeats` is set, `count` covers only the segments
+ * of the repeated blocks.
  */
 export function partition(graph: Graph, count = segmentCount(graph)): Partition {
   const forward = graph.nodes.filter(({ role }) => role === 'forward');
@@ -65,8 +66,8 @@ export function partition(graph: Graph, count = segmentCount(graph)): Partition 
   let segment = 0;
   for (const node of forward) {
     segmentOf[node.id] = segment;
-    // A backward node that reads a value must wait for the backward segment of the value's last forward use. Waiting
-    // for the segment of the first use would make tied weights and skip connections delay the backward pass.
+    // Find the last forward segment that uses each value. Backward nodes may read the value from that segment's
+    // backward pass on. Choosing the first segment instead would delay models with tied weights or skip connections.
     for (const id of [...inputsOf(node), ...node.outputs]) readableFrom.set(rootOf(graph, id), 2 * middle - segment);
     if (cuts.has(node)) segment += 1;
   }
@@ -103,6 +104,7 @@ export function repeatedSegmentCount(graph: Graph, repeats: Repeats, device: 'cp
   return Math.max(1, Math.round(blocks / 2 ** Math.max(1, Math.ceil(Math.log2(needed)))));
 }
 
+/** Returns the number of residual blocks per segment, as a power of two, so that there are about `count` segments. */
 export function blocksPerSegment(repeats: Repeats, count: number): number {
   return 2 ** Math.max(0, Math.round(Math.log2((repeats.blocks * repeats.count) / count)));
 }
@@ -113,7 +115,6 @@ function forwardCost(graph: Graph): number {
 
 interface Cut {
   after: Node;
-  /** The total cost of all nodes up to the cut. */
   cost: number;
   /** The size of the activations that later forward nodes read. */
   liveBytes: number;
@@ -151,7 +152,7 @@ function isInLastPeriod({ after: { layer } }: Cut, { firstLayer, period, count }
   return Math.floor((layer - firstLayer) / period) === count - 1;
 }
 
-/** Finds the cuts between residual blocks. Few bytes are live there: in a transformer, only the residual stream. */
+/** Finds the cuts between residual blocks, by looking for the places where the live activations are smallest. */
 function blockEnds(possible: readonly Cut[], run: Run): Cut[] {
   const inPeriod = possible.filter((cut) => isInLastPeriod(cut, run));
   const narrowestBytes = inPeriod.reduce((least, { liveBytes }) => Math.min(least, liveBytes), Infinity);
@@ -159,12 +160,13 @@ function blockEnds(possible: readonly Cut[], run: Run): Cut[] {
   // Several candidate cuts may lie between two consecutive matmuls. Keep only the first, so that the final norm stays
   // outside the last block.
   const neighbours = Map.groupBy(narrow, ({ contractions }) => contractions);
-  // Before the first matmul, keep the last of the smallest cuts, so that the embedding stays outside the first block.
+  // Among the cuts before the first matmul, keep the last cut that has the minimum live bytes. The embedding then stays
+  // outside the first block.
   const firstOf = (cuts: Cut[]) => cuts.findLast(({ liveBytes }) => liveBytes <= narrowestBytes) ?? cuts.at(-1)!;
   return [...neighbours].map(([contractions, cuts]) => (contractions === 0 ? firstOf(cuts) : cuts[0]!));
 }
 
-/** Cuts around the repeated blocks, and after every few blocks. The remaining layers are cut by {@link chooseCuts}. */
+/** Cuts the repeated blocks into segments of a few blocks each. Other layers are cut by {@link chooseCuts}. */
 function cutsBetweenBlocks(possible: readonly Cut[], repeats: Repeats, count: number): Set<Node> {
   const ends = blockEnds(possible, repeats);
   const stride = blocksPerSegment(repeats, count);

@@ -12,7 +12,6 @@ type Operands = Readonly<Record<string, TensorInfo | readonly TensorInfo[]>>;
 
 export interface WeightOrigin {
   name: string;
-  /** The index of the model layer that owns the weight. */
   owner: number;
   trainable: boolean;
   /** True if the weight is stored in NF4. The graph then dequantizes the weight before use. */
@@ -21,7 +20,7 @@ export interface WeightOrigin {
 
 export interface RecordedWeight extends WeightOrigin {
   value: ValueId;
-  /** The weight cast to its declared dtype, as the program sees it. All weights are stored as float32. */
+  /** The weight as the program reads it: converted from its stored form to its declared dtype. */
   read: ValueId;
   shape: readonly number[];
   layer: number;
@@ -35,7 +34,7 @@ export interface RecordedRandomInput {
   sample: Float32Array;
 }
 
-/** How many values of a random tensor are kept to infer its distribution. A whole tensor may have 100 million. */
+/** How many values of a random tensor are kept to infer its distribution. Keeping all would take too much memory. */
 const maxSampleLength = 2 ** 14;
 
 /** Constants of at least this size are deduplicated. For example, every layer creates the same rotary tables. */
@@ -187,7 +186,7 @@ export class Recording implements Recorder {
     return value;
   }
 
-  /** Adds a tensor whose elements all equal `value`. A Fill node recreates it in each step, to save memory. */
+  /** Adds a tensor whose elements all equal `value`. To save memory, a Fill node creates the tensor in each step. */
   private addFill(shape: readonly number[], dtype: DType, value: number): ValueId {
     const id = this.addValue(shape, dtype, 0);
     this.addNode('Fill', {}, { shape: [...shape], value, dtype }, [id]);
@@ -208,7 +207,8 @@ export class Recording implements Recorder {
 
   kernel(name: string, given: KernelInputs, attrs: KernelAttrs): KernelOutputs {
     const inputs = withoutNulls(given) as Operands;
-    // Skip identity transposes, which would copy weights. Embedding gradients and dense layers produce them.
+    // Skip a transpose that keeps the axis order, because it would needlessly copy a weight. Dense layers and the
+    // gradients of embeddings produce such transposes.
     if (name === 'Transpose' && (attrs['perm'] as number[]).every((axis, at) => axis === at))
       return this.call('Identity', inputs, {});
     const operands = Object.fromEntries(Object.entries(inputs).filter(([key]) => !indexInputs.has(key)));

@@ -5,7 +5,7 @@ import { referenceName } from './weight-names.ts';
 
 /** The Hugging Face models inside a model: a trained model and, optionally, a frozen reference model as in DPO. */
 export interface PretrainedParts {
-  /** The trained model's info, plus the weights unique to the reference model. Unset without Hugging Face models. */
+  /** The trained model's info, extended by the reference model's own weights. Undefined if no model is pretrained. */
   info: PretrainedInfo | undefined;
   referenceLayers: ReadonlySet<Layer>;
   /** The names of the frozen weights that both models share and that are stored once, such as LoRA's base weights. */
@@ -38,7 +38,8 @@ export function pretrainedParts(model: LayersModel): PretrainedParts {
   );
   const mappings = new Map(policy.weights.map((mapping) => [mapping.name, mapping]));
   const isShared = (mapping: WeightMapping) => frozen.has(mapping.name) && isSame(mapping, mappings.get(mapping.name));
-  // QLoRA leaves `modulesToSave` unquantized. Leave them unquantized in the reference too, so both models start equal.
+  // QLoRA does not quantize the trained model's `modulesToSave`. Do not quantize these modules in the reference model
+  // either, so that both models start with equal weights.
   const isQlora = policy.weights.some(({ quantized }) => quantized !== undefined);
   const own = reference.weights
     .filter((mapping) => !isShared(mapping))

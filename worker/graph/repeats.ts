@@ -1,6 +1,9 @@
 import { type Graph, inputsOf, type Node, type Repeats, type ValueId } from './graph.ts';
 
-/** Layers count as repeated if they occur at least this often. Their cost is then extrapolated from a few repeats. */
+/**
+ * A sequence of layers counts as repeated if it occurs at least this many times in a row. The cost of all repetitions
+ * is then extrapolated from the cost of a few.
+ */
 const minCount = 3;
 
 /**

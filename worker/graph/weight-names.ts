@@ -37,8 +37,8 @@ export function canonicalWeightNames(topology: unknown, names: readonly string[]
   const taken = new Set<string>();
   for (const name of names) {
     const parts = name.split('/');
-    // The layer name can be any run of path components, so try them all. A layer name may contain slashes, a layer may
-    // add scopes after its name, and Keras 3 prepends the model name.
+    // Find the layer's name within the weight's path, by trying every run of consecutive path components. The position
+    // varies: a layer name may contain slashes, a layer may append scopes, and Keras 3 prepends the model name.
     const layer = parts
       .flatMap((_, first) => parts.slice(first).map((_part, left) => parts.slice(first, -1 - left).join('/')))
       .find((part) => prefixOf.has(part));

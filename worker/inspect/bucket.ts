@@ -21,7 +21,8 @@ export async function checkBucket(directory: string, variables: Variables): Prom
   if (!isS3(directory)) return { outcome: 'usable' };
   const keyId = variables['AWS_ACCESS_KEY_ID'];
   if (!keyId) return { outcome: 'unchecked', reason: "the manifest does not name the workers' credentials" };
-  // A non-AWS access key needs an endpoint URL. If none is set, skip the check, because the cluster may still add one.
+  // An access key that is not from AWS works only with an endpoint URL. If the manifest sets no endpoint URL, skip the
+  // check instead of failing it, because the cluster may still add the URL.
   if (!endpointOf(variables) && !awsKeyId.test(keyId))
     return { outcome: 'unchecked', reason: 'the manifest does not name its endpoint' };
   try {

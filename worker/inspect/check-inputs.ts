@@ -19,7 +19,7 @@ export interface InputCheck {
   skipped: readonly string[];
   /** A summary of how the rows of each text dataset became samples. */
   data?: readonly DataSummary[];
-  /** Describes a NaN or infinity in the data. If the job cannot tolerate such values, the check throws instead. */
+  /** Describes a NaN or infinity in the data. If the job cannot tolerate such values, `checkInputs` throws instead. */
   nonFinite?: string;
   /** Messages on how well the initial weights match the model. */
   initialWeights?: readonly string[];
@@ -32,11 +32,11 @@ export interface InputCheckRequest {
   places: WeightSourceContext;
   /** Whether `training.maxSkippedSteps` is set. */
   skipsSteps: boolean;
-  /** Called with the name of the program field that is checked next. */
+  /** Called before each field of the training program is checked, with the field's name, such as `data`. */
   onRunning: (part: string | undefined) => void;
 }
 
-/** Checks that a program's first batches and initial weights are valid and that its data is finite. Throws if not. */
+/** Throws if a program's first batches or initial weights are invalid, or if its data is not finite. */
 export async function checkInputs(
   request: InputCheckRequest,
   training: Pick<CompiledTraining, 'graph' | 'initializers' | 'model' | 'validation'>,

@@ -23,8 +23,8 @@ export interface DryRunReports {
 
 export type DryRunResult<Report> = ({ ok: true; report: Report } | { ok: false; problem: string }) & {
   /**
-   * The error, if a model from S3 or from an earlier job cannot be read on this machine. The workers may still be able
-   * to read the model.
+   * An error message. It is set if this machine cannot read the model, and the model comes from S3 or from an earlier
+   * job. The job's workers may still be able to read the model.
    */
   absentModel?: string | undefined;
 };
@@ -56,8 +56,9 @@ const run: DryRun = {
   onActivity: (activity) => post({ activity }),
 };
 if (task.kind === 'plan') allowMissingWeights();
-// In a real job, rank 0 answers all threads' questions about model folders. A dry run has no rank 0, so answer them on
-// this thread. Its environment has the pod's S3 settings.
+// In a real job, a thread that needs a description of a model's folder asks rank 0. A dry run has no rank 0, so this
+// thread inspects the folder itself. This also works for S3, because this thread's environment variables include the
+// worker pod's S3 settings.
 answerOwnQuestions({
   async describeFolder(name) {
     const folder = await describeFolder(name, earlierModelRequestOf(request));

@@ -26,7 +26,7 @@ export async function forecast(planner: Planner, planned: PlannedTraining): Prom
   if (time.exposedSeconds > maxWaitedShare * seconds) limit = worldSize > ranksPerPod ? 'network' : 'linksWithinNode';
   const constants = assumedConstants(link, ranksPerPod, device);
   const inputs = { ...update, worldSize, ranksPerHost: ranksPerPod, constants, device };
-  // Leave Int4 quantization out of `networkAdvice`, because `withInt4` below estimates it from a real plan.
+  // Do not let `networkAdvice` suggest Int4 quantization. `withInt4` below estimates its effect from a real plan.
   const remedies = { bfloat16: target.compiler !== undefined };
   return {
     ...time,
@@ -45,7 +45,7 @@ export async function forecast(planner: Planner, planned: PlannedTraining): Prom
 
 /**
  * Plans the job for each world size, as its workers would.
- * @throws DryRunError if a world size does not fill its nodes
+ * @throws DryRunError if a world size needs several nodes but is not a multiple of the ranks per node
  */
 export async function predictScaling(planner: Planner, own: Forecast, options: ScalingOptions): Promise<Scaling> {
   const { worldSizes, ranksPerNode = planner.machine.ranksPerPod, stepSeconds } = options;

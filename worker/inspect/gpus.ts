@@ -5,7 +5,7 @@ import { sharedGpuEnvironment } from '../engine/xla/nccl/shared-gpu.ts';
 export interface OfferedGpus {
   /** Names for CUDA_VISIBLE_DEVICES. A GPU that several ranks share is listed several times. */
   gpus: readonly string[];
-  /** Includes the variables needed for GPU sharing. */
+  /** The environment for the ranks. If ranks share a GPU, it includes the variables that enable sharing. */
   environment: NodeJS.ProcessEnv;
 }
 

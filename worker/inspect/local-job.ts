@@ -27,7 +27,10 @@ import { DryRunError, type DryRunRequest } from './prediction.ts';
 export type Env = Readonly<Record<string, string | undefined>>;
 
 export interface DryRunListeners {
-  /** Called with a name such as `model` when that program function starts, and with undefined when it returns. */
+  /**
+   * Reports which function of the training program is running. Called with the function's name, such as `model`, when
+   * the function starts. Called with undefined when the function returns.
+   */
   onRunning: (part: string | undefined) => void;
   /** Called with the current slow activity, such as `planning the step, 3 plans estimated`. */
   onActivity: (activity: string) => void;
@@ -162,7 +165,8 @@ async function workersEngine(
     return { engine: await openEngine(choice.engine, settings), settings, warnings };
   } catch (error) {
     if (!(error instanceof EngineError && error.code === 'engineMissing')) throw error;
-    // Print the error only if the user asked for XLA or for a plugin. Planning a GPU job without a GPU is normal.
+    // Print the error only if the user explicitly asked for XLA or for an XLA plugin. Otherwise the error is expected,
+    // because users often plan a GPU job on a machine that has no GPU.
     if (forced.engine === 'xla' || env['HAYATE_XLA_PLUGIN']) console.error(error.message);
     return { engine: undefined, settings, warnings };
   }

@@ -27,6 +27,7 @@ export async function loadModel(file: string, base?: BaseOptions): Promise<Check
   return await readModel(file, defaultStorage, baseOpener(base));
 }
 
+/** Whether an error of {@link loadModel} or {@link exportModel} says that the checkpoint is damaged. */
 export function isDamaged(error: unknown): error is StorageError {
   return error instanceof UnusableCheckpointError;
 }
@@ -37,6 +38,7 @@ export async function isStored(file: string): Promise<boolean> {
 
 /** Access to files on another machine. Each call has a high latency. */
 interface RemoteFiles {
+  /** Undefined if the file is absent. */
   sizeOf: (file: string) => Promise<number | undefined>;
   read: (file: string, offset: number, bytes: number) => Promise<Uint8Array>;
 }

@@ -115,7 +115,10 @@ function workersDevice({ engine, settings }: WorkersEngine, run: DryRun): Device
   return { settings, engine, target: withMemoryLimit(estimatedTarget(settings, true, gpu), run.env), gpu: described };
 }
 
-/** Returns the device that `--gpu` names. Without XLA's GPU plugin, the plan is estimated instead of compiled. */
+/**
+ * Returns the device for the GPU model given with `--gpu`. If XLA's GPU plugin is not installed, training plans for
+ * this device are estimated instead of compiled.
+ */
 function namedGpu(gpu: GpuModel, { job, env }: DryRun): Device {
   const settings = xlaSettings({ device: 'gpu', ...job.spec.training });
   const device = { settings, gpu: { name: gpu.name, memoryBytes: gpu.memoryBytes, isAssumed: false } };
@@ -128,6 +131,7 @@ function namedGpu(gpu: GpuModel, { job, env }: DryRun): Device {
   }
 }
 
+/** Applies HAYATE_GPU_MEMORY_LIMIT_MIB to a simulated GPU, just as the engine applies it to a real GPU. */
 function withMemoryLimit(target: PlanTarget, env: Env): PlanTarget {
   const { name, memoryBytes } = target.gpu!;
   const limitMib = gpuMemoryLimitMib(env);

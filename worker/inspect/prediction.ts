@@ -44,7 +44,10 @@ export interface Prediction {
   /** The number of training steps. Unset if the number depends on data that is not on this machine. */
   steps?: number | undefined;
   settings: EngineSettings;
-  /** The engine that workers will use. Undefined if unavailable here; memory is then estimated from shapes. */
+  /**
+   * The engine that workers will use. Undefined if that engine is not available on this machine. In that case, memory
+   * is estimated from tensor shapes.
+   */
   engine: EngineName | undefined;
   /** Set if the job is planned for a GPU model that this machine does not have. See `SelectedGpu`. */
   gpu?: { name: string; memoryBytes: number; isAssumed: boolean; assumption?: string | undefined };
@@ -62,6 +65,7 @@ export interface Prediction {
   peakAt: string;
   /** Host memory to request for one rank. */
   hostBytes: number;
+  /** Host memory for prefetched batches. */
   readAheadBytes: number;
   /** Total size of the buffers allocated in a step. */
   allocatedBytes: number;
@@ -76,7 +80,7 @@ export interface Prediction {
   /** Peak memory of a step in plain TensorFlow.js, or 0 if that step cannot run. Set only with `isVerbose`. */
   stockPeakBytes?: number;
   forecast: Forecast;
-  /** Messages that name settings without effect, or that explain why the job cannot run on this machine. */
+  /** Warnings about settings that have no effect, and about why the job cannot run on this machine. */
   warnings: readonly string[];
   /** Set only with `isVerbose`. */
   tradeOff?: TradeOff;
@@ -105,7 +109,7 @@ export interface Forecast extends UpdateTime {
 export interface TradeOff {
   /** Alternative plans, sorted by decreasing peak memory. Times are relative to the first plan. */
   plans: readonly { peakBytes: number; relativeTime: number; description: string; isChosen: boolean }[];
-  /** What fits the memory budget. See the functions `largestBatchSize` and `fewestRanks` in alternatives.ts. */
+  /** The memory budget, the largest batch size per rank that fits it, and the fewest ranks needed to fit it. */
   budget?: { bytes: number; largestBatchSize: number; fewestRanks?: number | undefined };
 }
 

@@ -33,7 +33,6 @@ export function analyzeRecording({ timeline, step }: Recording): StepAnalysis {
   return { timeline, step, gap: delayBreakdown(timeline, step), buckets };
 }
 
-/** The buckets whose all-reduce was running while bucket `id` was ready and waiting to start. */
 function aheadOf(buckets: readonly ReducedBucket[], id: number): number[] {
   const { readyMs, startMs } = buckets[id]!;
   return buckets.flatMap((other, at) => (at !== id && other.startMs < startMs && other.endMs > readyMs ? [at] : []));

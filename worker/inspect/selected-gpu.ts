@@ -113,7 +113,8 @@ function allowedBy(term: readonly Requirement[]): { models: GpuModel[]; unknown:
   const common = mentioned.filter(
     (model) => recognized.every(({ models }) => models.includes(model)) && term.every((each) => hasMemory(model, each)),
   );
-  // Requirements are ANDed. If any requirement lists only known GPUs, it rules out the unknown values of the others.
+  // A node must meet all requirements of the term. So if one requirement lists only known GPU models, the node cannot
+  // have an unknown model.
   const isClosed = named.some(({ unknown }) => unknown.length === 0);
   return {
     models: common.length > 0 ? common : mentioned,

@@ -40,7 +40,8 @@ async function validateOn({ engine, settings }: WorkersEngine, run: DryRun): Pro
   const request = await planRequestOf(run, job, data);
 
   run.onActivity('tracing the model');
-  // Skip the memory budget check on XLA. Exact sizes would require compiling, and an estimate could reject a valid job.
+  // On XLA, do not check the memory budget. The exact memory use is known only after compiling, and a check against an
+  // estimate could reject a valid job.
   const exact = engine !== undefined && engine.compiler === undefined ? targetOf(engine) : undefined;
   const budget = exact && memoryOptionsOf(memory, exact, request.ranks);
   const planned = await planTraining({ ...request, ...budget }, exact ?? estimatedTarget(settings, true));

@@ -3,9 +3,10 @@ import { rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-/** A lock's owner touches the lock regularly. If the lock is untouched for this long, its owner was killed. */
+/** A lock's owner regularly updates the lock's mtime. If the mtime is older than this, the owner has died. */
 const staleLockMs = 30_000;
 
+/** The time since the file was last modified, or 0 if the file does not exist. */
 const ageMs = (path: string, nowMs: number) => nowMs - (statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? nowMs);
 
 export function touch(path: string, nowMs: number): void {
@@ -22,7 +23,7 @@ export function removeOlder(folder: string, pattern: RegExp, maxAgeMs: number, n
   }
 }
 
-/** A writer touches its temporary file regularly. If the file is untouched for this long, its writer was killed. */
+/** A writer regularly updates its temporary file's mtime. If the mtime is older than this, the writer has died. */
 export const staleTemporaryMs = 600_000;
 
 /** Creates `entry` atomically: calls `write(temporary)`, then renames the result. On failure, removes `temporary`. */

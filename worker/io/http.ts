@@ -68,8 +68,9 @@ export async function httpGet(
     const next = URL.parse(received.location!, nameOf(current));
     if (next === null || !/^https?:$/.test(next.protocol)) throw new RequestError('it redirects to an invalid URL');
     if (next.origin !== url.origin) own = undefined;
-    // Forbid redirects to metadata or loopback addresses, unless the first server has such an address itself. This
-    // includes redirects within the same origin, because DNS may return a different address next time.
+    // Forbid redirects to cloud metadata addresses and loopback addresses, unless the first server has such an address
+    // itself. The ban also covers redirects within the same origin, because DNS may return a different address for the
+    // same host name.
     if (redirects === 0)
       forbidden = [metadataRanges, loopbackRanges].filter((each) => !isInRanges(address, each)).flat();
     current = next;

@@ -2,7 +2,6 @@ import { closeSync, constants, existsSync, fstatSync, openSync, readFileSync, re
 import path from 'node:path';
 import { formatBytes } from '../format.ts';
 
-/** A model or a dataset refers to a file outside its folder. */
 export class OutsideFolderError extends Error {
   override readonly name = 'OutsideFolderError';
   readonly code = 'outsideFolder';
@@ -27,7 +26,10 @@ export function confine(file: string, folder = path.dirname(file)): string {
   throw new OutsideFolderError(`${file} is a link to ${real}, which is outside ${folder}; ${advice}`);
 }
 
-/** Returns the `blobs` folders of a Hugging Face cache. Links are not resolved, so a linked `blobs` is not trusted. */
+/**
+ * Returns the `blobs` folders of the Hugging Face cache that contains `folder`. The paths are not resolved on purpose.
+ * If `blobs` is itself a symbolic link, {@link confine} therefore does not trust the link's target.
+ */
 function cacheBlobs(folder: string): string[] {
   const [, repository] = /^(.*\/(?:models|datasets)--[^/]+)\/snapshots(?:\/|$)/.exec(folder) ?? [];
   return repository === undefined ? [] : [path.join(repository, 'blobs'), path.join(repository, '../blobs')];

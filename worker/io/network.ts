@@ -35,6 +35,7 @@ function proxyIn(name: string, env: Env): URL | undefined {
   throw new RequestError(`${name} is invalid; write http://HOST:PORT, and percent-encode a user name and password`);
 }
 
+/** The host of a URL, without a trailing dot or the brackets around an IPv6 address. */
 export const hostOf = ({ hostname }: URL): string => hostname.replace(/^\[|\]$|\.$/g, '');
 
 const familyOf = (address: string) => (isIP(address) === 6 ? 'ipv6' : 'ipv4');
@@ -100,6 +101,7 @@ export function agentFor(url: URL, env: Env = process.env): http.Agent {
   return agent;
 }
 
+/** If a TLS or proxy error needs a configuration change, returns advice on what to change. */
 export function settingsAdvice(error: unknown): string | undefined {
   const { code, statusCode } = (error ?? {}) as { code?: unknown; statusCode?: number };
   if (/SELF_SIGNED|UNABLE_TO_(GET_ISSUER|VERIFY)/.test(String(code)))
@@ -109,12 +111,16 @@ export function settingsAdvice(error: unknown): string | undefined {
   return undefined;
 }
 
-/** Cloud metadata services must bypass the proxy. Otherwise the AWS SDK would get the proxy host's credentials. */
+/**
+ * The addresses of the cloud's instance metadata service. Requests to these addresses must bypass the HTTP proxy.
+ * Otherwise the AWS SDK would get the credentials of the machine that runs the proxy.
+ */
 const metadataServices = '169.254.169.254,[fd00:ec2::254]';
 
 /**
- * Makes `fetch` and `node:https` on this thread follow the proxy and CA variables, as Python's requests does. An
- * invalid variable causes only a warning, because most training programs send no requests and are not affected.
+ * Makes `fetch` and `node:https` on this thread respect the environment variables for proxies and CA bundles, as
+ * Python's `requests` library does. An invalid variable causes only a warning, because most training programs never use
+ * the network themselves.
  */
 export function applyNetworkSettings(env: Env, warn: (message: string) => void): void {
   try {

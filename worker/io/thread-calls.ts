@@ -34,6 +34,7 @@ export class Caller<Request, Response> {
     this.#pending.delete(id);
   }
 
+  /** Rejects all pending and future calls with `error`. */
   fail(error: Error): void {
     this.#failure ??= error;
     for (const { reject } of this.#pending.values()) reject(this.#failure);

@@ -5,10 +5,9 @@
 import { rankNames } from '../format.ts';
 import type { Abort, LinkReport } from './generated/control.ts';
 
-/** `probe` is the timeout of one connection test, which allows one SYN retry. `total` is the timeout of all tests. */
+/** Timeouts of connection tests. `probe` is for one test, and leaves time to resend a SYN. `total` is for all tests. */
 export const linkCheckMs = { probe: 2500, total: 4000 };
 
-/** What rank 0 knows about a rank. */
 export interface Observed {
   rank: number;
   node?: string | undefined;
@@ -21,8 +20,9 @@ export interface Observed {
 }
 
 /**
- * Whether a broken network link could have caused the failure that `rank` reports. This includes a rank that reports
- * itself as lost. On CPUs, a rank does that when a peer tells it that the peer has timed out waiting for it.
+ * Whether a broken network link could have caused the failure that `rank` reports. This is also true if the rank names
+ * itself as the lost peer. That happens on CPUs: if rank A times out waiting for rank B, it notifies B, and B then
+ * reports itself as lost.
  */
 export function mayBeNetworkFailure({ class: cause, blamedRank }: Abort, rank: number): boolean {
   if (cause === 'peerLost') return blamedRank === undefined || blamedRank === rank;
@@ -56,6 +56,7 @@ type Fault = Omit<Abort, 'class'>;
 
 const advice = 'check the adapters, cables, switch ports and firewalls';
 
+/** Identifies a rank's node. If the node is unknown, the rank counts as a node of its own. */
 const nodeOf = ({ rank, node }: Observed) => node ?? rank;
 
 function downAdapter(members: readonly Observed[]): Fault | undefined {
@@ -77,7 +78,7 @@ function downAdapter(members: readonly Observed[]): Fault | undefined {
  * node is blamed only if it is the only node that all failed probes have in common. That needs at least three nodes.
  */
 function cutLink(members: readonly Observed[]): Fault | undefined {
-  // A node that sent no test results is down rather than cut off, so ignore the failed probes to that node.
+  // If a node sent no test results, assume that it is down rather than cut off, and ignore failed probes to that node.
   const alive = new Map(members.filter(({ links }) => links !== undefined).map((each) => [each.rank, nodeOf(each)]));
   const probes = members
     .flatMap(({ rank: from, links }) => links?.unreachable.map(({ rank: to, host }) => ({ from, to, host })) ?? [])

@@ -44,7 +44,10 @@ export interface CoordinatorOptions {
   /** Called before `decide`, if validation computes a confusion matrix. */
   onConfusionMatrix?: ((matrix: number[][]) => void) | undefined;
   onStraggler?: ((straggler: Straggler | undefined) => void) | undefined;
-  /** Returns the commit of a model that all ranks must use. By default, each rank keeps the commit it proposes. */
+  /**
+   * Receives the Hub commit that a rank proposes for a model, and returns the commit that all ranks must use. If this
+   * option is unset, each rank uses the commit that it proposed.
+   */
   pinRevision?: ((name: string, commit: string | undefined) => Promise<string | undefined>) | undefined;
   /** Answers another rank with a JSON description of a model's folder. Must not reject. */
   describeFolder?: ((name: string) => Promise<string>) | undefined;
@@ -89,7 +92,10 @@ export class Coordinator {
   #validation: { step: number; byRank: Map<number, readonly MetricSum[]> } = { step: -1, byRank: new Map() };
   /** The values received so far for each unfinished all-gather, by channel name and then by rank. */
   readonly #gathers = new Map<string, Map<number, string>>();
-  /** Pending requests for rank 0's tokenized data or executables, each identified by its sender's hello message. */
+  /**
+   * The unanswered requests for rank 0's tokenized data or compiled executables. Each request is stored as its hello
+   * message, which identifies the requesting rank.
+   */
   readonly #blockedCalls = new Set<Hello>();
   #advances = 0;
   #quorum: Quorum = emptyQuorum;
@@ -135,7 +141,10 @@ export class Coordinator {
     this.#executables.resolve(entries);
   }
 
-  /** The startup progress of all ranks. The operator reads it from /status and extends its deadline on progress. */
+  /**
+   * The startup progress of all ranks. The operator reads this value from the /status endpoint. Whenever the value
+   * shows progress, the operator extends the job's startup deadline.
+   */
   get startup(): GroupStartup {
     return { advances: this.#advances, ...lateRanks(this.#group, this.#quorum, this.#waitingRanks())?.slowest };
   }
@@ -238,8 +247,9 @@ export class Coordinator {
   }
 
   /**
-   * Sends `message` to all ranks, or a heartbeat if there is no message. New training losses are sent first in a
-   * heartbeat. If `message` triggers a checkpoint, the ranks then already have those losses.
+   * Sends `message` to all ranks. If there is no message, sends a heartbeat instead. If there are new training losses,
+   * a heartbeat with those losses is sent before `message`. This order matters because `message` may trigger a
+   * checkpoint, and the ranks should have the losses by then.
    */
   #broadcast(message?: CoordinatorMessage): void {
     const value = this.#losses.take();
@@ -340,7 +350,10 @@ export class Coordinator {
 
 const encoded = new WeakMap<CoordinatorMessage, Buffer>();
 
-/** Serializes each message only once, even if it goes to all ranks. This matters for the large table of all peers. */
+/**
+ * Serializes a message and caches the bytes, so that a broadcast to all ranks serializes the message only once. This
+ * matters most for the message that lists all peers, which is large.
+ */
 function responseSerialize({ body }: { body: CoordinatorMessage }): Buffer {
   const bytes = encoded.get(body) ?? ControlService.join.responseSerialize({ body });
   encoded.set(body, bytes);

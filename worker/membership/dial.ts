@@ -139,7 +139,7 @@ export type OpenLink = (owner: LinkOwner) => Link;
 
 export interface DialOptions {
   hello: Hello;
-  /** Resolves rank 0's address. Called on every retry, since the address may appear or change. */
+  /** Resolves rank 0's address. It is called on every retry, because DNS may have no entry yet or an outdated entry. */
   reach: (signal: AbortSignal) => Promise<OpenLink>;
   /** How long to keep retrying if the address of rank 0 still belongs to another job or an older attempt. */
   olderAttemptMs: number;

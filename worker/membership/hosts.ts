@@ -30,8 +30,8 @@ export function resolver(
     const answer = await lookup(peer.host, { all: true }).catch((error: NodeJS.ErrnoException) => error);
     const isDown = !Array.isArray(answer) && answer.code === 'EAI_AGAIN';
     onOutcome(isDown ? `DNS does not answer (${answer.message})` : undefined);
-    // If a name has several addresses, return them in turn. The name may resolve both to a pod on a lost node and to
-    // its replacement, so a retry must try another address.
+    // If a name has several addresses, return a different one on each call. DNS may list both a pod on a lost node and
+    // the pod that replaced it, so a retry must try another address.
     const hosts = Array.isArray(answer) ? answer.map(({ address }) => address).sort() : [];
     const turn = lookups.get(peer.host) ?? 0;
     lookups.set(peer.host, turn + 1);
@@ -53,6 +53,7 @@ export async function localAddressFor(peer: Address, boundHost: string): Promise
   }
 }
 
+/** Looks up `peer` in a hosts file. Returns undefined if the file is missing, incomplete or has no such entry. */
 async function fromFile(file: string, peer: Address): Promise<Address | undefined> {
   if (/^[\d.]+$|:/.test(peer.host)) return peer;
   try {

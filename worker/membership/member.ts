@@ -59,15 +59,22 @@ export interface MemberOptions extends DialOptions {
 const maxCharacters = 2048;
 
 /**
- * How long a rank waits for rank 0 to name the root cause of a failed all-reduce. The time is enough to detect a peer
- * that has failed or exited. It is too short to detect a silent peer, but a longer wait would delay the restart.
+ * How long a rank waits for rank 0 to name the root cause of a failed all-reduce. This is long enough to detect a peer
+ * that has failed or exited. Detecting a peer that has only stopped responding takes longer, and waiting for that would
+ * delay the restart.
  */
 const maxBlameMs = 3000;
 
-/** A rank's client for rank 0's control protocol. Call the methods in declaration order. Requests wait for `join`. */
+/**
+ * The client that a rank uses to talk to rank 0. Call the methods in the order in which they are declared. A request
+ * such as `fetchExecutable` may be made early, and then waits until `join` has succeeded.
+ */
 export class Member {
   readonly #options: MemberOptions;
-  /** Never rejects. A rejection would fail `fetchExecutable`, and this rank would then compile its step needlessly. */
+  /**
+   * Resolves once this rank has joined. It never rejects, even if joining fails. A rejection would make
+   * `fetchExecutable` fail, and this rank would then needlessly compile the training step itself.
+   */
   readonly #joined = Promise.withResolvers<Link>();
   readonly #table = Promise.withResolvers<readonly PeerInfo[]>();
   readonly #constants = Promise.withResolvers<LinkConstants>();
@@ -149,7 +156,10 @@ export class Member {
     return await this.orEnd(link.fetchTokens({ hello: this.#options.hello, ...range }));
   }
 
-  /** Waits until rank 0 has compiled its step, then fetches the executable `key`. Undefined if rank 0 lacks it. */
+  /**
+   * Waits until rank 0 has compiled its training step, then fetches the executable with the given `key`. Resolves to
+   * undefined if rank 0 does not have that executable.
+   */
   async fetchExecutable(key: string): Promise<Uint8Array | undefined> {
     const link = await this.#joined.promise;
     const entry = await this.orEnd(link.fetchExecutable({ hello: this.#options.hello, key }));
@@ -177,7 +187,7 @@ export class Member {
     return start;
   }
 
-  /** Copies rank 0's training state into `targets`. Resolves once all ranks that need the state have been sent it. */
+  /** Copies rank 0's training state into `targets`. Resolves once rank 0 has sent it to every rank that needs it. */
   async fetchState(targets: readonly Uint8Array[]): Promise<void> {
     if (this.#link === undefined) throw new Error('fetchState before join');
     const fetching = this.#link.fetchState(this.#options.hello, targets).catch(({ message }: Error) => {
@@ -227,9 +237,11 @@ export class Member {
   }
 
   /**
-   * Reports a failure to rank 0, and waits up to `rootCauseTimeoutMs` for the root cause. Another rank may have failed
-   * first. If `cause` blames no rank, the report is delayed, so that a rank that knows more can report first. If rank 0
-   * has started a check of the network links, this method also waits for the result.
+   * Reports a failure to rank 0. Another rank may have failed first, so this method then waits up to
+   * `rootCauseTimeoutMs` for rank 0 to name the root cause. If rank 0 has started a check of the network links, the
+   * method also waits for the result of that check.
+   *
+   * If `cause` blames no rank, the report is delayed, so that a rank that knows more can report first.
    */
   async abort(cause: Abort, rootCauseTimeoutMs: number): Promise<MembershipError> {
     const isOwn = cause.blamedRank === this.#options.hello.rank;
@@ -237,7 +249,8 @@ export class Member {
       ? new MembershipError(parseFailureClass(cause.class), cause.message, cause.blamedRank)
       : errorForRank(cause, -1);
     if (this.#link !== undefined) {
-      // Rank 0 may blame the rank whose step lags behind. The last heartbeat can be 2 s old, so send the current step.
+      // Send a heartbeat with the current step, because rank 0 may blame the rank that is furthest behind. The step in
+      // the previous heartbeat can be 2 s out of date.
       if (this.#end === undefined && !this.#left) this.#sendHeartbeat();
       if (mayLearnRootCause(cause) && this.#options.hello.worldSize > 1)
         await this.#endWithin(Math.min(maxBlameMs, 1.5 * this.#options.heartbeatTimeoutMs));
@@ -319,6 +332,7 @@ export class Member {
     this.#losses = [];
   }
 
+  /** Only the first call takes effect. */
   #finish(error: MembershipError): MembershipError {
     if (this.#end !== undefined || this.#left) return this.#end ?? error;
     this.#end = error;

@@ -63,7 +63,10 @@ export interface Group {
   mergeConstants: (all: readonly LinkConstants[]) => LinkConstants;
 }
 
-/** Rank 0's record of one rank. It is updated in place, since copying all records per message would be quadratic. */
+/**
+ * Rank 0's record of one rank. It is updated in place, because copying all records for every message would take time
+ * quadratic in the number of ranks.
+ */
 interface Joined {
   lastSeenMs: number;
   step: number;
@@ -142,6 +145,7 @@ function hello(group: Group, quorum: Quorum, hello: Hello, nowMs: number): Trans
   return { quorum: { ...quorum, joined }, effects: [{ kind: 'welcome', rank: hello.rank }] };
 }
 
+/** Returns the reason to reject a hello, or undefined to accept it. */
 function reject(group: Group, quorum: Quorum, hello: Hello): Rejection | undefined {
   const rejectWith = (reason: string, cause: FailureClass = 'fenced', retry = false) => ({
     class: cause,
@@ -300,7 +304,8 @@ function tick(group: Group, quorum: Quorum, nowMs: number, waiting: readonly num
 const phaseOrder = Object.keys(startupPhases);
 
 /**
- * Lists the ranks that delay the startup. `slowest` is the rank in the earliest phase, or the lowest rank in a tie.
+ * Lists the ranks that delay the startup. The `slowest` field of the result names the rank that is in the earliest
+ * startup phase. In a tie, it names the lowest rank.
  * @param waiting ranks that are only waiting for another rank. They are listed only if no other rank is late.
  */
 export function lateRanks(
@@ -359,7 +364,10 @@ function failed(group: Group, quorum: Quorum, rank: number, failure: Abort, nowM
   return advance({ phase: 'diagnosing', joined, failure, deadlineMs }, { $case: 'checkLinks', value: {} });
 }
 
-/** Collects the ranks' link checks, then aborts. A rank that vanishes without reporting a failure gets the blame. */
+/**
+ * Waits for the ranks to report on their network links, then aborts the attempt. If a rank disconnects meanwhile and
+ * has not reported a failure, that rank is blamed.
+ */
 function diagnose(
   group: Group,
   quorum: Quorum & { phase: 'diagnosing' },
@@ -384,6 +392,7 @@ function conclude(group: Group, quorum: Quorum, failure: Abort, nowMs: number): 
   return abort(quorum, parseFailureClass(cause.class), cause.blamedRank, cause.message);
 }
 
+/** Parses a failure class from the wire. Unrecognized values become `unknown`. */
 export function parseFailureClass(className: string): FailureClass {
   return isFailure(className) ? className : 'unknown';
 }

@@ -6,7 +6,10 @@ import type { StepTotals } from './generated/control.ts';
 const windowSeconds = 5;
 const windowSteps = 2;
 
-/** Delays as fractions of the step time. A rank becomes a straggler above `become`, and recovers below `remain`. */
+/**
+ * A rank becomes a straggler if it lags behind the median by more than the fraction `become` of the step time. It
+ * remains a straggler while it lags by more than the fraction `remain`.
+ */
 const shares = { become: 0.3, remain: 0.15 };
 
 const zero: StepTotals = { steps: 0, seconds: 0, dataSeconds: 0, exposedSeconds: 0 };
@@ -34,6 +37,7 @@ export class StragglerDetector {
     this.#latest[rank] = totals;
   }
 
+  /** Call periodically. */
   check(): void {
     const window = this.#latest.map((totals, rank) => difference(totals, this.#windowStart[rank] as StepTotals));
     if (window.some(({ steps, seconds }) => steps < windowSteps || seconds < windowSeconds)) return;
@@ -49,10 +53,10 @@ export class StragglerDetector {
 
 function slowest(window: readonly StepTotals[], minShare: number): Straggler | undefined {
   const perStep = (part: (totals: StepTotals) => number) => window.map((totals) => part(totals) / totals.steps);
-  // `median` takes the lower of two middle values. With two ranks, the slower rank is thus compared with the faster.
+  // `median` takes the lower of two middle values. So with two ranks, the faster rank is the baseline.
   const stepSeconds = median(perStep(({ seconds }) => seconds));
-  // Check the data time first. With a masked loss, all ranks wait for the token counts of a rank that loads its data
-  // slowly. That wait looks like compute time, so checking the compute time first would blame the wrong rank.
+  // Check the data time first. With a masked loss, the ranks exchange token counts, so all ranks wait for a rank that
+  // loads data slowly. That wait counts as compute time, so checking compute time first would blame the wrong rank.
   const parts = [
     ['data', perStep(({ dataSeconds }) => dataSeconds)],
     ['compute', perStep(({ seconds, dataSeconds, exposedSeconds }) => seconds - dataSeconds - exposedSeconds)],

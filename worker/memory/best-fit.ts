@@ -1,5 +1,5 @@
 const alignmentBytes = 256;
-/** A free chunk is split only if it is at least twice the request, or exceeds the request by this much. */
+/** An allocation splits a free chunk only if at least half of the chunk, or this many bytes, would be left over. */
 const maxWasteBytes = 128 * 2 ** 20;
 
 interface Chunk {

@@ -1,6 +1,9 @@
 import type { ValueId } from '../graph/graph.ts';
 
-/** An optimizer pass over a gradient. `update` changes the variable. `gradientNorm` computes the norm for clipping. */
+/**
+ * One pass of the optimizer over a gradient. An `update` pass changes the variable. A `gradientNorm` pass computes the
+ * gradient's norm for clipping.
+ */
 export type Pass = 'gradientNorm' | 'update';
 
 export interface Passes {
@@ -19,22 +22,37 @@ export type Event =
   | { kind: 'randomKeys'; randomInputs: readonly number[]; value: ValueId }
   /** Uploads the learning rate and related scalars. If `isDeferred` is set, they belong to the previous step. */
   | { kind: 'optimizerScalars'; value: ValueId; isDeferred: boolean }
-  /** Waits for a bucket's all-reduce from the previous step. If `isCurrent` is set, waits for this step's instead. */
+  /**
+   * Waits for the all-reduce of a bucket. By default, this is the all-reduce that the previous step started. If
+   * `isCurrent` is set, it is the all-reduce that the current step started.
+   */
   | { kind: 'await'; bucket: number; isCurrent?: true }
-  /** Applies a slice of the reduced bucket to a trainable variable in place, starting at element `first`. */
+  /**
+   * Updates a trainable variable in place, using a slice of an all-reduced bucket as the gradient. `first` is the index
+   * of the first element of the variable that the slice covers.
+   */
   | { kind: 'update'; pass: Pass; variable: number; first: number; bucket: number; offset: number; length: number }
   /** Applies the local gradient to a variable in place, without an all-reduce. */
   | { kind: 'apply'; pass: Pass; variable: number; value: ValueId }
   /** Overwrites a variable, such as a moving average, with its mean across ranks, starting at element `first`. */
   | { kind: 'average'; variable: number; first: number; bucket: number; offset: number; length: number }
   | { kind: 'constrain'; variable: number }
-  /** Stores the gradient sum `value` in its accumulator. If `isLast` is set, zeroes the accumulator instead. */
+  /**
+   * Stores `value`, the sum of the gradients so far, in the accumulator `variable`. `isLast` marks the last step of
+   * gradient accumulation. In that step, the accumulator is reset to zero instead.
+   */
   | { kind: 'accumulate'; variable: number; value: ValueId; isLast: boolean }
   /** Copies buckets that were all-reduced on the host back into their gradient buffer. */
   | { kind: 'copyBack'; value: ValueId; buckets: readonly number[]; isCurrent?: true }
-  /** Runs a node. If `isDeferred` is set or the node's role is `update`, the node is part of the previous update. */
+  /**
+   * Runs a graph node. If `isDeferred` is set or the node's role is `update`, the node belongs to the optimizer update
+   * that applies the previous step's gradients.
+   */
   | { kind: 'run'; node: number; isDeferred?: true }
-  /** Copies a slice of a finished local gradient into the bucket, starting at element `first`. A GPU needs no copy. */
+  /**
+   * Copies a slice of this rank's finished gradient into a bucket. The slice starts at element `first` of the gradient.
+   * On a GPU, no copy is needed.
+   */
   | {
       kind: 'markReady';
       value: ValueId;
@@ -44,7 +62,10 @@ export type Event =
       length: number;
       isDeferred?: true;
     }
-  /** Starts the all-reduce of a full bucket. If `isDeferred` is set, the bucket belongs to the previous update. */
+  /**
+   * Starts the all-reduce of a full bucket. If `isDeferred` is set, the bucket belongs to the optimizer update that
+   * applies the previous step's gradients.
+   */
   | { kind: 'submit'; bucket: number; isDeferred?: true }
   | { kind: 'read'; value: ValueId }
   /** Frees one value. If several values share a buffer, the buffer is freed together with the last value. */

@@ -27,7 +27,10 @@ const roles: Readonly<Record<Node['role'], string>> = {
   copy: 'copy',
 };
 
-/** If `error` is an EngineError, adds to its message where the step failed. `at` is an index into `events`. */
+/**
+ * If `error` is an EngineError, returns a copy whose message also names the scheduled event that failed. `at` is the
+ * index of that event in `events`. Any other error is returned unchanged.
+ */
 export function withEvent(error: unknown, graph: Graph, { events, liveBytes }: Schedule, at: number): unknown {
   if (!(error instanceof EngineError)) return error;
   const { code, message, retryable, cause = error } = error;

@@ -4,13 +4,12 @@ import type { Node, ValueId } from '../graph/graph.ts';
 import type { Event } from './event.ts';
 
 export interface Deviation {
-  /** The first event after which the byte counts differed. */
   event: Event;
   predictedBytes: number;
   measuredBytes: number;
 }
 
-/** Maps the values of a graph to the engine's tensor handles, and checks the engine's live bytes against the plan. */
+/** Maps a graph's values to the engine's tensor handles, and checks the engine's memory use against the memory plan. */
 export class Ledger {
   readonly #engine: Engine;
   readonly #handles: (Handle | undefined)[] = [];

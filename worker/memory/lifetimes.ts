@@ -1,7 +1,7 @@
 import { type Graph, inputsOf, type Node, type ValueId } from '../graph/graph.ts';
 import type { Action, Event } from './event.ts';
 
-/** The indices of the action that defines `value` and of the last action that uses it. Equal if `value` is unused. */
+/** The action at index `first` defines `value`, and the action at index `last` is the last action that needs it. */
 export interface Lifetime {
   value: ValueId;
   first: number;

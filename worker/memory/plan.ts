@@ -59,7 +59,10 @@ export interface Plan extends Schedules {
   drain: Schedule;
   /** Reads whether all reduced gradients are finite. Set if the XLA engine skips non-finite steps. */
   finiteCheck?: Schedule;
-  /** If weights are sharded, runs once before the first step to all-gather the copy that the forward pass uses. */
+  /**
+   * If weights are sharded, this schedule runs once before the first step. It all-gathers the copy of the weights that
+   * the forward pass uses.
+   */
   prologue?: Schedule;
   /** Resident memory: variables, optimizer slots, constants and gradient buffers. */
   baseBytes: number;
@@ -122,7 +125,10 @@ export function planMemory(variants: StepVariants, request: Omit<PlanRequest, 'b
   };
 }
 
-/** Repeats a step per micro-batch. Only the first repeat applies pending updates, and only the last reads the loss. */
+/**
+ * Repeats the events of a step once for each micro-batch. Only the first micro-batch applies the pending weight
+ * updates, and only the last micro-batch reads the loss.
+ */
 function repeatForMicroBatches(
   accumulating: readonly Event[],
   last: readonly Event[],
@@ -284,7 +290,10 @@ export function stepActions(
   return actions;
 }
 
-/** Returns a function to call before each use of a value. On the first use, it emits the value's upload or update. */
+/**
+ * Returns a function to call before each use of a value. On the first use of a value, the function appends the actions
+ * that prepare it. For example, a batch tensor is uploaded, and a weight gets its pending update.
+ */
 function firstUseEmitter(
   graph: Graph,
   buckets: readonly Bucket[],
@@ -347,7 +356,10 @@ function constraintActions(graph: Graph, variable: number): Action[] {
   return graph.variables[variable]?.constraint === undefined ? [] : [{ kind: 'constrain', variable }];
 }
 
-/** Returns a function that emits the updates for world size 1. If a global norm is needed, updates come last. */
+/**
+ * Returns a function that appends the weight updates to `actions` in a job with only one rank. If the optimizer needs
+ * the global gradient norm, all updates are delayed until the end of the step.
+ */
 function localUpdateEmitter(
   graph: Graph,
   actions: Action[],
@@ -469,6 +481,7 @@ export function simulate(
 ): Simulation {
   const persistent = new Set([...graph.variables, ...graph.constants].map(({ value }) => value));
   const buffers = new RefCounts(graph);
+  /** Size of a buffer that was just allocated or freed. */
   const bytesOf = (root: ValueId | undefined) =>
     root === undefined || persistent.has(root) ? 0 : (graph.values[root]?.bytes ?? 0);
   let live = baseBytes;

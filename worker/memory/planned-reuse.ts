@@ -4,9 +4,9 @@ import { definedBy } from './lifetimes.ts';
 import { RefCounts } from './ref-counts.ts';
 
 /**
- * Returns the bytes that a step allocates (`allocatedBytes`). `plannedBytes` is the part that could reuse memory freed
- * earlier in the same step. The difference is the new memory that a perfect allocator would need. Tensors that outlive
- * the step and kernel scratch memory are not counted.
+ * Returns two byte counts for a step. `allocatedBytes` is the total that the step allocates. `plannedBytes` is the part
+ * of that total that could reuse memory freed earlier in the step. The difference is the new memory that a perfect
+ * allocator would need. Neither count includes kernel scratch memory or tensors that outlive the step.
  */
 export function plannedReuse(graph: Graph, events: readonly Event[]): { allocatedBytes: number; plannedBytes: number } {
   const live = new RefCounts(graph);

@@ -2,6 +2,7 @@ import { z } from 'zod';
 import type { Graph, Node } from '../graph/graph.ts';
 import type { Plan } from './plan.ts';
 
+/** A profile has at most this many points, which is enough for a chart. */
 const maxPoints = 240;
 
 const passes: Readonly<Record<Node['role'], string>> = {
@@ -19,7 +20,7 @@ export function layerNames({ variables, layerCount }: Pick<Graph, 'variables' | 
   return Array.from({ length: layerCount }, (_, at) => byLayer.get(at + 1)?.[0]?.name.split('/')[0] ?? '');
 }
 
-/** Returns the planned memory use during a step. Each point is the maximum of an interval, so no peak is lost. */
+/** Returns the planned memory use during a step as a curve. Downsampling takes maxima, so that no peak is lost. */
 export function memoryProfile({ steady, peak }: Plan, graph: Graph): Omit<StepMemory, 'stockPeakBytes'> {
   const { events, liveBytes } = steady;
   const perPoint = Math.ceil(events.length / maxPoints);
@@ -46,7 +47,7 @@ export const stepMemory = z.object({
   bytes: z.array(z.number()).max(1000),
   /** The number of entries in `bytes` that belong to the forward pass. */
   forward: z.int().min(0),
-  /** Location of the peak, such as `input gradient of conv2d2`. Empty if it is not in a layer. */
+  /** Where the peak memory use occurs, such as `input gradient of conv2d2`. Empty if it occurs outside any layer. */
   peakIn: z.string(),
   /** The peak memory of plain TensorFlow.js, for comparison. It is 0 if TensorFlow.js cannot train the program. */
   stockPeakBytes: z.number(),

@@ -8,7 +8,7 @@ export class RefCounts {
     this.#graph = graph;
   }
 
-  /** Adds a handle to the buffer of `value`. If it is the first handle, returns the value that owns the buffer. */
+  /** Counts a reference to the buffer of `value`. If it is the first reference, returns the buffer's owner. */
   retain(value: ValueId): ValueId | undefined {
     const root = rootOf(this.#graph, value);
     const before = this.#handles.get(root) ?? 0;
@@ -16,7 +16,7 @@ export class RefCounts {
     return before === 0 ? root : undefined;
   }
 
-  /** Removes a handle from the buffer of `value`. If it was the last handle, returns the value that owns the buffer. */
+  /** Drops a reference to the buffer of `value`. If it was the last reference, returns the buffer's owner. */
   release(value: ValueId): ValueId | undefined {
     const root = rootOf(this.#graph, value);
     const left = (this.#handles.get(root) ?? 0) - 1;

@@ -50,7 +50,7 @@ export async function matchPretrainedWeights(
   const job = jobIn(source);
   const location = job === undefined ? source : await exportedWeights(job, context.earlier);
   const file = await readWeights(location, context.program, baseOpener({ onProgress: onDownload }));
-  // A 1-D tensor is already quantized: checkpoints store quantized matrices in that form. Do not quantize it again.
+  // Checkpoints store a quantized matrix as a 1-D tensor. So if a stored tensor is 1-D, do not quantize it again.
   for (const { name, shape } of file) if (shape.length === 1) quantized.delete(name);
   return matchQuantized(layout, quantized, (each) => matchWeights(each, weights, file));
 }

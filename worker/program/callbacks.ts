@@ -30,6 +30,9 @@ export interface CallbackContext<P> {
 export interface Callbacks {
   /** Receives new reports, oldest first. If more than 10,000 are waiting, the oldest step reports are dropped. */
   onMetrics?: (reports: readonly MetricsReport[]) => unknown;
-  /** Called last, within 30 s after training finishes. After an interruption, it is called within 1 s if possible. */
+  /**
+   * Called once, after the last call of `onMetrics`. When training finishes, the worker waits up to 30 s for the
+   * callbacks to return. After an interruption it waits only 1 s, so `onEnd` may not be called at all.
+   */
   onEnd?: (outcome: 'finished' | 'interrupted') => unknown;
 }

@@ -41,7 +41,7 @@ export function failureOf(error: unknown, step: number | undefined, module?: str
       error.message,
       error.blamedRank,
     );
-  // `fromPretrained` contacts the Hub while the program loads or builds its model. Report the underlying Hub error.
+  // If `fromPretrained` cannot reach the Hub, its error gets wrapped in another error. Classify the original error.
   if ((error instanceof ProgramError || error instanceof GraphError) && error.cause instanceof DataUnavailableError)
     return failureOf(error.cause, step);
   if (error instanceof ConfigurationError) return failure('configuration', error.code, error.message);
@@ -63,9 +63,9 @@ export function failureOf(error: unknown, step: number | undefined, module?: str
 }
 
 /**
- * Classifies an engine error. A failed kernel usually has rejected its arguments, so the program is at fault and a
- * restart cannot help. But a kernel failure with the code INTERNAL is a CUDA error, such as a GPU falling off the bus.
- * That counts as a device failure.
+ * Classifies an engine error. A kernel usually fails because of invalid arguments, so the program is at fault and a
+ * restart cannot help. But the code INTERNAL means a CUDA error, such as a GPU falling off the bus. A kernel failure
+ * with that code counts as a device failure.
  */
 function engineClass({ code, retryable, cause }: EngineError): Class {
   if (code !== 'kernelFailed') return engineClasses[code];

@@ -78,13 +78,13 @@ export interface LossOptions {
   /** Factor of this loss in the total, as in Keras's `loss_weights`. Default: 1. */
   weight?: number;
   /**
-   * Whether the model outputs logits. A value that contradicts the model is rejected. Default: false for Keras's loss
-   * names, and inferred for other losses.
+   * Whether the model outputs logits. A value that contradicts the model's last activation is rejected. Default: false
+   * if `fn` is a Keras loss name, and otherwise inferred from the model.
    */
   fromLogits?: boolean;
   /** Fraction of each label that is spread evenly over all classes, from 0 to 1. Default: 0. */
   labelSmoothing?: number;
-  /** Factor of a sample's loss by class index, as Keras's `class_weight`. Default: 1 for each class. */
+  /** Maps a class index to a loss weight for its samples, like Keras's `class_weight`. Default: 1 for each class. */
   classWeight?: Readonly<Record<number, number>>;
   /**
    * Sparse cross entropies and built-in metrics skip targets with this label, like PyTorch's `ignore_index`. Default:
@@ -289,7 +289,7 @@ export interface ValidationOptions<P = unknown, Y = Tensor, Prediction = Tensor>
   monitor?: string;
   /** Whether a lower or a higher value of `monitor` is better. Required if `monitor` is a custom metric. */
   mode?: 'min' | 'max';
-  /** Stops training after this many validations without improvement. Requires an interval. Default: never. */
+  /** Stops training after this many validations without improvement. Requires periodic validation. Default: never. */
   patience?: number;
   /** Smallest absolute change that counts as an improvement for `patience`. Default: 0. */
   minDelta?: number;
@@ -319,15 +319,15 @@ export interface DataContext<P> {
   /** Samples per rank and step: `globalBatchSize` / `worldSize`, rounded up. */
   batchSize: number;
   /**
-   * Samples per step over all ranks. A rank advances by this many samples per step. If it is not a multiple of
-   * `worldSize`, the combined batch of all ranks ends with padding. Fill the padding with any valid samples.
+   * Samples per step over all ranks. In each step, a rank's position in the data advances by this number. If the number
+   * is not a multiple of `worldSize`, the global batch ends with padding. Fill the padding with any valid samples.
    */
   globalBatchSize: number;
   /** `training.seed`; the same on all ranks. */
   seed: number;
   /** The first step to yield a batch for: 0, or the step of the restored checkpoint or in-memory snapshot. */
   startStep: number;
-  /** Samples that all ranks consumed before `startStep`. Resume from this count, as the batch size may have changed. */
+  /** Samples that all ranks consumed before `startStep`. Use it to resume, since the batch size may have changed. */
   startSample: number;
 }
 
@@ -339,7 +339,7 @@ export interface DataContext<P> {
 export interface TrainingProgram<P = unknown, Y = Tensor, Prediction = Tensor> {
   /** zod schema of the hyperparameters in `training.parameters`. Default: none. */
   parameters?: z.ZodType<P>;
-  /** Builds or loads the model with this `tf`. Only the batch axis may be unknown. `Math.random` is seeded here. */
+  /** Builds or loads the model with the given `tf`. Only the batch size may be unknown. `Math.random` is seeded. */
   model: (tf: Tf, parameters: P) => LayersModel | Promise<LayersModel>;
   /**
    * Pretrained weights, matched by name like `load_state_dict(strict=False)`. Give the URL of a `model.json` or

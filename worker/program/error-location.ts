@@ -17,7 +17,7 @@ export function withLocation(message: string, error: unknown, module?: string): 
   return location === undefined ? message : `${message} (at ${location})`;
 }
 
-/** Returns the location of the innermost cause that has a location. Otherwise, guesses a line from the message. */
+/** Returns the location of the innermost cause that has one. If none does, guesses a line from the error message. */
 function locationOf(error: unknown, module: string | undefined): string | undefined {
   const causes: Error[] = [];
   for (let each = error; each instanceof Error; each = each.cause) causes.unshift(each);
@@ -67,7 +67,7 @@ function syntaxErrorLocation(error: Error, module: string): string | undefined {
   return undefined;
 }
 
-/** If an error message contains one of these words, the error is attributed to the corresponding program field. */
+/** Maps a word in an error message to the field of the training program that probably caused the error. */
 const parts: Readonly<Record<string, string>> = {
   learningRate: 'optimizer',
   batch: 'data',

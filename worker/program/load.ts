@@ -61,7 +61,10 @@ export async function loadProgram(source: ProgramSource, workingDirectory: strin
   return program as TrainingProgram;
 }
 
-/** Built-in programs are imported dynamically, by URL. They import api.ts, which the worker itself must not import. */
+/**
+ * The URLs of the built-in programs, which are imported dynamically. A static import would break the layering of the
+ * worker: built-in programs import the public API in api.ts, and the worker's own modules must not depend on that file.
+ */
 const builtins = {
   mnist: new URL('../builtin/mnist.ts', import.meta.url),
   alexnet: new URL('../builtin/alexnet.ts', import.meta.url),

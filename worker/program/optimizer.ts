@@ -9,7 +9,10 @@ export interface LearningRateSchedule {
   warmupSteps?: number;
   /** The warmup as a fraction of `totalSteps`, rounded up. An alternative to `warmupSteps`. Default: none. */
   warmupRatio?: number;
-  /** `cosine` and `linear` decay to `end`. `milestones` and `gamma` work as in `MultiStepLR`. Default: no decay. */
+  /**
+   * How the rate falls after the warmup. With `cosine` or `linear`, it falls to `end`. `milestones` and `gamma` work as
+   * in PyTorch's `MultiStepLR`. Default: no decay.
+   */
   decay?: 'cosine' | 'linear' | { milestones: readonly number[]; gamma: number };
   /** The number of updates until the rate reaches `end`, including the warmup. Default: all updates of the job. */
   totalSteps?: number;
@@ -17,7 +20,10 @@ export interface LearningRateSchedule {
   end?: number;
 }
 
-/** Clips gradients by element (`value`), by each weight's norm (`norm`), or like `clip_grad_norm_` (`globalNorm`). */
+/**
+ * How to clip gradients. `value` limits each element, and `norm` limits the norm of each weight's gradient.
+ * `globalNorm` limits the norm of all gradients together, like PyTorch's `clip_grad_norm_`.
+ */
 export type Clip = { value: number } | { norm: number } | { globalNorm: number };
 
 /**
@@ -28,7 +34,10 @@ export type Clip = { value: number } | { norm: number } | { globalNorm: number }
 export type WeightDecay = number | { rate: number; except?: readonly string[] | 'vectors' };
 
 interface SharedOptions {
-  /** The learning rate. A schedule counts optimizer updates, which span several steps with gradient accumulation. */
+  /**
+   * The learning rate. A schedule counts optimizer updates, not steps. With gradient accumulation, one update takes
+   * several steps.
+   */
   learningRate: LearningRate;
   /** Gradient clipping, applied before weight decay. Default: none. */
   clip?: Clip;

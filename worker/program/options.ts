@@ -14,7 +14,10 @@ export const mustBe = (expected: string) => ({
   error: ({ input }: { input?: unknown }) => `must be ${expected}, not ${textOf(input)}`,
 });
 
-/** Builds a schema from a predicate. Unlike `z.custom`, it lets the parent object's checks run after a failure. */
+/**
+ * Builds a schema from a predicate. If the predicate fails, zod still runs the refinements of the enclosing object.
+ * With `z.custom`, zod would skip them.
+ */
 export const matching = (accepts: (value: unknown) => boolean, error: Parameters<z.ZodType['refine']>[1]) =>
   z.unknown().refine(accepts, error);
 export const callable = (message: string) => matching((value) => typeof value === 'function', message);

@@ -35,7 +35,10 @@ export function withValidationSchedule(program: TrainingProgram, parameters: unk
   return { ...program, validation: scheduled };
 }
 
-/** Makes a deep copy with null prototypes. Otherwise zod would mistake the inherited `constructor` for a parameter. */
+/**
+ * Makes a deep copy in which every object has a null prototype. Otherwise zod would treat the inherited `constructor`
+ * property as a parameter that the user has set.
+ */
 function withNullPrototypes(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(withNullPrototypes);
   if (typeof value !== 'object' || value === null) return value;
@@ -44,7 +47,10 @@ function withNullPrototypes(value: unknown): unknown {
   return copy;
 }
 
-/** The fields of a zod schema that hold nested schemas. They are duck-typed, since a program may bring its own zod. */
+/**
+ * The fields of a zod schema that hold nested schemas. The code looks for these fields instead of using zod's classes,
+ * because a training program may use its own copy of zod.
+ */
 interface Schema {
   shape?: Readonly<Record<string, Schema>>;
   def?: { catchall?: unknown; innerType?: Schema; element?: Schema; in?: Schema };

@@ -48,7 +48,7 @@ export function affineOf({ mean, std }: Preprocessing): { scale: Float32Array; o
   };
 }
 
-/** Normalizes an image on the host. Used if the device does not normalize it, as for an autoencoder's targets. */
+/** Normalizes an image on the host. This is needed for images that the device does not normalize, such as targets. */
 export function normalized(pixels: Pixels): Float32Array {
   const { scale, offset } = affineOf(pixels.preprocessing);
   const result = new Float32Array(pixels.length);

@@ -6,8 +6,10 @@ export const dtypes = ['float32', 'bfloat16', 'float16'] as const;
 export type Dtype = (typeof dtypes)[number];
 
 /**
- * Where a weight's initial values come from. `base`: the base model's files. `adapter`: a pretrained adapter provides
- * or changes the weight. `new`: neither source, as for a new head. Resizing an embedding does not change its origin.
+ * Where a weight's initial values come from. Resizing an embedding does not change its origin.
+ * - `base`: the base model's files.
+ * - `adapter`: a pretrained adapter, which either provides the weight or changes it.
+ * - `new`: a fresh initialization, for example of a new classification head.
  */
 export type Origin = 'base' | 'adapter' | 'new';
 
@@ -17,38 +19,44 @@ export interface WeightMapping {
   name: string;
   /** The state dict keys. A fused weight such as QKV has several tensors, concatenated along the output axis. */
   keys: readonly string[];
-  /** Alternatives to `keys` that a file may use. A `*` stands for each index of the first axis, such as each expert. */
+  /** Other key lists that a file may use instead of `keys`. A `*` stands for an index, such as an expert's number. */
   otherKeys?: readonly (readonly string[])[];
   /** The keys of this weight in an adapter's file, which uses PyTorch's parameter names. Default: `keys`. */
   adapterKeys?: readonly string[];
-  /** The keys of `lora_A` and `lora_B` in a pretrained adapter. Set only on expert weights that it is merged into. */
+  /** If a pretrained adapter is merged into this expert weight, the adapter's keys for `lora_A` and `lora_B`. */
   updateKeys?: readonly string[];
   /** If there are several `keys`, the output size of each key's tensor. */
   units?: readonly number[];
   /**
-   * The shape in the state dict. `transposed`: `[outputs, inputs, …kernelSize]`. `batched`: an extra first axis of 1.
-   * `transposedStack`: `[experts, inputs, outputs]`. A LoRA tensor of `[experts, rows, columns]` is stored by PEFT as
-   * `[experts × rows, columns]` (`stackedRows`) or as `[rows, columns × experts]` (`interleaved`).
+   * How the weight is laid out in the state dict:
+   * - `transposed`: `[outputs, inputs, …kernelSize]`.
+   * - `batched`: with an extra first axis of size 1.
+   * - `transposedStack`: `[experts, inputs, outputs]`.
+   * - `stackedRows`, `interleaved`: PEFT stores a LoRA tensor of shape `[experts, rows, columns]` as
+   *   `[experts × rows, columns]` or as `[rows, columns × experts]`, respectively.
    */
   layout: 'same' | 'transposed' | 'batched' | 'stackedRows' | 'interleaved' | 'transposedStack';
   /**
-   * `backbone`: frozen under LoRA. `saved`: fully trained under LoRA, as in `modules_to_save`. `head`: may be absent
-   * from the pretrained files. `newHead`: a head for different labels. `adapter`: never in the base model's files.
+   * - `backbone`: a pretrained weight that LoRA freezes.
+   * - `saved`: a pretrained weight that is fully trained even with LoRA, as in PEFT's `modules_to_save`.
+   * - `head`: a task head, which the pretrained files may lack.
+   * - `newHead`: a head that is initialized afresh, because the labels have changed.
+   * - `adapter`: a weight that the adapter adds to the base model.
    */
   role: 'backbone' | 'saved' | 'head' | 'newHead' | 'adapter';
   /** May be missing, so read this field with {@link originOf}. */
   origin?: Origin;
-  /** The weight that this LoRA weight adapts: its state dict key, or its `name` for expert and router weights. */
+  /** The state dict key of the weight that this LoRA weight adapts. For experts and routers, that weight's `name`. */
   adapts?: string;
   /** The alpha / rank of a LoRA matrix. Set only if it differs from the adapter's default. */
   scale?: number;
-  /** If only some tokens are trained, their ids. This weight replaces those rows of the embedding or output head. */
+  /** Set if only some tokens are trained. This weight then replaces their rows in the embedding or output head. */
   tokenIds?: readonly number[];
   /** Set if a pretrained LoRA adapter is merged into this weight during loading. */
   isMerged?: boolean;
   /** Set if this weight was quantized to NF4 when the pretrained adapter was trained. */
   wasQuantized?: boolean;
-  /** If LoRA has untied this output head from the embedding, the embedding's key. The head is loaded from that key. */
+  /** If LoRA has untied this output head from the embedding, the head is loaded from the embedding under this key. */
   tiedTo?: string;
   /** For a tied weight, its second key. For example, a tied embedding also has the key of the output head. */
   tiedKey?: string;
@@ -58,7 +66,7 @@ export interface WeightMapping {
   quantized?: readonly number[];
 }
 
-/** Returns `origin`, or infers it if missing: in checkpoints of Hayate 0.5, or if only config.json was read. */
+/** Returns `origin`, or infers it. The field is missing in Hayate 0.5 checkpoints, and if only config.json was read. */
 export function originOf({ origin, role, isMerged }: WeightMapping): Origin {
   if (origin !== undefined) return origin;
   if (isMerged) return 'adapter';
@@ -96,6 +104,7 @@ export interface InitialAdapter {
   ensuresWeightTying: boolean;
 }
 
+/** The ids of the tokens whose rows are trained, in the embedding and in the output head. */
 export type TrainableTokens = Record<'embedding' | 'head', readonly number[]>;
 
 export interface AdapterSource extends ModelLocation {
@@ -173,7 +182,7 @@ export interface PretrainedInfo {
   unusedModules?: readonly string[] | undefined;
   /** The dtypes in the model's files. Undefined if the tensors in the files have not been inspected. */
   dtypes?: StoredDtypes | undefined;
-  /** An export copies unused tensors, such as a vision tower, from these files. Undefined if not yet known. */
+  /** The files with unused tensors, such as a vision tower, that an export must copy. Undefined if not yet known. */
   copiedFrom?: readonly string[] | undefined;
   /**
    * A pretrained adapter's tensors for modules that Hayate does not train, such as a vision tower. `name` is the key in
@@ -199,7 +208,7 @@ export function withNewWeights(info: PretrainedInfo): PretrainedInfo {
   return { ...info, carried: undefined, weights: info.weights.map((mapping) => ({ ...mapping, origin: 'new' })) };
 }
 
-/** Maps each layer to its pretrained model. Layers are the keys, since a program may reuse them in another model. */
+/** Maps each layer to its pretrained model. It is keyed by layer, since a program may reuse layers in a new model. */
 export const pretrainedLayers = new WeakMap<object, PretrainedInfo>();
 
 export function quantizedShapes(info: PretrainedInfo | undefined): Map<string, readonly number[]> {

@@ -11,7 +11,10 @@ export interface ProgramFile {
   /** The path, with symbolic links resolved. */
   file: string;
   text: Buffer;
-  /** Local imports. If `./a.js` resolves to `a.ts`, `specifier` is `./a.ts`. A missing file has no `target`. */
+  /**
+   * The file's imports of local files. `target` is the resolved path, or undefined if the imported file is missing. If
+   * an import of `./a.js` resolves to the TypeScript file `a.ts`, `specifier` is changed to `./a.ts`.
+   */
   imports: { specifier: string; target: string | undefined }[];
   /** Specifiers of imported npm packages that Hayate does not provide. */
   packages: string[];

@@ -21,7 +21,8 @@ export function provideToPrograms(): void {
   registerHooks({
     resolve(specifier, context, next) {
       if (apiNames.includes(specifier)) return { url: programApi, shortCircuit: true };
-      // Ignore any installed hayate package, because the layers must register with the worker's TensorFlow.js.
+      // Always use the worker's own `hayate/layers`, even if the program has installed another copy of hayate. The
+      // layer classes must register with the same instance of TensorFlow.js that the worker uses.
       if (specifier === 'hayate/layers') return { url: layersEntry, shortCircuit: true };
       try {
         return asModule(next(specifier, context));

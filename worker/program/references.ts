@@ -25,7 +25,8 @@ export function referencesIn(file: string, source: string): References {
   const code = stripTypes(file, source);
   const [imports = []] = lex(code) ?? [];
   const imported = [...imports.flatMap(constantSpecifier), ...firstArguments(code, /\bimport\.meta\.resolve\b/g)];
-  // Match a leading `...` too, so that it is removed. The lexer would mistake `...require(` for a method call.
+  // Include a leading `...` in the match, so that `firstArguments` removes the dots. Otherwise the lexer would mistake
+  // `...require(` for a method call.
   const required = firstArguments(code, /(?:\.\.\.\s*)?\brequire(?:\.resolve)?(?=\s*\()/g);
   const modules = [
     ...imported.map((specifier) => ({ reference: 'import' as const, specifier })),
@@ -77,6 +78,7 @@ function firstArguments(code: string, callee: RegExp, rest = /^/): string[] {
     .flatMap(constantSpecifier);
 }
 
+/** Returns the source unchanged if it is JavaScript, or if Node cannot strip its types. */
 function stripTypes(file: string, source: string): string {
   if (!file.endsWith('ts')) return source;
   try {

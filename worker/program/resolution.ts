@@ -9,7 +9,7 @@ export type Resolve = (reference: Reference, specifier: string, from: string) =>
 const scheme = 'resolved-for:';
 let isRegistered = false;
 
-/** Maps a relative import such as `./features.js` to `./features.ts`. Unlike TypeScript, Node never tries that file. */
+/** Maps a relative import such as `./features.js` to `./features.ts`. TypeScript does this, but Node does not. */
 export const typeScriptSource = (specifier: string): string => specifier.replace(/^(\.\.?\/.*\.[cm]?)js$/, '$1ts');
 
 export function resolveAsNode(reference: Reference, specifier: string, from: string): string | undefined {
@@ -24,7 +24,7 @@ export function resolveAsNode(reference: Reference, specifier: string, from: str
   }
 }
 
-/** Resolves `specifier` as if `from` imported it. `import.meta.resolve` takes no parent URL, so a hook supplies it. */
+/** Resolves `specifier` as if `from` imported it. Uses a hook, because `import.meta.resolve` cannot be given `from`. */
 function resolveFrom(request: { specifier: string; from: string }): string {
   if (!isRegistered) {
     isRegistered = true;

@@ -43,8 +43,8 @@ export async function withMathRandom<T>(
 }
 
 /**
- * Runs `body` with the unseeded Math.random. Use it for work that only some calls of the program's `data` function do,
- * such as loading a library. If that work drew seeded numbers, those calls would shuffle differently from other calls.
+ * Runs `body` with the unseeded Math.random. The program's `data` function is called several times, and every call must
+ * draw the same seeded numbers. So use this function for work that only some calls do, such as loading a library.
  */
 export function withoutSeed<T>(body: () => T): T {
   return storage.exit(body);

@@ -45,7 +45,11 @@ export class AttemptRunner {
     open.defer(() => retained.control?.close(times.flushMs));
     open.defer(() => resources.disposeAsync());
 
-    /** `retained.saveSnapshot` at the last rejoin. If that field has changed since, this rank has trained again. */
+    /**
+     * The value that `retained.saveSnapshot` had when this rank last began to wait for a new attempt. Each attempt
+     * replaces `retained.saveSnapshot` when it starts to train. So if the two functions are still the same, this rank
+     * has not trained since.
+     */
     let saveSnapshot: Retained['saveSnapshot'];
     const leave = async (termination: Termination | undefined) => {
       const isLeftWaiting = termination?.class === 'terminated' || termination?.class === 'peerLost';

@@ -59,6 +59,7 @@ export function beginAttempt(context: Context, resources: Resources, compute: Co
   return attempt;
 }
 
+/** Shows the progress of the startup, and restarts its timeout. */
 export function reportProgress({ failure, telemetry }: Attempt, group: Group, progress: StartupProgress): void {
   if (failure.hasFailed) return;
   group.coordinator?.restartStartupTimeout();
@@ -89,8 +90,9 @@ export function openSaver(attempt: Attempt, directory = checkpointDirectory(atte
     watch: (step, write) => (config.rank > 0 ? write : telemetry.watchCheckpoint(step, write)),
     onFailure: attempt.failure.fail,
   });
-  // Finish pending writes before the next attempt starts. That attempt overwrites the state that is being saved, and
-  // locks this attempt out of the directory. Close the shard services first, so that no write waits for a lost peer.
+  // Finish pending writes before the next attempt starts. The next attempt overwrites the state that is being saved,
+  // and takes over the directory. First stop exchanging shards with other ranks, so that no write waits for a lost
+  // peer.
   attempt.unwind.defer(() => {
     attempt.shardServices.dispose();
     return saver.flush();
@@ -98,7 +100,7 @@ export function openSaver(attempt: Attempt, directory = checkpointDirectory(atte
   return saver;
 }
 
-/** Records the first failure of an attempt. Every long wait goes through `race`, so that a failure ends the wait. */
+/** Records an attempt's first failure. Wrap every long wait in {@link race}, so that a failure interrupts the wait. */
 export class FirstFailure {
   readonly #failed = Promise.withResolvers<never>();
   hasFailed = false;
@@ -107,6 +109,7 @@ export class FirstFailure {
     this.#failed.promise.catch(() => {});
   }
 
+  /** Only the first call has an effect. */
   readonly fail = (error: unknown): void => {
     this.hasFailed = true;
     this.#failed.reject(error);

@@ -12,7 +12,7 @@ export interface Context {
   environment: Environment;
   engine: EngineName;
   settings: EngineSettings;
-  /** Messages about settings that the engine ignores. They are reported together with other ignored settings. */
+  /** Warnings about settings that the engine ignores. */
   engineWarnings: readonly string[];
   /** The source files of the training program. They are hashed before the program is loaded. */
   program: readonly SourceFile[];
@@ -32,7 +32,7 @@ export interface Context {
 export const times = {
   helloMs: 3000,
   retryMs: 100,
-  /** Timeout for connecting to peers. All ranks are running by then, so a long wait means that traffic is blocked. */
+  /** Timeout for connecting to peers. The peers are already running, so a long wait means that traffic is blocked. */
   connectMs: 120_000,
   /** Delay before rank 0 of a new group sends its address to the workers that have not joined yet. */
   announceAfterMs: 1000,
@@ -46,7 +46,7 @@ export const times = {
   rootCauseTimeoutMs: 700,
   /** How long rank 0 waits before it exits, so that its last message reaches all ranks. */
   flushMs: 500,
-  /** How long rank 0 waits for the program's callbacks after training has finished, and after an interruption. */
+  /** How long rank 0 waits for the program's callbacks if training has finished, or if it was interrupted. */
   callbacksFinishedMs: 30_000,
   callbacksInterruptedMs: 1000,
   /** The time reserved at the end of the pod's grace period for writing the termination message. */

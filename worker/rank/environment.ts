@@ -66,14 +66,17 @@ export function readEnvironment(env: Readonly<Record<string, string | undefined>
   };
 }
 
-/** Address to listen on for `containerPort`. In a local cluster, an unmapped port becomes 0: any free port. */
+/**
+ * Returns the address to listen on for `containerPort`. If a local cluster maps no host port to `containerPort`, the
+ * returned port is 0, so that the operating system picks a free port.
+ */
 export function listenAddress({ podIp, hostPorts }: Environment, containerPort: number): Address {
   return { host: podIp, port: hostPorts === undefined ? containerPort : (hostPorts[containerPort] ?? 0) };
 }
 
 /**
- * The address for serving /metrics, /status and the probes. In a multi-process worker, only the parent process queries
- * the ranks. Each rank therefore binds a free loopback port, and reports the port to the parent.
+ * The address for serving /metrics, /status and the probes. In a multi-process worker, only the parent process sends
+ * these requests to the ranks. Each rank therefore binds a free loopback port, and reports the port to the parent.
  */
 export function telemetryAddress(environment: Environment): Address {
   return environment.process === undefined
@@ -81,6 +84,7 @@ export function telemetryAddress(environment: Environment): Address {
     : { host: loopbackAddress(), port: 0 };
 }
 
+/** True for pipes and sockets. False for files, terminals and /dev/null. */
 function isPipe(descriptor: number): boolean {
   try {
     const stat = fstatSync(descriptor);

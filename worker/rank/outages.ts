@@ -2,7 +2,7 @@ import type { WorkerReport } from '@hayate/crds/worker-config.ts';
 
 type Outage = NonNullable<WorkerReport['outage']>;
 
-/** How long an outage is reported after a failed request. It must be long enough to last until the next retry. */
+/** After a failed request, the rank reports an outage for this long. This must exceed the delay between retries. */
 const outageValidMs = 60_000;
 /** How long `isPolled` stays true after a poll. The operator polls every 5 to 15 s. */
 const pollValidMs = 60_000;
@@ -34,7 +34,8 @@ export class Outages {
   }
 
   /**
-   * Answers the operator's poll. The operator compares `reachesStorage` across nodes to tell an outage from a bad node.
+   * Answers the operator's poll. The operator compares the ranks' `reachesStorage` fields to find out whether the
+   * storage is down, or only one node cannot reach it.
    * @param probe checks whether the storage answers. It first runs after the operator has been polling for 10 s.
    */
   report(probe: (() => Promise<boolean>) | undefined): Pick<WorkerReport, 'outage' | 'reachesStorage'> {

@@ -40,7 +40,8 @@ export async function withNewestSnapshot(
   if (stored !== undefined) checkResumable(context, { ...counters, identity: stored }, identity);
   if (await isBestModelLost(context, counters)) {
     log.warn(`the best model, of step ${counters.earlyStopping?.best.step}, was lost with rank 0`);
-    // Resume from this job's older checkpoint, if any. Training then repeats the best step and saves that model again.
+    // If this job has a checkpoint of its own, resume from that checkpoint instead of from the newer snapshot. Training
+    // then reaches the step of the lost best model again, and saves that model.
     if (restored.state.step > 0 && restored.otherJob === undefined) return restored;
   }
 

@@ -63,18 +63,19 @@ export function terminationOf(error: unknown): Termination {
   return { class: 'unknown', reason: 'Unexpected', message };
 }
 
+/** Whether this failure class may be caused by another rank. */
 function isPeerFailure({ class: cause }: Termination): boolean {
   return cause === 'peerLost' || cause === 'allReduceTimeout' || cause === 'networkFailed';
 }
 
-/** Whether the failure may have originated on another rank. If so, the group's root cause takes precedence. */
+/** Whether the failure may be only a symptom of a failure on another rank. */
 export function mayBeSecondary(termination: Termination, rank: number): boolean {
   const { class: cause, blamedRank } = termination;
   if (isPeerFailure(termination)) return true;
   return blamedRank === undefined ? cause === 'nonFinite' : blamedRank !== rank;
 }
 
-/** Tracks the planned peak memory. After an OOM in the first steps, the operator uses it to retry with less memory. */
+/** Tracks the predicted peak memory. After an OOM at startup, the operator retries with a budget below this peak. */
 export class StartupPlanTracker {
   readonly #device: string;
   #peakBytes: number | undefined;
@@ -102,7 +103,8 @@ export class StartupPlanTracker {
 
   /** If the engine ran out of memory in the first steps, adds the planned peak and pool size to `termination`. */
   attachTo(termination: Termination): Termination {
-    // The first weight update runs during the next step. Only after that step is the memory plan known to fit.
+    // A weight update is deferred to the following step. So the memory plan is known to fit only once the step after
+    // the first `stepsPerUpdate` steps has finished.
     const hasFitted = this.#steps > this.#stepsPerUpdate;
     if (termination.reason !== 'OutOfMemory' || hasFitted || !this.#peakBytes) return termination;
     const sizes = { peakBytes: Math.ceil(this.#peakBytes), ...(this.#poolBytes && { poolBytes: this.#poolBytes }) };

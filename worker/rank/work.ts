@@ -67,9 +67,8 @@ export async function work(
     await failure.race(group.member.join());
     void failure.watch(downloads.begin(group.member));
 
-    // Compiling takes minutes, so load the weights meanwhile. Fully sharded training needs storage that all ranks
-    // share, so check the storage now too. With `sharding: Auto`, the check runs later, once compiling has chosen the
-    // sharding.
+    // Compiling takes minutes, so load the weights meanwhile. With `sharding: Full`, also check now that all ranks
+    // share the same storage. With `sharding: Auto`, that check must wait until compilation has chosen a sharding.
     const isFullySharded = config.memory.sharding === 'Full';
     const probed = isFullySharded ? failure.watch(requireSharedStorage(attempt, group.member)) : undefined;
     const weights = await prepareWeights(attempt, group, downloads, build.building);
@@ -269,7 +268,8 @@ async function finish(
   // rank 0 saves only once all ranks have reported identical weights.
   if (stopped) await Promise.race([save(), gracePeriodEnd]);
   else if (shards !== undefined && !isFinished) {
-    // With sharding, every rank writes a part of the checkpoint. Save now, as only rank 0 saves after `member.done`.
+    // With sharding, every rank must write its part of the checkpoint. So save here, because the save after
+    // `member.done` below runs only on rank 0.
     const digests = await failure.race(shards.allGather('digest', weightsDigest));
     if (digests.every((digest) => digest === weightsDigest)) await failure.race(save());
   }
@@ -283,7 +283,7 @@ async function finish(
   const ended = await telemetry.report();
   if (outcome === undefined && config.rank === 0)
     await saver?.saveResult(ended, trainingDigest(config)).catch((error: Error) => log.warn(error.message));
-  // Log the report too, since a pod's logs outlive its files.
+  // Also write the final report to the log, because a pod's logs outlive its files.
   log.info({ report: ended.final }, `finished ${state.step} steps; weights ${weightsDigest}`);
   return undefined;
 }

@@ -23,9 +23,11 @@ export interface AfterStep {
 
 /**
  * Decides what to do after a step. All ranks reach the same decision, except for time-based checkpoints and snapshots,
- * because each rank reads its own clock. Before a rank saves, it must apply its pending optimizer update. With a
- * replicated state, the update needs no communication, so one rank can safely apply it before the other ranks do. With
- * a sharded state, the ranks agree on `isCheckpointTime` before they call this function.
+ * because each rank reads its own clock.
+ *
+ * Before a rank saves, it must apply its pending optimizer update. If the training state is replicated, this update
+ * needs no communication, so one rank can safely save alone. If the state is sharded, the ranks agree on
+ * `isCheckpointTime` before they call this function.
  */
 export function afterStep(inputs: AfterStepInputs): AfterStep {
   const {
@@ -38,8 +40,8 @@ export function afterStep(inputs: AfterStepInputs): AfterStep {
     stopAfter = Infinity,
   } = inputs;
   const shouldValidate = !accumulates && isValidationStep;
-  // Validation needs all ranks, but other ranks may skip it once a stop is requested. So if validation is due while a
-  // stop is pending, stop now. The resumed run then validates.
+  // If validation is due after a stop was requested, stop now, and let the resumed run validate. Validation needs all
+  // ranks, and other ranks may skip it because of the stop request.
   const shouldStop = !accumulates && step < steps && (step >= stopAfter || (shouldValidate && stopAfter < Infinity));
   // A checkpoint cannot store partly accumulated gradients, so delay a due checkpoint until the next optimizer update.
   const isDue = step % checkpointEverySteps < gradientAccumulationSteps || inputs.isCheckpointTime === true;

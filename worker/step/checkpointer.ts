@@ -33,6 +33,7 @@ export class Checkpointer {
     this.#memorySnapshots = request.snapshotBuffer && new MemorySnapshots(request.snapshotBuffer, request.clock);
   }
 
+  /** Starts the interval of `checkpoint.everySeconds`, unless the interval has already started. */
   beforeStep(): void {
     const { rank, clock, checkpointEverySeconds } = this.#request;
     if (rank === 0 && checkpointEverySeconds !== undefined) this.#intervalStartMs ??= clock();
@@ -72,7 +73,8 @@ export class Checkpointer {
   copyState(): TrainingState {
     const trainer = this.#trainer;
     const state = { ...trainer.position(), tensors: this.#copyToHost() };
-    // Check after copying, because an all-reduce that fails during the copy leaves invalid weights.
+    // Check for a failed all-reduce only after the copy. If an all-reduce fails during the copy, the copied weights are
+    // invalid.
     trainer.context.reducer.check();
     if (this.#request.stateLock === undefined || !trainer.shouldContinue())
       trainer.weights.diagnose(state.step - 1, state);
@@ -122,7 +124,8 @@ export class Checkpointer {
   #copyToHost(): TrainingState['tensors'] {
     const { weights, held, completedSteps } = this.#trainer;
     if (this.#request.stateLock === undefined) return weights.save(completedSteps).tensors;
-    // If this rank saves no checkpoint, copy only its weights. They are needed to check that all ranks end up equal.
+    // If this rank saves no checkpoint, copy its weights but not its optimizer state. The weights are needed to check
+    // that all ranks finish with the same weights.
     const tensors = this.saves ? held.tensors : withoutSlots(held.tensors);
     if (this.#copiedStep !== completedSteps) weights.save(completedSteps, tensors);
     this.#copiedStep = completedSteps;
@@ -130,8 +133,8 @@ export class Checkpointer {
   }
 
   /**
-   * Whether a checkpoint is due. In sharded training, the ranks must agree, so they all-reduce `isWanted`. The next
-   * call reads the result, and returns true if any rank wanted a checkpoint.
+   * Whether a checkpoint is due. In sharded training, the ranks must agree, so this method starts an all-reduce of
+   * `isWanted`. The next call of this method reads the result, and returns true if any rank wanted a checkpoint.
    */
   #vote(isWanted: boolean): boolean {
     if (this.#voteBucket === undefined) return isWanted;

@@ -43,7 +43,10 @@ export class Completions {
     this.#post = post;
   }
 
-  /** Completes the prompts. Returns undefined without prompts or on a stop. Call only when no all-reduce is running. */
+  /**
+   * Generates a completion for each prompt. Returns undefined if there are no prompts, or if the job is asked to stop.
+   * Call this method only while no all-reduce is running.
+   */
   async generate(isStopped: () => boolean): Promise<Completion[] | undefined> {
     this.#planned ??= await this.#evaluator.whileCompiling(plan(this.#training));
     if (this.#planned === undefined) return void (await this.#evaluator.serveAllGathers(isStopped));
@@ -89,7 +92,8 @@ export class Completions {
     if (sequences.some(({ hasEnded }) => !hasEnded))
       this.#post({ kind: 'warning', reason: 'CompletionsCut', message: cutWarning });
     return sequences.map(({ prompt, tokens, added, hasEnded }) => {
-      // The completion is decoded together with its prompt, because SentencePiece strips a leading space.
+      // Decode the prompt and the completion together, and then cut off the prompt. If the completion were decoded
+      // alone, SentencePiece would strip its leading space.
       const text = tokenizer.decode([...tokens, ...added]).slice(tokenizer.decode(tokens).length);
       return { prompt, completion: hasEnded ? text : text + cutNote };
     });

@@ -8,7 +8,10 @@ export interface MemoryStats {
   device: DeviceMemory | undefined;
 }
 
-/** Warn only if the device's peak exceeds the plan by both margins. Allocator overhead explains a smaller excess. */
+/**
+ * A warning is logged only if the measured peak of device memory exceeds the planned peak by both of these margins. A
+ * smaller excess is normal allocator overhead.
+ */
 const slack = { share: 0.1, bytes: 64 * 2 ** 20 };
 
 type Kind = 'ledger' | 'device';
@@ -26,6 +29,7 @@ export class Deviations {
     this.#ledger = ledger;
   }
 
+  /** Returns a warning if measured memory differs from the plan in a way that has not been reported yet. */
   warning({ peakBytes, device }: MemoryStats): string | undefined {
     const found = new Map<Kind, string | undefined>([
       ['ledger', this.#ledgerDeviation(peakBytes)],

@@ -23,7 +23,10 @@ export interface EvaluatorOptions {
   /** Monotonic milliseconds. */
   clock: () => number;
   warn: (message: string) => void;
-  /** Called if a metric is not finite. It may throw a more specific error; the default blames the validation data. */
+  /**
+   * Called if a metric is not finite. This callback may throw an error that names the cause. If it does not throw, the
+   * evaluator throws an error that blames the validation data.
+   */
   onNonFinite: () => void;
 }
 
@@ -136,7 +139,10 @@ export class Evaluator {
     return await compiling;
   }
 
-  /** Whether any rank has a batch, and whether any rank has stopped. If weights are not sharded, asks no other rank. */
+  /**
+   * Returns whether any rank has a batch, and whether any rank has stopped. If weights are not sharded, the ranks
+   * evaluate independently, so the result describes only this rank.
+   */
   #vote(hasBatch: boolean, isStopped: boolean): { hasBatch: boolean; isStopped: boolean } {
     if (this.#options.training.gathers === undefined) return { hasBatch, isStopped };
     for (;;) {
@@ -168,6 +174,7 @@ export class Evaluator {
     return { chunks, next: await chunks.next() };
   }
 
+  /** Binds the evaluation graph to the training weights, including frozen ones. */
   open(samples: number, planned: EvaluationPlan): Opened {
     const { graph, shared } = planned;
     const { context, weights } = this.#options;
@@ -202,6 +209,7 @@ interface Opened {
 
 const advice = 'check validation.data for NaN, and custom metrics for a division by 0';
 
+/** Adds the statistics of a batch. Throws {@link ProgramError} if one is not finite. */
 function addTo(totals: Map<string, MetricSum>, metrics: readonly MetricLayout[], numbers: Float32Array): void {
   for (const metric of splitStatistics(metrics, numbers)) {
     const { name, sums } = metric;

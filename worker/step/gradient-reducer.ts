@@ -32,7 +32,10 @@ export interface GradientReducer {
    * @param isTimed whether the time that the GPU waits counts toward {@link waitedSeconds}
    */
   await(bucket: number, isTimed?: boolean): number;
-  /** The timing of a bucket's all-reduce, after `await`. On a GPU, it requires `submit` with `isTimed`. */
+  /**
+   * Returns the timing of a bucket's all-reduce. Call it after `await`. On a GPU, the timing is available only if the
+   * bucket was submitted with `isTimed`.
+   */
   transferOf(bucket: number): Transfer | undefined;
   /** Returns a part of the reduced bucket. Only an eager engine calls it, after `await`. */
   reducedGradient(part: BucketRegion): Float32Array;
@@ -42,7 +45,10 @@ export interface GradientReducer {
   submitCounts(bucket: number, counts: Float32Array): void;
   /** Blocks until the counts are summed over all ranks. Throws AllReduceError. */
   awaitCounts(bucket: number): Float32Array;
-  /** Throws AllReduceError if an all-reduce failed. Data read from a GPU is valid only if a later check passes. */
+  /**
+   * Throws AllReduceError if an all-reduce failed. After reading data from a GPU, call this method to confirm that the
+   * data is valid.
+   */
   check(): void;
   /** How long the GPU has waited for all-reduces, as measured since the previous call. */
   waitedSeconds(): number;
@@ -52,7 +58,8 @@ export interface GradientReducer {
 export class HostReducer implements GradientReducer {
   readonly clock: StepClock = {
     now: () => {
-      // XLA's CPU plugin runs asynchronously, so wait for it with `mark`. Otherwise compute would count as copy time.
+      // XLA's CPU plugin runs kernels asynchronously, so call `mark` to wait for them. Otherwise the time of unfinished
+      // kernels would be counted as time spent copying.
       if (this.#engine.compiler !== undefined) this.#engine.mark();
       return monotonicMs();
     },
@@ -117,7 +124,10 @@ export class HostReducer implements GradientReducer {
   }
 }
 
-/** Which backward passes are timed to choose the all-reduce order. Skips the first three, which load kernels. */
+/**
+ * The backward passes whose timings determine the all-reduce order. The first three passes are not timed, because they
+ * also load kernels.
+ */
 const timedPasses = { first: 3, count: 3 };
 
 /** The inputs for planning the order of the all-reduces. They are the same on all ranks. */
@@ -127,9 +137,10 @@ export interface DeviceSchedule {
 }
 
 /**
- * All-reduces gradient buffers in place, directly between GPUs. At first, it launches buckets as they become ready.
- * After a few backward passes, the ranks average the times at which each bucket became ready. From then on, they use
- * the order that `planLaunches` derives from these times. The host blocks only for the timing and in `awaitCounts`.
+ * All-reduces gradient buffers in place, directly between GPUs. At first, each bucket's all-reduce starts as soon as
+ * the bucket is ready. After a few backward passes, the ranks average the times at which each bucket became ready. From
+ * then on, the ranks use the order that `planLaunches` derives from these times. The host blocks only while it collects
+ * these times, and in `awaitCounts`.
  */
 export class DeviceReducer implements GradientReducer {
   readonly clock: StepClock;

@@ -13,21 +13,30 @@ type Feeds = readonly HostData[];
 export interface ScaledBatch {
   /** The batch's tensors, followed by one scale factor per loss term. */
   feeds: Feeds;
-  /** The step's scaled loss divided by the mean loss of its batch. Undefined if the loss has several terms. */
+  /**
+   * The loss that the step computes, including its scale factor, equals `lossWeight` times the batch's mean loss.
+   * Undefined if the loss has several terms.
+   */
   lossWeight?: number | undefined;
 }
 
-/** This rank's batches for one optimizer update. `counts` has their number of tokens or samples per loss term. */
+/**
+ * This rank's batches for one optimizer update. `counts` has one entry per loss term: the total number of tokens or
+ * samples that the term counts in these batches.
+ */
 interface Window {
   batches: { feeds: Feeds; firstCount: number }[];
   counts: Float32Array;
 }
 
 /**
- * Adds one scale factor per loss term to each batch. The factor divides the term by its count, such as its number of
- * tokens. The count is summed over all ranks and over one window, which is all batches of one optimizer update. Counts
- * are all-reduced one window ahead, so that they never queue behind gradients. From the first step until {@link close},
- * exactly one all-reduce of counts is in flight. See docs/design/engines-and-memory.md.
+ * Adds one scale factor per loss term to each batch. The factor turns the term's sum into a mean, by dividing the sum
+ * by a count such as the number of tokens. The count is summed over all ranks and over one window. A window consists of
+ * all batches of one optimizer update.
+ *
+ * The counts of a window are all-reduced during the previous window, so that they never queue behind gradients. From
+ * the first step until {@link close}, exactly one all-reduce of counts is in flight. See
+ * docs/design/engines-and-memory.md.
  */
 export class LossScales {
   readonly #plan: CountPlan;

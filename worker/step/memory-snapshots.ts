@@ -1,7 +1,10 @@
 import { totalBytes } from '../checkpoint/state-buffer.ts';
 import type { StateTensor } from '../graph/saved-model.ts';
 
-/** Shared memory for a snapshot of the training state, for rollback after a failure. Outlives the compute thread. */
+/**
+ * Shared memory that holds a snapshot of the training state. After a failure, training can roll back to the snapshot.
+ * The memory stays valid after the compute thread has exited.
+ */
 export interface SnapshotBuffer {
   tensors: readonly StateTensor[];
   /** A single element: the step of the snapshot in `tensors`, or 0 while the snapshot is incomplete. */

@@ -17,8 +17,9 @@ export interface StepDone {
   /** The number of completed steps. */
   step: number;
   /**
-   * This rank's loss over the last complete window of gradient accumulation. During the first window, it is a running
-   * mean. Averaging this value over all ranks gives the loss of the global batch.
+   * This rank's loss, averaged over the last complete cycle of gradient accumulation. Until the first cycle is
+   * complete, the value is the mean of the steps so far. The mean of this value over all ranks is the loss of the
+   * global batch.
    */
   loss: number | undefined;
   /**
@@ -49,12 +50,15 @@ export interface RunRequest {
   training: CompiledTraining;
   reducer: GradientReducer;
   state: TrainingState;
-  /** Frozen weights that are already on the device, by name. They are not in `state`. The training loop frees them. */
+  /**
+   * Frozen weights that are already on the device, by name. `state` does not include these weights. The training loop
+   * takes ownership of the handles and frees them.
+   */
   uploaded?: ReadonlyMap<string, Handle> | undefined;
   /**
-   * If set, checkpoints reuse the tensors of `state` as their buffer, and wait for this lock before overwriting them.
-   * In this mode, the receiver of a checkpoint must check it for non-finite values. If unset, each checkpoint is a new
-   * copy.
+   * If set, each checkpoint is copied into the tensors of `state`, and this lock must be free before those tensors are
+   * overwritten. The code that receives such a checkpoint must check it for non-finite values. If unset, each
+   * checkpoint is copied into new tensors.
    */
   stateLock?: StateLock | undefined;
   /**

@@ -6,6 +6,7 @@ export function readNow(engine: Engine): StepContext['reader'] {
   return (handle): Reading => ({ data: engine.read(handle), transfer: 0 });
 }
 
+/** Number of steps that may have reads in flight. */
 const maxStepsInFlight = 2;
 const maxNumbers = 16;
 

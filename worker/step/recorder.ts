@@ -17,8 +17,8 @@ export interface RecordedTraining {
 }
 
 /**
- * The clock that times a step: the host's clock, or GPU events, which follow asynchronous execution. `now` returns an
- * opaque timestamp that only `between` can interpret.
+ * The clock that times a step. It uses either the host's clock or GPU events. GPU events give the times at which
+ * asynchronous work actually ran. `now` returns an opaque timestamp that only `between` can interpret.
  */
 export interface StepClock {
   now: () => number;
@@ -40,7 +40,7 @@ interface Awaited {
   ready: number;
   needed: number;
   transfer: Transfer;
-  /** When the wait ended for the thread or the GPU. */
+  /** When the compute thread, or the GPU, stopped waiting for the bucket's all-reduce. */
   over: number;
 }
 

@@ -23,15 +23,18 @@ export class Recordings {
   /** Returns the recorder for the one-based `step`, if any. A recording lasts until the end of the following step. */
   recorderOf(step: number): StepRecorder | undefined {
     if (this.#current === undefined && step - this.#startStep >= this.#next) {
-      // `ended` may have discarded a recording, so free its timestamps now. `ended` cannot free them itself, because
-      // running all-reduces may still write timestamps at that point.
+      // Free the timestamps of any recording that the `ended` method has discarded. That method cannot free them
+      // itself, because all-reduces may still be writing timestamps when it is called.
       this.#options.clock.clear();
       this.#current = { step, recorder: new StepRecorder(this.#options, step) };
     }
     return this.#current?.recorder;
   }
 
-  /** Call after each step. `isDrained` is true if the step's weight update has finished, as before a checkpoint. */
+  /**
+   * Call after each step. `isDrained` is true if the step's weight update has already finished. This happens before a
+   * checkpoint, for example.
+   */
   ended(step: number, isDrained: boolean): void {
     if (this.#current === undefined) return;
     const { step: recorded, recorder } = this.#current;

@@ -7,6 +7,7 @@ export class StateLock {
     return this.#readers > 0;
   }
 
+  /** Adds a reader. */
   acquire(): void {
     if (this.#readers++ === 0) this.#released = Promise.withResolvers();
   }

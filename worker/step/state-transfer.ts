@@ -3,7 +3,10 @@ import type { Engine, Transfer } from '../engine/engine.ts';
 import { elementsOf, floatsLike, type Handle } from '../engine/tensor.ts';
 import type { HostTensor, StateTensor } from '../graph/saved-model.ts';
 
-/** Lays out a tensor for the engine. A shard is flattened, and zero-padded so that all shards have the same length. */
+/**
+ * Returns the shape and data that the engine uses for a tensor. A whole tensor is returned unchanged. A shard of a
+ * tensor is flattened and padded with zeros, so that all shards have the same length.
+ */
 export function padded<T extends HostTensor>({ shape, shard, data }: T): { shape: readonly number[]; data: T['data'] } {
   if (shard === undefined) return { shape, data };
   const length = shardElements(elementsOf(shape), shard.count);
@@ -13,7 +16,10 @@ export function padded<T extends HostTensor>({ shape, shard, data }: T): { shape
   return { shape: [length], data: copy };
 }
 
-/** Caps the bytes being copied at once, to bound XLA's staging memory. This amount still saturates the copy engine. */
+/**
+ * The limit on the total size of concurrent transfers. It bounds the memory that XLA allocates for staging buffers, but
+ * is still large enough to keep the GPU's copy engine busy.
+ */
 const maxInFlightBytes = 256 << 20;
 
 /** Copies tensors to the host with overlapping transfers, and waits for all of them. Drops the padding of shards. */

@@ -14,9 +14,9 @@ export interface StepContext {
   reducer: GradientReducer;
   /** Starts copying a tensor to the host. `which` numbers the copies within a step, starting at 0. */
   reader: (handle: Handle, which: number) => Reading;
-  /** Called after each operation. The trainer uses it to note promptly when the previous step ends on the device. */
+  /** Called after each operation. The trainer uses it to poll whether the device has finished the previous step. */
   afterEvent?: () => void;
-  /** Whether time spent waiting for collectives is recorded as exposed communication. True only in training steps. */
+  /** Whether to record waits for collectives as exposed (non-overlapped) communication. True only in training steps. */
   timesWaits?: boolean;
   seed: number;
   rank: number;

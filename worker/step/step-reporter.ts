@@ -42,7 +42,7 @@ export class StepReporter {
   readonly #options: StepReporterOptions;
   #loss: number | undefined;
   #ownLoss: number | undefined;
-  /** Sums over the gradient accumulation steps since the last optimizer update. */
+  /** Running totals of the steps since the last optimizer update, for gradient accumulation. */
   #window = { loss: 0, weight: 0, steps: 0 };
   #isFirstWindow = true;
   #lastMs = -Infinity;

@@ -25,7 +25,10 @@ export class StepSkipper {
   #foundNonFinite = false;
   #averages: Map<number, Float32Array>;
 
-  /** The optimizer for {@link StepContext}. If an eager engine throws NonFiniteError, the step is skipped. */
+  /**
+   * The optimizer for {@link StepContext}. An eager engine may throw NonFiniteError while it applies or accumulates a
+   * gradient. This wrapper catches the error and marks the step to be skipped.
+   */
   readonly optimizer: StepContext['optimizer'] = {
     update: (...args) => this.#weights.update(...args),
     average: (...args) => this.#weights.average(...args),
@@ -86,7 +89,8 @@ export class StepSkipper {
       context.reducer.reducedGradient({ bucket: id, offset: 0, length: elements }),
     );
     const nonFinite = sums.filter((sum) => !allFinite(sum));
-    // Zero the non-finite buckets. Nothing overwrites the padding between gradients, so a NaN there would stay forever.
+    // Fill each bucket that contains NaN or infinity with zeros. Later steps overwrite the gradients in a bucket, but
+    // not the padding between the gradients. A NaN in the padding would otherwise stay there forever.
     for (const sum of nonFinite) sum.fill(0);
     return nonFinite.length === 0;
   }

@@ -72,6 +72,7 @@ const handlers: {
     result.read.push(reader(ledger.handleOf(value), result.read.length));
   },
 
+  // Gradients are collected in buckets. Each bucket's all-reduce overlaps with computation.
   markReady: (event, { reducer, ledger }) => reducer.markReady(event, ledger.handleOf(event.value)),
   submit: ({ bucket }, { reducer }, { isTimed }) => reducer.submit(bucket, isTimed),
 
@@ -86,14 +87,18 @@ const handlers: {
   copyBack: ({ value, buckets }, { reducer, ledger }) => reducer.copyBack(buckets, ledger.handleOf(value)),
   constrain: ({ variable }, context, { step }) => context.constrain(variable, step),
 
-  // `apply` updates weights on a single rank, and `accumulate` accumulates gradients. Neither needs communication.
+  // These two events need no communication. `apply` updates the weights if the job has only one rank. `accumulate` adds
+  // up gradients locally.
   apply: ({ variable, value, pass }, { optimizer, ledger }, { step }) =>
     optimizer.apply(variable, ledger.handleOf(value), step, pass),
   accumulate: ({ variable, value, isLast }, { optimizer, ledger }, { step }) =>
     optimizer.assign(variable, ledger.handleOf(value), isLast ? 0 : 1, step),
 };
 
-/** Checks embedding indices on the host. Compiled code cannot throw, so XLA would only report a NaN loss. */
+/**
+ * Throws if an embedding index is out of range. The check runs on the host, because compiled XLA code cannot throw and
+ * would only produce a NaN loss.
+ */
 function checkIndices({ name, numEmbeddings }: Feed, indices: HostData): void {
   if (numEmbeddings === undefined) return;
   for (let at = 0; at < indices.length; at++) {

@@ -55,6 +55,7 @@ export class Trainer {
   readonly #dataStalls = new DataStallDetector();
   #completedSteps: number;
   #dataMs = 0;
+  /** The gradients of the last step have not been applied yet. */
   #hasPendingUpdate = false;
   /** The step whose loss has not been read from the device yet. */
   #inFlight: InFlightStep | undefined;
@@ -105,7 +106,10 @@ export class Trainer {
     return this.#completedSteps < this.#request.steps && this.#stop === undefined;
   }
 
-  /** Ends the training loop. With a reason, the stop counts as early stopping. Without one, it counts as requested. */
+  /**
+   * Ends the training loop. If `earlyStoppingReason` is given, the result reports early stopping. Otherwise the result
+   * reports that a stop was requested.
+   */
   stop(earlyStoppingReason?: string): void {
     this.#stop = { stopped: earlyStoppingReason === undefined, stoppedEarly: earlyStoppingReason };
   }

@@ -11,19 +11,23 @@ const stopPollMs = 100;
 
 /** Validation, best-model tracking and early stopping for one rank. */
 export interface Validator {
-  /** Call before the first step. Checks the validation data, and reruns any validation due at the resumed step. */
+  /**
+   * Call before the first step. Checks the validation data. If training resumes at a step where validation is due, also
+   * runs that validation again.
+   */
   begin: () => Promise<void>;
   isDue: (step: number) => boolean;
   /** Evaluates this rank's share of the validation data. Stops the trainer if the ranks then decide to stop. */
   run: () => Promise<void>;
   /**
-   * If this rank is stopping, call this instead of `run`. With sharded weights, validation needs every rank, so this
-   * function tells the other ranks to stop instead of waiting.
+   * If this rank is stopping, call this function instead of `run`. With sharded weights, validation needs every rank,
+   * so the other ranks would wait for this rank. This function tells them to stop too.
    */
   cancel: () => Promise<unknown>;
   close: () => Promise<void>;
 }
 
+/** Returns undefined if the program has no validation data or the request disables validation. */
 export function openValidator(
   { training, state, rank, worldSize, steps, reportValidation, clock, post, stopAfter, stateLock }: RunRequest,
   trainer: Trainer,
@@ -72,8 +76,8 @@ export function openValidator(
     const isStopping = () => step < steps && stopAfter() !== undefined;
     post({ kind: 'phase', phase: 'validating' });
     const measures = await evaluator.evaluate(isStopping);
-    // If the evaluation was stopped, `measures` is undefined, so skip generating text. With sharded weights, generating
-    // needs all ranks. They all take the same branch here, because they agreed on whether to stop.
+    // Skip generating text if the evaluation was stopped, in which case `measures` is undefined. With sharded weights,
+    // generating text needs all ranks. No rank skips it alone, because the ranks agreed on whether to stop.
     if (measures !== undefined) await generate(step);
     // A new best model is copied into the buffer that checkpoints use, so wait until that buffer is free. Waiting
     // cannot cause a timeout, because no all-reduce is in flight.

@@ -22,11 +22,13 @@ export class Weights {
   readonly #variables: readonly Variable[];
   readonly #settings: OptimizerOptions;
   readonly #worldSize: number;
+  /** The step count of the initial state. */
   readonly #start: number;
-  /** Cached optimizer operations for step `of`, with and without weight decay. */
+  /** The cached optimizer operations of one step, with and without weight decay. `of` is the step's number. */
   #ops: { of: number; decaying: OptimizerOps; exempt: OptimizerOps } | undefined;
   /** The last step in which the sum of squares for the gradient norm was reset. */
   #normStep = -1;
+  /** Whether weight decay applies, by variable index. */
   readonly #decays: readonly boolean[];
   /** The engine's tensor handles, by variable index. Each list has the variable first, and then its optimizer slots. */
   readonly #handles: readonly (readonly Handle[])[];
@@ -87,7 +89,8 @@ export class Weights {
 
   /**
    * Updates a variable, or adds its gradient to the gradient norm, depending on `pass`. `sum` is the all-reduced
-   * gradient of the zero-based `step`. It may be a slice that starts at element `first`. Throws {@link NonFiniteError}.
+   * gradient of `step`, which counts from 0. If `sum` is only a slice of the gradient, `first` is the index where the
+   * slice starts. Throws {@link NonFiniteError}.
    */
   update(variable: number, sum: ReducedGradient, step: number, first = 0, pass: Pass = 'update'): void {
     const [handle, ...slots] = this.#handles[variable] as [Handle, ...Handle[]];
@@ -141,6 +144,7 @@ export class Weights {
     return this.#engine as EagerEngine;
   }
 
+  /** Returns the factor that turns a gradient sum over ranks and accumulation steps into a mean. */
   #gradientScale(step: number): number {
     return 1 / (this.#worldSize * this.schedule.accumulatedSteps(step));
   }
@@ -193,7 +197,10 @@ export class Weights {
   }
 }
 
-/** Returns a ledger (a map from graph values to tensors) with all tensors that outlive a step, allocated as needed. */
+/**
+ * Creates a ledger, which maps graph values to tensors. The new ledger holds all tensors that outlive a step. Tensors
+ * that are not on the device yet are allocated here.
+ */
 export function openLedger(
   engine: Engine,
   graph: Graph,

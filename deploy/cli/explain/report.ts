@@ -5,6 +5,7 @@ import { sentencesOf, table } from '../format.ts';
 
 const ms = (value: number) => formatSeconds(value / 1000);
 
+/** Shorter waits are not reported. */
 const minWaitMs = 0.05;
 
 export function stepLines({ timeline, step, gap, buckets }: StepAnalysis): string[] {

@@ -41,7 +41,8 @@ export async function exportModels(
     const { job } = checkpoints;
     const directory = join(resolve(terminal.cwd, request.output), job);
     const shown = displayPath(directory, terminal.cwd);
-    // Once this export has written a file, allow overwriting. A retry with an older checkpoint must replace that file.
+    // Once this export has written a file, allow overwriting. If the checkpoint turns out to be damaged, the export is
+    // retried with an older checkpoint and must replace that file.
     let mayReplace = request.overwrite;
     const beforeReplacing = (names: readonly string[]) => {
       if (mayReplace) return;
@@ -70,6 +71,7 @@ export async function exportModels(
 
 const progressEveryMs = 5000;
 
+/** Returns a callback that prints the progress of a transfer, at most every 5 seconds. */
 function progressLines(job: string, terminal: Terminal): (transfer: Transfer) => void {
   const timeLeft = timeLeftEstimator(() => terminal.now());
   let shownMs = terminal.now();
@@ -140,7 +142,9 @@ async function withNewestIntact(
   }
 }
 
-/** Yields the checkpoints of each job. A job's checkpoints are readable only until the next job is requested. */
+/**
+ * Yields the checkpoints of one job at a time. The caller must finish reading them before it advances the generator.
+ */
 async function* checkpointsOf(
   request: Source,
   step: CheckpointSelector,

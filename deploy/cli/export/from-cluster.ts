@@ -23,10 +23,16 @@ import { type CheckpointSelector, noCheckpoint, selectCheckpoints } from './find
 /** The time limits for the temporary pod that reads checkpoints. `startSeconds` includes scheduling and image pull. */
 const schedulingSeconds = 120;
 const startSeconds = 600;
-/** The maximum number of reader pods per export. If a pod is lost, such as on a spot node, another is started. */
+/**
+ * The maximum number of reader pods that one export may start. A reader pod can be lost, for example when its spot node
+ * is reclaimed. The export then starts a new reader pod.
+ */
 const maxReaders = 3;
 const readerLifetimeSeconds = 24 * 3600;
-/** The reader pod's command. It exits after 30 idle minutes, which releases the volume even if the CLI is killed. */
+/**
+ * The command of the reader pod. The command exits once no file has been read for 30 minutes. The pod therefore
+ * releases the checkpoint volume even if the CLI is killed before it can delete the pod.
+ */
 const untilIdle =
   'idle=0; while [ $idle -lt 1800 ]; do sleep 1; idle=$((idle + 1)); if grep -sqx dd /proc/[0-9]*/comm; then idle=0; fi; done';
 /** The reader pod sets requests and limits, because a CPU or memory ResourceQuota would otherwise reject the pod. */
@@ -94,7 +100,8 @@ export async function openVolume(
     }
   };
   const close = async () => {
-    // If the reader pod failed to start, it is already deleted, and `run` has thrown the error.
+    // If the reader pod failed to start, there is nothing to clean up: `startReader` has already deleted the pod.
+    // Ignore the error here, because `run` has already thrown it.
     const last = await current.catch(() => worker);
     if (last !== worker) await deleteReader(client, last);
   };
@@ -102,9 +109,9 @@ export async function openVolume(
 }
 
 /**
- * Finds the checkpoints that match `selector` on a job's volume. `load` transfers only the byte ranges that it needs,
- * because most of a checkpoint is optimizer state. Nothing is stored on this machine.
- * @throws CommandError, ExecError or StorageError
+ * Finds the checkpoints that match `selector` on a job's volume. The result has a function `load`, which reads the
+ * model from a checkpoint. Most of a checkpoint is optimizer state, so `load` transfers only the byte ranges that it
+ * needs. Nothing is stored on this machine.
  */
 export async function findOnVolume(run: Run, { metadata, spec }: TrainingJob, selector: CheckpointSelector) {
   const directory = posix.resolve(volumePath, spec.checkpoint.directory, metadata.uid);
@@ -144,7 +151,10 @@ async function workerOf(client: PodClient, job: TrainingJob): Promise<Pod> {
   return items.toSorted((a, b) => attemptOf(b) - attemptOf(a))[0] ?? reconstructWorker(job);
 }
 
-/** Rebuilds the pod of worker 0 to find its volumes. The real pod may have been deleted together with its node. */
+/**
+ * Rebuilds the pod manifest of worker 0 from the job's spec, so that the caller can find the pod's volumes. This is
+ * needed if the real pod no longer exists, for example because its node was deleted.
+ */
 export function reconstructWorker({ metadata: { name, namespace, uid }, spec, status }: TrainingJob): Pod {
   const pod = desiredPod({ name, namespace, uid, generation: 1, spec }, 0, 1, status?.workerImage ?? '');
   const { securityContext, ...rest } = pod.spec;

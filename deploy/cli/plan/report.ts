@@ -12,7 +12,7 @@ export function predictionLines(prediction: Prediction, keep = 0, minimum?: Mini
   const { forecast, scaling, tradeOff, batchSize, ranks, workers } = prediction;
   const noun = ranks === workers ? 'worker' : 'rank';
   const padding = describePadding(prediction.globalBatchSize, ranks);
-  // An elastic job keeps its memory request when it shrinks, so the request must also suffice at `minReplicas`.
+  // When an elastic job shrinks, its pods' memory request stays the same. So it must also suffice at `minReplicas`.
   const sizes = typeof minimum === 'object' ? [prediction, minimum] : [prediction];
   const requestBytes = Math.max(...sizes.map(podRequestBytes));
   return [

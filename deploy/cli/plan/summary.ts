@@ -94,8 +94,8 @@ function fewerPodsText(
   const speedup = ((computeSeconds + exposedSeconds) / updateSeconds).toFixed(1);
   const batch = `globalBatchSize: ${(globalBatchSize * pods) / workers}`;
   const accumulation = `gradientAccumulationSteps: ${gradientAccumulationSteps}`;
-  // The smaller batch needs more steps per optimizer update, so `steps` must grow to keep the number of updates. A job
-  // that sets `epochs` needs no change.
+  // The suggested batch is smaller, so each optimizer update takes more steps. To keep the same number of updates, also
+  // suggest a larger `steps`. A job that sets `epochs` does not need this change.
   const hasFixedSteps = steps !== undefined && duration === undefined;
   const settings = hasFixedSteps
     ? `${batch}, ${accumulation} and steps: ${(steps * workers) / pods}`

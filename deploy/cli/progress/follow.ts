@@ -18,11 +18,12 @@ import {
 } from './job-state.ts';
 import { WorkerLog } from './worker-log.ts';
 
+/** A watched job. `gone` is true if it was deleted. */
 export interface FollowedJob {
   job: TrainingJob;
   state: JobState;
   gone: boolean;
-  /** The name of a job that this job depends on and that cannot run on this machine. This job would wait forever. */
+  /** Set if this job would wait forever, because it depends on a job that cannot run here. Holds that job's name. */
   unrunnableDependency?: string;
 }
 
@@ -34,6 +35,7 @@ export interface FollowOptions {
   /** Returns true if the CLI should stop waiting for a job, even though the operator keeps restarting the job. */
   isUnrecoverable(state: JobState): boolean;
   terminal: { random(): number };
+  /** Receives each event, and a tick a few times per second. */
   output: {
     event(event: JobEvent, state: JobState): void;
     tick(states: readonly JobState[]): void;
@@ -70,10 +72,10 @@ export async function followJobs(options: FollowOptions): Promise<FollowedJob[]>
   };
   const pollRankZero = async (entry: FollowedJob) => {
     const report = await options.readReport(entry.job, rankZeroPod(entry.job));
-    // During a restart, a report past step 0 may be from the previous attempt. Ignore such a report, because the CLI
-    // would otherwise not show the steps that the new attempt repeats.
+    // During a restart, ignore any report whose step is above 0, because it may come from the previous attempt.
+    // Accepting the report would make the CLI hide the steps that the new attempt repeats.
     if (report === undefined || hasEnded(entry) || (entry.state.phase === 'Restarting' && report.step > 0)) return;
-    // While the log streams, take validation results from the log, because a report has only the latest result.
+    // A report has only the latest validation result. So use the results in rank 0's log while that log is streamed.
     const shown = logs.get(entry)?.isStreaming ? { ...report, validation: undefined } : report;
     take(entry, observeReport(entry.state, entry.job.metadata.uid, shown));
   };
@@ -81,7 +83,7 @@ export async function followJobs(options: FollowOptions): Promise<FollowedJob[]>
     await logs.get(entry)?.close(options.signal);
     options.onEnd(entry);
   };
-  /** Stops following the jobs that depend on a job that cannot run. Prints their results once `reported` resolves. */
+  /** Stops following all jobs that depend on the given job, which cannot run. They end after `reported` resolves. */
   const strandDependents = ({ state: { name, namespace } }: FollowedJob, reported: Promise<void>) => {
     for (const other of followed) {
       if (hasEnded(other) || other.state.namespace !== namespace) continue;

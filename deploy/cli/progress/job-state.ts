@@ -12,7 +12,7 @@ export interface JobState {
   namespace: string;
   workers: number;
   globalBatchSize: number;
-  /** If the job sets `epochs`, this is 0 until the first report from rank 0. */
+  /** If the job sets `epochs`, `totalSteps` is 0 until rank 0 sends its first report. */
   totalSteps: number;
   epochs?: number | undefined;
   phase: Phase;
@@ -20,19 +20,17 @@ export interface JobState {
   ready: number;
   /** Counts all restarts. This includes restarts that `maxRestarts` ignores, such as a restart after an eviction. */
   restarts: number;
-  /** Latest report of rank 0 in this attempt. */
   report?: WorkerReport;
   /** Messages about the initial weights, once they have been printed. */
   initialWeights?: readonly string[];
   /** Summaries of the text datasets, once they have been printed. */
   data?: readonly string[];
   warned?: readonly string[];
-  /** Step of the last printed validation. */
   validatedStep?: number;
   failures: Failure[];
   /** The most recently printed change in the number of workers. */
   lastResize?: Resize;
-  /** Set while the workers cannot start. It is the operator's message that explains why. */
+  /** The operator's explanation of why the workers cannot start. Unset if nothing blocks them. */
   blockedBy?: string;
   /** Whether checkpoints and the model outlive rank 0's pod. Unset on a local cluster, which always keeps the files. */
   isModelPersistent?: boolean;
@@ -108,8 +106,8 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
   }
   const resizes = status.elastic?.resizes ?? [];
   const { lastResize } = before;
-  // Find the newest resize that was already printed (the list is newest first). An exact match may be missing, because
-  // the operator rewrites the entry of a failed scale-up. In that case, use the first older entry.
+  // Find `lastResize`, the last printed resize, in the newest-first list. It may have no exact match, because the
+  // operator rewrites the entry of a failed scale-up. In that case, find the first entry older than `lastResize`.
   const printed = resizes.findIndex(
     (each) => isDeepStrictEqual(each, lastResize) || each.time < (lastResize?.time ?? ''),
   );
@@ -149,6 +147,7 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
   return { state, events };
 }
 
+/** Converts the decimal strings of a job's status. */
 export const numbersOf = (decimals: Readonly<Record<string, string>>) =>
   Object.fromEntries(Object.entries(decimals).map(([name, text]) => [name, Number(text)]));
 
@@ -228,7 +227,7 @@ export function failureSummary({ class: cause, reason, node }: Omit<Failure, 'ti
   return failureMessages[cause as FailureClass];
 }
 
-/** Returns the first failure of the latest failed attempt, preferring failures that were not caused by a lost peer. */
+/** Returns the first failure of the latest failed attempt. `peerLost` failures count only if there is no other kind. */
 export function lastRootCause(failures: readonly Failure[]): Failure | undefined {
   const attempt = Math.max(...failures.map((failure) => failure.attempt));
   const ofAttempt = failures.filter((failure) => failure.attempt === attempt);
@@ -255,7 +254,8 @@ function blockedReason({ status }: TrainingJob): string | undefined {
   const { phase = 'Pending', conditions = [], waiting } = status ?? {};
   if (phase === 'Running' || phase === 'Suspended' || isFinished(phase)) return undefined;
   if (phase === 'Restarting' && (waiting?.for === 'Quota' || waiting?.for === 'Queue')) return waiting.message;
-  // Show only these reasons. Any other reason repeats the failure that caused the restart, which was already printed.
+  // During a restart, show only these condition reasons. Any other reason describes the failure that caused the
+  // restart, and that failure was already printed.
   const isBlocking = (reason: string) => ['Rejected', 'Waiting', 'PodTerminating'].includes(reason);
   if (phase === 'Restarting') return conditions.find((c) => c.type === 'Running' && isBlocking(c.reason))?.message;
   const rejected = conditions.find((c) => c.type === 'Accepted' && c.status === 'False');

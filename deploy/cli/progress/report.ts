@@ -39,7 +39,7 @@ export function reportLines(result: JobResult, shown: (path: string) => string =
   const { state, seconds, ranks } = result;
   const first = ranks[0];
   if (state.phase !== 'Succeeded') {
-    // Omit the worker's own message, which was already printed with its failure.
+    // The job's message may quote the error of the failed worker. Remove that quote, since it was already printed.
     const printed = lastRootCause(state.failures)?.message ?? '';
     const message = printed === '' ? result.message : result.message.replace(`: ${printed}`, '');
     return [`${state.name} failed after ${formatSeconds(seconds)}${message === '' ? '' : `: ${message}`}`];
@@ -208,7 +208,10 @@ function memoryRows(first: FinalReport, ranks: readonly FinalReport[]): string[]
   ];
 }
 
-/** Returns a rank's peak host memory, and suggests a pod memory request of at least 110 % of the pod's peak. */
+/**
+ * Returns the highest peak of host memory among the ranks, and a suggested memory request for a pod. The request is at
+ * least 110 % of that peak times the number of ranks per pod.
+ */
 function hostMemory(ranks: readonly FinalReport[]): { peakBytes: number; podRequestBytes: number } | undefined {
   const hosts = ranks.flatMap(({ memory }) => memory.host ?? []);
   if (hosts.length === 0) return undefined;
@@ -271,7 +274,7 @@ export function nextSteps(
   const logs = isS3Url(first) ? first.replace(/\/models\/[^/]+\/[^/]+$/, '') : join(directory, volume, 'checkpoints');
   const exports = results.flatMap(({ state: { name }, ranks }) => {
     const fineTuned = ranks[0]?.fineTuned;
-    // `hayate export` finds a job by name only in the default directory. Otherwise, pass the directory instead.
+    // `hayate export NAME` searches only the default directory. If the run is elsewhere, pass its directory instead.
     const source = isInDefaultDirectory ? name : shellQuote(directory);
     const heading = `To export ${fineTuned?.isCausal ? 'and serve ' : ''}${name}`;
     return fineTuned ? [heading, ...exportCommands(name, source, fineTuned), ''] : [];

@@ -1,7 +1,7 @@
 /** Progress display: permanent lines, followed by live lines that are redrawn. */
 export interface Screen {
   print(lines: readonly string[]): void;
-  /** Replaces the live lines. If the output is not a TTY, prints `plain` periodically instead. */
+  /** Replaces the live lines with `live`. If the output is not a TTY, periodically prints the `plain` lines instead. */
   redraw(live: readonly string[], plain: readonly string[]): void;
   finish(): void;
 }

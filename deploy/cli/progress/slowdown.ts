@@ -1,7 +1,10 @@
 import type { FinalReport } from '@hayate/crds/worker-config.ts';
 import { delayCauseLabels } from '../delay-causes.ts';
 
-/** `ratio` is the mean step time divided by its lower bound. `cause` is the main delay, if steps were profiled. */
+/**
+ * How much slower the training steps were than their estimated lower bound. `ratio` is the mean step time divided by
+ * that bound. If steps were profiled, `cause` names the largest source of delay.
+ */
 export interface Slowdown {
   ratio: number;
   cause: string | undefined;
@@ -10,7 +13,10 @@ export interface Slowdown {
 /** No slowdown is reported for runs with fewer steps, because warm-up would dominate the mean step time. */
 const minSteps = 20;
 
-/** The slowdown of the rank with the highest lower bound. Undefined if any rank has no bound or too few steps. */
+/**
+ * Returns the slowdown of the slowest rank, meaning the rank whose step time has the highest lower bound. Returns
+ * undefined if any rank reports no lower bound, or has run fewer than `minSteps` steps.
+ */
 export function slowdownOf(ranks: readonly Pick<FinalReport, 'trained' | 'communication'>[]): Slowdown | undefined {
   const known = ranks.flatMap(({ trained, communication: { limits } }) =>
     trained.steps < minSteps || limits === undefined ? [] : { ...limits, seconds: trained.seconds / trained.steps },

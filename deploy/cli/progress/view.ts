@@ -67,7 +67,7 @@ function fields(state: JobState): string[] {
   const { report } = state;
   if (report === undefined) return [];
   if (report.export !== undefined) return [transferText({ ...report.export, kind: 'export' })];
-  // The mean loss of all ranks is reported a little late, so show the step of that loss instead of the newest step.
+  // The loss is reported a little late. Show the step that the loss belongs to, instead of the newest step.
   const step = report.lossStep ?? report.step;
   const parts = [`step ${step}/${state.totalSteps}`];
   if (report.saving) parts.push(`saving ${Math.floor((100 * report.saving.bytes) / report.saving.totalBytes)} %`);
@@ -154,6 +154,7 @@ function waitingText(state: JobState): string {
   }
 }
 
+/** Formats an event as permanent lines. Transient events produce none. */
 export function eventLines(event: JobEvent, state: JobState): string[] {
   switch (event.event) {
     case 'phase':
@@ -193,6 +194,7 @@ function isRepeated(failure: Extract<JobEvent, { event: 'failure' }>, { failures
   return failure.message !== '' && first !== undefined && (first.pod !== failure.pod || first.rank !== failure.rank);
 }
 
+/** Describes NCCL's network: `NCCL uses IB between 8 nodes, bus bandwidth 303 GB/s`. */
 export function networkText({ name, nodes = 1, busBytesPerSecond }: Network): string {
   const route = nodes > 1 ? `NCCL uses ${name} between ${nodes} nodes` : 'NCCL runs within one node';
   return busBytesPerSecond === undefined ? route : `${route}, bus bandwidth ${digits(busBytesPerSecond / 1e9)} GB/s`;
@@ -200,7 +202,7 @@ export function networkText({ name, nodes = 1, busBytesPerSecond }: Network): st
 
 function phaseLines(event: Extract<JobEvent, { event: 'phase' }>, state: JobState): string[] {
   const { job, phase, attempt, message } = event;
-  // Pending and Waiting get no line here, because the separate `waiting` event says what the job waits for.
+  // Print nothing for the phases Pending and Waiting. A separate `waiting` event says what the job waits for.
   if (isFinished(phase) || phase === 'Pending' || phase === 'Waiting') return [];
   const again = attempt > 1 ? ` (attempt ${attempt})` : '';
   switch (phase) {
@@ -222,6 +224,7 @@ export function failureLines(failure: Extract<JobEvent, { event: 'failure' }>): 
   const who = failure.rank === undefined ? (failure.pod ?? 'a worker') : `rank ${failure.rank}`;
   const code = failure.exitCode === undefined ? '' : `, exit code ${failure.exitCode}`;
   const step = failure.step === undefined ? '' : ` at step ${failure.step}`;
+  // The class `unknown` is uninformative, so fall back to the message.
   const known = failure.class === 'unknown' ? undefined : failureSummary(failure);
   const what = known ?? (failure.message || failure.reason);
   const more = failure.message === '' || failure.message === what ? '' : `\n${failure.message}`;

@@ -28,7 +28,7 @@ export const workerContainer = ({ spec }: TrainingJob) =>
   spec.workers.template?.spec?.containers?.[0]?.name ?? defaultWorkerName;
 
 const retryMs = 200;
-/** How long `close` waits for the last lines. The limit is needed because an unreachable node never ends the stream. */
+/** The longest time that `close` waits for the last lines. If the node is unreachable, the stream never ends. */
 const drainMs = 3000;
 
 /**
@@ -56,7 +56,7 @@ export class WorkerLog {
     this.#ended = this.#follow().finally(() => (this.isStreaming = false));
   }
 
-  /** Stops following the log. First waits briefly for the pod's last lines, unless `signal` has aborted. */
+  /** Waits briefly for the pod's last lines, and then stops following the log. Aborting `signal` ends the wait. */
   async close(signal: AbortSignal): Promise<void> {
     this.#closing.abort();
     const either = AbortSignal.any([signal, this.#closed.signal]);
@@ -77,7 +77,10 @@ export class WorkerLog {
     }
   }
 
-  /** Reads the log from the last line's time. The server rounds that time down, so repeated lines are skipped. */
+  /**
+   * Resumes the log at the timestamp of the last line that was read. The server rounds that timestamp down, and so
+   * sends some lines again. This method skips the repeated lines.
+   */
   async #read(): Promise<void> {
     let shown = this.#last && { ...this.#last };
     for await (const line of this.#open(shown?.time)) {

@@ -4,6 +4,7 @@ import type { ProgramSpec } from '@hayate/crds/program.ts';
 import type { ProgramFile } from '@hayate/worker/program/program-files.ts';
 
 export interface Packed {
+  /** Changes whenever a file changes. */
   digest: string;
   data: Record<string, string>;
   module: string;

@@ -85,7 +85,7 @@ function submissionOf(shownName: string, job: TrainingJob, packed: Packed): Subm
   return { job: withCode(job, module, configMap), program, notices };
 }
 
-/** Turns generateName into a name here, because the ConfigMap is named after the job and needs that name. */
+/** Resolves `generateName` on the client, because the job's name is needed to name the program's ConfigMap. */
 function named(job: TrainingJob, { namespace, suffix }: { namespace: string; suffix: string }): TrainingJob {
   const { generateName = '', ...metadata } = job.metadata as TrainingJob['metadata'] & { generateName?: string };
   const name = metadata.name || `${generateName}${suffix}`;

@@ -16,7 +16,6 @@ export function clusterProblem(error: ApiError, access: ClusterAccess, attempted
   return new CommandError('Rejected', messageOf(error, access, attempted), error);
 }
 
-/** Whether the request changed a field that is mutable only while the job is suspended. */
 export function isImmutableFieldError({ causes }: ApiError): boolean {
   return causes.some(({ message }) => message?.includes('only while suspend is true'));
 }
@@ -35,7 +34,7 @@ function messageOf(error: ApiError, { context, server }: ClusterAccess, attempte
     case 404:
       if (isNamespaceMissing(detail))
         return `there is no namespace ${namespace}: kubectl --context ${context} create namespace ${namespace}, or choose another one with --namespace`;
-      // A 404 means that the object or the CRD is missing. Only for a missing object does the message quote the name.
+      // A 404 means that the object or the CRD is missing. If the message quotes the name, the object is missing.
       if (detail.includes(`"${name}"`)) return `namespace ${namespace} of context ${context} has no ${kind} ${name}`;
       return `the cluster of context ${context} has no TrainingJob CRD, so Hayate is not installed there; docs/guides/install.md says how to install it`;
     case 422:

@@ -24,10 +24,11 @@ import { checkPrerequisites } from './prerequisites.ts';
 import { clusterProblem, isImmutableFieldError } from './problems.ts';
 import { readFinalReports, readPodLogTail, reportsThroughApi } from './reports.ts';
 
+/** `configuration`: ConfigMaps and Secrets from the same files. */
 type SubmitRequest = Omit<CommandOf<'submit'>, 'files'> & Manifests;
 
 const tailLines = 12;
-/** If no operator has picked up a new job after this time, the user is warned. Normally, pickup is immediate. */
+/** The CLI warns the user if no operator has started to handle a new job within this time. */
 const pickupTimeoutMs = 20_000;
 
 /**
@@ -63,7 +64,6 @@ export async function submit(
   }
 }
 
-/** @throws CommandError that lists the problems of all programs */
 function prepareAll(jobs: readonly Manifest[], namespace: string): Submission[] {
   const problems: string[] = [];
   const submissions = jobs.flatMap((job) => {
@@ -141,6 +141,7 @@ function submissionNotice(job: TrainingJob, access: ClusterAccess): string {
   return `${name} is in namespace ${namespace} of context ${access.context}`;
 }
 
+/** Field manager for server-side apply. */
 const manager = 'hayate';
 const configMaps = configurationResource('ConfigMap');
 

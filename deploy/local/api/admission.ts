@@ -9,6 +9,7 @@ import { isObject, type Json, type JsonObject, type KubeObject } from './kinds/o
 import { apiVersionOf, type ResourceType } from './kinds/resources.ts';
 import { applyDefaults, prune, validate } from './schema/validate.ts';
 
+/** Maximum number of unknown fields listed in a response. */
 const maxUnknownNamed = 100;
 
 /**

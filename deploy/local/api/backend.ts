@@ -12,6 +12,7 @@ export interface Backend {
   warningsOf: (object: KubeObject) => readonly string[];
 }
 
+/** The key of a resource type in the store. The key does not depend on the API version. */
 export function storeKey(type: Pick<ResourceType, 'group' | 'plural' | 'kind'>): string {
   return qualifiedResource(type);
 }

@@ -5,7 +5,7 @@ const maxCauses = 100;
 const maxCharacters = 1_000_000;
 const maxPrinted = 10_000;
 
-/** Collects validation errors until a limit is reached. It then stops validating, and appends "more problems". */
+/** Collects validation errors. If a limit is exceeded, stops and appends an error that says there are more problems. */
 export function firstCauses(causes: Iterable<Cause>): Cause[] {
   const first: Cause[] = [];
   let characters = 0;

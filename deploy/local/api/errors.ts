@@ -26,6 +26,7 @@ export class StatusError extends Error {
   readonly code: number;
   readonly reason: string;
   readonly details: StatusDetails | undefined;
+  /** True if the same request may succeed later. */
   readonly retryable: boolean;
 
   constructor(code: number, reason: string, message: string, details?: StatusDetails) {
@@ -51,6 +52,7 @@ export class StatusError extends Error {
   }
 }
 
+/** Returns the plural name with its API group, such as `trainingjobs.hayate.dev`. Core resources have no suffix. */
 export function qualifiedResource(resource: ResourceName): string {
   return resource.group === '' ? resource.plural : `${resource.plural}.${resource.group}`;
 }
@@ -100,7 +102,6 @@ export function methodNotAllowed(): StatusError {
   return new StatusError(405, 'MethodNotAllowed', message, {});
 }
 
-/** 410: the resource version is older than the watch history. */
 export function expired(version: number, oldest: number): StatusError {
   return new StatusError(410, 'Expired', `too old resource version: ${version} (${oldest})`);
 }

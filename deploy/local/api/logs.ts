@@ -67,6 +67,7 @@ export async function openLog(source: LogSource | undefined, pod: KubeObject, op
   }
 }
 
+/** The log as bytes, at most `limitBytes` of it. */
 export async function* logBytes(log: LogChunks, { limitBytes = Infinity }: LogOptions): AsyncGenerator<Uint8Array> {
   let left = limitBytes;
   for await (const chunk of log) {

@@ -84,6 +84,7 @@ function writeRequest(call: Call): WriteRequest {
   return { ...call.target, ...options, warnings: call.warnings };
 }
 
+/** Chooses between a Table, which `kubectl get` asks for, and plain JSON, which every client accepts. */
 function viewOf({ target, request, query, backend }: Call): View {
   const isTable = /;\s*as=Table\b/.test(request.headers.accept ?? '');
   return { type: target.type, isTable, includeObject: query.get('includeObject'), now: backend.now() };
@@ -182,6 +183,7 @@ function deleteReply(call: Call, body: Json | undefined): Reply {
   return { code: 200, body: { kind: 'Status', apiVersion: 'v1', metadata: {}, status: 'Success', details: about } };
 }
 
+/** Flushes the headers, then streams newline-delimited JSON events until either side closes. */
 function serveWatch(call: Call, view: View): void {
   const { backend, target, query, response } = call;
   const plan = planWatch(target, query);
@@ -231,7 +233,7 @@ function listDocument(view: View, items: readonly KubeObject[], resourceVersion:
   return { kind: view.type.listKind, apiVersion: apiVersionOf(view.type), metadata, items };
 }
 
-/** Renders a watch event in the requested representation. Only the first Table event has column definitions. */
+/** Renders a watch event. If the client asked for a Table, only the first event includes the column definitions. */
 function watchDocument(view: View, line: WatchLine, first: boolean): object {
   if (line.type === 'ERROR') return { type: 'ERROR', object: line.status };
   const isBookmark = line.type === 'BOOKMARK';

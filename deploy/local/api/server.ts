@@ -111,6 +111,7 @@ export async function startEmbeddedApi(options: {
   const server = createServer({ keepAliveTimeout: 120_000, headersTimeout: 10_000, requestTimeout: 60_000 });
   const admitted = boundConnections(server, limits);
   const port = await listen(server, options.port ?? 0);
+  // Internal errors are bugs, so print them in addition to responding with 500.
   const report = (error: unknown): void => process.emitWarning(error instanceof Error ? error : String(error));
   server.on('request', (request: IncomingMessage, response: ServerResponse) => {
     const warnings: string[] = [];
@@ -141,9 +142,11 @@ function split(url: string): [path: string, query: string] {
   return at < 0 ? [url, ''] : [url.slice(0, at), url.slice(at + 1)];
 }
 
+/** Beyond this count, the oldest events are deleted. */
 const maxEvents = 5000;
 const sweepMs = 30_000;
 
+/** Periodically deletes expired and excess events. Returns a function that stops the timer. */
 function expireEvents(backend: Backend, ttlMs: number): () => void {
   const type = typeOfKey(backend, 'events');
   if (type === undefined) return () => {};

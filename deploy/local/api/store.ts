@@ -19,12 +19,13 @@ export interface StoreEvent {
 
 /** The size limits of a store. Byte limits apply to the estimated heap usage. */
 export interface StoreLimits {
-  /** Length of the watch history. */
+  /** The maximum number of events in the watch history. */
   logEvents: number;
   logBytes: number;
   storedBytes: number;
 }
 
+/** Called after every change, in order of versions. */
 export type StoreListener = (event: StoreEvent) => void;
 
 /**
@@ -48,8 +49,8 @@ export class Store {
   #pending: StoreEvent[] | undefined;
 
   /**
-   * @param firstVersion the initial resource version. Pass the current Unix time in ms, so that resource versions from
-   *   before a restart count as expired instead of lying in the future.
+   * @param firstVersion the initial resource version. Pass the current Unix time in ms. After a server restart, any
+   *   resource version that a client still holds is then lower than `firstVersion`, and counts as expired.
    */
   constructor(firstVersion: number, limits: StoreLimits) {
     this.#version = firstVersion;
@@ -61,7 +62,7 @@ export class Store {
     return this.#version;
   }
 
-  /** History up to this version has been compacted. */
+  /** The oldest resource version that a watch can resume from. Earlier changes have been dropped from the history. */
   get floor(): number {
     return this.#floor;
   }
@@ -74,6 +75,7 @@ export class Store {
     return this.#byUid.get(uid);
   }
 
+  /** Lists objects sorted by namespace and name. Without `namespace`, lists all namespaces. */
   list(resource: string, namespace?: string): KubeObject[] {
     return sorted(this.#objects.get(resource) ?? [], namespace);
   }
@@ -129,6 +131,7 @@ export class Store {
     return this.#put(resource, object, extent);
   }
 
+  /** Creates or replaces an object with the next resource version. Returns the stored object. */
   put(resource: string, object: KubeObject): KubeObject {
     return this.#put(resource, object, extentOf(object, { bytes: Number.POSITIVE_INFINITY, depth: maxDepth }));
   }
@@ -152,6 +155,7 @@ export class Store {
     return last;
   }
 
+  /** Subscribes to all changes. Returns a function that unsubscribes. */
   listen(listener: StoreListener): () => void {
     this.#listeners.add(listener);
     return () => void this.#listeners.delete(listener);
@@ -227,6 +231,7 @@ export class Store {
   }
 }
 
+/** Estimate of the memory that a value takes, in bytes. */
 function memoryOf({ bytes, values }: Extent): number {
   return bytes + values * valueOverheadBytes;
 }

@@ -9,7 +9,7 @@ export type Grant = { ok: true; gpus: readonly string[] } | { ok: false; message
 
 /**
  * Allocates GPUs to a pod, as the scheduler and the device plugin would. Each entry of `gpus` goes to one pod at a
- * time. To let several pods share a GPU, list it several times. A pod cannot get any other extended resource.
+ * time. To let several pods share a GPU, list the GPU several times. Requests for other extended resources always fail.
  */
 export function grantGpus(pod: Pod, gpus: readonly string[], held: GpuAllocations): Grant {
   const own = held.get(pod.metadata.uid);

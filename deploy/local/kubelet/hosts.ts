@@ -3,7 +3,10 @@ import { type HostPorts, localPodIp } from '@hayate/crds/host-ports.ts';
 import { controllerOf } from '@hayate/operator/kube/object.ts';
 import type { Pod } from './pod.ts';
 
-/** Returns one pair per port of a pod: `DNS name:container port`, and the `IP:port` that serves it on this machine. */
+/**
+ * Returns one entry for each port of a pod. An entry maps `DNS name:container port` to the `IP:port` on this machine
+ * that serves the container port.
+ */
 function entriesOf({ metadata, spec: { hostname, subdomain } }: Pod, hostPorts: HostPorts): [string, string][] {
   if (hostname === undefined || subdomain === undefined) return [];
   const name = `${hostname}.${subdomain}.${metadata.namespace}.svc`;
@@ -34,6 +37,7 @@ export class HostsFile {
     this.#write();
   }
 
+  /** Removes a pod's address from its DNS name. The name then resolves to an older pod with the same name, if any. */
   remove(pod: Pod, hostPorts: HostPorts): void {
     for (const [name, address] of entriesOf(pod, hostPorts)) {
       const left = this.#names.get(name)?.filter((other) => other !== address) ?? [];

@@ -43,6 +43,7 @@ interface PodRecord {
   status?: PodStatus;
   written: string;
   probe: AbortController;
+  /** Why the process was considered hung and killed. */
   hung?: string;
   timer?: NodeJS.Timeout;
   busy: boolean;
@@ -153,7 +154,7 @@ class PodRunner {
       const grant = grantGpus(record.pod, this.#host.gpus, this.#gpus);
       const plan = planSync(pod, record.process, this.#host.nodeName, this.#host.steadyMs(), grant);
       try {
-        // No other pod can take the GPUs in `grant` meanwhile, because #start reserves them before its first await.
+        // The GPUs in `grant` are not reserved yet. This is safe, because #start reserves them before its first await.
         for (const action of plan.actions) await this.#execute(record, action, grant.ok ? grant.gpus : []);
         if (plan.wakeInMs !== undefined) this.#wake(record, plan.wakeInMs);
       } catch (error) {
@@ -224,7 +225,8 @@ class PodRunner {
       record.hung = `the process hung: ${reason}, so it was killed`;
       started.signal('SIGKILL');
     };
-    // Watch for SIGSTOP only until the container is ready. After that, the livenessProbe detects a paused process.
+    // Kill the process if it is paused by SIGSTOP during startup. Once the container is ready, this watch ends, because
+    // the livenessProbe then detects a paused process.
     const probed = new AbortController();
     void watchStopped(started.pid, AbortSignal.any([record.probe.signal, probed.signal]), kill);
     const container = pod.spec.containers[0];
@@ -286,6 +288,7 @@ class PodRunner {
     this.#poke(record);
   }
 
+  /** Frees the pod's GPUs and retries pending pods, oldest first. */
   #releaseGpus({ pod }: PodRecord): void {
     if (!this.#gpus.delete(pod.metadata.uid)) return;
     for (const record of this.#records.values()) if (record.process.kind === 'none') this.#poke(record);

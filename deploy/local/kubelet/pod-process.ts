@@ -12,7 +12,6 @@ import { lastLines } from './logs/read-log.ts';
 import { type Pod, podKey } from './pod.ts';
 import { type ExitStatus, type RunningChild, startProcess } from './process.ts';
 
-/** Paths of everything that a kubelet writes. */
 export interface RunDirectory {
   hostsFile: string;
   logs: string;
@@ -61,12 +60,12 @@ export function logPath(directory: RunDirectory, pod: Pod): string {
   return join(directory.logs, `${pod.metadata.namespace}_${pod.metadata.name}_${pod.metadata.uid}.log`);
 }
 
-/** Returns a job's working directory, named by UID. A restarted job keeps its files, but a recreated job does not. */
+/** Returns a job's working directory. Its name is the job's UID, so files survive a restart but not a re-creation. */
 export function workDirectory(directory: RunDirectory, ownerUid: string): string {
   return join(directory.work, '.uid', ownerUid);
 }
 
-/** Matches safe path segments. The API server does not check an owner's name and UID, which are used in paths. */
+/** Matches safe path segments. Paths contain the name and UID of a pod's owner, which the API server does not check. */
 const pathSegment = /^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$/i;
 
 /**

@@ -9,8 +9,8 @@ import type { Probe } from './pod.ts';
 const unreadyPeriodMs = 500;
 
 /**
- * Performs a container's readinessProbe until `signal` aborts, and calls `onChange` whenever the result changes.
- * Without an httpGet probe a running container is ready.
+ * Runs a container's readinessProbe until `signal` aborts, and calls `onChange` whenever the result changes. If the
+ * container has no httpGet probe, it counts as ready at once.
  */
 export async function watchReadiness(
   container: Container,
@@ -67,6 +67,7 @@ export async function watchLiveness(
 }
 
 const stoppedPollMs = 1000;
+/** A process counts as hung if it is in the stopped state (SIGSTOP) in this many consecutive polls. */
 const maxStoppedPolls = 3;
 
 /**

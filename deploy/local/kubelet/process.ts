@@ -26,6 +26,7 @@ export interface RunningChild {
   ended: Promise<ExitStatus>;
 }
 
+/** How long to wait for remaining output after the process exits. */
 const drainMs = 1000;
 
 /** Starts a command in a new process group. The child's stdin is a pipe, so it sees EOF if the kubelet exits. */

@@ -4,7 +4,7 @@ import type { Pod } from './pod.ts';
 
 /** The state of a pod's process. Times are Unix milliseconds, except `killAtMs`. */
 export type ProcessState =
-  /** The process has not started. If the pod waits for a ConfigMap, a Secret or a key, `missing` holds its name. */
+  /** The process has not started. If the pod waits for a ConfigMap or a Secret, `missing` is the message to show. */
   | { kind: 'none'; missing?: string }
   | RunningProcess
   | {

@@ -58,7 +58,10 @@ const versionScript = path.join(import.meta.dirname, 'exports.map');
 
 const licenseFile = 'jaxlib-0.11.2.dist-info/licenses/LICENSE.txt';
 
-/** The wheels with XLA's headers. The XLA plugins ship no license file, so jaxlib's license is unpacked too. */
+/**
+ * The wheels that contain XLA's headers. The license file of jaxlib is unpacked too, because the XLA plugins include no
+ * license file of their own.
+ */
 const inputs: WheelSet = {
   name: 'xla-release',
   wheels: headerWheels.wheels.map((wheel) =>

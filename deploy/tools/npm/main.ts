@@ -18,7 +18,10 @@ const read = (file: string) => readFileSync(path.join(root, file), 'utf8');
 const readPackageJson = (folder: string) => JSON.parse(read(path.join(folder, 'package.json'))) as PackageJson;
 
 const programApi = 'worker/api.ts';
-/** Files to copy unchanged. They include the addon's C++ sources, which Hayate hashes to find the prebuilt addon. */
+/**
+ * Files to copy unchanged. The addon's C++ sources are included, because Hayate looks up the prebuilt addon by the hash
+ * of its sources.
+ */
 const copiedVerbatim = [
   'LICENSE',
   'crds/trainingjob.schema.json',

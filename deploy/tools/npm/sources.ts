@@ -13,7 +13,10 @@ const workspaces: Readonly<Record<string, string>> = {
 };
 
 const workspaceFile = /^@hayate\/(\w+)\/(.+)$/;
-/** Matches any quoted .ts file name, not only imports, since threads and child processes are started by file name. */
+/**
+ * Matches any quoted .ts file name. Matching only imports is not enough, because the code also names .ts files when it
+ * starts threads and child processes.
+ */
 const namedSource = /(['"`])([^'"`\n]+\.ts)\1/g;
 
 /**

@@ -31,6 +31,7 @@ async function packageChart({ helm }: Tools, registry: string, directory: string
   return archive;
 }
 
+/** Renders the chart with its default values, as a manifest for `kubectl apply`. */
 async function installManifest({ helm }: Tools, archive: string): Promise<string> {
   const options = ['--namespace', namespace, '--no-hooks', '--kube-version', '1.33.0'];
   const objects = await run([helm, 'template', 'hayate', archive, ...options], 'the chart could not be rendered', true);

@@ -17,12 +17,13 @@ export interface LeaderElectionOptions {
   /** Must be unique to this process, even if another process has the same pod name. */
   identity: string;
   metadata?: Pick<Lease['metadata'], 'labels' | 'annotations'>;
+  /** Called after each poll that determined the leader. */
   onPoll?: () => void;
   /** Called if the lease could not be read or written. The election retries automatically. */
   onError: (error: unknown) => void;
 }
 
-/** A lease expires if it is not renewed for this long. The duration and the two renewal times match client-go. */
+/** A lease expires if it is not renewed for this long. This constant and the next two match client-go's defaults. */
 const durationSeconds = 15;
 /** A leader that fails to renew for this long steps down, well before the lease expires. */
 const renewDeadlineMs = 10_000;

@@ -7,10 +7,16 @@ import { desiredSecret } from '../desired/credentials.ts';
 import type { Job } from '../desired/labels.ts';
 import { generateCredentials } from './certificate.ts';
 
-/** Creates each job's TLS Secret. The operator may not read Secrets. See docs/design/operator-and-recovery.md. */
+/**
+ * Creates each job's TLS Secret. The operator has permission to create Secrets, but not to read them. See
+ * docs/design/operator-and-recovery.md.
+ */
 export class CredentialsIssuer {
   readonly #api: Pick<KubeClient, 'create'>;
-  /** Generated credentials by job key. A retry reuses the credentials, so that it does not create a second Secret. */
+  /**
+   * The credentials that were generated for each job, by job key. If `ensure` is called again for the same attempt, it
+   * reuses these credentials, and so does not create a second Secret.
+   */
   readonly #generated = new Map<string, { uid: string; attempt: number; credentials: Credentials }>();
 
   constructor(api: Pick<KubeClient, 'create'>) {
@@ -25,7 +31,8 @@ export class CredentialsIssuer {
     const credentials = isRetry ? known.credentials : await generateCredentials(job.uid);
     this.#generated.set(key, { uid: job.uid, attempt, credentials });
     const certificateSha256 = certificateDigest(credentials.certificate);
-    // Treat AlreadyExists as success. The name is unpredictable, so only an earlier call can have created the Secret.
+    // The Secret's name contains a hash of the certificate, so nobody else can guess the name. If the Secret already
+    // exists, an earlier call must have created it. An AlreadyExists error therefore counts as success.
     const secretName = `${job.name}-tls-${certificateSha256.slice(0, 16)}`;
     await this.#api.create(secretResource, desiredSecret(job, secretName, credentials)).catch((error: unknown) => {
       if (!isAlreadyExists(error)) throw error;
@@ -44,8 +51,9 @@ export class CredentialsIssuer {
       await this.#api.create(secretResource, probe, { dryRun: 'All' });
       return true;
     } catch (error) {
-      // The dry-run create tests whether the Secret exists. Treat any refusal like AlreadyExists, because a full quota
-      // refuses with a different error even if the Secret exists. A full quota must not block a restart.
+      // The dry-run create above fails with AlreadyExists if the Secret exists. If the namespace's quota for Secrets is
+      // used up, however, it fails with a quota error instead. A full quota must not block a restart, so assume that
+      // the Secret exists after any non-retryable error.
       if (error instanceof ApiError && !error.retryable) return false;
       throw error;
     }

@@ -11,8 +11,13 @@ type Checkpoint = TrainingJobSpec['checkpoint'];
 
 /**
  * Mounts the checkpoint volume in the pod of rank 0. Other ranks do not mount it, because most volumes are
- * ReadWriteOnce. They receive their state from rank 0. The volume is the job's PVC if there is one. Otherwise it is the
- * pod template's volume at `volumePath` or named `worker-volume`. The last resort is an emptyDir.
+ * ReadWriteOnce. Instead, rank 0 sends them the restored state.
+ *
+ * The checkpoint volume is the first of these that exists:
+ * 1. The PVC in `checkpoint.volumeClaimName`.
+ * 2. A volume that the pod template mounts at `volumePath`.
+ * 3. The pod template's volume named `worker-volume`.
+ * 4. A new emptyDir.
  */
 export function withCheckpointVolume(pod: Pod, rank: number, { volumeClaimName: claimName }: Checkpoint): Pod {
   const [worker, ...others] = pod.spec.containers;
@@ -40,8 +45,9 @@ export function withCheckpointVolume(pod: Pod, rank: number, { volumeClaimName: 
 }
 
 /**
- * Returns a message if this pod is blocked because another job uses its PVC on a different node. The conflict is
- * inferred from the other pods, because the kubelet reports it only in events, which the operator may not read.
+ * Returns a message if this pod is blocked because a pod on a different node uses the same PVC. The kubelet reports
+ * this conflict only in events, and the operator has no permission to read events. So this function infers the conflict
+ * from the list of other pods.
  */
 export function claimProblem(pod: Pod, others: () => readonly Pod[]): string | undefined {
   const { nodeName } = pod.spec;

@@ -13,9 +13,9 @@ export interface Job {
   labels?: Record<string, string>;
   annotations?: Record<string, string>;
   spec: TrainingJobSpec;
-  /** The maximum size of an elastic job. `spec.workers.replicas` then holds the current size. See `atCurrentSize`. */
+  /** The maximum number of workers of an elastic job. If set, `spec.workers.replicas` is the current number. */
   maxReplicas?: number;
-  /** A smaller budget for a retry after running out of memory. Applies only if `spec.memory.budget` is unset. */
+  /** A smaller memory budget for the retry of a job that ran out of memory. Ignored if `spec.memory.budget` is set. */
   loweredBudget?: string;
   /** True on a local cluster, where all pods share a directory and so need no checkpoint volume. */
   hasSharedVolume?: boolean | undefined;
@@ -52,6 +52,7 @@ export function selectorOf(job: Pick<Job, 'name'>): string {
   return `${labels.job}=${job.name}`;
 }
 
+/** Owner reference that lets the garbage collector delete an object with its job. */
 export function ownerOf(job: Pick<Job, 'name' | 'uid'>): OwnerReference {
   return {
     apiVersion,

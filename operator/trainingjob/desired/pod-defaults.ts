@@ -1,6 +1,6 @@
 import type { Container, Pod } from '../../kube/core.ts';
 
-/** Lets the non-root worker write to new volumes, which root owns. The kubelet gives write access to `fsGroup`. */
+/** Lets the non-root worker write to new volumes: the kubelet makes the volumes writable for the group `fsGroup`. */
 export const volumeAccess = {
   fsGroup: 1000,
   // With the default policy, the kubelet would chown every checkpoint on each start.
@@ -62,7 +62,7 @@ function podSecurity({ securityContext: given, volumes }: Pod['spec']): NonNulla
   };
 }
 
-/** Adds the restricted security context. Omits any default that conflicts with an explicit root or privileged mode. */
+/** Adds restricted security defaults. If the container asks to be root or privileged, omits conflicting defaults. */
 function secured(container: Container, more: Container['securityContext'] = {}): Container {
   const given = container.securityContext;
   const added = given?.capabilities?.add ?? [];

@@ -17,7 +17,7 @@ import type { Container, Pod, Volume } from '../../kube/core.ts';
 import { type Job, labelsOf, ownerOf } from './labels.ts';
 import { withPodDefaults } from './pod-defaults.ts';
 
-/** Pod names include the attempt number, so retrying a create is safe, and two attempts never share a pod name. */
+/** Pod names include the attempt number, so two attempts never share a name, and pod creation can safely be retried. */
 export function podName(job: Pick<Job, 'name'>, index: number, attempt: number): string {
   return `${job.name}-w${index}-a${attempt}`;
 }
@@ -99,7 +99,6 @@ function workerContainer(job: Job, config: string, workerImage: string, template
     env: [...(template.env ?? []), { name: configVariable, value: config }, ...variables],
     ports: [...(template.ports ?? []), ...ports],
     ...(resourceName === '' ? {} : { resources: { ...template.resources, limits } }),
-    // When the worker exits, it writes its final status to this file.
     terminationMessagePath: '/dev/termination-log',
     readinessProbe: { ...probe('/readyz'), failureThreshold: 3 },
     // A worker answers /healthz whatever its training program does, so 30 s without a response means a hang. If the

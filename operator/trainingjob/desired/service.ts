@@ -33,7 +33,7 @@ export function desiredService(job: Job): Service {
   };
 }
 
-/** Returns a merge patch that corrects drift in the Service, or undefined without drift. Unmanaged fields are kept. */
+/** Returns a merge patch that resets the Service fields that the operator manages, or undefined if none differ. */
 export function serviceRepair(actual: Service, job: Job): object | undefined {
   const { publishNotReadyAddresses, selector, ports = [] } = desiredService(job).spec;
   const has = actual.spec;

@@ -4,7 +4,7 @@ export interface SizeFacts {
   replicas: number;
   /** The worker counts that the job can run with, in ascending order. The last entry is the job's maximum. */
   sizes: readonly number[];
-  /** The number of pods that Kueue has admitted. Set only until the job starts with the admitted pods. */
+  /** The number of pods that Kueue has admitted. Undefined again once the job has started with those pods. */
   admitted?: number | undefined;
   /** The number of workers that are scheduled on a node. Set only if some workers are unschedulable. */
   placed?: number | undefined;
@@ -16,7 +16,7 @@ export interface SizeFacts {
   startupMs: number | undefined;
   /** The time from the job's start to its first failure. Undefined if the job has never failed. */
   abortedStartMs: number | undefined;
-  /** How often the job has tried to grow in the last hours, whether or not it got the workers. */
+  /** How many times the job has tried to grow in the last few hours. Unsuccessful tries count too. */
   recentGrowths: number;
   /** The number of older Kueue jobs that are also waiting to grow. They may compete with this job for nodes. */
   olderCompetitors: number;
@@ -26,7 +26,10 @@ export interface SizeFacts {
 
 /** The shortest wait before a job shrinks, because the scheduler needs this long to try all pods. */
 export const minPatienceMs = 5000;
-/** The usual lower bound of the wait before a job shrinks. It gives terminating pods time to free their nodes. */
+/**
+ * A job normally waits at least this long before it shrinks, so that terminating pods have time to free their nodes.
+ * The wait is shorter only if `holdMs` is small or the job was disrupted repeatedly.
+ */
 const shortPatienceMs = 10_000;
 /** The usual wait before a resize. It applies when a new job is missing nodes, and before a job grows. */
 const usualPatienceMs = 60_000;
@@ -64,9 +67,10 @@ export function sizeInsteadOf(excluded: number, sizes: readonly number[]): numbe
 }
 
 /**
- * How long a job waits for missing workers before it shrinks. If the workers arrive soon, waiting saves the restart
- * that growing back would need. But most node shortages last long, so the job waits for only a quarter of its startup
- * time. Each recent disruption after the first halves the delay, since a node may be flapping.
+ * How long a job waits for missing workers before it shrinks. Waiting pays off if the workers arrive soon, because a
+ * job that has shrunk must restart once more to grow back. But most node shortages last a long time, so the job waits
+ * for only a quarter of its startup time. Repeated disruptions suggest a flapping node, so each recent disruption after
+ * the first halves the wait.
  */
 function shrinkDelayMs({ startupMs, abortedStartMs = Infinity, holdMs, recentDisruptions }: SizeFacts): number {
   // If `startupMs` is unknown, use the time until the first failure. That time includes waiting for nodes, so cap it.

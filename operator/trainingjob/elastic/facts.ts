@@ -25,7 +25,10 @@ const disruptionWindowMs = 1_800_000;
 const maxGrowthMs = 900_000;
 
 export interface QueueOffer extends Pick<SizeFacts, 'admitted'> {
-  /** Whether other Kueue Workloads wait for quota. Growing requeues this job, so they could take its quota. */
+  /**
+   * Whether other Kueue Workloads are waiting for quota. To grow, this job must go back into the queue, where those
+   * Workloads could take its quota.
+   */
   isContended: () => boolean;
 }
 
@@ -37,7 +40,8 @@ export function sizeFacts(observed: Observed, job: Job, offer?: QueueOffer): Siz
   // If a job tried to grow but got no new workers, the resize is recorded with equal sizes, such as 3 → 3.
   const attemptedGrowths = resizes.filter(({ from, to }) => to >= from);
   const disruptions = (status.failures ?? []).filter((failure) => ['evicted', 'podDeleted'].includes(failure.class));
-  // If some workers are still unscheduled after this time, all pods are deleted. Any shrinking must happen earlier.
+  // If some workers are still unscheduled after `holdMs`, all of the job's pods are deleted. So if the job is going to
+  // shrink, it must shrink before then.
   const holdMs = job.spec.limits.startupSeconds * 1000;
   const spare = canGrow(status) && replicas !== job.maxReplicas ? roomForMoreWorkers(observed, job, offer) : 0;
   const competitors = spare > 0 && usesKueue(status) ? observed.jobs.list().filter(waitsToGrow) : [];
@@ -81,7 +85,10 @@ export function hasEphemeralCheckpoints(status: TrainingJobStatus): boolean {
   return conditionOf(status, 'CheckpointsPersistent')?.status === 'False';
 }
 
-/** Counts the scheduled workers. Undefined unless some workers are missing, all for lack of nodes or quota. */
+/**
+ * If some workers cannot be scheduled, returns the number of workers that are scheduled. Returns undefined if no worker
+ * is missing, or if the cause is not a lack of nodes or quota.
+ */
 function placedWorkers(observed: Observed, size: number): number | undefined {
   const { status, pods, nodes, nowMs } = observed;
   if (isBetweenAttempts(status) || isTrue(status, 'Running')) return undefined;
@@ -135,15 +142,20 @@ export function canGrow(status: TrainingJobStatus): boolean {
   return isTrue(status, 'Running') && !isFinishing(status) && !hasEphemeralCheckpoints(status);
 }
 
-/** How many workers the job may try to add. Without Kueue, this is the number of running standby (placeholder) pods. */
+/**
+ * How many workers the job may try to add. Without Kueue, this is the number of running standby pods. A standby pod is
+ * an idle placeholder that reserves room for one more worker.
+ */
 function roomForMoreWorkers(observed: Observed, job: Job, offer: QueueOffer | undefined): number {
   const { status, pods, standby, nodes, pollAnswers } = observed;
   // Do not grow while the workers may be unable to save their checkpoint.
   if (isTrue(status, 'CheckpointOverdue') || pollAnswers.some(({ outage }) => outage !== undefined)) return 0;
-  // Do not grow while a worker is on a cordoned or lost node. Growing recreates all pods, and would give up that node.
+  // Do not grow while a worker is on a cordoned or lost node. Growing recreates all pods, and the worker's new pod
+  // could not be scheduled on that node.
   const isClosed = (pod: Pod) => nodes?.get(`/${pod.spec.nodeName}`)?.spec?.unschedulable || lossOfPodNode(pod, nodes);
   if (pods.filter(isActive).some(isClosed)) return 0;
-  // A Kueue job has no standby pods to count. If nodes were added, ask for the maximum size; Kueue admits what fits.
+  // A Kueue job has no standby pods that would show how much room there is. If nodes were added to the cluster, ask for
+  // the maximum number of workers. Kueue then admits as many workers as fit.
   if (isTrue(status, 'Admitted')) {
     const mayAsk = hasNewNodes(observed) && !offer?.isContended() && hasUnclaimedRoom(observed);
     return mayAsk ? job.maxReplicas! : 0;
@@ -152,7 +164,7 @@ function roomForMoreWorkers(observed: Observed, job: Job, offer: QueueOffer | un
   return standby.filter(holdsNode).length;
 }
 
-/** Whether the cluster's capacity for this job's workers has risen since it was recorded in the job's status. */
+/** Whether more of this job's workers fit on the nodes now than the count in `status.elastic.nodeCapacity`. */
 export function hasNewNodes(observed: Observed): boolean {
   return (nodeCapacityOf(observed) ?? 0) > (observed.status.elastic?.nodeCapacity ?? Infinity);
 }

@@ -1,4 +1,3 @@
-/** Reports in the status of an elastic job how many workers it has, and when it will grow. */
 import type { ExcludedSize } from '@hayate/crds/elastic.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { withConditions } from '../conditions.ts';
@@ -10,9 +9,9 @@ import { hasEphemeralCheckpoints, nodeCapacityOf, usesKueue } from './facts.ts';
 const fullSizeOf = (job: Job) => job.maxReplicas ?? job.spec.workers.replicas;
 
 /**
- * Adds the job's current and full size to its status. A job below its full size normally finds room to grow through
- * standby pods, which are idle pods that wait for nodes. If the job cannot use standby pods, the status records
- * `nodeCapacity`, the number of workers that the nodes can hold. A later rise then shows that nodes were added.
+ * Adds the job's current and full size to its status. A job that has shrunk normally creates standby pods, which are
+ * idle pods that wait for free nodes. If the job cannot use standby pods, the status records `nodeCapacity`, the number
+ * of workers that the nodes can hold. If the capacity later exceeds that number, nodes were added and the job can grow.
  */
 export function withSizeReported(observed: Observed, job: Job, plan: Plan): Plan {
   const { elastic, workers } = plan.status;

@@ -23,9 +23,12 @@ import { isMember } from '../status/status.ts';
  * label. Without this exception, two jobs that resize on the same node would block each other's new pods.
  */
 const successorLabel = 'hayate.dev/reserved';
-/** How long the reservations are kept for the new pods after the old pods are gone. */
+/**
+ * After a resize has deleted a job's old pods, the job's nodes stay reserved for the new pods for at most this long.
+ */
 const handoverSeconds = 60;
 
+/** The name of the reservation that `attempt` leaves for worker `index` of the next attempt. */
 const nameOf = (job: string, index: number, attempt: number) => `${job}-r${index}-a${attempt}`;
 
 /** If `plan` resizes the job, adds actions that create the reservations before any pod is deleted. */
@@ -46,7 +49,8 @@ function reservationFor(pod: Pod, job: string, index: number, attempt: number): 
   const { nodeName, tolerations, priorityClassName, serviceAccountName, imagePullSecrets, securityContext } = spec;
   const inherited = { nodeName, tolerations, priorityClassName, serviceAccountName, imagePullSecrets, securityContext };
   const worker = workerContainer(pod);
-  // Request zero CPU and memory explicitly, because a ResourceQuota refuses pods that omit a resource that it limits.
+  // Request zero CPU and memory explicitly. If a ResourceQuota limits a resource, Kubernetes refuses every pod that
+  // does not specify an amount of that resource.
   const zeros = (amounts = {}) =>
     Object.fromEntries(['cpu', 'memory'].flatMap((name) => (name in amounts ? [[name, '0']] : [])));
   const container = {
@@ -69,7 +73,8 @@ function reservationFor(pod: Pod, job: string, index: number, attempt: number): 
     metadata: {
       name: nameOf(job, index, attempt),
       namespace: metadata.namespace,
-      // Omit the job's name labels. Otherwise, an anti-affinity between the workers would also match this reservation.
+      // Omit the labels that contain the job's name. The workers may use those labels in an anti-affinity rule, which
+      // would then keep the job's new workers off the reserved node.
       labels: { ...reservationLabels, [labels.attempt]: String(attempt) },
       ownerReferences: metadata.ownerReferences,
     },

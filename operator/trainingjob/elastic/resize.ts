@@ -34,6 +34,7 @@ import {
 import { describeExclusion, withFinalSize, withSizeReported } from './report.ts';
 import { endStandbyPause, releaseStandbyPods } from './standby.ts';
 
+/** The CRD's limit on the length of a resize's message. */
 const maxMessageLength = 1024;
 
 /** Resizes an elastic job if a resize is due. `plan` is what the job would do at its current size. */
@@ -43,7 +44,10 @@ export function resizeIfDue(observed: Observed, job: Job, plan: Plan, offer: Que
   return isFinished(next.status) ? withFinalSize(observed, job, next) : next;
 }
 
-/** Applies the size that {@link decideSize} chooses, after the decision's delay. Until then, `plan` applies. */
+/**
+ * Resizes the job to the size that {@link decideSize} chooses, once the decision's delay (`afterMs`) has passed. Until
+ * then, the job follows `plan`.
+ */
 function withSizeDecision(observed: Observed, job: Job, plan: Plan, offer: QueueOffer | undefined): Plan {
   const report = (next: Plan) => withSizeReported(observed, job, next);
   const exclusion = newExclusion(observed, job, plan);
@@ -69,8 +73,8 @@ function withSizeDecision(observed: Observed, job: Job, plan: Plan, offer: Queue
 
 /**
  * Returns how long a job in Kueue must still wait before it shrinks, so that the scheduler can try a newly added node.
- * A job that has shrunk grows again only if the cluster's capacity rises. If the job shrank at once, the new node would
- * be part of the capacity that the job compares against, so the job would never grow onto that node.
+ * A job that has shrunk grows again only if the cluster's capacity rises later. If the job shrank right after a node
+ * was added, that node would not count as a later rise, and the job would never grow onto it.
  */
 function nodesSettleInMs(observed: Observed, { afterMs }: SizeChange): number {
   if (!usesKueue(observed.status)) return 0;
@@ -78,7 +82,10 @@ function nodesSettleInMs(observed: Observed, { afterMs }: SizeChange): number {
   return Math.min(afterMs, minPatienceMs) - sinceCapacityChangedMs;
 }
 
-/** Whether the job is about to shrink to the pods that it has. If so, it keeps these pods even if other jobs wait. */
+/**
+ * Whether the job is about to shrink to its already scheduled pods. A job that is about to shrink keeps these pods,
+ * even if other jobs are waiting for their nodes.
+ */
 export function isShrinking(observed: Observed): boolean {
   const { job } = observed;
   return job?.maxReplicas !== undefined && decideSize(sizeFacts(observed, job)).state === 'Short';
@@ -108,7 +115,10 @@ function newExclusion({ status }: Observed, job: Job, { status: planned }: Plan)
   return triesSmallerPlan ? undefined : exclusionAfter(latest, replicas);
 }
 
-/** Replaces the restart or failure in `plan` with a resize. The failure is recorded, but uses up no restart. */
+/**
+ * Resizes a job that has failed because of its size, instead of restarting or failing the job as `plan` would. The
+ * failure is recorded in the status, but does not count towards `maxRestarts`.
+ */
 function leaveFailedSize(observed: Observed, job: Job, plan: Plan, exclusion: ExcludedSize): Plan {
   const { status } = observed;
   const { replicas, minReplicas = replicas } = job.spec.workers;
@@ -146,10 +156,12 @@ function resize(observed: Observed, job: Job, { state, to }: SizeChange): Plan {
 }
 
 /**
- * Amends a planned resize after the API server has refused the pods that reserve the job's nodes. If the job was about
- * to grow, the resize is cancelled and recorded with an unchanged size. Any other resize proceeds, since the job cannot
- * train at its current size. Under Kueue, growth proceeds too. Kueue's webhook may refuse every reservation pod, so
- * cancelling could keep the job from ever growing.
+ * Amends a planned resize after the API server has refused the placeholder pods that reserve the job's nodes.
+ *
+ * - If the job was about to grow, the resize is cancelled and recorded with an unchanged size.
+ * - If the job uses Kueue, it grows anyway. Kueue's webhook may refuse every placeholder pod, so cancelling could keep
+ *   the job from ever growing.
+ * - Any other resize proceeds, since the job cannot train at its current size.
  */
 export function cancelGrowth(observed: Observed, job: Job, planned: Plan, refusal: string): Plan {
   const { status, nowMs } = observed;

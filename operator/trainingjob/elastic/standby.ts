@@ -18,9 +18,9 @@ import { attemptOf } from '../restart.ts';
 import { canGrow, hasNewNodes, isFinishing, usesKueue } from './facts.ts';
 
 const avoidedAnnotation = 'hayate.dev/avoided-nodes';
-/** How long to wait before replacing a failed standby pod. A node that rejects pods would otherwise cause a loop. */
+/** The delay before a failed standby pod is replaced. It prevents a busy loop if a node rejects every new pod. */
 const retryMs = 60_000;
-/** How long a job waits to recreate standby pods after releasing them. The wait ends early if nodes are added. */
+/** How long a job runs without standby pods after `releaseStandbyPods`. The pause ends early if nodes are added. */
 const pauseMs = 3_600_000;
 
 export function createStandbyPods(observed: Observed, job: Job, plan: Plan, image: string): Plan {
@@ -36,7 +36,10 @@ export function createStandbyPods(observed: Observed, job: Job, plan: Plan, imag
   return { ...plan, actions: [...plan.actions, ...creations] };
 }
 
-/** Deletes stale standby pods. After an attempt ends, its standby pods keep their nodes until the next attempt. */
+/**
+ * Deletes outdated or failed standby pods. The standby pods of an ended attempt are kept until the next attempt starts,
+ * so that their nodes stay reserved.
+ */
 export function deleteStaleStandbyPods(observed: Observed, plan: Plan): Plan {
   const { job, status, standby, nodes, timeLeft } = observed;
   if (job === undefined || standby.length === 0) return plan;
@@ -58,8 +61,8 @@ export function deleteStaleStandbyPods(observed: Observed, plan: Plan): Plan {
 }
 
 /**
- * Starts a period without standby pods, which frees their GPUs for other workloads. Pending standby pods are deleted
- * too, because they would otherwise take the freed GPUs at once.
+ * Starts a pause in which the job has no standby pods, so that other workloads can use the GPUs. Even Pending standby
+ * pods are deleted, because they would otherwise take the freed GPUs at once.
  */
 export function releaseStandbyPods({ nowMs }: Observed, plan: Plan): Plan {
   const elastic = { ...plan.status.elastic!, standbyReleaseTime: timestamp(nowMs) };
@@ -67,6 +70,7 @@ export function releaseStandbyPods({ nowMs }: Observed, plan: Plan): Plan {
   return { ...plan, status: { ...plan.status, elastic }, events: [...plan.events, normal('StandbyReleased', message)] };
 }
 
+/** Allows standby pods again if `pauseMs` has passed since {@link releaseStandbyPods}, or if nodes were added. */
 export function endStandbyPause(observed: Observed, plan: Plan): Plan {
   if (plan.status.elastic?.standbyReleaseTime === undefined) return plan;
   const { standbyReleaseTime, nodeCapacity: _capacity, ...elastic } = plan.status.elastic;

@@ -14,11 +14,13 @@ const avoidForMs = 3_600_000;
 export const avoidedNodesNeeded = 'AvoidedNodesNeeded';
 
 /**
- * Whether a failure suggests a faulty node. All workers do the same work, so if only one worker fails, its node is
- * suspect. Storage and data failures do not count, because the workers do not all access storage and data alike.
+ * Whether a failure suggests a faulty node. All workers do the same computation, so if only one worker fails, its node
+ * is suspect. Storage and data failures do not count, because workers differ in how they use storage and data. Such a
+ * failure can therefore hit a single worker on a healthy node.
  */
 function countsAgainstNode({ class: kind, reason, node }: Failure): boolean {
-  // Running out of memory is not the node's fault. The job gets a smaller plan or more workers instead.
+  // Running out of memory is not the node's fault, so the node is not avoided. Instead, the job retries with settings
+  // that use less memory, or with more workers.
   return node !== undefined && nodeAttributableCauses.has(kind) && reason !== 'OOMKilled';
 }
 
@@ -82,14 +84,15 @@ export function needsAvoidedNodes(avoided: AvoidedNodes, pods: readonly Pod[]): 
   if (avoided?.required !== true) return false;
   // A pod with a nominated node will be scheduled as soon as the pods that it preempts have terminated.
   if (pods.some(({ spec, status }) => spec.nodeName === undefined && status?.nominatedNodeName)) return false;
-  // Ignore a pod that only waits for the other pods of its gang. The pod may fit once Kueue has ungated them all.
+  // Ignore a pod that is unschedulable only because gang scheduling makes it wait for the job's other pods. That pod
+  // may fit on a node once Kueue has removed the scheduling gates of all pods.
   return pods.some((pod) => schedulingFailureOf(pod)?.blamesGang === false);
 }
 
 /**
- * Returns how long an unschedulable job waits for a busy node to free up, before it returns to a node with two recent
- * device faults. On a full cluster, the faulty node is often the only free node. Without the wait, the job would fail
- * on that node again and again, and use up its restarts.
+ * If a node has had two recent device faults, an unschedulable job does not return to that node at once. The job first
+ * waits for a busy node to become free, and this function returns how long. On a full cluster, the faulty node is often
+ * the only free node. Without the wait, the job would fail there again and again, and use up its restarts.
  */
 export function capacityWaitMs(status: TrainingJobStatus, pods: readonly Pod[], nowMs: number): number {
   const isBusy = pods.some((pod) => schedulingFailureOf(pod)?.isContended);
@@ -97,7 +100,7 @@ export function capacityWaitMs(status: TrainingJobStatus, pods: readonly Pod[], 
   return isBusy && recurred ? Date.parse(recurred.time) + avoidForMs - nowMs : 0;
 }
 
-/** Returns each recent device fault whose node had another device fault later, newest first. */
+/** Returns the recent device faults that were followed by another device fault on the same node, newest first. */
 function recurredFaults(status: TrainingJobStatus, nowMs: number): Failure[] {
   const faults = recentFailures(status, nowMs).filter(isDeviceFault);
   return faults.filter((a) => faults.some((b) => b.attempt > a.attempt && b.node === a.node));

@@ -5,12 +5,12 @@ import { isCausedByLostNode } from './lost-nodes.ts';
 
 const maxJitter = 0.2;
 /**
- * The number of losses of one node that cause no backoff. It is 2 because a replacement pod may land on the failed
- * node, so that a single node failure is recorded twice.
+ * A node can be lost this many times before its loss causes a backoff. The limit is 2 because one node failure may be
+ * recorded twice: the replacement pod can be scheduled onto the node that has just failed.
  */
 const maxFreeLosses = 2;
 
-/** {@link delaySeconds} in ms, with jitter. The jitter is a hash, so a restarted operator gets the same delay. */
+/** {@link delaySeconds} in ms, with jitter. The jitter is deterministic, so an operator restart does not change it. */
 export function backoffMs({ uid, spec }: Pick<Job, 'uid' | 'spec'>, newestFirst: readonly Failure[]): number {
   const jitter = maxJitter * hashToUnit(`${newestFirst[0]?.attempt}/${uid}`);
   return Math.round(delaySeconds(newestFirst, spec.failurePolicy.backoff) * 1000 * (1 - jitter));
@@ -54,9 +54,9 @@ export function delaySeconds(
 }
 
 /**
- * Returns how long a job waits after releasing its pods for other jobs. The k-th consecutive wait is 10 s · 2^(k−1),
- * capped at 2 minutes. Jitter subtracts up to half. If the job waits for quota, the first wait is only 2 s. That is
- * enough for another job to take the released quota, since quota does not involve the scheduler.
+ * Returns how long a job waits after deleting its pods to make room for other jobs. The wait starts at 10 s and doubles
+ * each time, up to 2 minutes. Jitter subtracts up to half. If the job is waiting for quota, the wait starts at 2 s,
+ * because another job can take the freed quota without waiting for the scheduler.
  */
 export function yieldBackoffMs({ uid }: Pick<Job, 'uid'>, scheduling: TrainingJobStatus['scheduling']): number {
   const { yields = 1, waitingFor } = scheduling ?? {};

@@ -53,6 +53,7 @@ function restartOf(name = 'unknown'): NodeLoss {
   return { reason: 'NodeRestarted', message: `node ${name} was restarted or recreated` };
 }
 
+/** Returns why a pod's node is lost, or undefined if the node is up. Works in any phase of the pod. */
 export function lossOfPodNode({ spec, status }: Pod, nodes: Cache<Node> | undefined): NodeLoss | undefined {
   const conditionOfPod = (name: string) => status?.conditions?.find(({ type }) => type === name);
   if (nodes !== undefined) {
@@ -68,7 +69,7 @@ export function lossOfPodNode({ spec, status }: Pod, nodes: Cache<Node> | undefi
   return wasCleared && wasReady ? unreachable(spec.nodeName) : undefined;
 }
 
-/** Whether the pod's node is lost and its kubelet no longer reports. During a graceful shutdown, it still reports. */
+/** Whether the pod's node is lost and its kubelet has stopped reporting. False during a graceful node shutdown. */
 export function hasSilentKubelet(pod: Pod, nodes: Cache<Node> | undefined): boolean {
   const node = nodes?.get(`/${pod.spec.nodeName}`);
   return lossOfPodNode(pod, nodes) !== undefined && !(node && isShuttingDown(readinessOf(node)?.message));

@@ -9,18 +9,18 @@ import type { Termination } from '../restart.ts';
 
 const maxRetries = 2;
 /**
- * A retry's budget is this fraction of the failed plan's peak memory. It is not a fraction of the old budget, which may
- * be so far above the peak that the same plan would be chosen again.
+ * After a worker runs out of memory, the retry's budget is this fraction of the peak memory that the worker planned
+ * for. Scaling the old budget instead could leave the budget above that peak, so the worker would pick the same plan.
  */
 const retryShare = 0.85;
 /**
- * This fraction has two uses. A retry's budget is at most this fraction of the GPU's memory pool. And if no plan fits
- * the budget from `retryShare`, the next retry gets this larger fraction of the failed plan's peak memory.
+ * The fraction that replaces `retryShare` if the lowered budget is too small for any memory plan. Separately, it caps a
+ * retry's budget at 95% of the GPU's memory pool.
  */
 const cautiousShare = 0.95;
 
 export interface MemoryDecision {
-  /** The failure to record. If no plan fits the lowered budget, the original out-of-memory failure is recorded. */
+  /** The failure to record. If a retry's budget is too small to run at all, this is the earlier out-of-memory error. */
   termination: Termination;
   /** The new `status.memoryRetries`, if it changes. A change means a new budget, so all pods must be recreated. */
   retries?: MemoryRetry[];
@@ -53,26 +53,27 @@ export function decideMemoryRetry(termination: Termination, job: Job, status: Tr
 
   const { startupPlan, message } = termination;
   if (termination.class !== 'outOfMemory' || startupPlan?.device !== 'gpu') return unchanged;
-  // A new budget recreates all pods, including the survivors of a recovery. So during a recovery, lower the budget only
-  // after two out-of-memory failures in a row.
+  // During a recovery, only the failed pods are replaced. But a new budget would recreate the healthy pods too. So
+  // during a recovery, lower the budget only after two out-of-memory failures in a row.
   if (status.recovery !== undefined && status.failures?.[0]?.class !== 'outOfMemory') return unchanged;
   if (!mayRetry) {
     const outcome = current ? `the budget was already lowered to ${current.budget}` : 'there is no smaller plan';
     return { termination: { ...termination, message: `${message}; ${outcome}` }, isRetry: false };
   }
-  // If no plan fits, a worker may run a plan whose peak exceeds the budget. Cap that peak at the current budget, so
-  // that the next budget is always lower.
+  // If no memory plan fits the budget, a worker may still run a plan that exceeds the budget. So use the smaller of the
+  // plan's peak and the current budget. This ensures that the next budget is lower.
   const planBytes = Math.min(startupPlan.peakBytes, Math.ceil(parseQuantity(current?.budget) ?? Infinity));
   const budgetBytes = Math.min(retryShare * planBytes, cautiousShare * (startupPlan.poolBytes ?? Infinity));
   return { termination, retries: retry(planBytes, budgetBytes, message.slice(0, 768), memoryRetries), isRetry: true };
 }
 
-/** Applies the latest feasible retry's budget. Ignores retries made with another spec or number of workers. */
+/** Applies the latest retry's budget. Skips budgets that proved too small, or were chosen for a different spec. */
 export function withLoweredBudget(job: Job, status: TrainingJobStatus): Job {
   const current = retriesOf(job, status).find(isFeasible);
   return current === undefined ? job : { ...job, loweredBudget: current.budget };
 }
 
+/** The MemoryBudgetLowered condition, or none for a job that has never retried. */
 export function loweredBudgetCondition(job: Job | undefined, status: TrainingJobStatus): DesiredCondition[] {
   if (job === undefined || status.memoryRetries === undefined) return [];
   const type = 'MemoryBudgetLowered';
@@ -90,6 +91,7 @@ export function loweredBudgetCondition(job: Job | undefined, status: TrainingJob
   return [{ type, status: true, reason: 'SmallerPlan', message }];
 }
 
+/** The retries that apply to the job as it is now, newest first. */
 function retriesOf(job: Job, { memoryRetries }: TrainingJobStatus): MemoryRetry[] {
   if (memoryRetries === undefined) return [];
   const specHash = specHashOf(job);
@@ -108,7 +110,6 @@ function specHashOf({ spec }: Job): string {
   return createHash('sha256').update(JSON.stringify(inputs)).digest('hex').slice(0, 16);
 }
 
-/** Formats bytes as a value of `memory.budget`, with three significant digits. */
 function quantityOf(bytes: number): string {
   const unit = ['Gi', 'Mi'].find((each) => bytes >= parseQuantity(`1${each}`)!) ?? 'Ki';
   return `${Number((bytes / parseQuantity(`1${unit}`)!).toPrecision(3))}${unit}`;

@@ -86,6 +86,7 @@ export function decideRestart(
   return { kind: 'restart', counted, failures, reason, message };
 }
 
+/** Whether the failure is a full volume, or an eviction by the kubelet under node pressure. */
 function isShortage({ class: kind, message }: Pick<Failure, 'class' | 'message'>): boolean {
   return kind === 'noSpace' || (kind === 'evicted' && isNodePressure(message));
 }
@@ -143,7 +144,7 @@ export function withRecoveredBudget(status: TrainingJobStatus, afterSeconds: num
   const { restarts, checkpoint } = status;
   const running = conditionOf(status, 'Running');
   if (running?.status !== 'True' || checkpoint === undefined || !restarts?.counted) return status;
-  // Cap the checkpoint's time at the present, because the clock of rank 0's node may be ahead.
+  // If the checkpoint's time is in the future, use the current time. The clock of rank 0's node may be ahead.
   const trainedMs = Math.min(nowMs, Date.parse(checkpoint.time)) - Date.parse(running.lastTransitionTime);
   return trainedMs < afterSeconds * 1000
     ? status

@@ -5,7 +5,10 @@ export interface PollAnswer extends Pick<WorkerReport, 'lostPeer' | 'reachabilit
   pod: string;
   /** True if the worker has missed two polls in a row. */
   isSilent?: boolean | undefined;
-  /** The attempt that the worker reports. A surviving worker reports the old attempt until a new pod connects. */
+  /**
+   * The attempt number that the worker reports. A worker that keeps running through a restart reports the previous
+   * attempt until a replacement pod connects to it.
+   */
   attempt?: number | undefined;
 }
 

@@ -43,11 +43,10 @@ export const volcano: GangScheduler = {
   groupOf: ({ metadata }) => metadata.annotations?.[volcanoGroupAnnotation],
 };
 
-/** Values of the operator's `--gang-scheduler` flag. */
 export const podGroupSchedulers = { auto: [native], volcano: [volcano], none: [] } as const;
 export type GangSchedulerName = keyof typeof podGroupSchedulers;
 
-/** Whether the job may use the scheduler `name`. False if the pod template sets another scheduler, node or group. */
+/** Whether the job may use the scheduler `name`. Scheduling fields that the pod template sets take precedence. */
 function allowsScheduler({ spec }: Job, name: string): boolean {
   const pod = spec.workers.template.spec;
   return (pod?.['schedulerName'] ?? name) === name && !pod?.['nodeName'] && !pod?.['schedulingGroup'];

@@ -27,7 +27,7 @@ export function isBackingOff(job: JobWithStatus): boolean {
   return statusOf(job)?.restarts?.nextTime !== undefined;
 }
 
-/** Whether the job runs below its full size and waits for new nodes, but has no standby pods to reserve them. */
+/** Whether an elastic job waits for new nodes in order to grow, without using idle standby pods to reserve them. */
 export function waitsToGrow(job: JobWithStatus): boolean {
   return statusOf(job)?.elastic?.nodeCapacity !== undefined;
 }

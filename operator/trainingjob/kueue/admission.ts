@@ -49,9 +49,15 @@ import { cannotStart, evict, finish, podsReady, release } from './workload-statu
 
 /** If a namespace has a LocalQueue of this name, Kueue uses it for jobs that name no queue. */
 const defaultQueue = 'default';
-/** How often a queued job rechecks the faulty nodes that it avoids. Faults expire without triggering a reconcile. */
+/**
+ * How often a queued job is reconciled while it avoids faulty nodes. The job may use a node again once the node's
+ * faults are old enough. No event signals that moment, so the operator must poll.
+ */
 const avoidanceRecheckMs = 60_000;
-/** If a job cannot start, its Workload is kept out of the queue this long, or for `limits.startupSeconds` if less. */
+/**
+ * If an admitted job cannot start, its Workload is kept out of the queue for this long, so that other jobs can pass. If
+ * `limits.startupSeconds` is shorter, that limit is used instead.
+ */
 const backoffMs = 60_000;
 /** If Kueue is running, it evaluates a new Workload within this time. */
 const evaluationMs = 10_000;
@@ -148,7 +154,8 @@ function requestedQueueOf(
 ): string | undefined {
   const { queueName } = job.spec.scheduling ?? {};
   const label = kueueLabel(job, 'queue-name');
-  // `queueName` overrides the job's label, unless `queueName` is only the administrator's default.
+  // `queueName` normally takes precedence over the job's queue-name label. But if `queueName` is only the default that
+  // the administrator configured, the label takes precedence.
   const isFromDefaults = queueName === observed.status.defaults?.queueName;
   const named = isFromDefaults ? (label ?? queueName) : (queueName ?? label);
   if (named !== undefined) return named;
@@ -213,6 +220,7 @@ function apiProblem({ kueue, queue, workload }: Queueing): Problem | undefined {
   return flavor === undefined ? undefined : { reason, message: `ResourceFlavor ${flavor} does not exist; create it` };
 }
 
+/** Returns why the job is not allowed to run, or undefined if Kueue has admitted it. */
 function admissionProblem(queueing: Queueing): Problem | undefined {
   const { observed, job, workload, outdated, hasPods } = queueing;
   const name = `Workload ${workloadName(job)}`;
@@ -271,6 +279,7 @@ function pendingCause(queueing: Queueing, workload: Workload): string {
   return [reservation.message, ...(hasQuota(workload) ? causes : [])].join('; ');
 }
 
+/** If a change to the job's queue or labels has not reached the Workload, returns a note for the status message. */
 function policyNote({ workload, policy, requested, queue }: Queueing): string {
   if (requested !== queue)
     return `; the change to the queue ${requested} has no effect yet: check that it exists, and suspend and resume the job`;
@@ -305,7 +314,7 @@ function run(queueing: Queueing, workload: Workload, planned: Plan): Plan {
  */
 function nextWrite(queueing: Queueing, workload: Workload, plan: Plan, placementPatch: object | undefined): Action[] {
   const { observed, job } = queueing;
-  // The priority comes first: it decides whether Kueue preempts the job, and where Kueue requeues it.
+  // Update the priority first. Kueue uses it to decide whether to preempt the job, and where to requeue the job.
   const policyChange = updatePolicy(queueing);
   if (policyChange !== undefined) return policyChange;
   // Readiness comes next, because Kueue evicts the job if it does not learn in time that the pods are ready.
@@ -317,8 +326,9 @@ function nextWrite(queueing: Queueing, workload: Workload, plan: Plan, placement
 }
 
 /**
- * Whether to tell Kueue that the pods are ready. True as soon as each pod runs a container, even before the job trains.
- * Kueue evicts a job that is not ready within a fixed timeout, even if a long startup is still making progress.
+ * Whether to tell Kueue that the pods are ready. Kueue evicts a job that is not ready within a fixed timeout, even if a
+ * long startup is still making progress. So the pods count as ready as soon as each pod runs a container, even if
+ * training has not begun.
  */
 function arePodsRunning({ pods }: Observed, job: Job, { status }: Plan): boolean {
   if (isTrue(status, 'Running')) return true;
@@ -329,7 +339,10 @@ function arePodsRunning({ pods }: Observed, job: Job, { status }: Plan): boolean
   return pods.filter((pod) => isMember(pod, status, size) && hasStarted(pod)).length === size;
 }
 
-/** Makes the job wait in its queue. Ends the attempt, then deletes the pods gracefully, to allow a checkpoint. */
+/**
+ * Makes the job wait in its queue. If an attempt is running, this function first ends the attempt. A later reconcile
+ * then deletes the pods gracefully, so that the workers can save a checkpoint.
+ */
 function wait(queueing: Queueing, problem: Problem): Plan {
   const { observed, job, avoided } = queueing;
   const { status, pods, nowMs } = observed;
@@ -449,6 +462,7 @@ function updateInQueue(queueing: Queueing, workload: Workload, hold: string | un
   return updatePolicy(queueing) ?? holdChange;
 }
 
+/** Returns a patch with the job's current queue and pod sets, or undefined if the Workload is up to date. */
 function specPatch({ job, queue, avoided, image, outdated }: Queueing, workload: Workload): Patch | undefined {
   if (outdated === undefined && avoidedNodesOf(workload).join() === avoided.join()) return undefined;
   const { metadata, spec } = desiredWorkload(job, queue, avoided, image);

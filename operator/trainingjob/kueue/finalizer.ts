@@ -14,14 +14,16 @@ function finalizersPatch({ metadata: { resourceVersion, finalizers = [] } }: Pod
 }
 
 /**
- * Puts a finalizer on rank 0's pod during graceful deletion, because training may still finish in the grace period.
- * Without the finalizer, the pod could vanish before a restarted operator reads its result. The finished job would then
- * queue for its GPUs again. The finalizer is removed once the result is stored, or the wait for the pods ends.
+ * Adds a finalizer to rank 0's pod when the pod is deleted gracefully, because training may still finish in the grace
+ * period. Without the finalizer, the pod could vanish while the operator is restarting, and the pod's result would be
+ * lost. The finished job would then queue for its GPUs again. The finalizer is removed once the job's status holds the
+ * result, or once the operator stops waiting for the pods to terminate.
  */
 export function keepRank0Pod(observed: Observed, plan: Plan): Plan {
   const { job, status, pods, deleting } = observed;
   const isStopping = job && !deleting && !isFinished(status) && isBetweenAttempts(status);
-  // If this plan finishes the job, keep the finalizer until the next reconcile, when the new status is stored.
+  // If `plan` marks the job as finished, keep the finalizer for one more reconcile. By then, the job's final status has
+  // been stored.
   const isOutcomePending =
     isStopping && (isFinished(plan.status) || pods.some((pod) => isAwaited(observed, job, pod, false)));
   if (!isOutcomePending) return { ...plan, actions: [...plan.actions, ...removeFinalizers(pods)] };

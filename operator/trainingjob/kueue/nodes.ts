@@ -18,7 +18,10 @@ import { cannotStart, evict, pendingRequest, replaceNode } from './workload-stat
  * status uses the node's name, which may differ from the label. See docs/design/operator-and-recovery.md.
  */
 
-/** The time limit to find a replacement node. It allows for several tries, as Kueue may pick an unusable node. */
+/**
+ * How long Kueue may search for a replacement node. Kueue may pick an unusable node, so this time is long enough for
+ * several tries.
+ */
 const searchMs = 20_000;
 /** How long a pod may be unschedulable on its assigned node. This gives the node's previous pods time to exit. */
 const pinnedWaitMs = 30_000;
@@ -52,7 +55,7 @@ interface Replacement {
   isOwnRequest: boolean;
 }
 
-/** `plan` assumes that the job can run on the nodes that Kueue assigned. If the job cannot, adjusts the plan. */
+/** Adjusts `plan` if the job cannot run on the nodes that Kueue assigned to it. */
 export function onUsableNodes(observed: Observed, job: Job, workload: Workload, plan: Plan): Step {
   const placement = placementStateOf(observed, job, workload);
   const waiting = withoutNextAttempt(observed, plan);
@@ -107,17 +110,22 @@ function withoutStaleEntries(
   { assigned, toLeave }: Record<'assigned' | 'toLeave', readonly string[]>,
 ): UnhealthyNodes {
   const avoidedNodes = nodesToAvoid(job, observed.status, observed.nowMs)?.names ?? [];
-  // Both the operator and Kueue add to `unhealthyNodes`. If the job avoids a listed node, assume the operator added it.
+  // Both the operator and Kueue add nodes to `unhealthyNodes`. If a listed node is also among the job's avoided nodes,
+  // assume that the operator added it.
   const isListedByJob = (hostname: string) => avoidedNodes.includes(nodeNameOf(observed, hostname));
   const isWithdrawn = (hostname: string) => isListedByJob(hostname) && !toLeave.includes(hostname);
   const unhealthy = listed.filter((hostname) => assigned.includes(hostname) && !isWithdrawn(hostname));
-  // The operator removes its stale entries itself, because Kueue's server-side apply keeps other writers' entries.
+  // The operator must remove the stale entries that it added. Kueue cannot remove them, because server-side apply keeps
+  // the entries of other field managers.
   const hasStaleEntries = unhealthy.length < listed.length;
   const cleanup = hasStaleEntries ? { unhealthyNodes: unhealthy.map((name) => ({ name })) } : undefined;
   return { unhealthy, cleanup };
 }
 
-/** The assigned nodes that the next attempt must not use. Empty while an attempt runs, since its pods are not moved. */
+/**
+ * Returns the assigned nodes that the next attempt must not use. While an attempt is running, returns an empty list,
+ * because running pods are not moved.
+ */
 function hostnamesToLeave(observed: Observed, job: Job, assigned: readonly string[]): string[] {
   const { status, nowMs } = observed;
   if (!isBetweenAttempts(status)) return [];
@@ -159,7 +167,8 @@ function ownRequestLeftMs({ timeLeft }: Observed, job: Job, workload: Workload):
   const unanswered = pendingRequest(workload);
   // Start the search timer only after Kueue's first answer, so that an outage of Kueue does not use up the search time.
   if (unanswered === 'first') return timeLeft('answer', answerTimeoutMs(job));
-  // Read the search timer even if its value is not returned. `timeLeft` resets any timer that a reconcile skips.
+  // Call `timeLeft` for the search timer even if the result is not used. A timer is reset whenever a reconcile does not
+  // read it.
   const searchLeftMs = timeLeft('replacement', searchMs);
   return unanswered === 'further' ? timeLeft('answer', answerTimeoutMs(job)) : searchLeftMs;
 }
@@ -193,12 +202,14 @@ const pinnedHostname = ({ spec }: Pod) => spec.nodeSelector?.[hostnameLabel] ?? 
 function failIfUnschedulable(observed: Observed, job: Job, plan: Plan): Plan {
   if (isBetweenAttempts(observed.status)) return plan;
   const pod = observed.pods.find((each) => isActive(each) && schedulingFailureOf(each)?.blamesNodes);
-  // If startup has timed out, `plan` would give up all assigned nodes. Replacing only this pod's node costs less.
+  // If startup has timed out, `plan` would give up all assigned nodes. Override `plan` in that case, because it costs
+  // less to replace only the node of the unschedulable pod.
   const isOverdue = endedForLackOfPods(plan.status);
   if (pod === undefined || (isBetweenAttempts(plan.status) && !isOverdue)) return plan;
   const node = nodeNameOf(observed, pinnedHostname(pod));
   const waitMs = Math.min(pinnedWaitMs, (job.spec.limits.startupSeconds * 1000) / 2);
-  // Wait while pods on the node are terminating. Kueue reassigns a node while its old pods may still be checkpointing.
+  // Keep waiting if pods on the node are still terminating. Kueue may assign a node to a new job while the previous
+  // pods on that node are still saving a checkpoint.
   const isVacating = ({ metadata, spec }: Pod) =>
     spec.nodeName === node && Date.parse(metadata.deletionTimestamp ?? '') > observed.nowMs;
   if ([...observed.pods, ...observed.otherPods()].some(isVacating)) return withRequeue(plan, waitMs);

@@ -27,7 +27,10 @@ export function offerOfQueue({ identity, status }: Observed, { workloads, localQ
   };
 }
 
-/** Whether the job wants more workers than Kueue admitted. A Workload cannot grow, so the job must then queue again. */
+/**
+ * Whether the job wants more workers than Kueue admitted. If so, the job must go back into the queue, because an
+ * admitted Workload cannot grow.
+ */
 export function hasOutgrown({ status }: Observed, job: Job, workload: Workload): boolean {
   return isTrue(status, 'Admitted') && admittedPods(workload) < job.spec.workers.replicas;
 }

@@ -8,8 +8,9 @@ import { podSetName } from './workload.ts';
 const admissionGate = `${kueueGroup}/admission`;
 const topologyGate = `${kueueGroup}/topology`;
 /**
- * This annotation keeps Kueue from queueing each pod a second time in a namespace with a default LocalQueue. Kueue's
- * pod integration then only adds scheduling gates to the pod, and the operator must remove those gates.
+ * If a namespace has a default LocalQueue, Kueue would also queue each of the job's pods on its own. This annotation
+ * prevents that second queueing. Kueue's pod integration still adds scheduling gates to an annotated pod, and the
+ * operator must remove those gates.
  */
 const parentAnnotation = `${kueueGroup}/pod-suspending-parent`;
 

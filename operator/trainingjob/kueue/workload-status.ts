@@ -21,7 +21,7 @@ function conditionsWith(workload: Workload, nowMs: number, updates: Update[]) {
   return [...kept, ...updated];
 }
 
-/** After these evictions, Kueue itself requeues the Workload once the cause is gone. */
+/** Matches the eviction reasons that Kueue handles itself: it requeues the Workload once the cause is gone. */
 const awaitedEvictions = /^(Deactivated|PodsReadyTimeout|AdmissionCheck|ClusterQueueStopped|LocalQueueStopped)/;
 
 /** Resets the admission checks to Pending. Kueue would otherwise skip the checks that are still Ready. */
@@ -46,8 +46,9 @@ export function evict(workload: Workload, reason: string, message: string, nowMs
 }
 
 /**
- * Returns the next status patch that releases the quota of a job whose pods are gone. If `hold` is set, the Workload is
- * put on hold. Otherwise one patch both frees the quota and requeues the Workload, so no newer Workload can get ahead.
+ * Releases the quota of a job whose pods are gone. This may take several status patches, and each call returns the next
+ * patch. If `hold` is set, the Workload is put on hold. Otherwise, a single patch both frees the quota and requeues the
+ * Workload, so that no newer Workload can take the quota in between.
  * @param hold why Kueue must not admit the Workload yet
  */
 export function release(workload: Workload, hold: string | undefined, nowMs: number): object | undefined {
@@ -80,7 +81,8 @@ export function release(workload: Workload, hold: string | undefined, nowMs: num
     conditions: conditionsWith(workload, nowMs, updates).filter(
       ({ type }) => isActive || type !== 'DeactivationTarget',
     ),
-    // If the Workload has exceeded its maximum execution time, reset the count, so that a reactivation starts from 0.
+    // If the Workload has exceeded its maximum execution time, reset its accumulated time. The Workload then starts
+    // from 0 seconds if a user reactivates it.
     accumulatedPastExecutionTimeSeconds: eviction.reason.endsWith('MaximumExecutionTimeExceeded') ? null : seconds,
   };
 }
@@ -88,8 +90,9 @@ export function release(workload: Workload, hold: string | undefined, nowMs: num
 const requests = { first: 'Waiting for a replacement of a node', further: 'Waiting for another replacement of a node' };
 
 /**
- * Asks Kueue to replace a node. Also sets a marker message on the QuotaReserved condition, which Kueue overwrites when
- * it answers. If Kueue chooses the same node again, the changed message is the only sign that Kueue has answered.
+ * Asks Kueue to replace a node. Also sets a marker message on the QuotaReserved condition, and Kueue overwrites that
+ * message when it answers. The marker is needed because Kueue may choose the same node again, which would leave no
+ * other sign of an answer.
  */
 export function replaceNode(workload: Workload, name: string, nowMs: number): object {
   const message = workload.status?.unhealthyNodes?.length ? requests.further : requests.first;
@@ -97,7 +100,10 @@ export function replaceNode(workload: Workload, name: string, nowMs: number): ob
   return { conditions, unhealthyNodes: [{ name }] };
 }
 
-/** If Kueue has not yet answered {@link replaceNode}, returns whether that was a first or a repeated request. */
+/**
+ * Returns the kind of the {@link replaceNode} request that Kueue has not yet answered, or undefined if there is none.
+ * The kind is 'further' if the Workload already listed an unhealthy node when the request was made.
+ */
 export function pendingRequest(workload: Workload): 'first' | 'further' | undefined {
   const { message } = trueCondition(workload, 'QuotaReserved') ?? {};
   return (['first', 'further'] as const).find((request) => requests[request] === message);

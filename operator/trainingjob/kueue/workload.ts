@@ -10,8 +10,9 @@ import type { ConditionReason } from '../reasons.ts';
 
 export const podSetName = 'workers';
 /**
- * These annotations record the inputs of a Workload, so that the operator can tell when the Workload is outdated.
- * Comparing its pod sets with the job would not work, because Kueue adds defaults to pod sets.
+ * These annotations record what a Workload was built from: a hash of the job's worker settings, and the nodes to avoid.
+ * The operator uses the annotations to tell when the Workload is outdated. It cannot simply compare the Workload's pod
+ * sets with the job, because Kueue adds defaults to pod sets.
  */
 const hashAnnotation = 'hayate.dev/workers-hash';
 const avoidedAnnotation = 'hayate.dev/avoided-nodes';
@@ -35,7 +36,10 @@ export function avoidedNodesOf({ metadata }: Workload): string[] {
   return metadata.annotations?.[avoidedAnnotation]?.match(/[^,]+/g) ?? [];
 }
 
-/** The pod counts of a Workload. `count` is always the job's full size. With `minCount`, Kueue may admit fewer pods. */
+/**
+ * Returns the pod counts for a Workload. `count` is always the job's maximum number of workers. If `minCount` is set,
+ * Kueue may admit the job with as few as `minCount` pods.
+ */
 function countsOf({ spec: { workers }, maxReplicas: count = workers.replicas }: Job): {
   count: number;
   minCount?: number;
@@ -69,7 +73,10 @@ function forWorkload({ resources: { limits, requests, ...others } = {}, ...conta
   };
 }
 
-/** The job's Workload, without the {@link Policy} fields. Topology annotations follow Kueue's topology_types.go. */
+/**
+ * Builds the job's Workload, except for the fields in {@link Policy}. Topology annotations on the pod template are
+ * converted to a `topologyRequest`. The annotation names are defined in Kueue's topology_types.go.
+ */
 export function desiredWorkload(job: Job, queueName: string, avoided: string[], image: string): Workload {
   const avoidance = avoided.length === 0 ? undefined : { names: avoided, required: true };
   const { metadata, spec } = withAvoidedNodes(desiredPod(job, 0, 0, image), avoidance);
@@ -143,13 +150,17 @@ export function policyOf(job: Job, kueue: KueueCaches): Policy | Problem {
   return { reason: 'PriorityClassNotFound', message: `${kind} ${name} does not exist; create it, or correct its name` };
 }
 
-/** The merge patch that applies `policy`. A manual edit of `priority` is kept until the priority class changes. */
+/**
+ * Returns the merge patch that applies `policy` to the Workload, or undefined if no change is needed. If a user has
+ * edited the Workload's `priority` by hand, that value is kept until the priority class changes.
+ */
 export function policyPatch(workload: Workload, policy: Policy): object | undefined {
   const { priority, priorityClassRef: desired, maximumExecutionTimeSeconds: seconds } = policy;
   const { priorityClassRef: actual } = workload.spec;
   const patch: Record<string, unknown> = {};
   if (!isDeepStrictEqual(actual, desired)) {
-    // If a Workload has quota, Kueue only allows a change from one WorkloadPriorityClass to another.
+    // Once a Workload has reserved quota, Kueue allows `priorityClassRef` to change only if both the old class and the
+    // new class are WorkloadPriorityClasses.
     const isMutable = !hasQuota(workload) || (actual?.group === kueueGroup && desired?.group === kueueGroup);
     if (isMutable) patch['priorityClassRef'] = desired ?? null;
     if (priority !== workload.spec.priority) patch['priority'] = priority;

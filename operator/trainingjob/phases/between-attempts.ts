@@ -29,7 +29,7 @@ import { rescheduleDelayMs, waitForScheduler } from '../startup.ts';
 import { fail, waitForNextAttempt } from '../status/end-attempt.ts';
 import { completeStatus, countWorkers, isMember, noWorkers, withProgress, withReady } from '../status/status.ts';
 
-/** Starts the next attempt after the backoff has elapsed and the pods to be replaced have been deleted. */
+/** Starts the next attempt. First waits for the backoff, and for the deletion of the pods that will be replaced. */
 export function prepareAttempt(observed: Observed, job: Job): Plan {
   const failed = failByRule(observed, job);
   if (failed !== undefined) return failed;
@@ -49,14 +49,16 @@ export function prepareAttempt(observed: Observed, job: Job): Plan {
   );
   if (blocker !== undefined || waitMs > 0) {
     const { overdue, ...removal } = removePods(observed, job, pods);
-    // Do not update the worker counts while pods are replaced. Each pod that turns unready would cause a status write.
+    // While individual pods are being replaced, keep the old worker counts. Otherwise every pod that becomes unready
+    // would cause a status write.
     const waiting = recovery ? status : { ...status, workers: countWorkers(observed, job) };
     const wait = blocker === undefined ? waitForNextAttempt(status, waitMs) : waitForEnd(observed, job, blocker);
     const next = completeStatus(observed, waiting, [accepted, overdue ?? waitingCondition(status, wait)]);
     const requeueAfterMs = Math.min(waitMs, removal.requeueAfterMs ?? waitMs);
     return { ...removal, ...(blocker === undefined && { requeueAfterMs }), status: next, events: [], wait };
   }
-  // Pod names contain the attempt. If a deleted job of the same name has left pods, start above their attempt numbers.
+  // A deleted job of the same name may have left pods behind. Pod names contain the attempt number, so start above the
+  // attempt numbers of those pods to avoid a name collision.
   const attempt = (status.attempt || Math.max(0, ...observed.orphans.map(attemptOf))) + 1;
   const message = startMessage(attempt, job.spec.workers.replicas);
   const { nextTime: _over, ...restarts } = { counted: 0, ...status.restarts };
@@ -103,7 +105,7 @@ export function hasSucceededWhileStopping({ status, pods, succeededAttempt = -1,
   return group.every((pod) => hasSucceeded(pod) || hasSilentKubelet(pod, nodes));
 }
 
-/** Checks the pods that the next attempt would keep. If one has failed and matches a FailJob rule, fails the job. */
+/** Fails the job if a pod that the next attempt would keep has failed and matches a FailJob rule. */
 function failByRule(observed: Observed, { spec }: Job): Plan | undefined {
   const { attempt = 0, failures = [] } = observed.status;
   const decision = survivorFailures(observed)
@@ -121,7 +123,6 @@ function delayMsOf(job: Job, status: TrainingJobStatus): number {
   return backoffMs(job, status.failures ?? []);
 }
 
-/** Returns the Running condition between attempts. If the job is restarting, the condition shows the cause. */
 function waitingCondition(status: TrainingJobStatus, wait: Wait): DesiredCondition {
   const notRunning = { type: 'Running', status: false } as const;
   const restarting = conditionOf(status, 'Restarting');
@@ -129,7 +130,7 @@ function waitingCondition(status: TrainingJobStatus, wait: Wait): DesiredConditi
   return { ...notRunning, reason: restarting.reason as ConditionReason, message: restarting.message };
 }
 
-/** Caps the requeue delay at one day, because a far deadline would overflow a timer, whose limit is 24.8 days. */
+/** The longest requeue delay, one day. A distant deadline could otherwise exceed Node's timer limit of 24.8 days. */
 const maxRequeueMs = 86_400_000;
 
 /** Fails a job that exceeds `spec.activeDeadlineSeconds`. If `plan` already finishes the job, `plan` is kept. */
@@ -145,8 +146,8 @@ export function enforceDeadline(observed: Observed, job: Job, plan: Plan): Plan 
 /** Deletes a finished job's pods according to `cleanup.pods`, and deletes the job after its TTL. */
 export function cleanUp(observed: Observed, job: Job): Plan {
   const { pods, cleanup, status, nowMs } = { ...observed, cleanup: job.spec.cleanup };
-  // Stop running pods despite `cleanup.pods: None` in two cases. If the job exceeded its deadline, the workers would
-  // keep training. If Kueue manages the job, other jobs are waiting for the GPUs.
+  // In two cases, stop running pods even with `cleanup.pods: None`. A job that exceeded its deadline must not keep
+  // training. A job that Kueue manages must free its GPUs for the other jobs in the queue.
   const mustStop =
     conditionOf(status, 'Failed')?.reason === 'DeadlineExceeded' || conditionOf(status, 'Admitted') !== undefined;
   const toDelete = pods.filter((pod) => {

@@ -11,7 +11,6 @@ import type { Member } from '../startup.ts';
 import { describeMissingNodes } from '../status/lost-nodes.ts';
 import { isMember, removedAfterTraining } from '../status/status.ts';
 
-/** The workers of the running attempt. */
 export interface Group {
   members: readonly Member[];
   /** Indices of workers that lack a pod and have not finished. */
@@ -42,7 +41,7 @@ export function groupOf(observed: Observed, job: Job): Group {
   return { members, missing, wasComplete, terminations: [...failed, ...lost] };
 }
 
-/** Adds the reason why a worker is waiting, such as a lost node or a busy volume, if its pod does not report it. */
+/** If the worker is waiting, adds a cause that its pod does not report, such as a lost node or a volume in use. */
 function explained(state: WorkerState, pod: Pod, observed: Observed): WorkerState {
   if (state.kind !== 'waiting') return state;
   const problem = schedulingProblem(pod, observed) ?? state.problem ?? claimProblem(pod, observed.otherPods);

@@ -49,8 +49,8 @@ import { controlAddressOf, kubeletDelayMs, unresponsiveWorker } from './suspect.
 import { unfitNode } from './unfit-node.ts';
 
 /**
- * Decides the next actions for a job whose attempt is under way. Missing pods are created until all pods have existed
- * at the same time. From then on, any lost worker ends the attempt.
+ * Decides the next actions for a job whose attempt is under way. At the start of the attempt, missing pods are created.
+ * Once all pods have existed at the same time, a missing pod counts as a lost worker and ends the attempt.
  */
 export function planAttempt(observed: Observed, job: Job, settings: PlanSettings): Plan {
   const { status, pods } = observed;
@@ -117,8 +117,8 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   const compilation = compilationOf(observed);
   const preparation = preparationOf(observed, !isSharedService(startup?.wait.for));
   const isRejoining = status.recovery !== undefined && !isRunning;
-  // While a worker is unresponsive, keep the old worker counts. Its peers turn unready one after another, and each new
-  // count would cause a status write.
+  // While a worker is unresponsive, do not update the worker counts in the status. The other workers become unready one
+  // after another, and each change of the counts would cause a status write.
   const counted = unresponsive && status.workers ? status.workers : countWorkers(observed, job);
   const workers = isRejoining ? { ...counted, ready: 0, summary: `0/${size}` } : counted;
   const next = completeStatus(
@@ -148,8 +148,8 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
 
 /**
  * Ends the attempt after a worker's failure. If the worker went silent or was terminated, the real cause may be a lost
- * node, which does not count as a failure. So if the job would fail, this function first waits for Kubernetes to report
- * a lost node.
+ * node, and a lost node does not count against the job. So before it fails the whole job, this function waits to see
+ * whether Kubernetes reports a lost node.
  */
 function endAfterFailure(observed: Observed, job: Job, { members }: Group, cause: Termination): Plan {
   const { status, nodes, nowMs } = observed;
@@ -206,7 +206,10 @@ function readinessAmong(members: readonly Member[], { nodes }: Observed): (membe
   return (member) => isUp(member.state) || (isAnyUp && member.state.kind === 'running' && isUnreported(member));
 }
 
-/** Adds pods that are stuck terminating to the startup condition. They may hold a new pod's volume or quota. */
+/**
+ * Merges two status conditions. `starting` says why the job has not started, and `overdue` reports an old pod that is
+ * stuck in Terminating. The old pod may be the cause of the delay, because it may hold a new pod's volume or quota.
+ */
 function withOverdue(starting: DesiredCondition, overdue: DesiredCondition | undefined): DesiredCondition {
   return overdue === undefined ? starting : { ...overdue, message: `${starting.message}; ${overdue.message}` };
 }
@@ -321,7 +324,10 @@ function replacementOf(observed: Observed, job: Job, group: Group, index: number
   };
 }
 
-/** Why the surviving workers cannot join new pods. If the problem lasts for `leftMs`, the recovery is abandoned. */
+/**
+ * Returns a problem that keeps the surviving workers from joining the replacement pods, if there is one. If the problem
+ * lasts for another `leftMs`, the recovery is abandoned.
+ */
 function rejoinProblem(observed: Observed, job: Job, group: Group): { message: string; leftMs: number } | undefined {
   const { status, timeLeft } = observed;
   const survivors = isRecovering(status) ? survivorsOf(observed, group) : [];

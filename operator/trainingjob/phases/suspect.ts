@@ -28,7 +28,7 @@ export function controlAddressOf(pod: Pod, job: Job): string {
   return `${ip.includes(':') ? `[${ip}]` : ip}:${publishedPort(pod, job.spec.communication.port)}`;
 }
 
-/** Finds an unreachable worker. If nothing changes within `leftMs`, the attempt ends with `termination`. */
+/** Finds an unreachable worker. Returns how long to wait for the worker, and the failure to record after that. */
 export function unresponsiveWorker(
   observed: Observed,
   job: Job,
@@ -68,7 +68,7 @@ function lossesOfPeers({ status }: Observed, job: Job, members: readonly Pod[], 
   });
 }
 
-/** Collects the failures of workers to make a first connection to a peer. Peers that have not started are ignored. */
+/** Returns a report for each started peer that a worker has tried to connect to but has never reached. */
 function failedCalls(
   { status }: Observed,
   job: Job,
@@ -84,9 +84,9 @@ function failedCalls(
     const unreached = podsAt(reachability.unreached);
     return unreached.map((to) => ({ from, to, message: describeCalls(from, unreached, podsAt(reachability.reached)) }));
   });
-  // A worker from the previous attempt only waits for the new workers to connect. It may be slow to accept them, so a
-  // missing connection proves nothing. Report a new worker as unreachable only if it does not answer the operator's
-  // polls, or if it reports that it cannot connect.
+  // A worker kept from the previous attempt does not connect to the new workers, but waits for them to connect. It may
+  // be slow to accept, so a missing connection does not prove a fault. Report a new worker as unreachable only if that
+  // worker does not answer the operator's polls, or itself reports that it cannot connect.
   const waiting = started.filter((pod) => (pollAnswerOf(pod)?.attempt ?? Infinity) < (status.attempt ?? 0));
   const replacements = started.filter((pod) => attemptOf(pod) === status.attempt);
   const missedCalls = waiting.flatMap((from) =>
@@ -105,7 +105,10 @@ function describeCalls(from: Pod, unreached: readonly Pod[], reached: readonly P
   return `${from.metadata.name} cannot reach ${names(unreached)}${contrast}; ${advice}`;
 }
 
-/** Picks the most suspect worker. A tie blames the higher rank, to spare rank 0, which has the checkpoint volume. */
+/**
+ * Picks the worker that is most likely at fault. In a tie, picks the higher rank. This avoids blaming rank 0, which has
+ * the checkpoint volume.
+ */
 function suspectOf(
   unreachableReports: readonly UnreachableReport[],
   pollAnswerOf: PollAnswerOf,
@@ -114,7 +117,8 @@ function suspectOf(
     const { isSilent = false, reachability } = pollAnswerOf(pod) ?? {};
     const disputes = unreachableReports.filter(({ from, to }) => from === pod || to === pod);
     const opponents = disputes.map(({ from, to }) => (from === pod ? to : from));
-    // Count the peers in dispute with `pod`. Peers on the same remote node count once, as that node may be at fault.
+    // Each peer that cannot reach `pod`, or that `pod` cannot reach, is one vote against `pod`. Peers that share a node
+    // other than `pod`'s get only one vote together, because their own node may be at fault.
     const votes = opponents.map(({ spec, metadata }) =>
       spec.nodeName === pod.spec.nodeName ? metadata.name : spec.nodeName,
     );

@@ -10,7 +10,10 @@ import { isPullError } from '../kubernetes-messages.ts';
 import type { Observed } from '../observe.ts';
 import { attemptOf, hasRun, podTermination, stuckContainer, type Termination } from '../restart.ts';
 
-/** How long a container must fail to start before its node is blamed. The kubelet tries three times in this period. */
+/**
+ * A node is blamed once a container has been failing to start on it for this long. Within this time, the kubelet tries
+ * three times to start the container.
+ */
 const containerRetriesMs = 35_000;
 /**
  * How long a worker must fail to reach storage before its node is blamed. If storage is down for all nodes, the other
@@ -18,7 +21,10 @@ const containerRetriesMs = 35_000;
  */
 const storageRetriesMs = 45_000;
 
-/** Finds a node that cannot run its worker. If the problem lasts another `leftMs`, `termination` ends the attempt. */
+/**
+ * Finds a node that cannot run its worker. If the node's problem lasts for another `leftMs` milliseconds, the caller
+ * should end the attempt with the returned `termination`.
+ */
 export function unfitNode(
   observed: Observed,
   members: readonly Pod[],
@@ -49,8 +55,8 @@ function containerFault({ status, nowMs }: Observed, pod: Pod, members: readonly
   const { reason, message } = stuck;
   const others = members.filter((other) => areApart(pod, other) && hasRun(other));
   const fault = { reason, message, afterMs: containerRetriesMs };
-  // Look for a pod that runs on another node. For a pull error, that pod must be from the same attempt, because an
-  // older pod may have pulled its image before a registry outage.
+  // Look for a pod that has started on another node, as evidence that only this node is at fault. For an image pull
+  // error, that pod must be from the same attempt. An older pod may have pulled its image before a registry outage.
   const witness = others.find((other) => !isPullError(reason) || attemptOf(other) === attemptOf(pod));
   if (witness) return { ...fault, class: 'nodeUnfit', message: `${message}; it runs on node ${witness.spec.nodeName}` };
   const hasTriedElsewhere = softAvoidedNodes(status, nowMs)?.names.includes(pod.spec.nodeName!);
@@ -67,8 +73,9 @@ function storageFault({ pollAnswers }: Observed, pod: Pod, members: readonly Pod
 }
 
 /**
- * Handles a single-node job that waits too long for the image registry or for storage. No second node can show whether
- * the service or the node is at fault. This function blames the node, so that the job tries another node.
+ * Handles a single-node job that has waited too long for the image registry or for storage. With only one node, the
+ * operator cannot tell whether the service or the node is at fault. This function blames the node, so that the job
+ * tries another node.
  */
 function faultOfOnlyNode({ job, status, nowMs }: Observed, pod: Pod, members: readonly Pod[]): Fault | undefined {
   const { waiting } = status;

@@ -17,11 +17,10 @@ type Requirement = { key: string; operator: string; values?: string[] };
 interface Demand {
   replicas: number;
   pod: PodSpec;
-  /** The message of the job's Running condition. It quotes the scheduler or the API server. */
   message: string;
 }
 
-/** Caches `demandOf`, which is called for every pair of competing jobs. A StoredJob never changes. */
+/** Caches the results of `demandOf`, which is called for every pair of competing jobs. A StoredJob is immutable. */
 const demands = new WeakMap<StoredJob, Demand | undefined>();
 
 function demandOf(stored: StoredJob): Demand | undefined {
@@ -39,7 +38,10 @@ function demandOf(stored: StoredJob): Demand | undefined {
   return demand;
 }
 
-/** Whether the `held` pods use quota that the job `other` waits for. False if even the whole quota is too small. */
+/**
+ * Whether the `held` pods use quota that the job `other` is waiting for. Returns false if `other` needs more than the
+ * entire quota, because deleting the pods would then not help.
+ */
 export function holdsQuotaOf(other: StoredJob, held: readonly Pod[]): boolean {
   const demand = demandOf(other);
   if (demand === undefined) return false;
@@ -59,7 +61,7 @@ export function holdsQuotaOf(other: StoredJob, held: readonly Pod[]): boolean {
 export function holdsNodesOf(other: StoredJob, held: readonly Pod[], { podsOf, nodes }: Observed): boolean {
   const demand = demandOf(other);
   if (demand === undefined) return false;
-  // Prefer the pending pods of `other` to its pod template, since only the pods have node selectors added at admission.
+  // Use the pending pods of `other` if it has any. Its pod template lacks the node selectors that admission adds.
   const pending = podsOf(other).filter((pod) => isActive(pod) && scheduledMs(pod) === undefined);
   const { insufficient: lacking, hasOtherConflict } = parseSchedulingFailure(demand.message);
   const lacksOnlyThese = lacking.length > 0 && !hasOtherConflict;
@@ -75,7 +77,7 @@ export function holdsNodesOf(other: StoredJob, held: readonly Pod[], { podsOf, n
   return nodes.list().some((node) => (missing -= capacityFor(unpinned, node)) <= 0);
 }
 
-/** Whether two pods could run on the same node. The second pod's nodeSelector is used as the node's labels. */
+/** Whether two pods could run on the same node. Assumes that the node has the labels that the second pod selects. */
 function mayShareNodes(pod: PodSpec, { nodeSelector: labels = {} }: PodSpec): boolean {
   return selects(pod, (requirement) => !(requirement.key in labels) || holds(requirement, labels[requirement.key]));
 }
@@ -125,7 +127,7 @@ function holds({ operator, values = [] }: Requirement, value: string | undefined
   return operator === 'Lt' ? Number(value) < Number(values[0]) : operator === 'Exists';
 }
 
-/** Sums the resource requests of a pod's containers, plus 1 for `pods`. A missing request defaults to the limit. */
+/** Returns a pod's total resource requests, including `pods: 1`. A missing request defaults to the limit. */
 function requestsOf({ containers }: PodSpec): Map<string, number> {
   const sums = new Map([['pods', 1]]);
   for (const { resources } of containers) {

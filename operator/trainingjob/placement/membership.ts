@@ -28,7 +28,8 @@ export function joinGang(observed: Observed, job: Job, plan: Plan, { scheduler, 
     return { ...plan, actions: otherActions, status, events, wait: { for: 'Queue', message: problem.message } };
   }
 
-  // A replacement pod joins the surviving pods' PodGroup. Alone in a new group, it would never reach the minimum size.
+  // A replacement pod joins the PodGroup of the surviving pods. A new PodGroup would hold only the replacement pod, and
+  // so would never reach its minimum number of members.
   const group = members[0] === undefined ? newGroup : scheduler.groupOf(members[0]);
   if (group === undefined) return plan;
   if (api.availability !== 'served') {
@@ -42,6 +43,7 @@ export function joinGang(observed: Observed, job: Job, plan: Plan, { scheduler, 
   return { ...plan, actions: [{ kind: 'createPodGroup', resource: scheduler.resource, podGroup }, ...actions] };
 }
 
+/** True if the pod has neither terminated nor been deleted. */
 export function isActive(pod: Pod): boolean {
   return pod.metadata.deletionTimestamp === undefined && !hasEnded(pod);
 }

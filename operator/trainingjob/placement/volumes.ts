@@ -1,17 +1,21 @@
 /*
- * Finds a volume that makes a pod unschedulable. The scheduler's message may not reveal this cause, because it gives
- * only one reason per node. If the nodes that cannot attach the volume are also full, it says only that they are full.
+ * Finds a volume that makes a pod unschedulable. The scheduler's message gives only one reason per node, so it may hide
+ * this cause. For example, if a node is full and also cannot attach the volume, the message says only that it is full.
  */
 import type { PersistentVolume, Pod } from '../../kube/core.ts';
 import { lossOfNode } from '../failure/lost-nodes.ts';
 import type { Observed } from '../observe.ts';
 import { selectsNode } from './competition.ts';
 
+/** `namespace/name` of the claim to which a volume is bound. */
 export function claimKeyOf({ spec }: PersistentVolume): string | undefined {
   return spec?.claimRef && `${spec.claimRef.namespace}/${spec.claimRef.name}`;
 }
 
-/** Returns a PVC of the pod whose volume no usable node can attach. A usable node suits the pod and is not lost. */
+/**
+ * Returns the name of a PVC that keeps `pod` from being scheduled, because no usable node can attach the PVC's volume.
+ * A node is usable if it matches the pod's node selector and affinity and has not been lost.
+ */
 export function strandedClaimOf(pod: Pod, { nodes, volumes }: Observed): string | undefined {
   const claims = (pod.spec.volumes ?? []).flatMap(({ persistentVolumeClaim: claim }) => claim?.claimName ?? []);
   if (nodes === undefined || claims.length === 0) return undefined;

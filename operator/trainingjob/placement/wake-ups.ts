@@ -15,8 +15,9 @@ const quotaStaggerMs = 500;
 const maxQuotaWakeUps = 8;
 
 /**
- * Requeues the jobs that wait for quota or nodes when another job starts or stops waiting, or when a pod ends. Without
- * this, a waiting job would not be reconciled, because its own objects have not changed.
+ * Requeues the jobs that are waiting for quota or nodes. A requeue happens when a pod ends, or when another job starts
+ * or stops waiting. Such events do not change a waiting job's own objects, so the job would otherwise not be
+ * reconciled.
  */
 export function wakeWaitingJobs(jobs: Reflector<StoredJob>, pods: Reflector<Pod>, queue: KeyedQueue): void {
   const retryQuota = (namespace: string | undefined) => {

@@ -28,7 +28,8 @@ export function yieldIfBlocking(observed: Observed, planned: Plan, needsItsPods 
   const { scheduling, restarts } = plan.status;
   if (job === undefined || scheduling?.waitingFor === undefined || restarts?.nextTime !== undefined) return plan;
   if (needsItsPods) return plan;
-  // If a recovering job has a terminating pod, do not yield. The replacement pod may fit once the old pod has ended.
+  // Do not yield while the job is recovering and one of its pods is still terminating. That pod's replacement may fit
+  // once the old pod has ended.
   const isInGracePeriod = ({ metadata }: Pod) => Date.parse(metadata.deletionTimestamp ?? '') > observed.nowMs;
   if (plan.status.recovery !== undefined && pods.some(isInGracePeriod)) return plan;
 
@@ -77,8 +78,8 @@ function withShortage(status: TrainingJobStatus, pods: readonly Pod[]): Training
 function shortageOf(status: TrainingJobStatus, pods: readonly Pod[]): Shortage | undefined {
   if (conditionOf(status, 'Running')?.reason === 'QuotaExceeded') return 'Quota';
   const hasYielded = conditionOf(status, 'Restarting')?.reason === 'Yielded';
-  // After this job yields, keep `waitingFor` set until it has new pods. A competing job counts down to its own yield
-  // only while this job is marked as waiting, so clearing the field would restart that countdown.
+  // After this job yields its nodes or quota, keep `waitingFor` set until the job has new pods. A competing job yields
+  // only after this job has been marked as waiting for some time. Clearing `waitingFor` would restart that wait.
   const previous = hasYielded ? status.scheduling?.waitingFor : undefined;
   if (status.restarts?.nextTime !== undefined) return previous;
   if (pods.some((pod) => schedulingFailureOf(pod)?.isContended)) return 'Nodes';

@@ -21,8 +21,10 @@ export function endAttempt(observed: Observed, job: Job, cause: Termination): Pl
   const { status, nowMs } = observed;
   const termination = hasTrained(status) ? cause : asCountedFailure(cause, status);
   const attempt = status.attempt ?? 0;
-  // Some exits do not count as new failures. While failed workers are being replaced, a surviving worker may time out,
-  // or a new worker may have a different program or image. During a service outage, a worker may lose its peers.
+  // The following exits do not count as new failures:
+  // - Failed workers are being replaced, and a surviving worker times out while it waits for them.
+  // - Failed workers are being replaced, and a new worker turns out to have a different program or image.
+  // - A service such as DNS is down, and a worker loses its connection to its peers.
   const isPeerLost = termination.class === 'peerLost';
   const endedForLackOfPods = isRecovering(status)
     ? isPeerLost || termination.class === 'configuration'
@@ -66,9 +68,9 @@ export function endAttempt(observed: Observed, job: Job, cause: Termination): Pl
 }
 
 /**
- * Makes a service outage count as an ordinary failure. This applies to a job that has never completed a step, because
- * the apparent outage may then be a misconfiguration. If a worker lost its peers while the job waited for a service
- * such as DNS, that service's error is added to the message.
+ * Turns a service outage into an ordinary failure, which counts toward the restart limit. Used for a job that has never
+ * completed a step, because the apparent outage may then be a misconfiguration. If a worker lost its peers while the
+ * job waited for a service such as DNS, that service's error is added to the message.
  */
 function asCountedFailure(cause: Termination, { waiting }: TrainingJobStatus): Termination {
   if (cause.reason === serviceUnavailable) return { ...cause, reason: cause.class };
@@ -111,6 +113,7 @@ export function withLostNodesExcused({ status, pods, nodes, nowMs }: Observed, j
   };
 }
 
+/** Marks the job as failed, and cancels a pending restart. */
 export function fail(observed: Observed, reason: ConditionReason, message: string): Plan {
   const { status, nowMs } = observed;
   const { nextTime: _, ...restarts } = { counted: 0, ...status.restarts };
@@ -136,7 +139,10 @@ export function releaseNodes(
   return restartUncounted(observed, job, reason, message, nextTime);
 }
 
-/** Ends an attempt to free its nodes for waiting jobs. This is part of queueing, so `status.restarts` ignores it. */
+/**
+ * Ends an attempt so that other waiting jobs can use its nodes. Giving up nodes is a normal part of queueing, so it is
+ * not counted in `status.restarts`.
+ */
 export function yieldToOthers(observed: Observed, job: Job, cause: string): Plan {
   const { status, nowMs } = observed;
   const scheduling = { ...status.scheduling, yields: (status.scheduling?.yields ?? 0) + 1 };
@@ -147,7 +153,10 @@ export function yieldToOthers(observed: Observed, job: Job, cause: string): Plan
   return { ...plan, status: { ...plan.status, restarts, scheduling } };
 }
 
-/** Restarts the job if the PodGroup API is gone, as its pods would stay pending forever. Not counted as a failure. */
+/**
+ * Restarts the job after the cluster has stopped serving the PodGroup API. Without a restart, the job's pods would stay
+ * pending forever. The restart does not count as a failure.
+ */
 export function restartWithoutPodGroup(observed: Observed, job: Job): Plan {
   const message = 'the PodGroup API is no longer available; restarting all workers';
   return restartUncounted(observed, job, 'GangSchedulerUnavailable', message);
@@ -167,6 +176,7 @@ export function abandonRecovery(observed: Observed, job: Job, why: string): Plan
   return restartUncounted(observed, job, 'RecoveryFailed', message);
 }
 
+/** Ends the attempt because `workers.replicas` changed. Not counted as a failure. */
 export function rescale(observed: Observed, job: Job): Plan {
   const message = `workers.replicas is now ${job.spec.workers.replicas}; restarting all workers`;
   return restartUncounted(observed, job, 'Scaled', message);

@@ -4,7 +4,10 @@ import type { Plan } from '../decision.ts';
 import { isCausedByLostNode, lossOfNode, lossOfPodNode, nodeLossDetectionMs } from '../failure/lost-nodes.ts';
 import type { Observed } from '../observe.ts';
 
-/** The failures since training stopped. The cutoff has a margin, because a failure's timestamp may precede the stop. */
+/**
+ * Returns the failures since the job stopped training. A failure's timestamp may be slightly earlier than the time at
+ * which the Running condition became false. So failures from shortly before that time are included too.
+ */
 function failuresSinceTraining({ status }: Observed): Failure[] {
   if (isTrue(status, 'Running')) return [];
   const stoppedMs = Date.parse(conditionOf(status, 'Running')?.lastTransitionTime ?? '');

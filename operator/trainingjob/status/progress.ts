@@ -25,16 +25,20 @@ interface Followed {
 }
 
 const minPollMs = 5000;
-/** The polling interval is this long per job, which limits all polling to 200 requests per second. */
+/**
+ * The polling interval grows with the number of jobs, by this many milliseconds per job. For example, 2,000 jobs are
+ * each polled every 10 s. The operator thus polls about 200 jobs per second at most, until `maxPollMs` is reached.
+ */
 const pollMsPerJob = 5;
 const maxPollMs = 15_000;
 const timeoutMs = 2000;
 const maxBytes = 64 * 1024;
 
 /**
- * Tracks the latest report of each job's rank 0. Reports come from `GET /status`, and finally from the pod's
- * termination message. The latest report is kept until `forget`, because a finished worker no longer responds. If rank
- * 0 is not training or reports an outage, other workers are polled too.
+ * Tracks the latest report of each job's rank 0. While rank 0 runs, its reports are polled with `GET /status`. After it
+ * exits, its last report is read from the pod's termination message. A finished worker no longer responds, so the
+ * latest report is kept until `forget` is called. If rank 0 is not training or reports an outage, other workers are
+ * polled too.
  */
 export class ReportReader {
   readonly #options: ReportReaderOptions;

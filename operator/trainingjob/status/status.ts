@@ -23,6 +23,7 @@ import type { Observed } from '../observe.ts';
 import { attemptOf, indexOf, type WorkerState, workerState } from '../restart.ts';
 import { scheduledMs } from '../startup.ts';
 
+/** Minimum interval between progress-only status updates. */
 const progressEveryMs = 15_000;
 
 export function completeStatus(
@@ -83,8 +84,8 @@ function overdueCondition({ report }: Observed): DesiredCondition[] {
 export const noWorkers = { desired: 0, created: 0, ready: 0, succeeded: 0, failed: 0 };
 
 /**
- * Returns the indices of workers whose pods were removed after training ended, which is when any worker succeeds. Such
- * removals are normal: while worker 0 exports the model, an autoscaler may remove the nodes of finished workers.
+ * Returns the indices of workers whose pods were removed after training ended. Training has ended once any worker has
+ * succeeded. These removals are normal, because an autoscaler may remove idle nodes while worker 0 exports the model.
  */
 export function removedAfterTraining({ status, pods, nowMs }: Observed, job: Job): number[] {
   const size = job.spec.workers.replicas;
@@ -127,13 +128,13 @@ export function withReady(status: TrainingJobStatus, observed: Observed, job: Jo
   return { ...status, workers: { ...status.workers, ready, summary: `${ready}/${status.workers.desired}` } };
 }
 
-/** Copies rank 0's latest report into the status: every 15 s while the job is running, otherwise immediately. */
+/** Copies rank 0's latest progress report into the status. While the job runs, this happens at most every 15 s. */
 export function withProgress(status: TrainingJobStatus, observed: Observed): TrainingJobStatus {
   const { report, nowMs } = observed;
   if (report === undefined || report.attempt !== status.attempt) return status;
   const { time, ...known } = status.progress ?? { time: '' };
   const ageMs = nowMs - Date.parse(time);
-  // If the clock was set back, the age is negative. Update the status then, instead of waiting for the clock.
+  // A negative age means that the clock was set back. Update now in that case, instead of waiting for the clock.
   if (isTrue(status, 'Running') && ageMs >= 0 && ageMs < progressEveryMs) return status;
   const { step: reportedStep, totalSteps, stoppedEarly } = report.progress;
   // If the job succeeded without early stopping, all steps are complete, even if the latest report shows fewer.
@@ -153,7 +154,7 @@ export function isMember(pod: Pod, status: TrainingJobStatus, size: number): boo
 
 const reasons = { data: 'SlowData', compute: 'SlowCompute' } as const;
 
-/** The Straggler condition. It stays unchanged while rank 0's report is missing, as after an operator restart. */
+/** The Straggler condition. It is left unchanged if rank 0's report is missing, such as after an operator restart. */
 export function stragglerCondition(
   { report, status }: Observed,
   desired: readonly DesiredCondition[],
@@ -217,7 +218,7 @@ export function withGoodput(observed: Observed, status: TrainingJobStatus): Trai
   return { ...status, goodput: { ...totals, ...(state && { state }) } };
 }
 
-/** Adds the whole seconds since `goodput.time` to the total of the current state. A negative duration is ignored. */
+/** Adds the whole seconds since `goodput.time` to the counter for `goodput.state`, such as `trainingSeconds`. */
 export function goodputAt(goodput: Goodput, nowMs: number): Goodput {
   const sinceMs = Date.parse(goodput.time);
   const seconds = Math.floor((nowMs - sinceMs) / 1000);

@@ -38,6 +38,7 @@ export async function runTasks<S extends HostTensor, T extends Task>(
   return results;
 }
 
+/** Returns a function that runs tasks, and the number of threads to use, for tensors of `bytes` in total. */
 export function poolFor(bytes: number): { run: RunTask; threads: number } {
   const run = async (task: Task, tensor: HostTensor): Promise<unknown> => {
     if (bytes <= smallStateBytes || !(tensor.data.buffer instanceof SharedArrayBuffer)) return runTask(task, tensor);
@@ -61,7 +62,7 @@ export function runOnValues<T extends Task>(task: T, data: Floats): Promise<Task
 
 const spareBuffers: WeakRef<SharedArrayBuffer>[] = [];
 
-/** Lends a shared buffer of at least `bytes`. Buffers are reused, because V8 is slow to collect shared memory. */
+/** Lends a shared buffer of at least `bytes`. Buffers are reused, because V8 is slow to free shared memory. */
 export function borrowShared(bytes: number): { buffer: SharedArrayBuffer } & Disposable {
   const spare = spareBuffers.pop()?.deref();
   const buffer = spare && spare.byteLength >= bytes ? spare : new SharedArrayBuffer(Math.max(chunkBytes, bytes));

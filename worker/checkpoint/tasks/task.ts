@@ -18,7 +18,10 @@ import { type Piece, placePiece } from '../pieces.ts';
 import { rangeOf } from '../shards.ts';
 import { blockBytes, byteChunks, floatsIn } from '../state-buffer.ts';
 
-/** A slow operation on a tensor. If it runs on another thread, its arrays are copied unless they are shared memory. */
+/**
+ * A slow operation on a tensor. If a task runs on another thread, the task's arrays are copied to that thread. Arrays
+ * in shared memory need no copy.
+ */
 export type Task =
   | { kind: 'sha256' }
   /** Feeds the first `bytes` bytes of the tensor to the running hash `id`. `isLast` finishes the hash. */
@@ -70,7 +73,10 @@ export interface TaskResults {
 const fileHashes = new Map<string, Hash>();
 const float16Infinities = [0x7c00, 0xfc00];
 
-/** Runs a task. `tensor` must be float32, but `convert`, `roundToHalves`, `place` and checksums also take bfloat16. */
+/**
+ * Runs a task on `tensor`. Most tasks need a float32 tensor. The tasks `convert`, `roundToHalves` and `place`, and the
+ * checksum tasks, also accept a bfloat16 tensor.
+ */
 export function runTask(task: Task, tensor: HostTensor): TaskResults[Task['kind']] {
   const data = tensor.data as Float32Array;
   switch (task.kind) {
@@ -142,7 +148,10 @@ function cast(values: Floats, target: Floats): void {
   else target.set(values);
 }
 
-/** `inTypeOf` reuses this buffer, because the page faults of a new buffer take longer than converting the values. */
+/**
+ * `inTypeOf` reuses this buffer across calls. A new buffer would cause page faults, which take longer than the type
+ * conversion itself.
+ */
 let scratch = new WeakRef(new ArrayBuffer());
 
 /** Converts `values` to the type of `target`. The result is valid until the next call. */

@@ -78,7 +78,7 @@ export async function listenWithTls(
   };
 }
 
-/** Opens a byte stream to a {@link listenWithTls} server; see `acceptStreams`. `signal` cancels connecting. */
+/** Opens a byte stream, which a {@link listenWithTls} server receives through `acceptStreams`. */
 export async function connectWithTls(
   address: { host: string; port: number },
   credentials: Credentials,

@@ -2,6 +2,7 @@ import { alignment } from '../types.ts';
 import type { Group } from './groups.ts';
 import type { Chunk, Step } from './step.ts';
 
+/** Splits [start, end) into chunks of at most `size` elements. */
 export function chunks(start: number, end: number, size: number): Chunk[] {
   const count = Math.max(0, Math.ceil((end - start) / size));
   return Array.from({ length: count }, (_, i) => {
@@ -44,6 +45,7 @@ export function pipelineRounds(rounds: readonly (readonly Step[])[]): Step[] {
   ).flat();
 }
 
+/** Splits a round into phases. Every phase except the first starts with a receive. */
 function phasesOf(round: readonly Step[]): Step[][] {
   const phases: Step[][] = [[]];
   for (const [at, step] of round.entries()) {

@@ -20,7 +20,8 @@ export function program({ elements, chunkElements, worldSize, rank }: Collective
 
 /**
  * Returns the steps that all-reduce one chunk among `ranks`. The `add` step overwrites the chunk, so a `flush` step
- * first waits until the chunk is sent. The last `maxPending` sends belong to the next chunk and are not awaited.
+ * first waits until the chunk is sent. The flush does not wait for the `maxPending` most recent send operations,
+ * because they belong to the next chunk.
  */
 export function gatherAndReduce(chunk: Chunk, ranks: Group, rank: number, maxPending = 0): Step[] {
   const content = 'localGradient';

@@ -6,7 +6,10 @@ export interface CollectiveShape extends Ranks {
   /** Maximum elements per message. A multiple of 16, so that chunks are 64-byte aligned. */
   chunkElements: number;
   rank: number;
-  /** Set for sharded training. The buffer then has one row per rank of `group`, and `elements` refers to one row. */
+  /**
+   * Set only in sharded training. The collective's buffer is then a matrix with one row for each rank in `group`, and
+   * `elements` is the number of elements to transfer per row.
+   */
   sharded?: { phase: Phase; group: Group; rowElements: number } | undefined;
 }
 
@@ -20,7 +23,10 @@ export type Content = 'localGradient' | 'sum';
 
 interface Message extends Chunk {
   content: Content;
-  /** Identifies the message to its receiver. Defaults to `offset`, which is usually the same on both ranks. */
+  /**
+   * Identifies the message, so the sender and the receiver must use the same label. Defaults to `offset`. Set `label`
+   * if the chunk has different offsets on the sender and the receiver.
+   */
   label?: number;
 }
 

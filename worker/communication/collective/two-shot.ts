@@ -48,7 +48,10 @@ function sum(parts: readonly Chunk[], [group, ...further]: readonly Group[], ran
   ];
 }
 
-/** Apply this filter after pipelining. Empty steps vary by rank, and all ranks must interleave rounds identically. */
+/**
+ * Remove empty steps only after pipelining. Different ranks have different empty steps, so removing them earlier would
+ * make the ranks interleave their rounds differently.
+ */
 function isNonEmpty(step: Step): boolean {
   return step.kind === 'flush' || step.length > 0;
 }

@@ -46,6 +46,7 @@ export function scratchBytes(worldSize: number): number {
   return blocksBytes + 4 * worldSize;
 }
 
+/** A new shared memory of at least `bytes`, filled with zeros. */
 export function sharedMemory(bytes: number): KernelMemory {
   const pages = Math.max(1, Math.ceil(bytes / pageBytes));
   return new wasm.Memory({ initial: pages, maximum: pages, shared: true });

@@ -8,11 +8,10 @@ export const maxWaitedShare = 0.25;
 /** The smallest speedup that justifies more nodes. A smaller speedup is within the error of the prediction. */
 const minSpeedup = 1.1;
 
-/** Quantization changes the training result, so it is recommended only if the speedup exceeds this higher threshold. */
+/** Quantization is recommended only above this speedup. The bar is high, since quantization changes the result. */
 export const minQuantizationSpeedup = 1.25;
 
 export interface Remedies {
-  /** Whether the engine can send gradients in bfloat16. */
   bfloat16: boolean;
   /** The bytes per value with `quantization: Int4`, if the engine implements it. */
   int4Bytes?: number | undefined;
@@ -40,8 +39,9 @@ export function networkAdvice(
     return isQuantized ? 1 : seconds / predict({ buckets: smaller }).seconds;
   };
   const passes = operations.filter(({ kind }) => kind === 'forward' || kind === 'backward');
-  // Whether data crosses the network only once per optimizer update. With `Full` sharding, it crosses in every
-  // micro-batch. Only `Full` sharding has `betweenPods` buckets with a `region`, which is a shared buffer.
+  // Whether data crosses the network only once per optimizer update. This is false with `Full` sharding, which sends
+  // data in every micro-batch. To detect `Full` sharding, look for a `betweenPods` bucket with a `region` (a shared
+  // buffer), because no other strategy has such buckets.
   const crossesOnce = !buckets.some(({ level, region }) => level === 'betweenPods' && region !== undefined);
   const faster = {
     ...constants,

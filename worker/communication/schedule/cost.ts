@@ -68,7 +68,8 @@ export function collectiveSeconds(bucket: ScheduledBucket, ranks: RanksAndChunks
       reduction +
       (sentBytes * 8 * ranks.ranksPerHost) / nodeBitsPerSecond(constants, ranks)
     );
-  // If NCCL was measured across nodes, the bandwidth within a node is unknown. In that case, assume NVLink.
+  // On a multi-node job, the measured NCCL times do not reveal the bandwidth within a node. In that case, assume that
+  // the GPUs of a node are connected by NVLink.
   const isUnknown = allReduceTimes !== undefined && ranks.worldSize > ranks.ranksPerHost;
   const beta = localBetaSecondsPerByte ?? (isUnknown ? 8 / nvlinkBitsPerSecond : betaSecondsPerByte);
   return 2 * (shards - 1) * overheadSeconds + reduction + sentBytes * beta;
@@ -77,7 +78,11 @@ export function collectiveSeconds(bucket: ScheduledBucket, ranks: RanksAndChunks
 /** The bus bandwidth of eight H100 GPUs connected by NVLink (NVIDIA/nccl-tests#212). */
 export const nvlinkBitsPerSecond = 2960e9;
 
-/** The total bit rate of a node's network. NCCL measures the whole node, but a CPU rank measures only its share. */
+/**
+ * Returns the total bit rate of a node's network. If `betaSecondsPerByte` was measured with NCCL, it already describes
+ * the whole node. Otherwise it describes one CPU rank's share of the network, so the rate is multiplied by the number
+ * of ranks per node.
+ */
 export function nodeBitsPerSecond({ betaSecondsPerByte, allReduceTimes }: LinkConstants, { ranksPerHost }: Ranks) {
   return (8 * (allReduceTimes ? 1 : ranksPerHost)) / betaSecondsPerByte;
 }
@@ -107,7 +112,10 @@ export function busBytes(bytes: number, worldSize: number): number {
   return (2 * (worldSize - 1) * bytes) / worldSize;
 }
 
-/** Interpolates `times` linearly. Below the measured sizes, the time is constant. Above them, it scales with size. */
+/**
+ * Estimates the time of an all-reduce of `bytes` by linear interpolation between the measurements in `times`. Below the
+ * smallest measured size, the time is constant. Above the largest measured size, the time is proportional to `bytes`.
+ */
 function interpolate(times: readonly AllReduceTime[], bytes: number): number {
   const at = times.findIndex((time) => time.bytes >= bytes);
   if (at === 0) return times[0]!.seconds;
@@ -119,9 +127,11 @@ function interpolate(times: readonly AllReduceTime[], bytes: number): number {
 
 /**
  * Estimates the time of NCCL's ring or tree all-reduce, whichever is faster. The hop counts are from NCCL's
- * src/graph/tuning.cc. A hop takes `alpha` between nodes, and `o` within a node. NCCL runs one ring per GPU, so it uses
- * all links of a node at once. The tree has half the ring's bandwidth. With exactly two nodes, however, the tree sends
- * the buffer only once in each direction.
+ * src/graph/tuning.cc. A hop takes `alpha` seconds between nodes, and `o` seconds within a node.
+ *
+ * NCCL runs one ring per GPU, so the ring algorithm uses all network links of a node at once. The tree algorithm
+ * normally reaches half of the ring algorithm's bandwidth. The exception is a job with exactly two nodes, where the
+ * tree algorithm sends the buffer only once in each direction.
  */
 function ncclSeconds(bytes: number, { worldSize, ranksPerHost }: Ranks, constants: LinkConstants): number {
   const { alphaSeconds: alpha, betaSecondsPerByte: beta, overheadSeconds: o } = constants;
@@ -136,7 +146,10 @@ function ncclSeconds(bytes: number, { worldSize, ranksPerHost }: Ranks, constant
   return Math.min(ring, tree);
 }
 
-/** Lower bound on the link time of any collective. With several hosts, only the inter-host link counts. */
+/**
+ * Returns a lower bound on the time that any all-reduce algorithm spends transferring `bytes`. If there are several
+ * hosts, the bound counts only the transfers between hosts.
+ */
 export function minSeconds(bytes: number, { worldSize, ranksPerHost }: Ranks, constants: LinkConstants): number {
   const { betaSecondsPerByte, localBetaSecondsPerByte = betaSecondsPerByte } = constants;
   if (constants.allReduceTimes) return busBytes(bytes, worldSize) * betaSecondsPerByte;

@@ -19,9 +19,9 @@ export interface Launch {
 type Sized = Pick<Bucket, 'id' | 'elements' | 'elementBytes'>;
 
 export interface LaunchInputs {
-  /** The buckets, in the order in which the next forward pass needs them. `readySeconds` may count from any origin. */
+  /** The buckets, in the order that the next forward pass needs them. Only differences in `readySeconds` matter. */
   buckets: readonly (Sized & { readySeconds: number })[];
-  /** Returns the duration of an all-reduce. A larger size must never have a shorter duration. */
+  /** Returns the duration of an all-reduce of `bytes`. The duration must not decrease as `bytes` grows. */
   secondsOf: (bytes: number) => number;
   fixedChunkBytes?: number | undefined;
 }
@@ -90,7 +90,6 @@ function earliest(buckets: LaunchInputs['buckets']): number {
   return Math.min(...buckets.map(({ readySeconds }) => readySeconds));
 }
 
-/** The largest aligned size up to `maxBytes` whose all-reduce takes at most `seconds`. */
 function bytesWithin(seconds: number, maxBytes: number, secondsOf: LaunchInputs['secondsOf']): number {
   let low = 0;
   let high = Math.floor(maxBytes / alignmentBytes);

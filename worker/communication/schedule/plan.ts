@@ -24,8 +24,8 @@ export interface AllReduceInputs {
    */
   chunkBytes?: number;
   /**
-   * The maximum total size of the small buckets that the compute thread reduces itself. A small bucket still goes to
-   * the communication threads if they would reduce it much faster. The default is in routes.ts.
+   * The compute thread all-reduces small buckets itself, up to this many bytes in total. The default is in routes.ts.
+   * If the communication threads would be much faster for a small bucket, they get that bucket anyway.
    */
   computeThreadBytes?: number;
 }
@@ -49,8 +49,8 @@ export function planAllReduce(inputs: AllReduceInputs): AllReducePlan {
     };
   }
   let remainingBytes = algorithm === 'Auto' && worldSize > 1 ? (inputs.computeThreadBytes ?? computeThreadBytes) : 0;
-  // Handing a bucket to the communication threads wakes them on every rank, and they later wake the compute threads.
-  // These wake-ups take about as long as an empty all-to-all.
+  // Estimate the overhead of handing a bucket to the communication threads. On every rank, these threads must wake up,
+  // and must later wake the compute thread. That takes about as long as an all-reduce of 0 bytes.
   const wakingSeconds = allReduceSeconds('one-shot', 0, ranks, constants);
   const chosen = buckets.map((bucket): ScheduledBucket => {
     if (bucket.phase !== undefined) return { ...bucket, collective: 'two-shot', reason: `${bucket.phase} of shards` };

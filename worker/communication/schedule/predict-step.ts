@@ -27,7 +27,7 @@ export interface PredictedStep {
   buckets: readonly PredictedBucket[];
 }
 
-/** One uninterrupted transfer of a bucket. A bucket has several launches if more urgent buckets interrupt it. */
+/** One uninterrupted transfer of a gradient bucket. More urgent buckets may split a bucket into several transfers. */
 interface TimedLaunch {
   bucket: number;
   seconds: number;
@@ -85,13 +85,14 @@ export function predictUpdate(
     };
   };
   const first = simulate(0);
-  // With sharding, a step's all-gathers may run on into the next step. To include that delay, simulate a second step.
+  // With sharding, unfinished all-gathers may delay the next step. To include that delay, simulate a second step.
   return plan.buckets.some(({ phase }) => phase !== undefined) ? simulate(first.seconds) : first;
 }
 
 /**
- * Predicts the order in which the buckets of a backward pass are sent. The most urgent ready bucket goes first. GPUs
- * plan the order ahead (launches.ts). CPUs send buckets in slices, and may switch buckets after each slice (routes.ts).
+ * Predicts the order in which gradient buckets are sent. Of the buckets that are ready, the most urgent goes first.
+ * On GPUs, the order is planned in advance (launches.ts). On CPUs, a bucket is sent in slices, and a more urgent bucket
+ * can take over after any slice (routes.ts).
  */
 function priorityOrder(operations: readonly Operation[], plan: AllReducePlan, constants: LinkConstants): TimedLaunch[] {
   let now = 0;

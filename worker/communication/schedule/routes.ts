@@ -4,8 +4,8 @@ import { type AllReducePlan, bucketRows, bucketWords, type LinkConstants } from 
 import { hasTwoLevels } from './sharding.ts';
 
 /**
- * A range of a bucket, in 4-byte words, that one communication thread (a "channel") reduces without interruption. A
- * sharded bucket has one row per rank, and the range then applies to every row.
+ * A range of a gradient bucket, in 4-byte words. One communication thread (a "channel") reduces the range without
+ * interruption. A sharded bucket has one row per rank, and the range then applies to every row.
  */
 export interface Slice extends Chunk {
   channel: number;
@@ -25,13 +25,14 @@ export const computeThreadBytes = 80 << 10;
 
 /** Large buckets are reduced in slices of at most this size. Larger slices are no faster on any link. */
 export const maxSliceBytes = 4 << 20;
-/** The smallest slice. Smaller slices would let urgent buckets start sooner, but the link would idle too often. */
+/** The minimum slice size. Smaller slices would let urgent buckets start sooner, but leave the network idle more. */
 const minPreemptionSliceBytes = 1 << 20;
 /** The target duration of a slice. A bucket with higher priority waits about this long for the current slice to end. */
 const sliceSeconds = 10e-3;
 /** Below this size, dividing a bucket among several communication threads gains nothing. */
 const minParallelSliceBytes = 128 << 10;
 
+/** Slice size for a link. Slower links get smaller slices. */
 export function sliceBytesFor({ betaSecondsPerByte }: LinkConstants): number {
   return Math.min(maxSliceBytes, Math.max(minPreemptionSliceBytes, Math.floor(sliceSeconds / betaSecondsPerByte)));
 }

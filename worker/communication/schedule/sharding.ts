@@ -20,6 +20,7 @@ export function shardElements(elements: number, shards: number): number {
   return Math.ceil(elements / shards);
 }
 
+/** Rounds the length of a bucket's row up to a positive multiple of `alignment`. */
 export function rowElements(columns: number): number {
   return alignment * Math.max(1, Math.ceil(columns / alignment));
 }
@@ -44,6 +45,7 @@ export function shardingOf(buckets: readonly Bucket[]): Votes | undefined {
   return { checkpointVote, validationVote: checkpointVote + 1 };
 }
 
+/** Whether collectives run both within and between pods. */
 export function hasTwoLevels(buckets: readonly Bucket[]): boolean {
   return new Set(buckets.flatMap(({ level }) => level ?? [])).size > 1;
 }

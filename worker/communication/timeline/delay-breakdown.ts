@@ -65,7 +65,8 @@ function waitsOf(timeline: Timeline, step: RecordedStep): { late: number; slow: 
   const routes = planRoutes(plan, 1);
   return step.buckets.map(({ waitedMs, latest, busyMs }, id) => {
     const formula = allReduceSeconds(buckets[id]!.collective, bucketBytes(buckets[id]!), plan, constants);
-    // The compute thread sends only small buckets, which barely use the link. So blame any extra wait on a late rank.
+    // The compute thread sends a bucket itself only if the bucket is small. A slow link hardly delays a small bucket,
+    // so attribute any extra wait to a late rank.
     if (routes[id]?.by === 'computeThread') return { late: Math.max(0, waitedMs / 1000 - formula), slow: 0 };
     const late = Math.min(waitedMs / 1000, Math.max(0, (latest?.waitedMs ?? 0) / 1000 - formula));
     const slow = Math.min(waitedMs / 1000 - late, Math.max(0, busyMs / 1000 - late - formula));

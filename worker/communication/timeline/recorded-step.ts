@@ -5,7 +5,7 @@ import { type AllReducePlan, type Bucket, collectives, type LinkConstants, phase
 /** Milliseconds since the recorded backward pass began. */
 const ms = z.number();
 
-/** What the compute thread does. `wait` means blocked on communication, and `between` is work between two steps. */
+/** What the compute thread is doing. `wait` is time blocked on communication. `between` is work between two steps. */
 const activity = z.enum(['forward', 'backward', 'update', 'markReady', 'wait', 'between']);
 export type Activity = z.output<typeof activity>;
 
@@ -82,7 +82,7 @@ export const timeline = z.object({
 });
 export type Timeline = z.output<typeof timeline>;
 
-/** Selects the buckets for a timeline. Omits buckets that hold counts, and buckets that are sent only at startup. */
+/** Selects the buckets that a timeline shows. Omits counters, such as token counts, and data sent only at startup. */
 export function recordedBuckets<T extends Bucket>(buckets: readonly T[]): T[] {
   return buckets.filter(({ holdsCounts, repeats }) => !holdsCounts && repeats !== 0);
 }

@@ -95,6 +95,7 @@ export class SocketStream implements Stream {
 
   flush(): void {} // the kernel has already copied the data
 
+  /** Loops to handle short reads and writes. */
   #moveAll(move: typeof readvSync | typeof writevSync, header: Uint8Array, payload: Uint8Array): void {
     const total = header.length + payload.length;
     for (let moved = 0; moved < total; ) {

@@ -25,7 +25,7 @@ const maxMessageBytes = 1 << 20;
 const dialMs = 5000;
 
 const channelOptions: ChannelOptions = {
-  // grpc-js servers ignore this window (grpc-node#3058), so at most 64 KiB are in flight from the client.
+  // grpc-js servers ignore this option (grpc-node#3058), so a client can have at most 64 KiB in flight.
   'grpc-node.flow_control_window': 16 << 20,
   'grpc.max_receive_message_length': maxMessageBytes,
   'grpc.use_local_subchannel_pool': 1,

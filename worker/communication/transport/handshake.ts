@@ -1,13 +1,15 @@
 /**
- * Mutual challenge-response authentication, after the three-pass mechanism of ISO/IEC 9798-4:
+ * Mutual challenge-response authentication, based on the three-pass mechanism of ISO/IEC 9798-4:
  *
  *     dialer → listener   hello, nonce
  *     listener → dialer   nonce, HMAC("listener", target, transcript)
  *     dialer → listener   HMAC("dialer", target, transcript)
  *
- * The nonces prevent replay, and the role names prevent reflection. `target` is the listener's rank and TCP address, so
- * a pod that has inherited a worker's old IP address cannot relay the handshake. The dialer sends the last message. Its
- * event loop has then stopped reading, and so cannot consume gradients that are meant for a worker thread.
+ * The nonces prevent replay attacks, and the role names prevent reflection attacks. `target` is the listener's rank and
+ * TCP address, so a pod that has inherited a worker's old IP address cannot relay the handshake.
+ *
+ * The dialer sends the last message, so it has stopped reading before the listener can send any gradients. The dialer's
+ * event loop therefore cannot consume gradients that are meant for a worker thread.
  */
 import { createHmac, hkdfSync, randomBytes, timingSafeEqual } from 'node:crypto';
 import type { Socket } from 'node:net';

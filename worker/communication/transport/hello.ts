@@ -20,6 +20,7 @@ export function encodeHello({ fence, rank, worldSize, channel }: Hello): Buffer 
   return bytes;
 }
 
+/** Returns undefined if `bytes` is not a valid handshake. */
 export function decodeHello(bytes: Buffer): Hello | undefined {
   if (bytes.length !== helloBytes || bytes.readUInt32LE(0) !== magic) return undefined;
   const [rank, worldSize, channel] = [4, 8, 12].map((at) => bytes.readUInt32LE(at)) as [number, number, number];

@@ -11,6 +11,7 @@ import { Link } from './link.ts';
 
 export interface MeshOptions {
   host: string;
+  /** 0 selects a free port. */
   port: number;
   rank: number;
   worldSize: number;
@@ -20,12 +21,10 @@ export interface MeshOptions {
 
 const advice = 'network policies must let workers connect at communication.port and the ports after it';
 
-/** This rank's connections to one other rank. */
 class Peer {
   link: Link | undefined;
   /** The data connections, indexed by channel number. Index 0 is unused, because channel 0 is the control link. */
   readonly connections: (Connection | undefined)[] = [];
-  /** The most recent connection error. */
   why = `it did not dial this rank; ${advice}`;
   readonly connected = Promise.withResolvers<void>();
   /** Set once this rank has confirmed all connections that the peer opened. The peer then cannot replace them. */
@@ -167,7 +166,7 @@ export class Mesh {
     return isConfirmed || isLive ? `rank ${rank} is already connected` : undefined;
   }
 
-  /** If all connections from the lower rank `rank` have arrived, confirms them with a `connected` message. */
+  /** Sends a `connected` message to the peer `rank` once all connections that this peer must open have arrived. */
   #welcome(rank: number): void {
     const peer = this.#peers[rank]!;
     if (this.#channels === undefined || peer.link?.isOpen !== true || !peer.has(this.#channels)) return;
@@ -220,7 +219,7 @@ export class Mesh {
   }
 }
 
-/** Waits until the peer acknowledges a connection. Times out, because an overloaded peer may drop the connection. */
+/** Waits until the peer acknowledges a connection. The wait has a timeout, since an overloaded peer may not reply. */
 async function accepted(link: Link): Promise<void> {
   const response = await Promise.race([link.next(), sleep(handshakeTimeoutMs, undefined, { ref: false })]);
   if (response?.kind === 'accepted') return;

@@ -6,8 +6,9 @@ const recordWords = 11;
 const headerWords = 3;
 
 /**
- * A stream that hands its writes to a sender thread, so that the caller can go on to read. With blocking writes, ranks
- * that all write first would deadlock on a message larger than the socket buffer. That buffer may be only 100 KiB.
+ * A stream that hands its writes to a sender thread, so that the caller can go on to read. A direct write blocks if the
+ * message is larger than the socket buffer, which may be only 100 KiB. If all ranks were blocked in a write, no rank
+ * would read, and the ranks would deadlock.
  */
 export class QueuedStream implements Stream {
   readonly #socket: Stream;

@@ -1,6 +1,9 @@
 import { ConnectionClosedError } from './stream.ts';
 
-/** Indexes of the header's counters. `written` and `taken` count bytes. Threads wait for `changes` to increase. */
+/**
+ * The indexes of the counters at the start of the ring's shared memory. `written` and `taken` count bytes. `changes`
+ * increases whenever another counter changes, so that a thread can wait for any change.
+ */
 const words = { written: 0, taken: 1, closed: 2, changes: 3 } as const;
 const dataOffset = 64;
 

@@ -18,9 +18,8 @@ export interface Estimate extends UpdateTime {
   deviceBytes: number;
   /** The part of `deviceBytes` that is always in use: weights, optimizer state and the buffers of collectives. */
   residentBytes: number;
-  /** The host memory that one pod needs. */
   hostBytes: number;
-  /** Set if weights are sharded across pods. Rank 0 then cannot save all weights, so the pods need shared storage. */
+  /** True if the pods need shared storage, because weights are sharded across pods and rank 0 cannot save them all. */
   needsSharedStorage: boolean;
   /** The time of recomputation as a fraction of the forward pass. */
   recomputedFraction: number;
@@ -61,11 +60,11 @@ export const timeResolution = 1.02;
 const hostResolution = 1.1;
 
 /**
- * Whether `a` is better than `b`. These rules are tried in order, until a rule prefers either candidate:
+ * Whether `a` is better than `b`. The first of these rules that prefers a candidate decides:
  *
- * 1. Prefer the candidate that meets a constraint. If both exceed a memory limit, prefer the smaller excess.
+ * 1. If only one candidate meets a constraint, prefer it. If both exceed a memory limit, prefer the smaller excess.
  * 2. Prefer the candidate with the shorter update time.
- * 3. Prefer the candidate that computes less, because it wins if the network is faster than assumed.
+ * 3. Prefer the candidate with less compute time, because it will be faster if the network is faster than assumed.
  */
 export function isBetter(a: Candidate, b: Candidate, machine: Machine): boolean {
   const unmetByA = unmetConstraints(a, machine);

@@ -1,9 +1,9 @@
 const maxRanks = 4096;
 
 /**
- * Finds the smallest world size whose peak memory fits the budget, if any. A size above `ranksPerPod` must be a
- * multiple of it. With 2 or more ranks, the peak is nearly linear in 1 / ranks. The search therefore interpolates
- * between measured sizes, which saves calls of `peakAt`.
+ * Finds the smallest world size whose peak memory fits the budget, if any. A world size of more than one pod must be a
+ * multiple of `ranksPerPod`. With 2 or more ranks, the peak is nearly linear in 1 / ranks. The search therefore
+ * interpolates between the world sizes that it has measured, which needs fewer calls to `peakAt`.
  */
 export async function smallestWorldSize(
   peakAt: (worldSize: number) => Promise<number>,

@@ -2,7 +2,7 @@ import type { Candidate } from './estimate.ts';
 import type { StrategySearch } from './search.ts';
 import type { Strategy } from './strategy.ts';
 
-/** The maximum number of plans to compile, since each can take minutes. The last try uses the smallest plan. */
+/** The maximum number of plans to compile, since each can take minutes. The last attempt minimizes memory use. */
 const maxAttempts = 4;
 /** A safety margin. The nth retry lowers its memory target by an extra n times this fraction. */
 const retryMargin = 0.01;

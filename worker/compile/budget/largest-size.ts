@@ -22,8 +22,8 @@ export async function largestSize(
     if (exceeds - fits <= 1 || bytes === Infinity) return fits;
     const slope = (bytes - previous.bytes) / (size - previous.size);
     const guess = slope > 0 ? size + (budgetBytes - bytes) / slope : Math.min(4 * size, (fits + exceeds) / 2);
-    // Never accept the first guess without measuring it. The first slope is too steep, because it treats the weight
-    // gradients as if they grew with the size.
+    // Always measure the first guess, because it comes from a slope that is too steep. That slope counts the memory of
+    // the weight gradients as if it grew with the size.
     if (previous.size > 0 && Math.abs(guess - size) <= trustedRange * size)
       return Math.max(fits, Math.min(exceeds - 1, Math.floor(guess)));
     previous = { size, bytes };

@@ -57,8 +57,8 @@ function stepRequests(graph: Graph, schedules: readonly Schedule[], bytesOf: Byt
 const spareShare = 0.01;
 
 /**
- * Whether `requests` fit both the pool and a slightly smaller pool. Both sizes are checked, because with best-fit
- * allocation, requests that fit a smaller pool can still fail in a larger pool.
+ * Whether `requests` fit in a memory pool of `poolBytes`, and also in a slightly smaller pool. Checking only the
+ * smaller pool is not enough: with best-fit allocation, requests that fit there can still fail in a larger pool.
  */
 export function fitsPoolSafely(requests: readonly MemoryRequest[], poolBytes: number): boolean {
   return fitsPool(requests, poolBytes) && fitsPool(requests, (1 - spareShare) * poolBytes);

@@ -54,10 +54,16 @@ export interface Refusal {
   remedies: readonly Remedy[];
 }
 
-/** Several remedies may be suggested together. Each of them must save at least this fraction of the excess memory. */
+/**
+ * If no single remedy saves enough memory, the error message may suggest a combination of remedies. Each remedy in the
+ * combination must save at least this fraction of the bytes that exceed the budget.
+ */
 const minPartialSaving = 0.1;
 
-/** Returns the error message for a job that exceeds its memory budget. It suggests only changes that save enough. */
+/**
+ * Returns the error message for a job that exceeds its memory budget. The message suggests a remedy only if the remedy
+ * saves enough memory to meet the budget, either alone or combined with other remedies.
+ */
 export function describeRefusal(refusal: Refusal): string {
   const { smallest, budgetBytes, capacityBytes, isLimited, isEstimate, remedies } = refusal;
   const { deviceBytes, residentBytes } = smallest;

@@ -29,7 +29,10 @@ export const maxForwardSegments = 64;
  * gradients of a few segments at a time, so sharding saves memory only if segments are small.
  */
 const minShardedSegments = 16;
-/** The search may make segments up to this many times longer, as long as `minCoarsenedSegments` segments remain. */
+/**
+ * The search also tries longer forward segments, up to this multiple of the default length. It skips a length that
+ * would leave fewer than `minCoarsenedSegments` segments.
+ */
 const maxCoarsening = 4;
 const minCoarsenedSegments = 8;
 
@@ -99,8 +102,8 @@ function segmentCounts({ repeats }: Graph, fastest: number): number[] {
 function allowedShardings({ sharding = 'Auto', ranks, quantizedBits }: SearchOptions, graph: Graph): ShardingKind[] {
   const { worldSize = 1, ranksPerPod = 1 } = ranks ?? {};
   if (sharding !== 'Auto') return [sharding];
-  // If no weight is shardable, do not shard. Sharding would not even save traffic, because a sharded step all-gathers
-  // the updates of replicated weights in float32.
+  // If no weight can be sharded, turn sharding off. Turning it on would not even save network traffic, because a step
+  // with sharding all-gathers the updates of unsharded weights in float32.
   if (shardableWeights(graph, true).size === 0) return ['None'];
   const hasTwoLevels = ranksPerPod > 1 && ranksPerPod < worldSize;
   const withWorkingCopy: ShardingKind[] = hasTwoLevels ? ['Optimizer', 'Hybrid'] : ['Optimizer'];

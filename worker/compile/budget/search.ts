@@ -3,8 +3,9 @@ import { addedSeconds, type Candidate, type Estimate, isBetter } from './estimat
 import type { Strategy } from './strategy.ts';
 
 /**
- * The values to try for each field of a `Strategy`, fastest value first. The `forwardSegments` list may also offer
- * fewer segments than its first value. Fewer segments can save memory, since activations are kept between segments.
+ * The values to try for each field of a `Strategy`. Each list starts with its fastest value, and larger values usually
+ * save memory. For `forwardSegments`, a smaller value can save memory too, since each segment boundary stores
+ * activations.
  */
 export type SearchSpace = { readonly [K in keyof Strategy]: readonly Strategy[K][] };
 
@@ -19,8 +20,8 @@ type Dimension = Exclude<keyof Strategy, 'sharding'>;
 /** The search accepts a change only if peak memory falls by this fraction. Smaller savings are estimation noise. */
 const minSaving = 0.005;
 /**
- * How many larger values the search tries for a field. One is not enough: the first increase may cost memory, for
- * example for a gradient accumulator, while the second increase saves memory.
+ * How many larger values of a `Strategy` field the search tries before it gives up on that field. One is not enough.
+ * For example, the first increase may allocate a gradient accumulator, so that only the second increase saves memory.
  */
 const lookahead = 2;
 /** The minimum number of forward segments, if activations are recomputed or weights are all-gathered twice. */
@@ -112,13 +113,12 @@ export class StrategySearch {
     for (const value of values) {
       const candidate = await this.estimate(this.#withCuts({ ...strategy, [dimension]: value }));
       if (candidate === undefined || candidate.deviceBytes <= (1 - minSaving) * deviceBytes) return candidate;
-      // If more loss chunks leave the memory unchanged, the peak is outside the loss, so stop trying chunk counts.
+      // If splitting the loss into more chunks saves nothing, memory peaks elsewhere in the step, so stop trying.
       if (dimension === 'lossChunks' && candidate.deviceBytes === deviceBytes) break;
     }
     return undefined;
   }
 
-  /** The values of `dimension` that are larger (direction 1) or smaller (−1) than its current value, nearest first. */
   #valuesFrom(strategy: Strategy, dimension: Dimension, direction: 1 | -1): number[] {
     const beyond = this.#space[dimension].filter((value) => Math.sign(value - strategy[dimension]) === direction);
     return beyond.sort((a, b) => direction * (a - b));

@@ -12,7 +12,7 @@ export interface ShardingOption {
 
 export interface CostModel {
   estimate: EstimateStrategy;
-  /** Estimates the time of an update on a very fast network. The model must be able to use `strategy`. */
+  /** Estimates the time of one optimizer update on a very fast network. `strategy` must be valid for the model. */
   secondsOnFastNetwork: (strategy: Strategy) => Promise<number>;
 }
 
@@ -44,8 +44,9 @@ export class ShardingSearch {
   }
 
   /**
-   * Returns the best candidate within the memory budget (see {@link isBetter}). If none fits, returns the smallest
-   * candidate. GPU memory use is only a prediction, so on a GPU an equally fast candidate with headroom is preferred.
+   * Returns the best candidate within the memory budget (see {@link isBetter}). If no candidate fits, returns the
+   * candidate with the least memory. On a GPU, memory use may exceed the prediction. So if an equally fast candidate
+   * leaves `headroomShare` of the budget free, that candidate is preferred.
    */
   async choose(budgetBytes: number): Promise<Candidate> {
     const best = await this.#bestWithin(budgetBytes, () => true);
@@ -67,7 +68,10 @@ export class ShardingSearch {
     return startsSharding || startsShardingAcrossPods || exceedsHost;
   }
 
-  /** Whether `candidate` is as fast as `best`. Tries a fast network too, as network waits can hide extra compute. */
+  /**
+   * Whether `candidate` is about as fast as `best`. The two are also compared on a very fast network, because waiting
+   * for a slow network can hide extra computation.
+   */
   async #isAsFast(candidate: Candidate, best: Candidate): Promise<boolean> {
     if (updateSeconds(candidate) > timeResolution * updateSeconds(best)) return false;
     const fastSeconds = await this.#costs.secondsOnFastNetwork(candidate.strategy);
@@ -84,7 +88,7 @@ export class ShardingSearch {
     for (const { search, stateBytes } of this.#options) {
       if (stateBytes > budgetBytes) continue;
       const fastest = await search.choose(Infinity);
-      // Saving memory only slows a plan down, so skip this sharding if even its fastest strategy would lose.
+      // Saving memory never makes a plan faster. So skip this sharding if its fastest strategy cannot beat `best`.
       const bestCase = { ...fastest, deviceBytes: 0 };
       if (improves(bestCase)) {
         const candidate = await search.choose(budgetBytes);

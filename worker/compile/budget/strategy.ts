@@ -4,7 +4,10 @@ import type { ShardingKind } from '@hayate/crds/memory.ts';
 export interface Strategy {
   /** The level of activation checkpointing (also called gradient checkpointing). See recomputation/select.ts. */
   recomputation: number;
-  /** How many segments the forward pass has. They are recomputed one at a time, so more segments can save memory. */
+  /**
+   * The number of segments (separately compiled parts) in the forward pass. Activations are recomputed for one segment
+   * at a time, so more segments can save memory.
+   */
   forwardSegments: number;
   lossChunks: number;
   microBatches: number;

@@ -19,7 +19,10 @@ export function clipsByNorm({ clip }: Pick<OptimizerOptions, 'clip'>): boolean {
   return clip !== undefined && !('value' in clip);
 }
 
-/** The engine operation for each optimizer pass. For `gradientNorm`, the caller sets `starts` to reset the norm. */
+/**
+ * The engine operation for each optimizer pass. The `gradientNorm` operation adds a gradient to a running norm. To
+ * reset that norm first, the caller sets the operation's `starts` field.
+ */
 export type OptimizerOps = Readonly<Record<Pass, OptimizerStep>>;
 
 /** @param updates the number of optimizer updates that have already been applied */
@@ -62,6 +65,7 @@ function clipping({ clip }: OptimizerOptions): { clipValue?: number; clipNorm?: 
   return { clipNorm: 'norm' in clip ? clip.norm : clip.globalNorm };
 }
 
+/** Whether the weight decay is decoupled from the gradient, as in AdamW. */
 const isDecoupled = ({ kind }: OptimizerOptions) => kind === 'adamw';
 
 function decaying(settings: OptimizerOptions): { l2?: number; weightDecay?: number } {
@@ -71,12 +75,14 @@ function decaying(settings: OptimizerOptions): { l2?: number; weightDecay?: numb
   return isDecoupled(settings) ? { weightDecay: rate } : { l2: rate };
 }
 
+/** Whether weight decay applies to this weight. */
 export function mayDecay(
   { weightDecay }: OptimizerOptions,
   { name, shape }: Pick<Variable, 'name' | 'shape'>,
 ): boolean {
   const except = typeof weightDecay === 'object' ? (weightDecay.except ?? []) : [];
-  // Exempt expert biases by name. They are stacked in one matrix, so their shape does not show that they are vectors.
+  // Vectors are exempt from weight decay. In a mixture of experts, the bias vectors of all experts are stacked in one
+  // matrix, so they must be recognized by name instead of by shape.
   if (except === 'vectors') return shape.length > 1 && !name.endsWith('_bias');
   return !except.some((pattern) => matches(pattern, name));
 }

@@ -16,7 +16,6 @@ export class UpdateSchedule {
   readonly #steps: number;
   readonly #windowSteps: number;
 
-  /** @param steps the job's total number of steps */
   constructor(settings: Settings, start: Start, steps: number) {
     this.#settings = settings;
     this.#start = start;
@@ -29,7 +28,7 @@ export class UpdateSchedule {
     return Math.max(0, this.updatesAfter(step + 1) - 1);
   }
 
-  /** Returns the number of optimizer updates in the first `steps` steps. A partial accumulation counts as an update. */
+  /** Returns the number of optimizer updates in the first `steps` steps. An incomplete window counts as one update. */
   updatesAfter(steps: number): number {
     return updatesAfter(steps, this.#start, this.#windowSteps);
   }

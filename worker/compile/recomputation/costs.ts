@@ -79,7 +79,7 @@ export function compiledCosts(
   return { bytesOf, workOf: ({ id }) => work[id]!, timeOf };
 }
 
-/** Estimates the memory traffic of writing a computation's outputs. `traffic` is the bytes moved per byte written. */
+/** Estimates the cost of writing a computation's outputs. Each output byte causes `traffic` bytes of memory traffic. */
 export function writingWork({ calls, values, results, updates }: Computation, traffic: number): KernelWork {
   const rows = new Map(calls.flatMap(({ inputs, outputs }) => ('row' in inputs ? [[outputs[0], inputs['row']]] : [])));
   const written = [...results, ...updates.map(({ value }) => Number(rows.get(value) ?? value))];

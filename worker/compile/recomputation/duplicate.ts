@@ -5,8 +5,9 @@ import { eagerCosts } from './costs.ts';
 import { selectRecomputed } from './select.ts';
 
 /**
- * Activation checkpointing for eager engines. Inserts a copy of a forward node just before the backward pass first
- * reads its output. A copy draws the same random numbers as the original node, and assigns no variable.
+ * Activation checkpointing for eager engines. Inserts a copy of each selected forward node just before the backward
+ * pass first needs that node's output. A copy draws the same random numbers as the original node, and does not write to
+ * any variable.
  * @param level see {@link selectRecomputed}
  */
 export function withRecomputation(graph: Graph, level: number, forwardSegments: number | undefined): Graph {

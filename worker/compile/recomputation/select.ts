@@ -45,7 +45,10 @@ export function selectRecomputed(selection: Selection, level: number): Set<Node>
 }
 
 interface Uses {
-  /** The values that a node reads. The output of a node in `Selection.inlined` is replaced by that node's inputs. */
+  /**
+   * Returns the values that a node reads. If a value is produced by a node in `Selection.inlined`, the inputs of that
+   * producer are listed instead.
+   */
   readsOf: (node: Node) => readonly ValueId[];
   readInBackward: ReadonlySet<ValueId>;
   /** Values that are never recomputed. They include each segment's inputs, so recomputation stays within a segment. */

@@ -3,15 +3,15 @@ import { elementsOf } from '../../engine/tensor.ts';
 import type { Graph, Node, ValueId } from '../../graph/graph.ts';
 import { GraphEditor, type Origin } from './graph-editor.ts';
 
-/** A loop with fewer time steps is not batched. Concatenating would add as many kernel launches as batching saves. */
+/** Loops with fewer time steps than this are not batched, because batching them would save no kernel launches. */
 const minSteps = 3;
 /** A time step with more rows than this already saturates the device, so batching it would only cost memory. */
 const maxStepRows = 2048;
 
 /**
- * Batches the matmuls of an unrolled loop across time steps, unless they are part of the recurrence. In an LSTM, only
- * two of six matmuls per time step remain. See Appleyard et al., 2016, "Optimizing Performance of Recurrent Neural
- * Networks on GPUs".
+ * Batches the matmuls of an unrolled RNN across time steps. Matmuls that are part of the recurrence cannot be batched.
+ * In an LSTM, four of the six matmuls per time step are batched. See Appleyard et al., 2016, "Optimizing Performance of
+ * Recurrent Neural Networks on GPUs".
  *
  * - xₜ·W for all slices xₜ of an Unpack becomes an Unpack of X·W.
  * - A Pack of the input gradients dyₜ·Wᵀ becomes dY·Wᵀ.
@@ -35,7 +35,7 @@ class Batcher {
   readonly #editor: GraphEditor;
   /** The forward nodes, keyed by their `#rowFunction` and their input. */
   readonly #applications = new Map<string, Node>();
-  /** Caches concatenations, since a layer's input, weight and bias gradients all concatenate the same tensors. */
+  /** Caches concatenations, because the gradients of a layer's input, weight and bias need the same concatenation. */
   readonly #concatenations = new Map<string, ValueId>();
 
   constructor(graph: Graph) {
@@ -117,7 +117,7 @@ class Batcher {
     return matrix;
   }
 
-  /** If `node` starts a loop over the slices of an Unpack, computes all iterations at once with one batched node. */
+  /** If `node`'s operation is repeated for every output of an Unpack, computes all repetitions in one batched node. */
   #hoist(node: Node): void {
     const editor = this.#editor;
     const key = this.#rowFunction(node);
@@ -145,7 +145,10 @@ class Batcher {
     else this.#editor.append({ ...node, kernel: 'Transpose', inputs: { x }, attrs: { perm } });
   }
 
-  /** Computes all `ids` with one matmul, if they are products with the same weight and the same optional mask. */
+  /**
+   * Computes the values `ids` with a single matmul. This requires that each value is a product with the same weight,
+   * optionally followed by the same dropout mask. Otherwise returns undefined.
+   */
   #stackProducts(ids: readonly ValueId[]): ValueId | undefined {
     const steps = ids.flatMap((id) => this.#editor.producer(id) ?? []);
     const keys = new Set(steps.map((step) => this.#rowFunction(step)));
@@ -157,7 +160,7 @@ class Batcher {
   }
 
   #batchAddN(node: Node): void {
-    // Drop the zeros that dropout adds to the first time step's gradient, so that all time steps look alike.
+    // Dropout adds a tensor of zeros to the first time step's gradient. Remove it, so that all time steps look alike.
     const nonzero = listOf(node).filter((id) => !isZeros(this.#editor.producer(id)));
     if (nonzero.length === 0) return;
     // Reverse the terms into time order, because the backward pass lists the last time step first.
@@ -187,7 +190,10 @@ class Batcher {
     });
   }
 
-  /** Returns a key that is equal for mergeable terms. Only sums over rows, and Concats of such sums, have a key. */
+  /**
+   * Returns a key for a term of a sum. Terms with equal keys can be merged. A term is mergeable if it reduces over
+   * rows, like a weight or bias gradient, or if it concatenates such reductions. Other terms give undefined.
+   */
   #termKind(id: ValueId): string | undefined {
     const node = this.#editor.producer(id);
     if (node === undefined) return undefined;

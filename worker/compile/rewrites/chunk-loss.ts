@@ -4,7 +4,10 @@ import { dependentsOf, type Graph, inputsOf, type Node, type Value, type ValueId
 import { isContraction } from '../../graph/kernel-kinds.ts';
 import { GraphEditor } from './graph-editor.ts';
 
-/** How a node's outputs for all chunks are combined. A `logits` output is not combined: it stays within its chunk. */
+/**
+ * A node runs once per chunk of rows. This type says how the node's outputs are then combined. `logits` means that they
+ * are not combined, because each output is used only within its chunk.
+ */
 type Combination = 'logits' | 'concat' | 'sum' | 'mean';
 
 const elementwise = new Set([
@@ -13,7 +16,10 @@ const elementwise = new Set([
   ...'Equal NotEqual Greater GreaterEqual Less LessEqual LogicalAnd LogicalOr'.split(' '),
 ]);
 
-/** A model's output head, and all nodes that read its logits or a derived tensor of the same size, like a softmax. */
+/**
+ * A model's output head, plus the nodes that read its logits. A tensor that is derived from the logits and has the same
+ * size, such as their softmax, also counts as logits.
+ */
 interface Head {
   rows: number;
   nodes: ReadonlyMap<Node, Combination>;
@@ -103,7 +109,10 @@ function findHead(graph: Graph): Head | undefined {
   return returned.some((id) => logits.has(id)) ? undefined : { rows, nodes };
 }
 
-/** Emits the nodes of one chunk. For each result node, `parts` collects the chunks' outputs or their running sum. */
+/**
+ * Emits the nodes of one chunk. `parts` has an entry for each node whose outputs are combined across chunks. The entry
+ * collects either the output of every chunk, or the running sum of the outputs.
+ */
 function emitChunk(
   editor: GraphEditor,
   head: Head,

@@ -23,8 +23,9 @@ export function foldRepeats(graph: Graph, count: number): Graph | undefined {
 
   // Maps each value of a removed layer to the corresponding value in the last kept repetition.
   const keptValues = new Map<ValueId, ValueId>();
-  // Maps each node of the last kept repetition to its twin: the same node in the original graph's last repetition. If a
-  // kept node reads the output of a removed layer, the node is rewired to match its twin's input.
+  // Maps each node of the last repetition that is kept to its twin. The twin is the corresponding node in the last
+  // repetition of the original graph. If a kept node reads the output of a removed layer, the node uses its twin's
+  // input instead. `keptValues` then translates that input to a value that is kept.
   const nodesInLastPeriod = new Map<Node, Node | undefined>();
   for (let layer = gapStart - period; layer < gapStart; layer++) {
     const kept = valuesOf(layer);

@@ -3,8 +3,10 @@ import { prune } from '../../graph/prune.ts';
 
 /**
  * Fuses the gradient of a ReLU6 into the gradient of the preceding batch normalization. The fused node gets the
- * attribute `limit`, which only the XLA engine supports. The fusion saves memory: TensorFlow.js differentiates min(6,
- * y) as dy × (6 > y), and XLA would store the mask 6 > y.
+ * attribute `limit`, which only the XLA engine supports.
+ *
+ * The fusion saves memory. TensorFlow.js computes the gradient of min(6, y) as dy × (6 > y). Without the fusion, XLA
+ * would store the mask (6 > y) as a tensor.
  */
 export function fuseReluLimit(graph: Graph): Graph {
   const producers = new Map(graph.nodes.map((node) => [node.outputs[0], node]));

@@ -47,7 +47,6 @@ export class GraphEditor {
     for (const id of node.outputs) this.#producers.set(id, node);
   }
 
-  /** Adds a value that no node produces. */
   input(shape: readonly number[], dtype: DType = 'float32'): ValueId {
     const id = this.#values.length;
     this.#values.push({ id, shape, dtype, bytes: bytesOf({ shape, dtype }) });

@@ -38,7 +38,10 @@ export function lossAccumulatorOf({ variables }: Graph): Variable {
   return variables.find(({ name, kind }) => kind === 'accumulated' && name === lossAccumulatorName)!;
 }
 
-/** Rewrites a micro-batch's graph so that `count` runs accumulate the mean loss and gradients of the whole batch. */
+/**
+ * Adds accumulation to the graph of one micro-batch. After the graph has run `count` times, it has accumulated the mean
+ * loss and the mean gradients of the whole batch.
+ */
 export function withMicroBatchAccumulation(graph: Graph, count: number): Graph {
   const editor = new GraphEditor(graph);
   const ofLoss = { layer: graph.layerCount, role: 'forward', isLoss: true } as const;

@@ -1,9 +1,9 @@
 import { type Graph, inputsOf } from '../../graph/graph.ts';
 
 /**
- * Makes an embedding's gather return its final shape, instead of flat rows that are reshaped later. The gather's result
- * is the input of the model's first repeated layer. With equal input shapes, that layer can share compiled executables
- * with the later layers.
+ * Makes an embedding lookup return its final shape, instead of flat rows that are reshaped later. The result of the
+ * lookup is the input of the first of the model's repeated layers. After this rewrite, all of those layers have the
+ * same input shape, so they can share compiled executables.
  */
 export function shapeEmbeddings(graph: Graph): Graph {
   if (graph.repeats === undefined) return graph;

@@ -26,7 +26,10 @@ export interface WeightGroup {
   layer: number;
   /** The training segment that needs these weights. All groups of one segment are gathered at the same time. */
   segment: number;
-  /** The result of the all-gathers that run once per optimizer update. Undefined if all of them run at every use. */
+  /**
+   * Some all-gathers run only once per optimizer update, and this value keeps their result. Undefined if every
+   * all-gather runs each time the weights are used.
+   */
   workingCopy: ValueId | undefined;
   perUse: readonly ShardedBuffer[];
 }
@@ -47,14 +50,19 @@ export interface AllGather {
   segment: number;
   /** The first segment that needs the result. */
   neededBy: number;
+  /** The last stage copies the weights out of the collective's buffer. */
   stages: Stages;
-  /** Set if the first collective has its own buffer. It can then start before earlier all-gathers have finished. */
+  /**
+   * Set if this all-gather's first collective has its own buffer. That collective can then start before earlier
+   * all-gathers have finished.
+   */
   startsEarly?: boolean;
 }
 
 /**
- * The names of the weights that can be sharded: trained matrices and filters. `withFrozen` adds frozen matrices,
- * including NF4. Vectors are too small to shard, and a weight with a constraint is needed as a whole tensor.
+ * Returns the names of the weights that can be sharded, which are the trainable matrices and convolution filters. If
+ * `withFrozen` is set, frozen matrices are included too, even if they are quantized to NF4. Vectors are left out
+ * because they are too small. A weight with a constraint is left out because the constraint needs the whole tensor.
  */
 export function shardableWeights({ variables, constants, values, nodes }: Graph, withFrozen: boolean): Set<string> {
   const packed = new Set(nodes.filter(({ kernel }) => kernel === 'DequantizeNf4').flatMap(inputsOf));
@@ -66,13 +74,18 @@ export function shardableWeights({ variables, constants, values, nodes }: Graph,
 
 interface TimedStage {
   actions: readonly Action[];
-  /** The stage runs before the segment of this wave. See {@link scheduleGathers} for waves. */
+  /**
+   * A wave is the set of all-gathers for one segment. The stage runs before the segment that belongs to the wave with
+   * this index. See {@link scheduleGathers}.
+   */
   wave: number;
   /** Among the stages of one wave, lower values run first. */
   precedence: number;
 }
 
+/** A value of {@link TimedStage.wave} for stages that run at the very start of the step. */
 const startOfStep = -1;
+/** The lowest {@link TimedStage.precedence}. All other values are at least 0. */
 const firstInWave = -1;
 
 /**
@@ -104,7 +117,10 @@ export function scheduleGathers(gathers: readonly AllGather[], last: number): Ac
   return before;
 }
 
-/** Assigns each stage to a wave: the last stage to `ownWave`, the stage before it to `ownWave` − 1, and so on. */
+/**
+ * Decides in which wave each stage of an all-gather runs. A wave is the set of all-gathers for one segment. The last
+ * stage runs in `ownWave`, the stage before it runs in `ownWave` − 1, and so on.
+ */
 function timeStages({ stages, startsEarly }: AllGather, ownWave: number): TimedStage[] {
   const collectives = stages.length - 1;
   const hasOneLevel = collectives === 1;
@@ -117,6 +133,7 @@ function timeStages({ stages, startsEarly }: AllGather, ownWave: number): TimedS
   });
 }
 
+/** Concatenates two lists of stages, and merges the last stage of `first` with the first stage of `second`. */
 export function joinStages(first: Stages, second: Stages): Stages {
   const joint = [...(first.at(-1) ?? []), ...(second[0] ?? [])];
   return [...first.slice(0, -1), joint, ...second.slice(1)];
@@ -144,6 +161,7 @@ export function gatherStages(
   return stages;
 }
 
+/** Concatenates this rank's shards of a group's weights into one flat tensor, as the input of an all-gather. */
 export function packedShardsOf({ packing, type }: Pick<WeightGroup, 'packing' | 'type'>, copies: ShardCopies): LocalId {
   return copies.packShards(packing, ({ shard }) => copies.use(shard), type);
 }
@@ -200,6 +218,7 @@ export function repeatGathers(
   return { gathers, borrowed };
 }
 
+/** The index of the first segment at or after `from` that reads any of `values`. Infinity if there is none. */
 export function firstUse(segments: readonly SegmentBuilder[], values: readonly ValueId[], from = 0): number {
   const found = segments.findIndex(({ parameters }, at) => at >= from && values.some((id) => parameters.has(id)));
   return found === -1 ? Infinity : found;

@@ -19,10 +19,16 @@ const maxWorkspaceBytes = 32 * 2 ** 20;
 /** Tensor cores require the dimensions of a bfloat16 matrix to be multiples of this number. */
 const tensorCoreMultiple = 8;
 
-/** A safety factor, since XLA orders and fuses kernels differently than assumed. See test/gpu/deviceless.test.ts. */
+/**
+ * A safety factor for the estimate, because XLA does not order and fuse kernels exactly as this file assumes. See
+ * test/gpu/deviceless.test.ts.
+ */
 const gpuMargin = 1.1;
 
-/** The memory of a temporary or a result. It is live from position `first` to `last` in the order of execution. */
+/**
+ * The memory of a temporary or a result. It is live from stage `first` to stage `last`. A stage is a position in the
+ * order of execution.
+ */
 interface Buffer {
   bytes: number;
   first: number;
@@ -43,7 +49,10 @@ export function estimateSegmentBytes(
 ): number {
   const typeOf = (id: number) => values[id] as TensorType;
   const buffers: Buffer[] = [];
-  /** Maps each value to the buffers that it is computed from, and to the stage after which it can be computed. */
+  /**
+   * For each value, `reads` lists the buffers that are needed to compute it. `stage` is the earliest position in the
+   * order of execution at which the value is available.
+   */
   const states = new Map<number, { reads: readonly Buffer[]; stage: number; isStored: boolean }>(
     parameters.map((id) => [id, { reads: [], stage: 0, isStored: true }]),
   );
@@ -110,7 +119,7 @@ export function estimateSegmentBytes(
       for (const id of inputs) {
         if (gpu && call.kernel.endsWith('MatMul')) padParameter(id, stage);
         if (isContraction(call)) store(id, stage, typeOf(output).type === 'bf16');
-        // Quantization needs a stored input, because it reads the input twice: first for the scales, then to round.
+        // Store the input of a quantization, because the kernel reads it twice: to compute the scales, then to round.
         if (call.kernel === 'QuantizeBlocks') store(id, stage);
         read(id, stage);
       }
@@ -169,9 +178,9 @@ function isFused(call: Call): boolean {
 const sumOf = (sizes: readonly number[]) => sizes.reduce((sum, bytes) => sum + bytes, 0);
 
 /**
- * Returns the bytes of all results plus the peak of the large temporaries. XLA allocates all results before a segment
- * starts. Small temporaries are not counted, because they can borrow the memory of a result that is not yet written. A
- * temporary counts as large if it fits into no result.
+ * Returns the bytes of all results plus the peak bytes of the large temporaries. A temporary is large if it is bigger
+ * than every result. XLA allocates all results before a segment starts. A smaller temporary can therefore borrow the
+ * memory of a result that is not yet written, and is not counted. Returns 0 if no temporary is large.
  */
 function peakBesideResults(buffers: readonly Buffer[], resultSizes: readonly number[], end: number): number {
   const largestResult = Math.max(0, ...resultSizes);

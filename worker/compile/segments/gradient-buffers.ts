@@ -42,9 +42,9 @@ export interface GradientExchange<Segment = SegmentBuilder> {
 }
 
 /**
- * Plans one buffer per backward segment and element type. The buffers are in the order in which the next forward pass
- * needs the updated weights. Moving averages are always all-reduced in f32. A gradient that fills a whole bucket gets
- * its own buffer, so that the kernel that computes the gradient can write there directly.
+ * Plans one buffer for each backward segment and element type. The buffers are sorted by how soon the next forward pass
+ * needs their weights. Moving averages, such as batch norm statistics, are always all-reduced in f32. If a gradient
+ * fills a whole bucket, it gets its own buffer. The gradient's kernel can then write directly to that buffer.
  */
 export function planGradientBuffers(
   step: StepValues,

@@ -5,13 +5,13 @@ import { batchFeeds, type Graph, inputsOf, type Node, rootOf, type Value, type V
 import { isContraction } from '../../graph/kernel-kinds.ts';
 import { referenceName } from '../../graph/weight-names.ts';
 
-/** Kernels that stay in float32, much as in PyTorch's autocast: reductions, and functions that amplify rounding. */
+/** Kernels that stay in float32, as in PyTorch's autocast. They are reductions or are sensitive to rounding errors. */
 const float32Kernels = new Set([
   ...'Sum Mean Prod Cumsum Cumprod UnsortedSegmentSum ScatterNd BatchNormStatistics Softmax'.split(' '),
   ...'Square SquaredDifference Pow Exp Expm1 Log Log1p Reciprocal Rsqrt Softplus'.split(' '),
 ]);
 
-/** The number of leading outputs of a kernel that are activations. Later outputs are statistics or weight gradients. */
+/** For each listed kernel, the first N outputs are activations. Later outputs are statistics or weight gradients. */
 const activationOutputs: Readonly<Record<string, number>> = {
   Attention: 1,
   AttentionGrad: 3,
@@ -38,8 +38,8 @@ export function assignElementTypes(
   for (const { value, preprocessing } of batchFeeds(graph)) if (preprocessing !== undefined) types[value] = 'ui8';
   if (precision !== 'bfloat16') return types;
 
-  // DPO runs a frozen reference model beside the trained model. If the trained embeddings are float32, keep the frozen
-  // copy in float32 too. Otherwise the two models would give different logits before any training.
+  // DPO runs a frozen reference model beside the trained model. If the trained model's embeddings are float32, keep the
+  // reference model's embeddings in float32 too. Otherwise the two models' logits would differ before any training.
   const exact = new Set(
     graph.variables.flatMap(({ name, value }) =>
       name.endsWith('/embeddings') && !gathered.has(value) ? referenceName(name) : [],
@@ -74,7 +74,6 @@ export function assignElementTypes(
   return types;
 }
 
-/** Whether a value is a float32 matrix, filter or embedding table. */
 export function isMatrix({ shape, dtype }: Value): boolean {
   return dtype === 'float32' && shape.filter((size) => size > 1).length > 1;
 }

@@ -22,7 +22,6 @@ import { StepValues } from './step-values.ts';
 
 export interface OutlineOptions {
   precision: EngineSettings['precision'];
-  /** Used only to estimate costs. Defaults to the CPU. */
   device?: EngineSettings['device'];
   recycling: boolean;
   /** The approximate number of segments in the forward pass. See {@link partition}. */
@@ -34,7 +33,7 @@ export interface OutlineOptions {
 
 const analyses = new WeakMap<Graph, Map<string, unknown>>();
 
-/** Caches an analysis of `graph`, which the planner reuses often. `key` must identify the analysis and its options. */
+/** Runs `analyse` only once per graph and `key`. `key` must identify the analysis and its options. */
 function once<T>(graph: Graph, key: string, analyse: () => T): T {
   const known = analyses.get(graph) ?? new Map<string, unknown>();
   analyses.set(graph, known);
@@ -54,7 +53,7 @@ export function defaultForwardSegments(captured: Graph, device: EngineSettings['
   return Math.max(segmentCount(captured, slowdown), repeatedSegmentCount(captured, repeats, device));
 }
 
-/** Memory traffic per byte written. For each parameter, AdamW with clipping reads 20 bytes and writes 12. */
+/** Bytes of memory traffic per byte written. For example, AdamW reads 20 bytes and writes 12 bytes per parameter. */
 const trafficPerWrittenByte = { update: 32 / 12, copy: 2 };
 
 /** Splits a captured graph into segments, which are compiled separately. Builds a graph with one node per segment. */
@@ -65,7 +64,7 @@ export class Outliner {
   /** Maps the name of each sharded weight in the graph to the id of its full, unsharded tensor. */
   readonly sharded: ReadonlyMap<string, ValueId>;
   readonly recomputation: RecomputedWork;
-  /** The work of the kernels in each new node, indexed by node id. */
+  /** The work that each segment's kernels do, indexed by the id of the segment's node. */
   readonly work: KernelWork[][] = [];
   readonly #segmentWork: readonly KernelWork[][];
   readonly #segmentOf: Partition['segmentOf'];
@@ -121,7 +120,8 @@ export class Outliner {
 
   /** Returns the backward segment that completes a variable's gradient. Backward segments run in reverse order. */
   gradientSegment({ value, localGradient }: Variable): number {
-    // If only a custom gradient reads the weight, count the last forward segment (`middle`) as its first use.
+    // No forward segment reads a weight that only a custom gradient function uses. For such a weight, `firstUse` is the
+    // last forward segment, `middle`.
     const firstUse = Math.min(this.#firstSegment.get(value) ?? Infinity, this.middle);
     return Math.max(2 * this.middle - firstUse, this.#firstSegment.get(localGradient) ?? 0);
   }
@@ -131,14 +131,15 @@ export class Outliner {
     return this.#firstLayer(this.#firstSegment.get(weight) ?? this.middle);
   }
 
-  /** Makes `segment` return a float32 copy of the value `id`, so that the host can read it. The copy is `output`. */
+  /** Makes `segment` return a float32 copy of the value `id` for the host to read. `output` is the id of the copy. */
   expose(segment: SegmentBuilder, id: ValueId, output: ValueId): void {
     segment.saved.set(output, segment.call('Identity', { x: segment.use(id) }, this.step.typeOf(output)));
   }
 
   /**
-   * Turns finished segments into nodes. A node returns only the values that another segment or the host reads. All
-   * uploads come first, because an upload between two segments would stall the GPU.
+   * Turns each finished segment into a graph node, which returns only the values that another segment or the host
+   * reads. Inputs are uploaded before the first segment runs, because an upload between two segments would stall the
+   * GPU.
    */
   link(segments: readonly SegmentBuilder[], read: readonly ValueId[]): { uploads: Action[]; runs: Action[] } {
     const needed = new Set([...read, ...segments.flatMap(({ parameters }) => [...parameters.keys()])]);
@@ -172,7 +173,8 @@ export class Outliner {
     const inputs = { tensors: [...segment.parameters.keys(), ...keys] };
     const attrs = { computation: { ...segment.build(outputs), isReplicated: place.role === 'update' } };
     this.#nodes.push({ id, kernel: segmentKernel, inputs, attrs, outputs, ...place });
-    // Add the cost of writing results only for copy segments. In other segments, the kernels' costs include the writes.
+    // Estimate the cost of writing the segment's results only if the segment's role is `copy`. For any other role, the
+    // cost of each kernel already includes writing its result.
     const written = place.role === 'copy' ? attrs.computation : { ...attrs.computation, results: [] };
     const optimizes = written.calls.some(({ kernel }) => kernel === 'ApplyOptimizer');
     this.work.push([
@@ -192,7 +194,7 @@ export class Outliner {
     };
   }
 
-  /** Returns the index of a segment's first layer. Timelines list the segment and its gradients under that layer. */
+  /** Returns the index of a segment's first layer. The step timeline shows the segment under that layer. */
   #firstLayer(segment: number): number {
     const forward = Math.min(segment, 2 * this.middle - segment);
     const { variables, layerCount } = this.source;

@@ -6,7 +6,10 @@ import type { ShardCopies } from './sharded-buffer.ts';
 interface Field {
   /** The number of values in one shard of the tensor, before encoding. */
   elements: number;
-  /** False for vectors and for weights with a constraint, which are sent in float32. */
+  /**
+   * Whether the tensor is quantized. False for 1-D tensors and for weights that have a TensorFlow.js weight constraint.
+   * Such tensors are sent in float32.
+   */
   isQuantized: boolean;
 }
 
@@ -38,8 +41,10 @@ export class QuantizedRows<Member> {
   }
 
   /**
+   * Encodes the shards of all tensors.
    * @param valuesOf returns all shards of one tensor, with shape [rows, elements]
-   * @returns the encoded rows, with shape [rows, words], and each quantized tensor's squared error and squared norm
+   * @returns `encoded`, which has shape [rows, words], and `roundingSums`. For each quantized tensor, `roundingSums`
+   *   holds the squared quantization error and the tensor's squared norm.
    */
   encode(
     copies: ShardCopies,

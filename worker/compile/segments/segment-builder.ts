@@ -33,7 +33,7 @@ export class SegmentBuilder {
     this.#step = step;
   }
 
-  /** Returns the local id of a value. On first use, the value is inlined, recomputed or added as a parameter. */
+  /** Returns the local id of a value. The first call defines the value as a constant, a computation or a parameter. */
   use(id: ValueId): LocalId {
     if (!this.#locals.has(id)) this.#define(id);
     return this.#locals.get(id) as LocalId;

@@ -49,6 +49,7 @@ export interface SegmentedStep extends StepVariants {
   buckets: readonly Bucket[];
   recomputation: Outliner['recomputation'];
   work: Outliner['work'];
+  /** Set if weights are sharded. */
   gathers: WeightGathers | undefined;
 }
 
@@ -61,7 +62,7 @@ export interface SegmentedInference {
   borrowed?: ReadonlyMap<ValueId, ValueId>;
 }
 
-/** Splits a forward-only graph, as for validation, into segments. Pass `training` if the weights are sharded. */
+/** Splits a forward-only graph into segments. For sharded weights, `training` gives the all-gathers to reuse. */
 export function segmentInference(
   captured: Graph,
   options: OutlineOptions,
@@ -82,7 +83,7 @@ export function segmentInference(
   if (training === undefined)
     return { graph: { ...outliner.graph(), outputs }, actions: [...uploads, ...runs, ...reads] };
 
-  // Reuse the training step's all-gathers. All ranks then run the same collectives, even if their batch sizes differ.
+  // Reuse the training step's all-gathers, so that all ranks run the same collectives even if their batch sizes differ.
   const { gathers, borrowed } = repeatGathers(outliner, segments, training);
   const before = scheduleGathers(gathers, middle);
   const definesWeights = (action: Action) => action.kind === 'run' && graph.nodes[action.node]!.outputs.length > 0;
@@ -97,7 +98,7 @@ export function segmentInference(
   };
 }
 
-/** Segments a training step, including its weight updates. Deterministic, so all ranks get the same plan. */
+/** Splits a training step and its weight updates into segments. The result is the same on every rank. */
 export function segmentTraining(captured: Graph, options: SegmentOptions): SegmentedStep {
   const { optimizer, allReduce, sharding, skipsNonFinite = false } = options;
   const outliner = new Outliner(captured, options);
@@ -163,7 +164,7 @@ function stepActions({ outliner, updates, exchange, loss, skipsNonFinite }: Step
   ];
 }
 
-/** Plans the gradient all-reduce and the weight updates that follow it. A single rank passes no `options`. */
+/** Plans the gradient all-reduce and the weight updates that follow it. With one rank, `options` is undefined. */
 function allReduceGradients(
   outliner: Outliner,
   updates: WeightUpdates,
@@ -216,7 +217,8 @@ function applyLocally(
       segment.parameters.has(variable.value) ||
       outliner.gradientSegment(variable) >= at ||
       (updates.needsGlobalNorm && variable.kind === 'trained');
-    // An update may recompute a gradient, which makes this segment use more variables. Repeat to update those too.
+    // An update may recompute a gradient, and the recomputation may read more variables in this segment. These
+    // variables must then be updated here too, so loop until no variable is due.
     for (let due = [...pending].filter(isDue); due.length > 0; due = [...pending].filter(isDue)) {
       const gradients = due.map((variable): [Variable, number] => {
         pending.delete(variable);

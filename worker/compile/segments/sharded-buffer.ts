@@ -16,7 +16,7 @@ import type { StepValues } from './step-values.ts';
  * pods runs on that slice, and each rank owns one row, which holds its shards. An axis of size 1 is left out.
  */
 
-/** One level of communication, within a pod or between pods. Only a level with more than one rank has an axis. */
+/** An axis of a packed buffer. It spans either the ranks within a pod, or the pods. Its `size` is at least 2. */
 export interface Axis {
   level: Level;
   size: number;
@@ -63,7 +63,7 @@ export function layOut<Member extends Shaped>(tensors: readonly Member[], axes: 
   return { axes, members, columns: rowElements(columns) };
 }
 
-/** Returns the actions that start a buffer's collective. `isDeferred` marks a collective of the optimizer update. */
+/** Returns the actions that start a buffer's collective. Set `isDeferred` if it is part of the optimizer update. */
 export function submit({ value, bucket }: BucketBuffer, isDeferred = false): Action[] {
   return submissions({ value, buckets: [{ bucket, first: 0 }] }, isDeferred);
 }
@@ -72,7 +72,7 @@ export function wait({ value, bucket }: BucketBuffer, isDeferred = false): Actio
   return waits({ value, buckets: [{ bucket, first: 0 }] }, !isDeferred);
 }
 
-/** Allocates the tensors that stay in memory across sharded steps, such as communication buffers and accumulators. */
+/** Allocates the tensors that sharded training keeps between steps, such as communication buffers and accumulators. */
 export class ShardedBuffers {
   readonly buckets: Bucket[] = [];
   readonly residents: Resident[] = [];
@@ -109,7 +109,6 @@ export class ShardedBuffers {
     return this.addRows(columns * shardCountOf(innerAxes), axis, purpose, type, region);
   }
 
-  /** Like {@link add}, but takes the length of a row directly instead of computing it from a `Packing`. */
   addRows(rowLength: number, axis: Axis, purpose: BucketPurpose, type: ElementType, region?: string): ShardedBuffer {
     const { phase, layer, parts, repeats } = purpose;
     const { level, size: shards } = axis;
@@ -222,7 +221,10 @@ export class ShardCopies extends SegmentBuilder {
     return this.#swapAxes(matrix, axes.toReversed());
   }
 
-  /** Converts the row order between [pod, local rank], used by rank numbers, and [local rank, pod], used by buffers. */
+  /**
+   * Reorders rows between [pod, local rank] and [local rank, pod]. Ranks are numbered in the first order, whereas
+   * buffers use the second order.
+   */
   #swapAxes(matrix: LocalId, axes: readonly Axis[]): LocalId {
     if (axes.length < 2) return matrix;
     const { shape } = this.typeOf(matrix);

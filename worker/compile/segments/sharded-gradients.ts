@@ -18,8 +18,9 @@ import {
 } from './sharded-buffer.ts';
 
 /*
- * Gradients travel from the backward pass to the ranks that own their shards. With two levels, the gradients of
- * backward segment s pass through these stages, one segment apart, so that computation hides each collective:
+ * Sends each shard of a gradient to the rank that owns the shard. The backward pass runs in segments, so that each
+ * collective can overlap with the computation of the next segment. If there are several pods with several ranks each,
+ * the gradients of segment s pass through these stages:
  *
  * | after segment | the stage awaits       | and then                                                        |
  * | ------------- | ---------------------- | --------------------------------------------------------------- |
@@ -27,8 +28,8 @@ import {
  * | s + 1         | that reduce-scatter    | accumulates its row. The last micro-batch sends it between pods |
  * | the next step | the sums between pods  | clips and applies them. See sharded-step.ts                     |
  *
- * With `Full`, the reduce-scatter between pods is a stage of every micro-batch, and the accumulation follows it.
- * With quantization, an all-to-all replaces that reduce-scatter, and the owner adds the rows that it receives.
+ * With `Full` sharding, every micro-batch is reduce-scattered between pods, and is accumulated only after that.
+ * With quantization, an all-to-all replaces the reduce-scatter between pods. Each rank then sums the rows it receives.
  */
 
 export interface ShardingOptions {
@@ -37,14 +38,23 @@ export interface ShardingOptions {
   ranksPerPod: number;
   /** The type in which gradients are sent between pods. Sums within a pod and over micro-batches are in f32. */
   gradientType: 'f32' | 'bf16';
-  /** Quantizes gradients and weight updates, overriding `gradientType`. Requires several pods, and excludes `Full`. */
+  /**
+   * If set, gradients and weight updates are quantized, and `gradientType` is ignored. Quantization requires several
+   * pods, and cannot be combined with `Full` sharding.
+   */
   quantizedBits?: QuantizedBits | undefined;
-  /** The fraction of forward segments whose weights the backward pass all-gathers again. Early segments come first. */
+  /**
+   * The fraction of segments that free their weights after the forward pass, like FSDP's `reshard_after_forward`. The
+   * backward pass all-gathers those weights again. For example, 0.5 selects the first half of the segments.
+   */
   regathered: number;
   hasMicroBatches: boolean;
 }
 
-/** The variables whose gradients are final after one backward segment. Moving averages form separate groups. */
+/**
+ * The variables whose gradients become final in the same segment of the backward pass. Moving averages, such as batch
+ * norm statistics, never share a group with trained variables.
+ */
 interface GradientGroup {
   packing: Packing<Variable>;
   segment: number;
@@ -70,7 +80,10 @@ export class ShardedGradients {
   readonly #buffers: ShardedBuffers;
   readonly #options: ShardingOptions;
   readonly #placeOf = new Map<Variable, { group: GradientGroup; offset: number; length: number }>();
-  /** A flag: 1 if the accumulators hold earlier micro-batches. At 0, they are overwritten and need no zeroing. */
+  /**
+   * 1 if the accumulators hold the sums of earlier micro-batches, and 0 otherwise. If the flag is 0, the next
+   * micro-batch overwrites the accumulators, so they never need to be zeroed.
+   */
   readonly #hasSums: ValueId | undefined;
   /** The squared norms of the rounding errors and of the gradients, summed over the groups so far. */
   readonly #roundingSums: ValueId | undefined;
@@ -104,7 +117,8 @@ export class ShardedGradients {
   send(segments: readonly SegmentBuilder[], accumulates: boolean): ReturnType<GradientExchange['send']> {
     const { step } = this.#outliner;
     const outputs: ValueId[] = [];
-    // Groups without an accumulator, such as moving averages, are not summed. Send only their last micro-batch.
+    // A group without an accumulator, such as a group of moving averages, is not summed over micro-batches. Send such a
+    // group only in the last micro-batch.
     const sent = this.groups.filter(({ accumulator }) => !accumulates || accumulator !== undefined);
     const timed = sent.flatMap((group) => {
       const backward = segments[group.segment]!;
@@ -119,7 +133,8 @@ export class ShardedGradients {
     });
     const after = segments.map((): Action[] => []);
     const last = segments.length - 1;
-    // After each segment, run later stages first, because they free memory that the next group's earlier stages need.
+    // Stages of several groups may be due after the same segment. Run the later stages first, because they free memory
+    // that the earlier stages of the next group need.
     const ordered = timed.toSorted((a, b) => a.afterSegment - b.afterSegment || b.stage - a.stage);
     for (const { actions, afterSegment } of ordered) after[Math.min(afterSegment, last)]!.push(...actions);
     if (this.#hasSums !== undefined) {
@@ -149,6 +164,7 @@ export class ShardedGradients {
     if (quantized === undefined)
       return copies.call('Slice', { x: this.reducedRow(copies, group) }, type, { begin: [offset], size: [length] });
     const podGradients = copies.receivedRows(perUpdate!).map((row) => quantized.decode(copies, row, variable));
+    // Add in a fixed order, by pod.
     return podGradients.reduce((a, b) => copies.call('Add', { a, b }, type));
   }
 
@@ -218,6 +234,7 @@ export class ShardedGradients {
     else copies.assign(total, quantized === undefined ? sum : this.#quantize(copies, group, sum));
   }
 
+  /** `hasSums ? gradients + accumulator : gradients`, in f32. */
   #accumulate(copies: ShardCopies, accumulator: ValueId, gradients: LocalId): LocalId {
     const type = this.#outliner.step.typeOf(accumulator);
     const converted = copies.call('Identity', { x: gradients }, type);

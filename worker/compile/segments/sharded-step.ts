@@ -46,8 +46,9 @@ import type { WeightUpdates } from './weight-updates.ts';
  */
 
 /**
- * When each kind of sharding all-gathers the weights. Weights are gathered at two levels: between pods and within a
- * pod. The levels in `perUpdate` gather once per optimizer update. Any other level gathers each time a weight is used.
+ * Defines when each kind of sharding all-gathers the weights. Weights are gathered at two levels: between pods and
+ * within a pod. If a level is listed in `perUpdate`, its all-gather runs once per optimizer update. Otherwise, its
+ * all-gather runs each time a weight is used.
  */
 const policies = {
   Optimizer: { perUpdate: ['betweenPods', 'withinPod'], shardsFrozenOverPods: false },
@@ -63,14 +64,17 @@ interface WeightUse {
   weight: Weight;
   type: ElementType;
   forward: number;
-  /** {@link neverUsed} unless the backward pass gathers the weight again. */
+  /** The segment for which the backward pass gathers the weight again, or {@link neverUsed} if there is none. */
   backward: number;
 }
 
 /** {@link firstUse} returns this segment index if no segment uses a value. */
 const neverUsed = Infinity;
 const scalar = { shape: [], type: 'f32' } as const;
-/** Work that belongs to no single layer, such as computing gradient norms, is shown under this layer in timelines. */
+/**
+ * Some work belongs to no single layer, such as computing gradient norms. Timelines show that work as part of the layer
+ * with this number.
+ */
 const firstLayer = 1;
 
 export class ShardedStep implements GradientExchange<ShardCopies> {
@@ -85,10 +89,16 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
   /** The sharded weights, keyed by the id of the unsharded tensor. */
   readonly #weights = new Map<ValueId, Weight>();
   readonly #gradients: ShardedGradients;
-  /** Squared gradient norms for clipping: one norm per variable, or per gradient group for global-norm clipping. */
+  /**
+   * The squared gradient norms for clipping. There is normally one norm per variable. With clipping by global norm,
+   * there is one norm per group of gradients instead.
+   */
   readonly #norms: BucketBuffer | undefined;
   readonly #forwardGroups: WeightGroup[] = [];
-  /** The cached result of {@link receive}. Steps with and without gradient accumulation must share these actions. */
+  /**
+   * The cached result of {@link receive}. It is cached because every step must use the same actions, whether or not the
+   * step only accumulates gradients.
+   */
   #beforeSegments: Action[][] | undefined;
 
   constructor(outliner: Outliner, updates: WeightUpdates, options: ShardingOptions) {
@@ -130,6 +140,7 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     return this.#gradients.groups.map((group) => this.#gradients.reducedRow(segment, group));
   }
 
+  /** Undefined if no weight is sharded. */
   weightGathers(forwardSegments: number | undefined): WeightGathers | undefined {
     if (this.#weights.size === 0) return undefined;
     return { groups: this.#forwardGroups, values: this.#outliner.step.values, forwardSegments };
@@ -214,7 +225,10 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     return [{ segment: 0, neededBy: 0, stages: joinStages(stages, [[assignment]]), startsEarly: true }];
   }
 
-  /** Plans the weight all-gathers of both passes. In the forward pass, shards are updated before they are gathered. */
+  /**
+   * Plans the all-gathers of weights for the forward and backward passes. In the forward pass, the optimizer updates
+   * each trainable shard before the shard is gathered.
+   */
   #planGathers(segments: readonly SegmentBuilder[]): AllGather[] {
     const groups = this.#groupByUse(segments);
     const gathers = groups.flatMap((uses): AllGather[] => {
@@ -250,7 +264,10 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     return [...Map.groupBy(uses, keyOf).values()];
   }
 
-  /** @param region names the reusable memory that holds the gathered weights if they are not kept between uses */
+  /**
+   * @param region the name of a reusable memory region. If the gathered weights are not kept between uses, they are
+   *   stored in this region.
+   */
   #planForwardGather(
     weights: readonly Weight[],
     type: ElementType,
@@ -296,7 +313,8 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     const buffers = packing.axes.toReversed().map((axis) => {
       const bucket = { phase: 'all-gather', layer, parts: [] } as const;
       const holdsMasterWeights = isQuantized && axis.level === 'betweenPods';
-      // The master weights are all-gathered only once, before the first step, so their bucket repeats 0 times per step.
+      // The float32 master weights are all-gathered only once, before the first step. `repeats: 0` records that this
+      // all-gather does not run during a step.
       if (holdsMasterWeights) return this.#buffers.add(packing, axis, { ...bucket, repeats: 0 }, 'f32');
       return this.#buffers.add(packing, axis, bucket, type, isPerUpdate(axis) ? undefined : region);
     });

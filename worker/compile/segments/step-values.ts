@@ -5,7 +5,7 @@ import type { Graph, Node, RandomInput, Value, ValueId } from '../../graph/graph
 import { layerNames } from '../../memory/profile.ts';
 import { comparedValues } from './recompute.ts';
 
-/** How a segment obtains a value that is not passed to it. */
+/** How a segment creates a value by itself, instead of receiving the value as an input. */
 type Source =
   | { kind: 'recomputed'; node: Node }
   | { kind: 'literal'; attrs: KernelAttrs }

@@ -107,7 +107,10 @@ export class WeightUpdates {
     return { kernel: 'ApplyOptimizer', inputs, attrs: { step: this.#stepOf(variable) } };
   }
 
-  /** The optimizer's settings for a variable. Step and learning rate are dummies: `scalars` sets them at run time. */
+  /**
+   * The optimizer's settings for a variable. The step number and the learning rate are passed as 0, because the kernel
+   * reads the values that depend on them from `scalars` at run time.
+   */
   #stepOf(variable: Variable) {
     return optimizerOps(this.#optimizer, 0, 0, mayDecay(this.#optimizer, variable)).update;
   }
@@ -120,7 +123,10 @@ export class WeightUpdates {
     return segment.call('Select', operands, type);
   }
 
-  /** Stores `result` in a variable. For an averaged variable, `result` is a sum and is first divided by `ranks`. */
+  /**
+   * Stores `result` in a variable. If the optimizer does not train the variable, `result` is a sum over all ranks, and
+   * its average is stored.
+   */
   assign(segment: SegmentBuilder, { kind, value, constraint }: Variable, result: LocalId, ranks: number): void {
     const before = segment.use(value);
     const type = segment.typeOf(before);

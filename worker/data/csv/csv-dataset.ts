@@ -87,7 +87,8 @@ export async function csvDataset(files: DataFiles, columns: CsvOptions | CsvEnco
 
   const csv = isFitted ? columns : fit(columns, mapRows);
   const classes = 'categories' in csv.target ? csv.target.categories : undefined;
-  // Validate the rows, but let `getItem` encode them on demand. One-hot encoding can make a row 1,000 times larger.
+  // Only validate the rows here. `getItem` encodes each row on demand, because a one-hot encoded row can take 1,000
+  // times more memory.
   mapRows((row) => [...csv.features, csv.target].forEach((column) => encodeCell(row, column)));
   return {
     numSamples: rows.length,

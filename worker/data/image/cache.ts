@@ -6,7 +6,7 @@ import type { Bitmap } from './bitmap.ts';
  * Stalls in DNN Training").
  */
 export interface ImageCache {
-  /** Each entry is a header followed by pixels. The operating system commits pages when they are first written. */
+  /** The cached images, each stored as a header followed by pixels. Unwritten pages use no physical memory. */
   memory: SharedArrayBuffer;
   /** A single counter of the bytes requested so far. It may exceed the size of `memory`. */
   allocated: BigInt64Array;
@@ -33,6 +33,7 @@ export function readCache({ memory, offsets }: ImageCache, index: number): Bitma
   return { height, width, channels: channels as Bitmap['channels'], data };
 }
 
+/** Stores the image of sample `index`. Does nothing if the cache is full or already has the image. */
 export function writeCache({ memory, allocated, offsets }: ImageCache, index: number, image: Bitmap): void {
   if (Atomics.compareExchange(offsets, index, absent, claimed) !== absent) return;
   const bytes = headerBytes + 4 * Math.ceil(image.data.length / 4);

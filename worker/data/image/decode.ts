@@ -5,7 +5,10 @@ import { imageRs, libvips } from './libraries.ts';
 
 /** The pixel limit of {@link decodePlain}. It is low, because that decoder makes several copies of the pixels. */
 const maxPlainPixels = 2 ** 24;
-/** JPEG's maximum side length. It applies to all formats here, as a decoder's memory grows with each row and column. */
+/**
+ * The maximum image height and width. This is JPEG's own limit. It is enforced for all formats, because a decoder's
+ * memory use grows with each row and column.
+ */
 const maxSide = 65_535;
 
 /** Decodes an ordinary JPEG or PNG file to RGB on this thread. Returns undefined if {@link decodeAny} is needed. */
@@ -76,7 +79,10 @@ function plainHeader(file: Buffer): Size | undefined {
 /** The JPEG markers of ITU-T T.81, table B.1. */
 const markers = { baseline: 0xc0, progressive: 0xc2, startOfScan: 0xda, app1: 0xe1 };
 
-/** Whether a JPEG marker is unusual, such as another frame type. If so, the size in the header cannot be trusted. */
+/**
+ * Whether a JPEG marker is unusual, such as a frame type other than baseline or progressive. If a file has such a
+ * marker, the image size in its header cannot be trusted.
+ */
 const isOtherFrame = (marker: number) => ![0xc0, 0xc2, 0xc4, 0xdb, 0xdd, 0xfe].includes(marker) && marker >> 4 !== 0xe;
 
 function jpegHeader(file: Buffer): Size | undefined {

@@ -109,7 +109,7 @@ function scan(root: string, given: readonly string[] | undefined): { classes: re
   const listing = readOnce(classes, () => listImages(root, classes));
   if (listing.labels.length === 0)
     throw invalid(`needs one subdirectory per class, with image files; it has ${names(found) || 'none'}`);
-  // Refuse directories without images, such as .ipynb_checkpoints. They would count as classes and shift the labels.
+  // Reject directories without images, such as .ipynb_checkpoints. They would count as classes and shift the labels.
   if (classes === found && listing.empty.length > 0)
     throw invalid(`has no images in ${names(listing.empty)}; remove these directories or set classes`);
   const { count, examples } = listing.ignored;

@@ -56,7 +56,7 @@ export function pathAt({ paths, offsets }: Listing, index: number): string {
   return Buffer.from(paths).toString('utf8', offsets[index], offsets[index + 1]);
 }
 
-/** Listing fails if more paths lead to one directory. Symbolic links can make the path count grow exponentially. */
+/** The maximum number of paths that may lead to one directory. Symbolic links can create exponentially many paths. */
 const maxVisits = 16;
 
 /** Yields each directory with its files. Follows symbolic links, except those that form a cycle. */

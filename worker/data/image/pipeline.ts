@@ -29,6 +29,7 @@ function missingRandom(): never {
   throw new ProgramError('badBatch', 'a random transform needs the random generator of its sample; pass it on');
 }
 
+/** Throws {@link ProgramError} if the transforms cannot be composed. */
 export function checkTransforms(transforms: readonly Transform[]): void {
   const invalid = (problem: string) => new ProgramError('badBatch', problem);
   if (!transforms?.every?.((each) => typeof each?.kind === 'string'))
@@ -68,7 +69,7 @@ function apply(image: Bitmap, transform: Transform, random: () => number): Bitma
   }
 }
 
-/** Returns the image's bytes without normalizing them. The mean and std to apply are attached as `preprocessing`. */
+/** Returns the image's unnormalized bytes. The result's `preprocessing` holds the mean and std for normalizing. */
 export function toPixels({ data, height, width, channels }: Bitmap, transforms: readonly Transform[]): Pixels {
   const { mean = [0], std = [1] } = transforms.find((each) => each.kind === 'normalize') ?? {};
   const perChannel = (values: readonly number[]) =>

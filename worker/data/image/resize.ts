@@ -7,7 +7,10 @@ import { imageRs } from './libraries.ts';
 const bilinearFill = { filter: 1, fit: 1 } as unknown as Pick<FastResizeOptions, 'filter' | 'fit'>;
 /** Regions with more pixels are resized in strips, because the image library makes several copies of its input. */
 const maxWholePixels = 2 ** 24;
-/** Holds the region to resize, if it fits. The buffer is reused, because the first write to fresh memory is slow. */
+/**
+ * A reusable buffer for the pixels of the region that is being resized. Reuse is faster than allocation, because the
+ * first write to fresh memory is slow. A region that is too large for this buffer gets a temporary buffer.
+ */
 let scratch: Buffer | undefined;
 
 /** Resizes `region` of the image to `size`. Uses bilinear interpolation with antialiasing, like Pillow. */
@@ -17,7 +20,8 @@ export function resize(image: Bitmap, size: Size, region: Region = { ...image, t
   if (region.height * region.width > maxWholePixels && size.width < region.width)
     return resize(narrowed(image, size.width, region), size);
   const { channels } = image;
-  // The image library accepts pixels without alpha only as a file. Prepend a header to make them a Netpbm file.
+  // The image library accepts raw pixels only in RGBA format, but it can decode gray and RGB image files. So prepend a
+  // header that turns the pixels into an in-memory Netpbm file.
   const header = `P${channels === 1 ? 5 : 6} ${region.width} ${region.height} 255\n`;
   const bytes = header.length + region.height * region.width * channels;
   scratch ??= Buffer.alloc(4 << 20);
@@ -46,7 +50,8 @@ function narrowed(image: Bitmap, width: number, region: Region): Bitmap {
 function dropChannels(rgba: Uint8Array, channels: number): Uint8Array {
   const { length } = rgba;
   const view = new DataView(rgba.buffer, rgba.byteOffset, length);
-  // Copy four bytes per pixel. The next write overwrites the surplus bytes, and no write reaches an unread pixel.
+  // Copy all four bytes of each pixel with one write. The next pixel's write then overwrites the unwanted channels.
+  // This is safe in place, because `to` never exceeds `from`.
   for (let from = 0, to = 0; from < length; from += 4, to += channels)
     view.setInt32(to, view.getInt32(from, true), true);
   return rgba.subarray(0, (length / 4) * channels);

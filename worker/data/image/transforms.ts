@@ -17,7 +17,10 @@ export const transforms = {
   centerCrop(size: number | Pair): Transform {
     return { kind: 'centerCrop', size: sizeOf('centerCrop', size) };
   },
-  /** Crops a random region and resizes it. `scale` bounds the region's share of the area, `ratio` its aspect ratio. */
+  /**
+   * Crops a random region and resizes it to `size`. `scale` is the allowed range of the region's area, as a fraction of
+   * the image's area. `ratio` is the allowed range of the region's aspect ratio.
+   */
   randomResizedCrop(size: number | Pair, options: { scale?: Pair; ratio?: Pair } = {}): Transform {
     const { scale = [0.08, 1], ratio = [3 / 4, 4 / 3] } = options;
     for (const range of [scale, ratio])
@@ -33,7 +36,10 @@ export const transforms = {
   grayscale(): Transform {
     return { kind: 'grayscale' };
   },
-  /** Computes `(pixel / 255 − mean) / std`. Pass one value or one per channel. Put it last: it runs on the device. */
+  /**
+   * Computes `(pixel / 255 − mean) / std`. `mean` and `std` each hold either a single value or one value per channel.
+   * This transform must come last, because it runs on the training device.
+   */
   normalize(mean: readonly number[], std: readonly number[]): Transform {
     check(Array.isArray(mean) && mean.every(Number.isFinite), 'normalize', 'a list of means', mean);
     check(Array.isArray(std) && std.every((each) => each > 0), 'normalize', 'a list of positive std', std);

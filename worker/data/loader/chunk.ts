@@ -19,7 +19,7 @@ export interface Chunk {
   raw?: readonly RawSample[];
 }
 
-/** Loads and checks the samples of a chunk. A corrupt sample is replaced in training, and omitted in validation. */
+/** Loads and checks a chunk's samples. Training replaces a corrupt sample with another sample. Validation omits it. */
 export async function loadChunk(
   dataset: IndexedDataset,
   { part, specs, indices, seed, positions, raw = [] }: Chunk,

@@ -25,7 +25,10 @@ interface Dispatch {
 
 export const chunksPerCore = 4;
 const intervalMs = 400;
-/** The estimated memory of a thread beyond its heap, including buffers that await garbage collection. */
+/**
+ * The estimated memory that a loader thread uses outside its JavaScript heap. This includes buffers that have not yet
+ * been garbage-collected.
+ */
 const threadOverheadBytes = 192 << 20;
 
 /** Loads chunks (parts of a batch) of indexed datasets. Starts loader threads if the calling thread is too slow. */
@@ -72,7 +75,10 @@ export class LoaderPool {
     }
   }
 
-  /** Picks the least busy thread that has opened the dataset `part`. Asks threads that lack the dataset to open it. */
+  /**
+   * Returns the least busy loader thread that has the dataset open. `part` says whether this is the training or the
+   * validation dataset. If a thread has not opened the dataset yet, this method also asks that thread to open it.
+   */
   #idlestThread(dataset: IndexedDataset, part: DataPart): LoaderThread | undefined {
     let idlest: LoaderThread | undefined;
     for (const thread of this.#threads) {
@@ -136,8 +142,9 @@ export class LoaderPool {
   }
 
   /**
-   * Logs a warning, stops the loader threads, and loads on the calling thread from now on. Loader threads start only if
-   * loading happens to be slow. If their errors failed the job, the same job would fail in some runs but not in others.
+   * Handles the failure of a loader thread: logs a warning and stops all loader threads. From then on, the calling
+   * thread loads all data. The failure deliberately does not fail the job. Loader threads start only if loading happens
+   * to be slow, so the same job would otherwise fail in some runs and succeed in other runs.
    */
   #disable(reason: string): void {
     if (this.#options === undefined) return;

@@ -2,11 +2,10 @@ import { localRankCount } from '../../engine/threads.ts';
 
 type Variables = Record<string, string | undefined>;
 
-/** The environment variable that preserves the container's core count after a rank is bound to one NUMA node. */
+/** The environment variable for the container's core count. A rank bound to a NUMA node sees only some of the cores. */
 export const containerCoresVariable = 'HAYATE_CONTAINER_CORES';
 
 export interface LoaderLimits {
-  /** Ranks that share this container's cores and memory. */
   ranks: number;
   cores: number;
   /** A fixed number of loader threads. If undefined, threads are started on demand. */
@@ -41,7 +40,7 @@ export interface LoaderLoad {
   availableBytes: number;
 }
 
-/** If samples load faster than this, no threads are added: sending a sample would take longer than loading it. */
+/** Below this load time per sample, no threads are added, as passing a sample between threads would take longer. */
 const minMsPerSample = 0.02;
 
 /** Doubles the loader threads if they are busy and training waits for data. Uses at most half the free memory. */

@@ -28,7 +28,8 @@ async function respond(request: LoaderRequest): Promise<LoaderResponse> {
     return { batch: await loadChunk(datasets.get(request.chunk.part) as IndexedDataset, request.chunk, skip), skipped };
   }
   const { part, numSamples, shared, classes } = request;
-  // Ignore the samples that are skipped while the dataset opens. The main data thread has already reported them.
+  // Opening the dataset may skip bad samples. Do not report those samples here, because the main data thread has opened
+  // the same dataset and has already reported them.
   const { value: dataset } = await withScope({ ...createScope(Infinity), shared, classes }, () =>
     withMathRandom(context.seed, 'data', () =>
       (part === 'data' ? program : program.validation)?.data(dataContextOf({ ...context, parameters })),

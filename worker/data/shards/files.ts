@@ -21,7 +21,10 @@ export interface FileOptions {
   headers?: Readonly<Record<string, string>>;
 }
 
-/** A local or remote file. It throws IO errors as ProgramError, so that callers do not take them for bad samples. */
+/**
+ * A local or remote file. Its methods wrap I/O errors in ProgramError or DataUnavailableError, so that callers do not
+ * mistake an I/O error for a bad sample.
+ */
 export interface DataFile {
   readonly name: string;
   /** A string that changes whenever the content changes. Undefined if the file's metadata cannot show a change. */
@@ -35,7 +38,10 @@ export const isRemote = (location: string | URL): boolean => /^(https?|s3|hf):\/
 
 const locationOf = (file: string | URL) => (String(file).startsWith('file:') ? fileURLToPath(file) : String(file));
 
-/** @param folder symbolic links of a local file must point inside this folder. Default: the file's own folder. */
+/**
+ * @param folder if `file` is a local symbolic link, its target must be inside this folder. Default: the folder that
+ *   contains `file`.
+ */
 export function openFile(file: string | URL, { headers }: FileOptions = {}, folder?: string): DataFile {
   if (isS3(String(file))) return new S3File(String(file), defaultStorage);
   if (/^hf:/i.test(String(file))) return openDatasetFile(String(file), dataScope().host.env, dataScope().warn);
@@ -100,12 +106,18 @@ export async function openFiles(files: DataFiles, extensions: RegExp, options: F
 const originOf = (location: string | URL) =>
   /^https?:/i.test(String(location)) ? URL.parse(String(location))?.origin : undefined;
 
-/** Returns `options` only if `location` has the same origin as a data file, because headers may hold credentials. */
+/**
+ * Returns the options for opening an auxiliary file at `location`, such as a tokenizer. The headers in `options` may
+ * hold credentials. So if none of `files` has the same URL origin as `location`, the result is an empty object.
+ */
 export function optionsFor(location: string | URL, files: readonly DataFile[], options: FileOptions): FileOptions {
   return files.some(({ name }) => originOf(name) === originOf(location)) ? options : {};
 }
 
-/** A matched file. `folder` is the directory that was searched. For a glob, it is the path before any wildcard. */
+/**
+ * A file that matches a directory path or a glob. `folder` is the directory that was searched. For example, the glob
+ * `data/train/part-?.tar` has the folder `data/train`.
+ */
 interface Match {
   file: string;
   folder?: string;

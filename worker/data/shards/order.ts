@@ -66,8 +66,9 @@ interface TrainingShard extends Rank {
 
 /**
  * Yields a rank's training samples indefinitely, each with its position in the global sample order. Each epoch shuffles
- * the blocks and the samples within each block. The result is cut into streams of equal length, which are interleaved.
- * The global order depends on neither the world size nor the batch size.
+ * the blocks, and also the samples within each block. The shuffled sequence is cut into equal parts, called streams.
+ * The global order takes one sample from each stream in turn, so it depends on neither the world size nor the batch
+ * size.
  */
 export function* trainingOrder(
   { counts, numSamples }: BlockLayout,
@@ -82,7 +83,8 @@ export function* trainingOrder(
     const layout = new BlockLayout(Array.from(blocks, (block) => counts[block] as number));
     return { epoch, blocks, layout, current: new Map<number, { block: number; offsets: Uint32Array }>() };
   };
-  // A rank may switch streams between epochs. Give a new stream the id of the old stream, to evict its cached blocks.
+  // A rank may read different streams in the next epoch. Each new stream reuses the id of the stream that it replaces.
+  // Blocks are cached by stream id, so this evicts the blocks of the old stream.
   const readerOf = (stream: number) => (isAligned(shard, streams) ? Math.floor(stream / shard.worldSize) : stream);
   let shuffled: ReturnType<typeof shuffle> | undefined;
   for (const position of positionsOf(shard, streams, streamOf)) {
@@ -104,7 +106,10 @@ export function* trainingOrder(
   }
 }
 
-/** Whether each stream is read by only one rank. True if the world size divides the stream count and global batch. */
+/**
+ * Whether each stream is read by only one rank. This holds if both the number of streams and the global batch size are
+ * multiples of the world size.
+ */
 function isAligned({ worldSize, globalBatchSize = worldSize }: TrainingShard, streams: number): boolean {
   return streams % worldSize === 0 && globalBatchSize % worldSize === 0;
 }

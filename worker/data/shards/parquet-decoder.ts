@@ -31,7 +31,10 @@ export interface DecodeLimits {
   memoryBytes: number;
   /** Limits CPU time instead of wall time, so that valid data is not reported as corrupt on a busy host. */
   cpuMs: number;
-  /** Limits the size of the result. With dictionary encoding, a result can be far larger than the decoder's memory. */
+  /**
+   * Limits the size of the result. `memoryBytes` is not enough for this, because a dictionary-encoded column can expand
+   * to far more bytes than the decoder holds in memory.
+   */
   resultBytes: number;
 }
 

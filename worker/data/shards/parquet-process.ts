@@ -46,7 +46,10 @@ async function decodeRows({ sizeBytes, metadata, columns, ranges }: RowGroupTask
   return await parquetReadObjects({ file, metadata, columns, compressors, utf8: false });
 }
 
-/** Estimates the memory that `value` will take in the parent process, which gets a copy of every repeated value. */
+/**
+ * Estimates the memory that `value` will take in the parent process. If a value occurs several times, each occurrence
+ * is counted, because the parent gets a separate copy of each.
+ */
 function bytesOf(value: unknown): number {
   if (typeof value === 'string') return 8 + value.length;
   if (typeof value !== 'object' || value === null) return typeof value === 'bigint' ? 24 : 8;

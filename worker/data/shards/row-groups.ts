@@ -9,7 +9,7 @@ import { type DecodeLimits, decodeParquet, type Footer, type RowGroupTask } from
 const MiB = 1 << 20;
 const maxRowGroupBytes = 512 * MiB;
 const maxFooterBytes = 32 * MiB;
-/** The estimated memory per decoded value. The size in the file is no guide, since Parquet encodes values compactly. */
+/** The estimated memory of one decoded value. It can far exceed the value's size in the compact Parquet encoding. */
 const bytesPerValue = 32;
 
 /** Reads the metadata of a Parquet file. Returns undefined if the file is corrupt and may be skipped. */
@@ -94,7 +94,7 @@ export function* rowGroups(file: DataFile, footer: Footer | undefined): Generato
   }
 }
 
-/** The limits for decoding a row group. `decodedBytes` is untrusted, so it adds at most 1 GiB to the memory limit. */
+/** The limits for decoding a row group. `decodedBytes` is capped for the memory limit, since a file can forge it. */
 function limitsOf(storedBytes: number, decodedBytes: number): DecodeLimits {
   return {
     memoryBytes: 256 * MiB + 4 * storedBytes + Math.min(4 * decodedBytes, 1024 * MiB),
@@ -103,6 +103,7 @@ function limitsOf(storedBytes: number, decodedBytes: number): DecodeLimits {
   };
 }
 
+/** The byte ranges of a row group's column chunks. Adjacent ranges are merged. */
 function rangesOf({ columns }: RowGroup): { start: number; end: number }[] {
   const ranges: { start: number; end: number }[] = [];
   for (const { meta_data } of columns) {

@@ -3,7 +3,7 @@ import { ProgramError, textOf } from '../../errors/program-error.ts';
 import { S3Error } from '../../io/storage/s3-client.ts';
 import type { Storage } from '../../io/storage/storage.ts';
 
-/** Range requests start small and then grow, because a stream may be opened only to read a header. */
+/** The size of the first range request. It is small, because a stream may be opened only to read a file header. */
 const firstRangeBytes = 1 << 20;
 const maxRangeBytes = 8 << 20;
 

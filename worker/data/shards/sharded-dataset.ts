@@ -8,7 +8,10 @@ import type { DataShard } from '../source.ts';
 import { type Block, BlockReader, type RawSample } from './block-reader.ts';
 import { BlockLayout, type SampleAddress, trainingOrder, validationOrder } from './order.ts';
 
-/** Converts a stored sample to a batch of size 1. `random` is as in `getItem`. If it throws, the sample is corrupt. */
+/**
+ * Converts a stored sample to a batch of size 1. If this function throws, the sample counts as corrupt. `random` is the
+ * same kind of random number generator that a dataset's `getItem` receives.
+ */
 export type MapFunction<T> = (sample: T, random: () => number) => Batch | Promise<Batch>;
 
 export function checkMap(caller: string, options: { map?: unknown } | undefined): void {
@@ -51,7 +54,10 @@ export class ShardedDataset implements SampleSource {
     return this.#decode(await this.#randomAccess.read(address), random);
   };
 
-  /** Picks the block that supplies a corrupt sample's replacement. To save reads, a block's samples share one pick. */
+  /**
+   * Picks a random block from which to take the replacement for a corrupt sample. To save reads, all corrupt samples of
+   * one block take their replacements from the same block.
+   */
   readonly replacementRange: NonNullable<SampleSource['replacementRange']> = (index, { seed, epoch, attempt }) => {
     const layout = this.#layout;
     const { block: own } = layout.locate(index);
@@ -71,7 +77,7 @@ export class ShardedDataset implements SampleSource {
     return { numSamples: this.numSamples, getItem, replacementRange: this.replacementRange };
   }
 
-  /** Returns the indices of the first samples, which are cheap to read. This batch is used to infer shapes. */
+  /** Returns the indices of a batch for inferring shapes. It uses the first samples, which are cheap to read. */
   exampleBatch(batchSize: number): BatchIndices {
     return { first: 0, indices: Array.from({ length: batchSize }, (_, at) => at % this.numSamples) };
   }

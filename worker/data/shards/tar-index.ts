@@ -58,8 +58,8 @@ export async function loadIndex(
 }
 
 async function readIndex(file: DataFile, shards: readonly DataFile[]): Promise<ShardIndex[]> {
-  // The index file is untrusted, so limit its size. The limit grows with the number of shards. It suffices if every
-  // shard has up to 4 GiB, even if a few shards have 100 GiB.
+  // The index file is untrusted, so limit its size. The limit allows for shards of up to 4 GiB each, plus a few shards
+  // of 100 GiB.
   const maxValues = 500_000 + 4096 * shards.length;
   const document = await readAtMost(file.stream(), 16 * maxValues)
     .then((bytes) => parseBoundedJson(bytes.toString(), maxValues))
@@ -73,7 +73,7 @@ async function readIndex(file: DataFile, shards: readonly DataFile[]): Promise<S
   throw new ProgramError('badBatch', `${file.name} is not an index of these shards; delete it or choose another path`);
 }
 
-/** Whether a scan could have produced these blocks. Unchecked block sizes could cause huge allocations. */
+/** Whether a shard's blocks are in order and plausibly sized. A forged index could otherwise cause huge allocations. */
 function hasPlausibleBlocks({ blocks, sizeBytes }: ShardIndex): boolean {
   return blocks.every(([start, end, numSamples], at) => {
     const isInOrder = start >= (blocks[at - 1]?.[1] ?? 0) && end <= sizeBytes;

@@ -10,7 +10,10 @@ import { checkMap, type MapFunction, ShardedDataset } from './sharded-dataset.ts
 import { type TarSample, tarSamples } from './tar.ts';
 import type { ShardIndex } from './tar-index.ts';
 
-/** The files of one sample, keyed by extension. A missing file is undefined, but reading a missing `cls` throws. */
+/**
+ * The files of one sample, keyed by extension. The property of a missing file is undefined. The exception is `cls`: if
+ * that file is missing, reading the property throws.
+ */
 export interface WebDatasetSample {
   /** The path of the sample's files in the shard, without extension. */
   __key__: string;

@@ -22,6 +22,7 @@ import { sourceOf } from './tokenizer.ts';
  * A template does not report where it writes a message, so a sentinel character is inserted to find the position.
  */
 
+/** Offsets into a text. The end is exclusive. */
 type Span = readonly [start: number, end: number];
 
 /** A rendered text. The loss is computed only on `spans`, which are character ranges with an exclusive end. */
@@ -34,7 +35,6 @@ export type TemplateTokens = Pick<Tokenizer, 'eosTokenId' | 'stopTokenIds' | 'sp
 type Variables = Chat['variables'];
 
 interface ChatInDialect extends Pick<Chat, 'turns' | 'variables'> {
-  /** The message of each turn, in the form that the template reads. */
   messages: readonly Message[];
 }
 
@@ -75,7 +75,10 @@ const hiddenThinkEnd = '\ufdd1';
 /** A made-up word for test chats. Unlike the `sentinel` character, this word is never escaped by a template. */
 const probeWord = 'qzprobezq';
 const thinkingOn = { enable_thinking: true, thinking: true };
-/** The limit per chat. Each turn renders all earlier messages again, so n messages count as about n² / 2. */
+/**
+ * The maximum number of messages rendered for one chat. Each assistant turn renders all earlier messages again, so a
+ * chat of n messages renders about n² / 2 messages in total.
+ */
 const maxRenderedMessages = 1_000_000;
 /** The maximum total length of the training sequences of one chat, in characters. */
 const maxTotalLength = 4 * maxRowBytes;
@@ -137,7 +140,7 @@ export class ChatTemplate {
     const textOf = (all: readonly Message[], given: Variables) =>
       `${this.#tryRender(all, given)}${this.#tryRender(all.slice(0, lastAnswer), given, true)}`;
     const text = textOf(messages, variables);
-    // Removing a variable changes nothing if it equals the template's default, so also try the negated value.
+    // Test each variable both removed and negated. Removal alone has no effect if the value is the template's default.
     const isUnusedVariable = (name: string) =>
       [undefined, !isTrue(variables[name])].every(
         (value) => textOf(messages, { ...variables, [name]: value }) === text,
@@ -160,8 +163,8 @@ export class ChatTemplate {
   }
 
   /**
-   * Renders a chat as training sequences. Each trained assistant turn is labelled in exactly one sequence.
-   * @param trainsAllRoles whether to also label the trained non-assistant messages directly before each labelled turn
+   * Renders a chat as training sequences. Each assistant turn with `isTrained` counts in the loss of one sequence only.
+   * @param trainsAllRoles whether the loss also covers non-assistant messages with `isTrained` just before an answer
    * @throws ProgramError if the template is unusable, and Error if the template cannot render all of this chat
    */
   sequences({ turns, variables }: Chat, trainsAllRoles: boolean): LabelledText[] {
@@ -221,7 +224,8 @@ export class ChatTemplate {
     const { turns } = chat;
     for (let index = first; index < answer; index++) {
       if (isAnswer(turns[index]!) || occursVerbatim(turns, index, answer, prompt)) continue;
-      // The text was not found, but the template may only have escaped it. To be sure, render again with the sentinel.
+      // The message's text is not in the prompt, but the template may have escaped it. So render the prompt again with
+      // a sentinel character in the message, and search for that character.
       if (this.#offsetInPrompt(chat, index, answer) < 0)
         throw leftOut(`message ${index + 1} (${turns[index]!.message.role})`);
     }
@@ -232,7 +236,7 @@ export class ChatTemplate {
     return this.render(withSentinel(messages.slice(0, answer), index), variables, true).indexOf(sentinel);
   }
 
-  /** Renders message `at` in several ways, and returns the first result that keeps all content of `original`. */
+  /** Renders message `at`. Tries several ways of rendering, until one keeps all content of the `original` message. */
   #generation(messages: readonly Message[], at: number, original: Message, variables: Variables): Generation {
     const { reasoning, answer } = splitReasoning(original.content);
     const thoughts = [original.reasoning_content ?? '', reasoning];
@@ -278,8 +282,8 @@ export class ChatTemplate {
     }
     const [prompt, whole] = renderBoth(messages);
     if (beginsWith(whole, prompt)) return withMatchingThinkTags(prompt, whole.slice(prompt.length), hasReasoning);
-    // Compare `prompt` and `whole` only from the previous message on, because their earlier text may differ. For
-    // example, Mistral 7B's template writes the system prompt only into the last message.
+    // Here, the rendered chat `whole` does not begin with `prompt`. For example, Mistral 7B's template moves the system
+    // prompt into the last message. So compare the two texts only from the start of the previous message.
     const [promptTail, wholeTail] = renderBoth(withSentinel(messages, at - 1)).map((text) =>
       text.slice(text.lastIndexOf(sentinel) + 1),
     );
@@ -330,15 +334,16 @@ export class ChatTemplate {
     const withCalls = this.#tryRender([user, { ...assistant, content: '', tool_calls: [call, call] }], variables) ?? '';
     const calls = withCalls.split(probeWord).slice(1).join('');
     const lastId = endIdOf(calls);
-    // Check whether the last token ends the whole turn. The test chat has two tool calls, so a token that only ends a
-    // call occurs twice.
+    // Check whether the last token ends the whole turn, or only one tool call. The test chat has two tool calls, so a
+    // token that ends the whole turn occurs once, while a token that ends each call occurs twice.
     const isEnd = tokenizer.encode(calls, { addSpecialTokens: false }).filter((id) => id === lastId).length === 1;
     const callEndId = isEnd && endId !== undefined ? lastId : undefined;
     const { eosTokenId, stopTokenIds = [] } = this.#tokens;
     const stopIds = [eosTokenId, endId, callEndId, ...stopTokenIds].filter((id) => id !== undefined);
     const isRendered = (fields: object) => {
       const text = this.#tryRender([user, { ...assistant, ...fields }], variables) ?? '';
-      // If a template does not support a content object, it prints the raw object. Detect that by the `thinking` key.
+      // If a template does not support structured content, it prints the raw object, including the key `thinking`. Such
+      // output does not count as rendered.
       return text.includes(probeWord) && !/["']thinking["']/.test(text);
     };
     const calling = (values: unknown) => ({
@@ -356,7 +361,7 @@ export class ChatTemplate {
   }
 }
 
-/** Adjusts the completion to the end of the prompt, so that think tags are neither left open nor repeated. */
+/** If the prompt ends with `<think>` or `</think>`, edits the completion so that no tag is left open or repeated. */
 function withMatchingThinkTags(prompt: string, completion: string, hasReasoning: boolean) {
   if (prompt.trimEnd().endsWith('</think>'))
     return { prompt, completion: completion.replace(/^\s*<think>\s*<\/think>\n*/, '') };
@@ -390,7 +395,7 @@ function extendedTo(text: string, sequence: LabelledText, isRestTrained: boolean
   return { text, spans: isRestTrained ? [...sequence.spans, rest] : sequence.spans };
 }
 
-/** Whether `prompt` contains the text of message `index`. Also false if another message contains the same text. */
+/** Whether `prompt` contains the text of message `index`. Returns false if another message has that text too. */
 function occursVerbatim(turns: readonly Turn[], index: number, answer: number, prompt: string): boolean {
   const text = turns[index]!.message.content.trim();
   if (text === '') return true;
@@ -404,7 +409,7 @@ function firstLeadingMessage(turns: readonly Turn[], answer: number): number {
   return turns.slice(0, answer).findLastIndex(interrupts) + 1;
 }
 
-/** Lists words that the rendered tool calls of `message` must contain: tool names and each argument's first words. */
+/** Returns the tool names and the first words of each argument. The rendered `message` must contain all of them. */
 function toolCallWords(message: Message): string[] {
   // Only words are compared, because a template may escape a value's other characters.
   const wordsOf = (value: unknown) => (typeof value === 'string' ? (value.slice(0, 64).match(/\w+/g) ?? []) : []);
@@ -414,15 +419,16 @@ function toolCallWords(message: Message): string[] {
   });
 }
 
+/** Puts the sentinel at the start of message `index`. */
 function withSentinel(messages: readonly Message[], index: number): Message[] {
   return messages.map((each, at) => (at === index ? { ...each, content: sentinel + each.content } : each));
 }
 
+/** The common prefix of two texts. It never ends inside a marker such as `<|end|>`. */
 function commonStart(a: string, b: string): string {
   return a.slice(0, commonLength(a, b)).replace(/<[^<>\s]*$|\[[^[\]\s]*$/, '');
 }
 
-/** Converts an assistant message's reasoning and tool calls to the format that the template expects. */
 function inDialect(message: Message, { withReasoning, hasTextArguments }: Dialect): Message {
   if (message.role !== 'assistant') return message;
   const { reasoning_content: given = '', ...rest } = message;

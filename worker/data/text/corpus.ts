@@ -85,7 +85,10 @@ const maxClasses = 10_000;
 const progressIntervalMs = 2000;
 const waitingIntervalMs = 250;
 const maxUnusedNames = 64;
-/** The numbers stored per sequence: length, index of the first label, row, kind, and two words of the row's hash. */
+/**
+ * How many numbers the index stores for each sequence. They are the sequence's length, the position of its first label,
+ * its row, its kind, and the two halves of the row's hash.
+ */
 const indexFields = 6;
 
 /**
@@ -109,7 +112,8 @@ export async function loadCorpus(request: CorpusRequest): Promise<Corpus> {
     });
   }
   const { id } = JSON.parse(readFileSync(join(folder, manifestName), 'utf8')) as TokenManifest;
-  // Offer the tokens to other pods. Do not await the reply, since a peer's failure delays it until the job restarts.
+  // Offer the tokens to other pods. Do not await the reply. If a peer has failed, the reply is delayed until the job
+  // restarts.
   void askRank0('offerTokens', id, folder);
   const description = JSON.parse(readFileSync(join(folder, 'corpus.json'), 'utf8')) as Description;
   for (const row of description.skipped) dataScope().skip(row);
@@ -118,9 +122,10 @@ export async function loadCorpus(request: CorpusRequest): Promise<Corpus> {
 }
 
 /**
- * Returns the folder that holds the files' tokens in the token cache, and fills it if necessary. The local cache key
- * depends on file timestamps, which are cheap to check at every start. Timestamps differ between pods, so pods share
- * tokens under a separate id, which depends on the files' content.
+ * Returns the folder of the token cache that holds the tokens of the files. Fills the folder first if necessary.
+ *
+ * The local cache key depends on file timestamps, which are cheap to check at every start. But timestamps differ
+ * between pods. To share tokens, pods therefore use a separate id, which depends on the content of the files.
  */
 async function openEntry(request: CorpusRequest, setup: EncoderSetup, bytes: number): Promise<string> {
   const { files, columns } = request;
@@ -209,7 +214,10 @@ function throttledProgress(): DataScope['progress'] {
   };
 }
 
-/** Returns the file's size. For a remote file, most errors yield 0 here, and surface only when the file is read. */
+/**
+ * Returns the file's size. If the size of a remote file cannot be read, this usually returns 0 instead of throwing. The
+ * error then appears later, when the file is read.
+ */
 async function sizeOf(file: DataFile): Promise<number> {
   try {
     return await file.size();
@@ -219,7 +227,10 @@ async function sizeOf(file: DataFile): Promise<number> {
   }
 }
 
-/** Returns a string that changes with the file's content. It uses a version such as a strong ETag, or else a hash. */
+/**
+ * Returns a string that changes whenever the file's content changes. The string contains the version that the storage
+ * reports, such as a strong ETag. If there is no version, it contains a hash of the content.
+ */
 async function versionOf(file: DataFile, onRead?: () => void): Promise<string> {
   return [file.name, (await file.version?.()) ?? (await hashFile(file, onRead))].join();
 }
@@ -363,7 +374,8 @@ async function tokenize(
       let isFirst = true;
       for await (const row of readRows(file, rowOptions)) {
         firstRow ??= row;
-        // Columns that the user named must be in the first row of each file. An optional column may appear in any row.
+        // Each column that the user named must be in the first row of each file. The exception is an optional column
+        // such as `system`, which may first appear in a later row.
         for (const column of mapped) {
           if (Object.hasOwn(Object(row.value), column[1])) unseen.delete(column);
           else if (isFirst && !optionalColumns.includes(column[0])) throw missingColumn(column, row);
@@ -421,7 +433,7 @@ async function findChat(files: readonly DataFile[], columns: RowFormat): Promise
           format ??= detectFormat(value, columns);
           const example = mayBeChat(format) ? exampleOf(new Cells(value, columns), format, columns) : undefined;
           if ((example?.kind === 'preference' ? example.chosen : example)?.kind === 'chat') return true;
-          // One usable row decides for a whole Parquet file, because all its rows have the same columns and types.
+          // In a Parquet file, checking one usable row is enough, because all rows have the same columns and types.
           const isDecided = example === undefined || (example.kind !== 'untrained' && file.name.endsWith('.parquet'));
           if (isDecided && rowsLeft === Infinity) break;
         } catch {
@@ -451,6 +463,7 @@ function missingColumn([standard, name]: [string, string], { file, value }: Row)
   return new ProgramError('badBatch', `columns.${standard} is ${name}, but ${file} has no such column; ${advice}`);
 }
 
+/** The tokens from `start` to `end` (exclusive). */
 export function readTokens({ tokens }: Corpus, start: number, end: number): Uint32Array {
   if (typeof tokens !== 'string') return tokens.subarray(start, end);
   const result = new Uint32Array(end - start);

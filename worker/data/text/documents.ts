@@ -24,6 +24,7 @@ export interface RowFormat extends Omit<DocumentOptions, 'format'> {
   format?: TextFormat | undefined;
   /** Maps a name in {@link standardColumns} to the column's name in the file. A column mapped to null is ignored. */
   columns?: Readonly<Partial<Record<string, string | null>>> | undefined;
+  /** Reads only this many rows from the start. Default: all rows. */
   maxRows?: number | undefined;
   /** Whether the dataset contains chats. If so, the chat template is also applied to plain prompts and answers. */
   hasChats?: boolean | undefined;
@@ -62,6 +63,7 @@ export const standardColumns = [
   ...optionalColumns,
 ];
 
+/** The names of the columns to read from a file. The file need not have all of them. */
 export function columnsOf({ format, column, promptColumn, labels, columns = {} }: RowFormat): string[] {
   const all = [...standardColumns, ...trainingFlags, column ?? [], promptColumn ?? []].flat();
   const needed = format === 'text' || labels ? [column ?? 'text', labels?.column ?? []].flat() : all;
@@ -81,8 +83,9 @@ export class Cells {
   }
 
   /**
-   * Maps a standard column name to the column's name in the file. Returns undefined if the column is ignored or is
-   * mapped to another standard name. For example, with `columns: { text: 'prompt' }`, `prompt` gives undefined.
+   * Maps a standard column name to the column's name in the file. Returns undefined if the column is ignored, or if the
+   * file's column of that name is used for something else. For example, `columns: { text: 'prompt' }` reads the text
+   * from the file's `prompt` column. The standard name `prompt` then maps to undefined.
    */
   #nameOf(column: string): string | undefined {
     if (Object.hasOwn(this.#columns, column)) return this.#columns[column] ?? undefined;
@@ -269,7 +272,8 @@ function chatOf(cells: Cells, prompt: Turn[], completion: Turn[]): Chat {
   if (!completion.some(({ message }) => message.role === 'assistant')) throw new Error('the row has no assistant turn');
   const turns = [...prompt.map(({ message }) => ({ message, isTrained: false })), ...completion];
   const { message: first, isTrained } = turns[0]!;
-  // A system message in the chat overrides the `system` column. If the two are equal, mark the column as used.
+  // A system message in the chat overrides the `system` column. If the message and the column have the same text, call
+  // `get` only to record that the column was used.
   if (first.role === 'system' && first.content === cells.peek('system')) cells.get('system');
   else if (first.role !== 'system' && cells.peek('system'))
     turns.unshift({ message: { role: 'system', content: cells.text('system') }, isTrained });
@@ -291,6 +295,7 @@ function chatOf(cells: Cells, prompt: Turn[], completion: Turn[]): Chat {
 /** The longest word allowed. A tokenizer needs hundreds of bytes of memory for each character of a word. */
 const maxWordLength = 1 << 20;
 
+/** Throws if a text is too large to tokenize. */
 export function checked(text: string): string {
   if (text.length > maxRowBytes) throw new Error(`the document exceeds ${maxRowBytes >> 20} MiB`);
   if (text.length > maxWordLength && text.matchAll(/\s+|\S+/g).some(([word]) => word.length > maxWordLength))

@@ -28,7 +28,7 @@ export interface EncodedRow {
   sequences: Uint32Array[];
   /** How many sequences at the end of `sequences` belong to the rejected answer of a preference pair. */
   rejected: number;
-  /** The row's columns and chat keys that training ignores. */
+  /** The names of the row's columns and chat fields that are not used for training. */
   unused: string[];
 }
 
@@ -38,6 +38,7 @@ interface Piece {
   ids: number[];
 }
 
+/** The cache of tokenized pieces is emptied when it holds this many characters. */
 const maxCachedLength = 1 << 21;
 
 /** Tokenizes and labels documents like TRL's `SFTTrainer`, except that BOS and EOS are never doubled. */
@@ -50,7 +51,7 @@ export class Encoder {
   /** Caches the token ids of each piece, because the same pieces, such as system prompts, recur in many chats. */
   readonly #pieces = new Map<string, number[]>();
   #cachedLength = 0;
-  /** The pieces of the previous sequence. They are reused, as the next sequence of a chat starts with the same text. */
+  /** The pieces of the previous sequence. Sequences from one chat share a prefix, so these pieces can be reused. */
   #previous: Piece[] = [];
 
   constructor(tokenizer: Tokenizer, settings: EncodeSettings) {
@@ -79,8 +80,8 @@ export class Encoder {
     for (const each of documents) if (each.kind === 'chat') unused.push(...new Set(this.#template!.unusedKeys(each)));
     if (example.kind !== 'preference') return { sequences: chosen, rejected: 0, unused };
     if (chosen.length === 0 || rejected.length === 0) return { sequences: [], rejected: 0, unused };
-    // Make the labels of both answers start at the same token. They can start at different tokens, because the
-    // tokenizer may merge the end of the prompt with the first characters of one answer, but not of the other answer.
+    // In a preference pair, make the labels of both answers start at the same token index. The indices can differ,
+    // because the tokenizer may merge the end of the prompt with the start of only one of the answers.
     const pair = [chosen[0]!, rejected[0]!];
     const first = Math.min(...pair.map(firstLabelOf));
     const [chosenStart, rejectedStart] = documents.map(promptLengthOf);
@@ -148,7 +149,7 @@ export class Encoder {
       offset += piece.text.length;
       kept.push(piece);
     }
-    // Tokenize the last reused piece again, because that piece may be longer in the new text.
+    // Tokenize again from the start of the last kept piece, because that piece may continue in the new text.
     const rest = text.slice(offset - (kept.pop()?.text.length ?? 0));
     const boundary = sourceOf(this.#tokenizer)?.boundary;
     return kept.concat(
@@ -169,7 +170,10 @@ export class Encoder {
     return ids;
   }
 
-  /** Finds the token at a character offset. The tokenizer reports no offsets, so this tokenizes the preceding text. */
+  /**
+   * Finds the token at a character offset. The tokenizer reports no offsets, so the tokens of the text before `offset`
+   * are counted instead.
+   */
   #locate(piece: string, offset: number): { index: number; isInside: boolean } {
     const ids = this.#idsOf(piece);
     const prefix = this.#idsOf(piece.slice(0, Math.max(0, offset)));
@@ -189,7 +193,7 @@ export class Encoder {
   #withEos(ids: number[]): number[] {
     const { eosTokenId: eosId } = this.#settings;
     if (eosId === undefined) return ids;
-    // End the text with exactly one EOS. The tokenizer may have appended an EOS, so first remove a final EOS.
+    // End the text with exactly one EOS. If the tokenizer has already appended an EOS, remove that EOS first.
     const text = ids.at(-1) === eosId ? ids.slice(0, -1) : ids;
     const tail = text.slice(-4);
     const at = tail.lastIndexOf(eosId);
@@ -208,7 +212,6 @@ export function firstLabelOf(tokens: Uint32Array): number {
 const labelled = (ids: readonly number[], first: number) =>
   Uint32Array.from(ids).map((id, at) => (at < first ? id : id | labelBit));
 
-/** The number of messages before the first trained answer. */
 function promptLengthOf(document: Document): number {
   if (document.kind !== 'chat') return 0;
   return document.turns.findIndex(({ message, isTrained }) => isTrained && message.role === 'assistant');

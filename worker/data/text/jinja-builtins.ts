@@ -365,7 +365,7 @@ const filters = table<Method<unknown>>({
   },
 });
 
-/** `strftime_now` always returns this date, Llama 3's default, so that all ranks and attempts get the same tokens. */
+/** The date that `strftime_now` returns (Llama 3's default). It is fixed so that tokenization is reproducible. */
 const fixedDate: Record<string, string> = { Y: '2024', m: '07', d: '26', b: 'Jul', B: 'July', H: '00', M: '00' };
 
 const entriesFrom = ([given = {}]: readonly unknown[], keywords: Keywords) => [

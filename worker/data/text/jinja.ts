@@ -280,7 +280,10 @@ function evaluateBinary(node: Binary, scope: Scope): unknown {
   return bounded(lookUp(operators, 'operator', operator)(left, evaluate(node.right, scope)));
 }
 
-/** Returns the left operand if it is a binary operation in `names` and is not in parentheses. */
+/**
+ * Returns the left operand if that operand is itself a binary operation, uses one of the operators in `names`, and is
+ * not in parentheses.
+ */
 function precedingOperation({ left, operator }: Binary, names: readonly string[]): Binary | undefined {
   if (left.type !== 'BinaryExpression' || left.operator.depth !== operator.depth) return undefined;
   return names.includes(left.operator.value) ? left : undefined;
@@ -304,6 +307,7 @@ function regrouped(node: Binary): Binary {
   return left.operator.value === '~' ? node : { ...left, right: { ...node, left: left.right } };
 }
 
+/** Returns `value`, and throws if it is a string or a list that is too long. */
 function bounded(value: unknown): unknown {
   if (typeof value === 'string') checkLength(value.length, 'str');
   else if (Array.isArray(value)) checkLength(value.length, 'list');

@@ -15,6 +15,7 @@ export interface Message {
   readonly tool_calls?: readonly ToolCall[];
 }
 
+/** A message, and whether its tokens may count toward the loss. */
 export interface Turn {
   message: Message;
   isTrained: boolean;
@@ -31,7 +32,7 @@ const shareGptRoles = new Map<unknown, string>([
   ...['observation', 'function', 'ipython', 'function_response'].map((role) => [role, 'tool'] as const),
 ]);
 
-/** Keys that say whether a message or row counts toward the loss, from Axolotl, ms-swift, OpenAI and LLaMA-Factory. */
+/** Keys that say if a message or row counts toward the loss. Used by Axolotl, ms-swift, OpenAI and LLaMA-Factory. */
 export const trainingFlags = ['train', 'training', 'loss', 'weight', 'loss_weight'];
 export const reasoningKeys = ['reasoning_content', 'reasoning', 'thinking'];
 
@@ -77,8 +78,8 @@ export function turnOf(given: unknown, name: string): Turn {
     if (flag === undefined)
       throw new Error(`the ${key} of ${name} is ${textOf(fields[key])}, and not 0, 1 or a boolean`);
     isTrained &&= flag;
-    // Only assistant messages are trained on, so a true flag on any other message has no effect. Leave such a flag in
-    // `fields`, so that it is reported as unused.
+    // Only assistant messages count toward the loss, so a flag such as `train: true` has no effect on other roles. In
+    // that case, leave the flag in `fields`, so that it is reported as unused.
     if (role === 'assistant' || !flag) take(key);
   }
 
@@ -113,7 +114,7 @@ function contentOf(content: unknown = '', name: string): { text: string; thought
   const result = { text: '', thought: '', calls: [] as unknown[] };
   for (const part of [content].flat()) {
     const { type = 'text', text, thinking, value } = isObject(part) ? part : ({ text: part } as Fields);
-    // Refuse an object without a type, such as a tool's result, because at most one of its fields would be read.
+    // Reject an object that has no `type`, such as a tool's result. Otherwise its fields could be silently dropped.
     if (isObject(part) && !('type' in part) && Object.keys(part).join() !== 'text')
       throw new Error(`the content of ${name} has an object without a type; write it as a string of JSON`);
     const body = text ?? thinking ?? value;
@@ -129,7 +130,7 @@ function contentOf(content: unknown = '', name: string): { text: string; thought
   return result;
 }
 
-/** Normalizes a tool call. Parses arguments given as a JSON string, which a chat template would encode again. */
+/** Normalizes a tool call. Arguments in a JSON string are parsed, so that chat templates do not encode them twice. */
 function callOf(given: unknown, name: string): ToolCall {
   const call = isObject(given) && 'function' in given ? given : { type: 'function', function: given };
   // Llama 3, LangChain and Anthropic have other names for the arguments.

@@ -1,5 +1,5 @@
 export interface SequenceIndex {
-  /** The offset after each sequence's last token. */
+  /** For each sequence, its end offset (exclusive) in the corpus's array of tokens. */
   ends: Float64Array;
   /** For each sequence, the index of its first token that counts toward the loss, or 0 if no token counts. */
   firstLabels: Uint32Array;
@@ -22,14 +22,16 @@ export interface PackingRequest {
   maxDocuments?: number | undefined;
   /** Whether an overlong sequence is split across samples. Otherwise it is truncated. */
   splits: (sequence: number) => boolean;
+  /** Whether to use the sequence with this index. */
   includes: (sequence: number) => boolean;
 }
 
 export interface SequenceCounts {
   /** The number of sequences that keep all their tokens, including texts that are split across samples. */
   kept: number;
+  /** The number of sequences that are truncated. */
   cut: number;
-  /** The number of sequences that are left out, because none of their labels fits into a sample. */
+  /** The number of sequences that are dropped because truncation would leave no token that counts toward the loss. */
   dropped: number;
   /** The length of the longest sequence. With this `sequenceLength`, nothing would be truncated. */
   longest: number;
@@ -74,11 +76,15 @@ export function planPacking(rows: SequenceIndex, request: PackingRequest): Packi
 
 /** If a sample has more documents than this, cuDNN's packed attention needs more memory than an attention mask. */
 const maxUsefulLimit = 16;
+/** The largest acceptable fraction of padding in the samples. */
 const maxPadding = 0.03;
 /** A sequence length must yield at least this many samples. Otherwise training would have too few steps. */
 const minSamples = 100;
 
-/** Tries 1 to 4 times the requested length, until padding is within `maxPadding`. Returns the least padded length. */
+/**
+ * Chooses a sequence length that needs little padding. Tries 1, 2, 3 and 4 times the requested length, and stops once
+ * the fraction of padding is at most `maxPadding`. Returns the length that had the least padding.
+ */
 export function chooseSequenceLength(rows: SequenceIndex, request: PackingRequest, maxLength: number): number {
   let best = { sequenceLength: request.sequenceLength, padding: 1 };
   for (const factor of [1, 2, 3, 4]) {
@@ -94,9 +100,9 @@ export function chooseSequenceLength(rows: SequenceIndex, request: PackingReques
 }
 
 /**
- * Chooses a small `maxDocuments`, because packed attention on a GPU costs more as the limit grows. Returns the smallest
- * limit whose padding is within `maxPadding`, or no worse than without a limit. Returns undefined if that limit exceeds
- * `maxUsefulLimit`.
+ * Chooses a small `maxDocuments`, because a higher limit makes packed attention on a GPU more expensive. A limit is
+ * acceptable if the fraction of padding is at most `maxPadding`, or if the limit adds no padding. Returns the smallest
+ * acceptable limit, or undefined if that limit exceeds `maxUsefulLimit`.
  */
 export function chooseMaxDocuments(rows: SequenceIndex, request: PackingRequest): number | undefined {
   const { counts, lengths } = piecesOf(rows, request);
@@ -110,7 +116,6 @@ export function chooseMaxDocuments(rows: SequenceIndex, request: PackingRequest)
 export interface PairPlan extends PackingPlan {
   /** The length of each sample's chosen answer. The chosen answer comes before the rejected answer. */
   chosenLengths: Uint32Array;
-  /** The largest number of pieces in any sample. */
   maxDocuments: number;
 }
 
@@ -198,8 +203,8 @@ const binCount = (binOf: Uint32Array) => binOf.reduce((most, bin) => Math.max(mo
 /**
  * Packs items into bins, and returns the bin of each item. Bins are filled one at a time.
  *
- * A bin's first and last item are each the longest item that fits. In between, very short items are preferred.
- * Otherwise the short items would be left for the last bins, which would reach `maxItems` while nearly empty.
+ * Each bin starts with the longest item that fits, continues with very short items, and ends with the longest item that
+ * still fits. This uses up the short items early. Otherwise the last bins would reach `maxItems` while nearly empty.
  */
 function fillBins(lengths: Uint32Array, capacity: number, maxItems: number): Uint32Array {
   const binOf = new Uint32Array(lengths.length);

@@ -65,7 +65,7 @@ export function countStep(steps = 1): void {
   if (stepsLeft < 0) throw new RangeError(`it takes more than ${maxSteps} steps`);
 }
 
-/** Counts the cost of one scan of a string or list against `maxSteps`. Returns `value` unchanged. */
+/** Charges the cost of iterating over a string or list to the `maxSteps` limit. Returns `value` unchanged. */
 export function scanned<Value>(value: Value): Value {
   if (typeof value === 'string' || Array.isArray(value)) countStep(value.length / elementsPerStep);
   return value;
@@ -232,7 +232,7 @@ export function toJson(root: unknown, { ensureAscii, indent, separators, sortKey
   return dump(root, indent === undefined ? '' : '\n');
 }
 
-/** Matches JSON text that `JSON.parse` may not preserve, such as `1.0` or huge integers. False matches are harmless. */
+/** Matches JSON that `JSON.parse` may read lossily, such as `1.0` or huge integers. A false positive is harmless. */
 const mayLose = /\.0+(?!\d)|\d[eE]|\d{16}|"\d+"\s*:|\\u003\d/;
 /** The most digits that Python's `int` parses. */
 const maxDigits = 4300;

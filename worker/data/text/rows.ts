@@ -91,7 +91,8 @@ async function* parquetRows(file: DataFile, { columns, skip }: RowOptions): Asyn
   const present = footer.allColumns;
   const schema = (await import('hyparquet')).parquetSchema(footer.metadata);
   const selected = columns.filter((column) => present.includes(column));
-  // Give each row the unread columns too, as undefined, so that the data summary can list them as unused.
+  // Add the columns that are not read to each row, with the value undefined. The data summary can then list these
+  // columns as unused.
   const unread = Object.fromEntries(present.map((column) => [column, undefined]));
   // If the file has none of the requested columns, `readFooter` throws an error that lists the available columns.
   for (const group of rowGroups(file, await readFooter(file, selected.length > 0 ? selected : columns))) {

@@ -26,9 +26,15 @@ export interface SampleOptions {
   padId: number;
   /** The most rows in a packed sample. Default: no limit. */
   maxDocuments?: number | undefined;
-  /** Selects rows by index. Each selection needs its own `name`, which is part of a cache key. Default: all rows. */
+  /**
+   * Selects rows by index. Default: all rows. Different selections must have different values of `name`, because `name`
+   * is part of a cache key.
+   */
   includes?: (row: number) => boolean;
-  /** Whether the rows were split off for validation. If so, their summary omits the example and the unused columns. */
+  /**
+   * Whether the rows were split off from the training data for validation. If so, the dataset's summary shows no
+   * example row and does not list the unused columns.
+   */
   isHeldOut?: boolean;
   /** For validation data, how many of the selected rows also occur in the training data. Default: none. */
   trainedRows?: number;
@@ -51,7 +57,10 @@ export function packedSamples(corpus: Corpus, options: SampleOptions): PackedDat
   return packed(corpus, plan(corpus, options), options);
 }
 
-/** Samples of one preference pair each. The chosen answer fills the first `chosenLengths[index]` positions. */
+/**
+ * Returns one sample for each preference pair. In sample `index`, the chosen answer fills the first
+ * `chosenLengths[index]` positions.
+ */
 export function pairedSamples(corpus: Corpus, options: SampleOptions): PackedDataset & Pick<PairPlan, 'chosenLengths'> {
   const planned = reported(corpus, options, pairPlan(corpus, options));
   return { ...packed(corpus, planned, options), chosenLengths: planned.chosenLengths };
@@ -271,7 +280,8 @@ function marked(tokens: Uint32Array, tokenizer: Tokenizer): string {
   const runs: string[] = [];
   for (let end = 1, shown = 0; end <= ids.length && runs.length < 8; end++) {
     if (end < ids.length && isLabel(end) === isLabel(end - 1)) continue;
-    // Decode from the row's start, then slice. Decoding one run alone would lose its leading space in SentencePiece.
+    // Decode from the start of the row, then cut off the text that is already shown. If a run of tokens were decoded
+    // alone, SentencePiece would drop its leading space.
     const text = tokenizer.decode(ids.slice(0, end));
     let run = text.slice(shown);
     if (run.length > maxShownCharacters)

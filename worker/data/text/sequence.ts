@@ -30,7 +30,10 @@ export function toSequence(tokens: Uint8Array | Uint16Array | Uint32Array, seque
   return { x, y };
 }
 
-/** Counts packed sequences. They overlap by one token, so that every token but the first is a label exactly once. */
+/**
+ * Returns the number of packed sequences that `numTokens` tokens make. Consecutive sequences overlap by one token, so
+ * that every token except the very first is used as a label exactly once.
+ */
 export function packedCount(numTokens: number, sequenceLength: number): number {
   return Math.ceil(Math.max(0, numTokens - 1) / sequenceLength);
 }

@@ -22,7 +22,7 @@ export interface TokenDatasetOptions extends FileOptions {
   dtype: 'uint8' | 'uint16' | 'uint32';
 }
 
-/** Bounds the memory for shuffling, which takes four bytes per sample. A server could report an arbitrary file size. */
+/** Shuffling takes four bytes per sample. This limit bounds that memory, even if a server reports a huge file size. */
 const maxSamples = 2 ** 28;
 
 /**

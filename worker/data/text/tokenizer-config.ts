@@ -135,6 +135,7 @@ const classOf = (json: TokenizerJson, { className }: TokenizerConfig) =>
 /** The standard special tokens. If the vocabulary lacks them, transformers assigns their ids in this order. */
 const standardTokens = ['bos', 'eos', 'unk', 'sep', 'pad', 'cls', 'mask'].map((name) => `${name}_token`);
 
+/** Parses a special token, which is either a string or an object with `content` and options. */
 function tokenOf(value: unknown): AddedToken | undefined {
   if (typeof value === 'string') return { content: value, special: true };
   if (isObject(value) && typeof value['content'] === 'string') return { special: true, ...value } as AddedToken;

@@ -32,7 +32,7 @@ export const maxTokenizerValues = 4_000_000;
 const maxTokenId = 2 ** 22;
 const maxGrowth = 64;
 
-/** Rejects huge token ids, because ids become array indices. Also rejects rules that grow a text exponentially. */
+/** Rejects huge token ids, which would become array indices. Also rejects replacement rules that inflate the text. */
 function checkSizes(json: unknown): void {
   const { model, added_tokens: added, normalizer, pre_tokenizer, decoder } = isObject(json) ? json : {};
   const vocab = isObject(model) ? model['vocab'] : undefined;
@@ -46,7 +46,7 @@ function checkSizes(json: unknown): void {
     throw new RangeError(`its replacements can make a text more than ${maxGrowth} times as long`);
 }
 
-/** The most that one tokenizer step, such as a normalizer, can multiply a text's length by. For ByteLevel, it is 2. */
+/** Returns the maximum ratio of output length to input length for a tokenizer step, such as a normalizer. */
 function growthOf(step: unknown): number {
   if (typeof step !== 'object' || step === null) return 1;
   const { type, content, replacement, str_rep, prepend } = step as Record<string, unknown>;
@@ -72,15 +72,16 @@ export interface TokenizerSource {
   /** The content of tokenizer.json. */
   text: string;
   config: TokenizerConfig | undefined;
-  /** The text of each special token, by id. Omits tokens that other text can also produce, like the unknown token. */
+  /** The text of each special token, by id. Omits tokens that ordinary text can produce, such as the unknown token. */
   specials: ReadonlyMap<number, string>;
   /** Matches just before special tokens. Splitting a text at these positions does not change its tokens. */
   boundary: RegExp;
 }
 
-/** Each tokenizer's source. The key is the `encode` function, which a copy such as `{ ...tokenizer }` shares. */
+/** Each tokenizer's source, keyed by its `encode` function, so that the lookup also works for `{ ...tokenizer }`. */
 const sources = new WeakMap<object, TokenizerSource>();
 
+/** The source of a tokenizer that Hayate has loaded, or undefined for a program's own tokenizer. */
 export const sourceOf = ({ encode }: { encode: object }): TokenizerSource | undefined => sources.get(encode);
 
 const invalid = (name: string, cause: unknown) =>
@@ -104,6 +105,7 @@ export async function openTokenizer(
 const maxCachedWords = 50_000;
 const maxCachedWordLength = 256;
 
+/** A cache that is cleared completely when it is full. */
 class WordCache<Value> extends Map<string, Value> {
   put(word: string, value: Value): Value {
     if (this.size >= maxCachedWords) this.clear();
@@ -170,7 +172,8 @@ export async function parseTokenizer(
   }
   registerInput('tokenizer', () => [...vocabulary].sort(([, a], [, b]) => a - b));
   const encode: Tokenizer['encode'] = (input, { addSpecialTokens = true } = {}) => {
-    // Throw if a `single_word` token occurs inside a word. The JavaScript library would match it, unlike Python's.
+    // Throw if a `single_word` token occurs inside a word. The JavaScript tokenizers library would match the token
+    // there, but the Python library would not.
     const [embedded] = embeddedWord?.exec(input) ?? [];
     if (embedded !== undefined)
       throw new Error(`the token in ${textOf(embedded)} is part of a word; turn off its single_word in the tokenizer`);

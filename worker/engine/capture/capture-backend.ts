@@ -29,7 +29,10 @@ const shapeKernels: Kernels = {
 /** A TensorFlow.js backend that reports kernel calls to a {@link Recorder} instead of executing them. */
 export class CaptureBackend extends ShapeBackend {
   readonly #device = new WasmDevice(this);
-  /** The values of tensors moved here from other backends. They are kept, since later captures may use them too. */
+  /**
+   * The values of the tensors that were moved to this backend from other backends. The values are kept, because a later
+   * call of `record` may use the same tensors.
+   */
   readonly #moved = new WeakMap<tf.DataId, Parameters<Recorder['data']>>();
   #recorder: Recorder | undefined;
   #inKernel = false;
@@ -107,6 +110,7 @@ export function registerWasmLike(backendName: string, backend: tf.KernelBackend,
   tf.registerBackend(backendName, () => backend);
   const stock = tf.getKernelsForBackend('wasm').map(({ kernelName }) => kernelName);
   for (const kernelName of new Set([...stock, ...Object.keys({ ...customKernels.wasm, ...shapeKernels })])) {
+    // Some kernels take an array instead of named inputs.
     const kernelFunc: tf.KernelFunc = ({ inputs, attrs }) =>
       run(kernelName, Array.isArray(inputs) ? { tensors: inputs } : inputs, attrs ?? {});
     tf.registerKernel({ kernelName, backendName, kernelFunc });

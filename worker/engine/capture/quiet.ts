@@ -4,6 +4,7 @@ import { override } from '../override.ts';
 const hints =
   /^Orthogonal initializer|was passed non-serializable keyword arguments|already registered|^Platform node has already/;
 
+/** Suppresses the warnings that match {@link hints} until the result is disposed. */
 export function muteTfjsWarnings(): Disposable {
   const { warn } = console;
   return override(console, { warn: (...words: unknown[]) => hints.test(String(words[0])) || warn(...words) });

@@ -13,7 +13,6 @@ export interface MissingComponents {
 /** The oldest glibc that Node 24 and the prebuilt addon run on. All wheels are manylinux_2_27 or older. */
 export const oldestGlibc = [2, 28] as const;
 
-/** Detects the platform, tools, GPUs and free space for installing XLA into `directory`, which need not exist yet. */
 export async function inspectMachine(directory: string, env: NodeJS.ProcessEnv): Promise<Machine> {
   const [python, pip, compiler, gpus, linker] = await Promise.all([
     firstLine('python3', ['--version']),
@@ -69,7 +68,7 @@ export function missingPrerequisites(machine: Machine, needs: MissingComponents)
   return problems;
 }
 
-/** Lists GPUs in nvidia-smi order. Empty if there is no driver. */
+/** Lists GPUs in nvidia-smi order. Returns an empty list if there is no driver. */
 export async function findGpus(): Promise<Gpu[]> {
   const fields = 'uuid,name,driver_version,memory.total';
   const runQuery = (query: string) =>

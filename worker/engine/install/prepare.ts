@@ -8,14 +8,13 @@ import { inspectMachine } from './machine.ts';
 import { probeInSubprocess } from './probe.ts';
 import { xlaPaths } from './xla/paths.ts';
 
-/** Warns if the XLA addon was built from older C++ sources. Until it is rebuilt, local jobs use the wasm engine. */
+/** Warns if the XLA addon must be rebuilt because its C++ sources changed. Until then, local jobs use wasm. */
 export function upgradeWarnings(env: NodeJS.ProcessEnv): string[] {
   const { plugin, addon, isExternal } = xlaPaths(env, 'cpu');
   if (env['HAYATE_ENGINE'] || isExternal || !existsSync(plugin) || existsSync(addon)) return [];
   return ["XLA's addon is not compiled for these sources, so CPU jobs use the wasm engine; run npx hayate install cpu"];
 }
 
-/** Implements `hayate install` and `hayate doctor`. Returns the exit code. */
 export async function prepareEngine(
   command: 'cpu' | 'gpu' | 'doctor',
   env: NodeJS.ProcessEnv,

@@ -115,18 +115,19 @@ export function directoryOf(root: string, { name, wheels }: WheelSet): string {
   return path.join(root, `${name}-${createHash('sha256').update(contents).digest('hex').slice(0, 16)}`);
 }
 
-/** The wheels of `set` that are not unpacked yet. Files from an interrupted installation count as unpacked. */
+/** The wheels of `set` that still need unpacking. Omits wheels that an interrupted installation fully unpacked. */
 export function missingWheels(root: string, set: WheelSet): PartialWheel[] {
   const directory = directoryOf(root, set);
   if (existsSync(directory)) return [];
   return set.wheels.filter(({ files }) => !files.every((file) => existsSync(path.join(`${directory}.partial`, file))));
 }
 
-/** The space to install `wheels`: all unpacked files plus the largest download. Only one download exists at a time. */
+/** The disk space needed to install `wheels` one by one: all unpacked files, plus the largest single download. */
 export function diskBytesOf(wheels: readonly PartialWheel[]): number {
   return wheels.reduce((sum, wheel) => sum + wheel.unpackedBytes, Math.max(0, ...wheels.map(({ bytes }) => bytes)));
 }
 
+/** The wheels that are missing from any of `sets`. If several sets need the same wheel, it is listed once. */
 export function wheelsToDownload(root: string, sets: readonly WheelSet[]): Wheel[] {
   const missing = sets.flatMap((set) => missingWheels(root, set));
   return [...Map.groupBy(missing, ({ sha256 }) => sha256).values()].map(([first]) => first!);

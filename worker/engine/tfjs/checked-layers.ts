@@ -3,7 +3,10 @@ import { initializers, layers } from '@tensorflow/tfjs-layers';
 
 type LayerFactory = (settings?: object, ...others: unknown[]) => unknown;
 
-/** Settings that are never reported as unknown, because a layer may accept them without reading them. */
+/**
+ * A setting is normally reported as unknown if the layer's constructor never reads it. These settings are exempt,
+ * because a layer may accept them without reading them.
+ */
 const common = new Set(
   'batchInputShape batchSize dtype implementation inputDType inputDim inputLength inputShape name recurrentActivation trainable unroll updatable weights'.split(
     ' ',

@@ -38,7 +38,10 @@ export abstract class Device {
     return { dataId: this.backend.write(data, [...shape], dtype), shape: [...shape], dtype };
   }
 
-  /** Allocates a tensor and calls `write`, except in a dry run. `write` must set every element and not allocate. */
+  /**
+   * Allocates a tensor and calls `write` to fill it. `write` must set every element, and must not allocate tensors. In
+   * a dry run, the tensor is allocated but `write` is not called.
+   */
   compute(shape: readonly number[], write: (target: HostData) => void, dtype = 'float32'): TensorInfo {
     const out = this.allocate(shape, dtype as DType);
     if (this.computes) write(this.view(out));
@@ -49,6 +52,7 @@ export abstract class Device {
     return this.view(info) as Float32Array;
   }
 
+  /** Adds a reference to the buffer. */
   alias(info: TensorInfo, shape: readonly number[] = info.shape): TensorInfo {
     this.backend.incRef(info.dataId);
     return reshaped(info, shape);

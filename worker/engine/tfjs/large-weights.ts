@@ -12,19 +12,20 @@ import type { Initializer } from './layers/configured-layer.ts';
 /** Weights with fewer elements are initialized by TensorFlow.js itself, and not by {@link withLargeWeights}. */
 const minElements = 2 ** 17;
 
-/** `sampled` weights are filled at once. `deferred` weights get an empty placeholder: see {@link initializationOf}. */
+/** Whether large weights get their values at once (`sampled`) or later, via {@link initializationOf} (`deferred`). */
 export type LargeWeights = 'sampled' | 'deferred';
 
 const placeholders = new WeakMap<Float32Array, Initialization>();
 
-/** Returns the initializer of a weight, given its `data`, which may be the placeholder of a deferred weight. */
+/** Returns how to initialize a weight. `data` holds the weight's values, or is a placeholder if they are deferred. */
 export function initializationOf(data: Float32Array): Initialization {
   return placeholders.get(data) ?? (() => data);
 }
 
 /**
- * Returns a placeholder for a weight matrix quantized to NF4. NF4 stores the matrix transposed, but random weights are
- * sampled directly in that layout. This is valid, as the elements are i.i.d. A rank can then sample just its shard.
+ * Returns a placeholder for a weight matrix that is quantized to NF4. NF4 stores the matrix transposed. Random weights
+ * are sampled directly in the transposed layout, so that each rank can sample only its own shard. Skipping the
+ * transpose is valid because the elements are i.i.d.
  */
 export function quantizedWeight(data: Float32Array, shape: readonly number[]): Float32Array {
   const placeholder = new Float32Array();
@@ -39,8 +40,9 @@ export function quantizedWeight(data: Float32Array, shape: readonly number[]): F
 }
 
 /**
- * Runs `build` with a faster sampler for large weights, since TensorFlow.js takes a minute for 100 million values.
- * Distributions are unchanged, and seeds come from Math.random. Initializers with their own seed keep their values.
+ * Runs `build` with a faster random sampler for large weights. TensorFlow.js's sampler takes a minute for 100 million
+ * values. The faster sampler draws from the same distributions and is seeded from Math.random. An initializer that has
+ * its own seed still produces the same values as in TensorFlow.js.
  */
 export async function withLargeWeights<T>(mode: LargeWeights, build: () => Promise<T>): Promise<T> {
   type AddWeight = (name: string, shape: number[], dtype?: string, initializer?: object, ...rest: unknown[]) => unknown;
@@ -80,7 +82,10 @@ function deferredTensor(
   return deferred;
 }
 
-/** Describes how to generate the values later. Undefined for a custom initializer, which may have side effects. */
+/**
+ * Describes how to generate a weight's values later. Returns undefined for a custom initializer, which must run
+ * immediately because it may have side effects.
+ */
 function describeInitializer(initializer: Initializer, shape: number[]): Initialization | undefined {
   const kind = (initializer as Partial<Initializer>).getClassName?.();
   if (kind === 'Zeros' || kind === 'Ones') return kind === 'Zeros' ? 0 : 1;

@@ -98,13 +98,17 @@ export class ShapeBackend extends MeteredWasm {
     super.move(dataId, null, ...rest);
   }
 
-  /** Returns zeros instead of real data. Some kernels read their indices to check the bounds, and 0 is always valid. */
+  /**
+   * Returns zeros, since this backend stores no data. Some kernels read a tensor of indices to check that the indices
+   * are in bounds. Zeros always pass that check.
+   */
   override readSync(dataId: DataId): HostData {
     return this.#view('zeros', this.dataIdMap.get(dataId));
   }
 
   override typedArrayFromHeap(info: TensorInfo): HostData {
-    // Stub out writes. Concat, Slice and Fill write in JavaScript, which would take seconds for a large model.
+    // Return an array whose `set` and `fill` methods do nothing. The kernels Concat, Slice and Fill write their output
+    // in JavaScript, and those writes would take seconds for a large model.
     return Object.assign(this.#view('scratch', info), withoutWrites);
   }
 

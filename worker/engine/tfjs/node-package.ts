@@ -40,6 +40,7 @@ export function polyfillNodeUtil(): void {
   old['isArray'] ??= Array.isArray;
 }
 
+/** Loads the first of `packages` that is installed, and returns its name. Loading it registers the backend. */
 function loadPackage(packages: readonly string[]): string {
   const require = createRequire(import.meta.url);
   for (const name of packages) {
@@ -72,7 +73,10 @@ function keepLoaded(addon: string): void {
   if (platform === 'linux') dlopen({ exports: {} }, addon, rtldLazy | rtldNodelete);
 }
 
-/** The fields that select the active backend. Setting them is faster than `setBackend`, which visits every kernel. */
+/**
+ * Returns the TensorFlow.js fields that select the active backend. Assigning to these fields is faster than calling
+ * `setBackend`, which loops over all registered kernels.
+ */
 export function activeBackend(): { backendName: string; backendInstance: KernelBackend } {
   return engine() as unknown as { backendName: string; backendInstance: KernelBackend };
 }

@@ -27,7 +27,7 @@ const tfBool = 10;
 
 /** Replaces the tfjs-node backend's tensor map, in order to count the bytes of live tensors. */
 class NodeTensors extends DataStorage<NodeTensor> {
-  /** Counts the bytes of new tensors. If this meter is replaced, existing tensors stay with their old meter. */
+  /** Counts the bytes of new tensors. Each tensor stays with the meter that was current when the tensor was created. */
   meter = new ByteMeter();
   readonly #meters = new WeakMap<DataId, ByteMeter>();
 
@@ -71,7 +71,7 @@ export class NodeDevice extends Device {
     return this.#tensors.meter;
   }
 
-  /** Moves a tensor to the host and returns its writable values. The next op on the tensor copies the values back. */
+  /** Moves a tensor to the host and returns its writable values. The next op copies the values back to TensorFlow. */
   view({ dataId }: TensorInfo): HostData {
     const tensor = this.#tensors.get(dataId);
     if (tensor.values === null) {
@@ -90,8 +90,9 @@ export class NodeDevice extends Device {
   }
 
   /**
-   * Runs a tfjs-node kernel. The kernels call TensorFlow.js ops, so the tfjs-node backend is activated first. A kernel
-   * ignores an input's `shape`, and uses the shape that is stored with the data. If they differ, the input is reshaped.
+   * Runs a tfjs-node kernel. These kernels call TensorFlow.js ops, so the tfjs-node backend is activated first. They
+   * also ignore an input's `shape`, and use the shape stored with its data. If the two shapes differ, the input is
+   * reshaped.
    */
   override runStock(name: string, inputs: KernelInputs, attrs: KernelAttrs): KernelOutputs {
     using _backend = override(activeBackend(), { backendName: nodeBackendName, backendInstance: this.backend });

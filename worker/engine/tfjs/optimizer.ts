@@ -39,6 +39,7 @@ export function applyUpdate(
   return true;
 }
 
+/** Sets `variable` to `reduced` × `scale`. Returns false if the result is not finite. */
 export function applyMean(variable: Float32Array, reduced: Float32Array, scale: number): boolean {
   for (let i = 0; i < variable.length; i++) variable[i] = reduced[i]! * scale;
   return allFinite(variable);

@@ -23,7 +23,8 @@ interface Conv1D extends Shaped {
  * and seeded dropout.
  */
 export function patchLayers(): void {
-  // Ignore a dropout layer's seed, which would drop the same units in every step. The job's seed is used instead.
+  // Ignore a dropout layer's own seed, and use the job's seed instead. With its own seed, the layer would drop the same
+  // units in every step.
   const dropout = Object.getPrototypeOf(layers.dropout({ rate: 0 })) as object;
   Object.defineProperty(dropout, 'seed', { get: () => undefined, set: () => {} });
 

@@ -12,7 +12,7 @@ function divNoNan(a: TensorOrLike, b: TensorOrLike): core.Tensor {
   return core.where<core.Tensor>(isZero, core.zerosLike(quotient), quotient);
 }
 
-/** Like `tf.conv1d`, but pads `x` itself. The original runs a 2D convolution and wrongly pads its height too. */
+/** Like `tf.conv1d`, but pads `x` beforehand. `tf.conv1d` runs a 2D convolution and wrongly pads the height as well. */
 const conv1d: typeof core.conv1d = (x, filter, stride, pad, ...others) => {
   if (typeof pad !== 'number') return core.conv1d(x, filter, stride, pad, ...others);
   const given: core.Tensor = x instanceof core.Tensor ? x : core.tensor(x);

@@ -16,9 +16,9 @@ let loading: Promise<BackendWasm['wasm']> | undefined;
 const mode = { computes: true };
 
 /**
- * Loads TensorFlow.js's WASM module once per process, with one heap of at most 4 GiB. Wraps the module's compute
- * functions, so that a shape-only run can skip them. Such a run still gets each kernel's output tensors, because
- * kernels allocate their outputs in JavaScript.
+ * Loads TensorFlow.js's WASM module once per process, with one heap of at most 4 GiB. Wraps the module's native
+ * functions, so that they can be skipped when only tensor shapes are needed. The kernels then still return output
+ * tensors of the right shape, because the outputs are allocated in JavaScript.
  */
 export function loadWasmModule(): Promise<BackendWasm['wasm']> {
   loading ??= load();
@@ -100,8 +100,8 @@ export class WasmDevice extends Device {
 }
 
 /**
- * Stands in for Slice, SplitV and Concat in a shape-only run, and only allocates their outputs. The real kernels would
- * be slow, because they loop over all rows in JavaScript. Returns undefined for other kernels.
+ * Replaces Slice, SplitV and Concat when only shapes are computed: it allocates their outputs but copies nothing. The
+ * real kernels would be slow, because they loop over all rows in JavaScript. Returns undefined for other kernels.
  */
 function allocateOutputsOfCopy(device: Device, name: string, inputs: KernelInputs, attrs: KernelAttrs) {
   const x = inputs['x'] as TensorInfo;

@@ -48,7 +48,6 @@ const hostArrays = {
 
 const bufferOf = (handle: Handle) => handle.buffer as DeviceBuffer;
 
-/** Runs computations that XLA has compiled, on a GPU or a CPU. Execution is asynchronous. */
 export class XlaEngine implements Engine {
   readonly name = 'xla';
   readonly compiler: Compiler;
@@ -57,6 +56,7 @@ export class XlaEngine implements Engine {
   readonly #client: PjrtClient;
   readonly #executables: Executables;
   readonly #meter = new ByteMeter();
+  /** The number of handles of each live buffer. */
   readonly #references = new Map<DeviceBuffer, number>();
   /** Gradient buffers that {@link allReduce} owns. `free` does not destroy them. */
   readonly #borrowed = new WeakSet<DeviceBuffer>();

@@ -19,6 +19,7 @@ export class Executables {
   readonly #concurrency: number;
   readonly #byKey = new Map<string, Executable>();
   readonly #byComputation = new WeakMap<Computation, { key: string; executable: Executable }>();
+  /** The number of computations that use each executable. */
   readonly #references = new Map<Executable, number>();
   /** Warnings for the user, by module key. Only modules that had to be recompiled without cuDNN have an entry. */
   readonly #fallbackNotes = new Map<string, readonly string[]>();
@@ -199,7 +200,8 @@ const portableCpuOptions: XlaOptions = {
 function cpuOptionsOf({ isReplicated, calls }: Computation): XlaOptions {
   if (isReplicated) return portableCpuOptions;
   const hasExperts = calls.some(({ kernel }) => kernel.startsWith('GroupedLinear'));
-  // Disable XLA's fusion emitters for MoE layers. These layers gather rows, which the emitters make three times slower.
+  // Disable XLA's fusion emitters for MoE layers. These layers use row gathers, which run three times slower with the
+  // fusion emitters.
   return hasExperts ? { ...cpuOptions, xla_cpu_use_fusion_emitters: false } : cpuOptions;
 }
 

@@ -2,7 +2,7 @@ import { tensorBytes } from '../computation.ts';
 import { filledBytes } from '../tensor.ts';
 import type { BufferId, DeviceBuffer, PjrtClient } from './pjrt/client.ts';
 
-/** The id of a buffer that currently has no memory, for example because another buffer uses their shared region. */
+/** The id of a buffer that currently has no memory, for example because another buffer occupies its memory region. */
 export const evicted: BufferId = -1;
 
 /**
@@ -23,7 +23,10 @@ export class HostRegions {
     for (const buffer of region) this.#regions.set(buffer, region);
   }
 
-  /** Call before writing to `buffer`. If it is evicted, frees its region's other buffers and reallocates it as NaNs. */
+  /**
+   * Call this method before writing to `buffer`. If `buffer` is evicted, the method frees the other buffers of the same
+   * region. It then allocates new memory for `buffer`, filled with NaNs.
+   */
   occupy(buffer: DeviceBuffer): void {
     if (buffer.id !== evicted) return;
     for (const other of this.#regions.get(buffer)!) {

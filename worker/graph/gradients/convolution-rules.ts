@@ -47,7 +47,10 @@ function dilatedGradients(name: string, { dy, input, inputShape, attrs }: RuleCo
   };
 }
 
-/** Returns paddings that make height and width divisible by the dilation. `pads` pads the input, `rest` the output. */
+/**
+ * Returns the arguments for space-to-batch. In the result, `sizes` is the dilation, `pads` is the padding of the input,
+ * and `rest` is the padding of the output. The paddings make height and width divisible by the dilation.
+ */
 function spaceToBatchParams(name: string, x: number[], filter: number[], attrs: RuleContext['attrs']) {
   const { strides, pad, dimRoundingMode, dilations } = attrs as Readonly<
     Record<'strides' | 'pad' | 'dimRoundingMode' | 'dilations', never>

@@ -132,7 +132,10 @@ function batchValues(recording: Recording): Set<ValueId> {
   );
 }
 
-/** These ops' gradient functions expect a list. With one output, TensorFlow.js passes a tensor, so it is wrapped. */
+/**
+ * The gradient functions of these ops expect a list of output gradients. If an op has only one output, TensorFlow.js
+ * passes a single tensor instead. `thunksOf` therefore wraps that tensor in a list.
+ */
 const listOutputOps = new Set(['SplitV', 'Unpack']);
 
 function thunksOf(
@@ -174,7 +177,10 @@ function ruleThunks(
   });
 }
 
-/** Sets the role `weightGradient` on every node from index `first` on, unless `batchGradients` depend on the node. */
+/**
+ * Sets the role `weightGradient` on the nodes at index `first` and later. Skips the nodes that are needed to compute
+ * `batchGradients`, which are the gradients of activations.
+ */
 function assignRoles(nodes: Node[], first: number, batchGradients: readonly ValueId[]): void {
   const ancestors = new Set(batchGradients);
   for (let at = nodes.length - 1; at >= first; at--) {

@@ -6,6 +6,7 @@ type Masks = [number, number, number, number, number];
 
 const intTensor = (numbers: readonly number[]) => tf.tensor1d([...numbers], 'int32');
 
+/** Implements StridedSlice with `tf.slice` for the axes with stride 1, and `tf.gather` for all other axes. */
 const stridedSlice: Decomposition = ({ x }, attrs) => {
   const { begin, end, strides } = attrs as Readonly<Record<'begin' | 'end' | 'strides', number[]>>;
   const masks = ['begin', 'end', 'ellipsis', 'newAxis', 'shrinkAxis'].map((name) => attrs[`${name}Mask`]) as Masks;

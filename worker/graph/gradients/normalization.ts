@@ -96,7 +96,10 @@ function batchNorm(layer: BatchNormalization, x: Tensor, training: boolean): Ten
   return y;
 }
 
-/** Layer normalization that broadcasts gamma and beta. tf.layers tiles them, which costs one gradient op per tile. */
+/**
+ * Layer normalization that broadcasts gamma and beta. The version in tf.layers uses `tile` instead, which is slower
+ * because the backward pass runs one op per tiled copy.
+ */
 function layerNorm({ axis, epsilon, gamma, beta }: Normalization, x: Tensor): Tensor {
   const axes = [axis].flat();
   const sizes = x.shape.map((size, at) => (axes.includes(at) ? size : 1));
@@ -105,8 +108,8 @@ function layerNorm({ axis, epsilon, gamma, beta }: Normalization, x: Tensor): Te
 }
 
 /**
- * Normalizes `x`, with a custom gradient. Let m be the mean over `axes`, and s = √(variance + ε). Then y = (x − m(x)) /
- * s and dx = (dy − m(dy) − y · m(dy · y)) / s.
+ * Normalizes `x`, with a custom gradient. Let m be the mean over `axes`, and s = √(variance + ε).
+ * Then y = (x − m(x)) / s, and dx = (dy − m(dy) − y · m(dy · y)) / s.
  */
 function normalized(x: Tensor, axes: number[], epsilon: number): Tensor {
   const mean = (values: Tensor) => tf.mean(values, axes, true);

@@ -23,7 +23,10 @@ const convolution: Decomposition = ({ x, filter }, attrs) => {
   return tf.reshape(y, window.outShape);
 };
 
-/** For each depth index of the filter, the slices of `x` that it multiplies: [n, outDepth, height, width, channels]. */
+/**
+ * Returns one tensor per depth index of the filter. The tensor holds the depth slices of `x` that the filter multiplies
+ * at that index. Its shape is [n, outDepth, height, width, channels].
+ */
 function planesOf(x: Tensor, window: Window): Tensor[] {
   const { batchSize, inDepth, inHeight, inWidth, inChannels, outDepth, filterDepth } = window;
   const { strideDepth: stride, dilationDepth: dilation, padInfo } = window;
@@ -97,6 +100,7 @@ export const ops3d: Readonly<Record<string, Decomposition>> = {
   MaxPool3D: pooling(tf.maxPool),
 };
 
+/** Converts a 3D filter to 2D by folding its depth into the input channels. */
 function to2dFilter(filter: Tensor): Tensor {
   const [depth, height, width, from, to] = filter.shape as Volume;
   return tf.reshape(tf.transpose(filter, [1, 2, 0, 3, 4]), [height, width, depth * from, to]);

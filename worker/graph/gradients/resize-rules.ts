@@ -25,7 +25,10 @@ function backwards(from: number, to: number, interpolate: Interpolation): Tensor
   return tf.tensor3d(matrix, [1, from, to]);
 }
 
-/** The gradient of a resize. If `halfPixelCenters` is set, uses matmuls, as TensorFlow.js's kernel ignores it. */
+/**
+ * The gradient of an image resize. TensorFlow.js's gradient kernel ignores `halfPixelCenters`. So if that option is
+ * set, the gradient is computed with matmuls instead.
+ */
 const resize =
   (name: string, interpolate: Interpolation): GradientRule =>
   ({ dy, input, inputShape, attrs }) => ({

@@ -5,6 +5,7 @@ import { convolution, depthwiseConvolution } from './convolution-rules.ts';
 import { resizeRules } from './resize-rules.ts';
 import { type GradientRule, type RuleContext, run, unbroadcast } from './rule.ts';
 
+/** The axes of a reduction (Max calls them `reductionIndices`), and the shape of its result with `keepDims`. */
 function reducedAxes({ inputShape, attrs }: RuleContext): { axes: number[]; kept: number[] } {
   const shape = inputShape('x');
   const axes = tf.util.parseAxisParam((attrs['reductionIndices'] ?? attrs['axis'] ?? null) as number[], shape);
@@ -50,7 +51,7 @@ const batchNorm: GradientRule = ({ dy, input, output, attrs }) => {
   };
 };
 
-/** The gradient of Max and Min. Tied elements share it evenly, whereas TensorFlow.js gives each the full gradient. */
+/** The gradient of Max and Min. Ties split the gradient evenly. TensorFlow.js gives each tied element all of it. */
 const extremum: GradientRule = (context) => ({
   x: () => {
     const { axes, kept } = reducedAxes(context);
@@ -80,11 +81,13 @@ const tile: GradientRule = ({ dy, inputShape, attrs }) => ({
 
 type Scan = { axis: number; exclusive?: boolean; reverse?: boolean };
 
+/** The gradient of a cumulative sum is the cumulative sum in the opposite direction. */
 const reverseCumsum = (dy: Tensor, attrs: Readonly<Record<string, unknown>>) => {
   const { axis, exclusive, reverse } = attrs as unknown as Scan;
   return tf.cumsum(dy, axis, exclusive, !reverse);
 };
 
+/** Scatters the gradient to the top-k positions. All other positions get 0. */
 const topK: GradientRule = ({ dy, inputShape, output }) => ({
   x: () => {
     const shape = inputShape('x');
@@ -100,7 +103,7 @@ const topK: GradientRule = ({ dy, inputShape, output }) => ({
   },
 });
 
-/** The gradient of a gather with `batchDims`. TensorFlow.js handles only one batch axis, and loops over samples. */
+/** The gradient of a gather with `batchDims`. TensorFlow.js's version is slower, and supports only one batch axis. */
 export const batchedGather: GradientRule = ({ dy, input, inputShape, attrs }) => ({
   x: () => {
     const shape = inputShape('x');

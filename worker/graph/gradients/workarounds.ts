@@ -1,7 +1,10 @@
 import { type Tensor, tf } from '../../engine/tf.ts';
 import { type Attrs, type Decomposition, run } from './rule.ts';
 
-/** The WASM backend can broadcast alpha only along leading axes. For any other shape, broadcast alpha explicitly. */
+/**
+ * Broadcasts PReLU's `alpha` to the input's shape if the WASM backend could not do so. That backend can broadcast
+ * `alpha` only along leading axes.
+ */
 const prelu: Decomposition = ({ x, alpha }) => {
   const [shape, alphaShape] = [x as Tensor, alpha as Tensor].map((tensor) => tensor.shape) as [number[], number[]];
   const first = alphaShape.findIndex((size) => size !== 1);
@@ -10,7 +13,10 @@ const prelu: Decomposition = ({ x, alpha }) => {
   return tf.prelu(x as Tensor, tf.broadcastTo(alpha as Tensor, shape));
 };
 
-/** Supplies a scale of ones if there is none, because TensorFlow.js's gradient fails without a scale. */
+/**
+ * If a batch norm has no `scale` input, supplies a tensor filled with 1. Without a `scale`, TensorFlow.js fails to
+ * compute the gradient.
+ */
 const batchNorm: Decomposition = (inputs, attrs) => {
   if (inputs['scale']) return undefined;
   return run('FusedBatchNorm', { ...inputs, scale: tf.onesLike(inputs['variance'] as Tensor) }, attrs);

@@ -98,6 +98,7 @@ function isBinary(input: MetricInput): boolean {
   return term?.fn === 'sigmoidCrossEntropy' || endsWithSigmoid || isHinge(input) || classCount(input) === 1;
 }
 
+/** Whether each prediction is correct: by argmax for multiclass outputs, by threshold for binary ones. */
 function isCorrect(input: MetricInput): Tensor {
   if (!isBinary(input)) return tf.equal(tf.argMax(input.prediction, -1), labelsOf(input));
   // As in Keras, a target other than 0 or 1 never matches.
@@ -116,7 +117,10 @@ function binaryScores(input: MetricInput): Tensor {
     : tf.sub(prediction, 0.5);
 }
 
-/** The counts for precision, recall and F1. Binary outputs are added up. With two classes, only class 1 is scored. */
+/**
+ * Returns the counts that precision, recall and F1 are computed from. For binary predictions, the counts are summed
+ * over all labels. For a classifier with two classes, only the counts of class 1 are returned.
+ */
 function defaultCounts(input: MetricInput): Tensor {
   if (isBinary(input)) return binaryCounts(actualPositives(input), predictedPositives(input), input.mask, 1);
   const counts = multiclassCounts(input);
@@ -148,7 +152,10 @@ function multiclassCounts(input: MetricInput): Tensor {
   return tf.stack([count(actual, float(tf.equal(actual, predicted))), count(predicted), count(actual)], 1);
 }
 
-/** Limits the size of a confusion matrix, to keep it readable. All further classes share the last row and column. */
+/**
+ * The maximum number of classes in a confusion matrix, to keep it readable. Any classes beyond the limit are counted in
+ * the last row and column.
+ */
 const maxMatrixClasses = 50;
 
 /** Counts by actual and predicted class. Binary decisions are pooled into a 2 × 2 matrix. */
@@ -168,7 +175,10 @@ function histogram(bins: Tensor, weights: Tensor, size: number): Tensor {
 /** Limits on the number of AUC histogram bins. `min` and `max` apply to each class, and `total` to all classes. */
 const aucBins = { min: 96, max: 4096, total: 24_576 };
 
-/** For each class, a histogram of the scores of negative samples, then of positive samples: `[classes, 2 × bins]`. */
+/**
+ * Returns two histograms of scores for each class, with the shape `[classes, 2 × bins]`. The first half of a row counts
+ * the negative samples, and the second half counts the positive samples.
+ */
 function scoreHistograms(input: MetricInput): Tensor {
   const classes = classCount(input);
   const bins = Math.min(aucBins.max, Math.floor(aucBins.total / classes));
@@ -188,7 +198,10 @@ function scoreHistograms(input: MetricInput): Tensor {
   return tf.reshape(histogram(index, masked(tf.ones(index.shape), input.mask), 2 * bins * classes), [classes, -1]);
 }
 
-/** log(p / (1 − p)) per class. For the top class, 1 − p would lose digits, so the other probabilities are summed. */
+/**
+ * Computes log(p / (1 − p)) for each class. For the most likely class, subtracting p from 1 would lose precision, so
+ * 1 − p is computed as the sum of the other classes' probabilities.
+ */
 function logOdds(logits: Tensor): Tensor {
   const logP = tf.logSoftmax(logits);
   const p = tf.exp(logP);

@@ -113,8 +113,9 @@ function dividesBySum(recording: Recording, { kernel, inputs }: Node): boolean {
 }
 
 /**
- * Returns value `id` as it would be without the activation, by applying the later ops to the activation's input.
- * Returns undefined if one of those ops moves or splits the class axis of a softmax.
+ * Recomputes the value `id` without the softmax or sigmoid. To do so, it takes the ops between the activation and `id`,
+ * and applies them to the activation's input. Returns undefined if one of those ops moves or splits the class axis of a
+ * softmax.
  */
 function logitsBehind(recording: Recording, id: ValueId, activation: Activation): Tensor | undefined {
   const node = recording.producerOf(id) as Node;

@@ -20,7 +20,7 @@ interface TermInput {
 /** Computes the loss of one output as a list of mean values. Only a custom loss can return more than one value. */
 export type LossOfTerm = (term: Term, input: TermInput) => Mean[];
 
-/** Returns the weighted terms of the loss, without regularization. `fed` has one tensor for each of `targets`. */
+/** Returns the weighted terms of the loss, without regularization. `fed[i]` is the tensor for `targets[i]`. */
 export function lossTerms(
   { jointLoss, terms, targets }: Objective,
   fed: readonly Tensor[],
@@ -65,7 +65,6 @@ function scaled(mean: Mean, factor = 1): Mean {
   return mean instanceof tf.Tensor ? tf.mul(mean, factor) : { ...mean, sum: tf.mul(mean.sum, factor) };
 }
 
-/** Uses Hayate's fused kernel for softmax cross entropy and TensorFlow.js ops for all other losses. */
 export const fusedLoss: LossOfTerm = (term, input) => {
   const { scores, weight, mask } = input;
   const isSoftmax = term.fn === 'softmaxCrossEntropy' || term.fn === 'sparseSoftmaxCrossEntropy';
@@ -74,7 +73,7 @@ export const fusedLoss: LossOfTerm = (term, input) => {
   const classes = scores.shape.at(-1) as number;
   const factor = factorOf(term, y, scores, weight);
   const isPlain = factor === undefined && (term.labelSmoothing ?? 0) === 0;
-  // The kernel takes no sample weights. Multiply the labels by the weights instead, which scales the loss equally.
+  // The fused kernel does not accept sample weights. Multiplying the labels by the weights has the same effect.
   const labels = isPlain
     ? y
     : tf.mul(smoothed(term, oneHot(y, scores)), factor === undefined ? 1 : tf.expandDims(factor, -1));
@@ -139,6 +138,7 @@ const lossesByName: Readonly<Record<BuiltinLoss, Losses>> = {
   cosineDistance: (y, p) => tf.sub(1, tf.sum(tf.mul(y, p), -1)),
 };
 
+/** Converts class indices to one-hot rows. Float labels are returned unchanged. */
 export function oneHot(y: Tensor, scores: Tensor): Tensor {
   return y.dtype === 'int32' ? tf.cast(tf.oneHot(y, scores.shape.at(-1) as number), 'float32') : y;
 }
@@ -148,6 +148,7 @@ function smoothed({ labelSmoothing = 0 }: Term, rows: Tensor): Tensor {
   return tf.add(tf.mul(rows, 1 - labelSmoothing), labelSmoothing / (rows.shape.at(-1) as number));
 }
 
+/** Sample weight times class weight, or undefined if neither is set. */
 function factorOf(
   { fn, classWeight }: Term,
   y: Tensor,
@@ -180,6 +181,7 @@ function classFactors(given: NonNullable<Term['classWeight']>, fn: Term['fn'], y
   return tf.sum(tf.mul(oneHot(y, scores), tf.tensor1d(factors)), -1);
 }
 
+/** Calls a user-defined loss. Throws {@link GraphError} if it fails or its result is invalid. */
 function customLoss(loss: LossFunction, y: unknown, prediction: unknown, weight: Tensor | undefined): Mean[] {
   if (weight !== undefined && loss.length > 0 && loss.length < 4) {
     throw new GraphError(

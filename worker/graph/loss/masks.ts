@@ -10,6 +10,7 @@ export function withOutputMasks(outputs: Tensor | Tensor[]): { predictions: Tens
   return { predictions, masks: predictions.map(kerasMaskOf).map((mask) => mask && tf.cast(mask, 'float32')) };
 }
 
+/** Returns a mask that excludes the positions whose label is `ignoreIndex`, in addition to those `mask` excludes. */
 export function maskIgnored(mask: Mask, labels: Tensor, ignoreIndex: number | undefined): Mask {
   if (ignoreIndex === undefined) return mask;
   return masked(tf.cast(tf.notEqual(tf.cast(labels, 'float32'), ignoreIndex), 'float32'), mask);

@@ -8,7 +8,7 @@ import { dependentsOf, type Graph, inputsOf, type Node, type ValueId } from '../
 export interface LossTrace extends Pick<Graph, 'values' | 'nodes' | 'constants'> {
   /** The arguments of the loss. */
   feeds: readonly { value: ValueId }[];
-  /** Each term of the loss is a sum divided by a count. These are the sums and the counts of all terms. */
+  /** The numerators and denominators of the loss terms. Each term of the loss is a sum divided by a count. */
   totals: readonly ValueId[];
 }
 
@@ -17,7 +17,7 @@ type Degree = number;
 
 const linearKernels = new Set('Add AddN Cast Concat Identity Mean Neg Pack Reshape Sub Sum Transpose'.split(' '));
 
-/** Whether the loss can be computed on parts of a batch, by adding up the parts' sums and the parts' counts. */
+/** Whether each value in `totals` can be computed separately on parts of a batch and then added up. */
 export function isMeanOverSamples(single: LossTrace, double: LossTrace): boolean {
   const kernelsOf = ({ nodes }: LossTrace) => nodes.map(({ kernel }) => kernel).join();
   if (kernelsOf(single) !== kernelsOf(double)) return false;
@@ -57,7 +57,8 @@ interface Operand {
 
 function degreeOfResult({ kernel, attrs }: Node, inputs: readonly Operand[], hasBatchAxis: boolean): Degree {
   const [a, b] = inputs;
-  // A node with a batch axis but no inputs, like `tf.range`, depends on sample order. It is neither a sum nor a mean.
+  // A node without inputs is a constant, of degree 0. But if it has a batch axis, like `tf.range(0, batchSize)`, it
+  // depends on the order of the samples, so it has no valid degree.
   if (a === undefined) return hasBatchAxis ? NaN : 0;
   const aggregates = inputs.filter(({ isAggregate }) => isAggregate).length;
   if (aggregates > 0 && hasBatchAxis) return NaN;
@@ -79,7 +80,7 @@ function dataOf({ constants }: LossTrace, id: ValueId): ArrayLike<number> {
   return constants.find(({ value }) => value === id)?.data ?? [];
 }
 
-/** Finds a constant's degree by comparing its values in the two traces. `===` is safe, as doubling a float is exact. */
+/** Compares a constant's values at batch sizes n and 2n. No tolerance is needed, because doubling a float is exact. */
 function degreeOfConstant(single: ArrayLike<number>, double: ArrayLike<number>): Degree {
   const scalesBy = (factor: number) =>
     single.length === double.length && Array.from(single).every((value, at) => factor * value === double[at]);

@@ -18,6 +18,7 @@ export function maskedMean(values: Tensor, mask: Mask): Ratio {
   return { sum: tf.sum(masked(tf.cast(values, 'float32'), mask)), count: unmaskedCount(values.size, mask) };
 }
 
+/** Converts a scalar mean to a ratio whose count is the batch size. */
 export function toRatio(mean: Mean, samples: number): Ratio {
   if (!(mean instanceof tf.Tensor)) return mean;
   return { sum: tf.mul(tf.cast(mean, 'float32'), samples), count: tf.scalar(samples) };
@@ -38,7 +39,7 @@ export function sumOfMeans(means: readonly Mean[], normalize: (ratio: Ratio) => 
 export interface NormalizedLoss {
   loss: Tensor;
   scales: LossScaleFeed[];
-  /** The denominators of the scaled loss terms in this batch, one per entry of `scales`. Undefined without scales. */
+  /** This batch's denominator for each loss term that has an entry in `scales`. Undefined if `scales` is empty. */
   counts: Tensor | undefined;
 }
 

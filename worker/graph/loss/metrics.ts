@@ -54,7 +54,7 @@ export function computeMetrics(metrics: ValidationOptions['metrics'], inputs: Me
   });
 }
 
-/** The maximum number of counters across all metrics. As doubles, they must fit into one message of 1 MiB. */
+/** The maximum number of counters across all metrics. The counters are sent as doubles in one message of 1 MiB. */
 const maxStatistics = 128_000;
 
 /** Concatenates the statistics of all metrics. Throws {@link GraphError} if there are too many to report. */

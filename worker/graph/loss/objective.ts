@@ -104,7 +104,7 @@ export function dataOf(
   return isRecord(data) ? (data[name] ?? (index === undefined ? undefined : data[index])) : data;
 }
 
-/** Also true for a list of arrays, which is treated as a record keyed by index. */
+/** Whether `data` holds several arrays by key. A list of arrays also counts, with its indexes as the keys. */
 const isRecord = (data: unknown): data is Readonly<Record<string, BatchData>> =>
   data !== undefined && !ArrayBuffer.isView(data);
 
@@ -118,7 +118,10 @@ function targetsOfAll(outputs: readonly Output[], example: Batch | undefined): T
   return given.map(([name, data]) => ({ part: 'y', name, ...targetForData(name, data, samples, shapes) }));
 }
 
-/** Infers the shape of y. Uses the shape of a prediction with the same size as `data`, or else one row per sample. */
+/**
+ * Infers the shape of y from its flat array `data`. If a prediction has as many elements as `data`, y gets the shape of
+ * that prediction. Otherwise y gets one row per sample.
+ */
 function targetForData(
   name: string,
   data: BatchData | undefined,

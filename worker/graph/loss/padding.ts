@@ -26,13 +26,19 @@ interface Run {
   size: number;
 }
 
-/** The batch size for tracing a loss. It is 17, since a uniform constant needs 17 elements to become a Fill node. */
+/**
+ * A custom loss is traced at this batch size and at twice this size, and both traces must have the same nodes. Tracing
+ * turns a constant of more than 16 equal elements into a Fill node, so both sizes must be above 16.
+ */
 const tracedSamples = 17;
 
 export class Padding {
   readonly feed: SampleMaskFeed;
   readonly #mask: Tensor;
-  /** At most two ranges that cover the batch. On every rank, a range holds either only real samples or only padding. */
+  /**
+   * Splits a rank's batch into at most two ranges of samples. All ranks use the same ranges. On any one rank, each
+   * range holds either only real samples or only padding.
+   */
   readonly #runs: Run[];
   readonly #customLosses: { loss: CustomLoss; given: LossArguments }[] = [];
 

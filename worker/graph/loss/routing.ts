@@ -16,7 +16,10 @@ export interface RecordedRouting {
   loadBalancingWeight: number;
 }
 
-/** Runs `forward`, and records the output of each mixture-of-experts router. Ignores a frozen reference model. */
+/**
+ * Runs `forward`, and records the output of each mixture-of-experts router. If `model` includes a frozen reference
+ * model, as in DPO, the routers of the reference model are not recorded.
+ */
 export function recordRouting<T>(recording: Recording, model: LayersModel, forward: () => T) {
   const { referenceLayers } = pretrainedParts(model);
   const routings: RecordedRouting[] = [];
@@ -78,6 +81,7 @@ function assignments(routing: RecordedRouting): Tensor {
   return tf.sum(tf.oneHot(routing.experts, numExpertsOf(routing), 1, 0, 'float32'), 1);
 }
 
+/** Reduces `[tokens, numExperts]` to `[batchSize, numExperts]`. */
 function sumOverTokens(values: Tensor, isToken: Tensor): Tensor {
   return tf.sum(tf.mul(tf.reshape(values, isToken.shape.with(2, -1)), isToken), 1);
 }

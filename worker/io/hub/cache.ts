@@ -29,6 +29,7 @@ const notesFolder = '.hayate';
  * rename, so concurrent and interrupted downloads are safe.
  */
 export class HubCache {
+  /** The model's folder in the cache and, if the cache is read-only, a writable folder in the temporary directory. */
   readonly #folders: readonly string[];
 
   constructor(model: string, env: Env) {
@@ -132,7 +133,7 @@ function versionOf(path: string): string {
 }
 
 /**
- * Returns the SHA-256 of a cached file, or undefined unless the file is unchanged since its download was verified.
+ * Returns the SHA-256 of a cached file. Returns undefined if the file was never verified, or has changed since then.
  * @param path the file's real path, with symbolic links resolved
  */
 export function verifiedDigestOf(path: string): string | undefined {

@@ -16,7 +16,10 @@ import { isCommit } from './revisions.ts';
 
 const apiTimeoutMs = 15_000;
 const rateLimitRetries = 4;
-/** How long a worker waits between requests during an outage. Restarting the worker would cost more than waiting. */
+/**
+ * The delays between a worker's retries while the Hub is down. The worker waits instead of failing, because a restart
+ * would take longer.
+ */
 const outageWaitsMs = [1000, 2000, 4000, 8000, 15_000, 30_000];
 /** The size limit of an API response. It fits a listing of 100,000 files, the Hub's recommended maximum. */
 const maxResponseBytes = 32 << 20;
@@ -46,6 +49,7 @@ export class HubClient {
   readonly #name: string;
   /** The Hub's URL, without a trailing slash. It may include the user name and password of a mirror. */
   readonly #url: string;
+  /** The URL without credentials, for messages. */
   readonly #endpoint: string;
   readonly #headers: { authorization?: string };
   readonly #isOffline: boolean;
@@ -73,7 +77,10 @@ export class HubClient {
     return this.#open(`${kinds[this.#kind].urlPrefix}${this.#name}/resolve/${encoded}`, warn);
   }
 
-  /** Resolves a dataset's revision and lists its files. Always retries, as datasets have no cache to fall back on. */
+  /**
+   * Resolves a dataset's revision and lists its files. Unlike `listModel`, this method always retries after a transient
+   * error, because datasets have no local cache to fall back on.
+   */
   async listDataset(revision: string, warn: (message: string) => void): Promise<{ commit: string; names: string[] }> {
     const file = this.#open(this.#apiPath('revision', revision), warn);
     try {
@@ -88,8 +95,8 @@ export class HubClient {
 
   /**
    * Resolves a revision of a model, and lists the files in the repository's root.
-   * @param waits whether to retry after a rate limit. In a worker, this includes retries during a short outage. If
-   *   false, the call fails quickly, so that the caller can use the cache.
+   * @param waits if true, a rate-limited request is retried after a delay. A worker also retries during a short outage
+   *   of the Hub. If false, the call fails quickly, so that the caller can use the cache.
    */
   async listModel(revision: string, waits: boolean): Promise<{ commit: string; files: HubFile[] }> {
     const retries = waits ? rateLimitRetries : 0;
@@ -153,7 +160,10 @@ export class HubClient {
     await output.sync();
   }
 
-  /** Opens a file of a model without downloading it. `read` fills its target with one range request. */
+  /**
+   * Opens a file of a model without downloading it. Each call of the returned `read` function sends one HTTP range
+   * request, and writes the response into the `target` array.
+   */
   openRanges(commit: string, { name, bytes }: HubFile) {
     const file = this.file(commit, name, () => {});
     const read = async (offset: number, target: Uint8Array) => {
@@ -223,7 +233,8 @@ export class HubClient {
       throw new DataUnavailableError(`${this.#name} is not in the cache, and ${why}; ${advice}`, { cause, isOutage });
     }
     if (waitMs > 0) {
-      // Log to the console. The data loader's logger is unavailable if a model is opened outside the `data` function.
+      // Log to the console instead of the data loader's logger. That logger is available only inside a program's `data`
+      // function, and a program may open a model elsewhere.
       console.error(`waiting ${waitMs / 1000} s for the rate limit of ${this.#endpoint}; ${this.#limitAdvice}`);
       await sleep(waitMs);
       return await this.#get(route, revision, schema, retries - 1);
@@ -242,6 +253,7 @@ export class HubClient {
   }
 }
 
+/** The Hugging Face token, or an empty string if there is none. */
 function readToken(env: Env, errorCode: ProgramError['code']): string {
   const tokenFile = join(huggingFaceHome(env), 'token');
   const token = (env['HF_TOKEN'] ?? (existsSync(tokenFile) ? readFileSync(tokenFile, 'utf8') : '')).trim();

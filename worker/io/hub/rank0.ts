@@ -22,9 +22,9 @@ export interface Rank0Questions {
 
 /** Lets ranks share tokenized datasets, which are the entries of the token cache. See rank/start/tokens.ts. */
 export interface TokenQuestions {
-  /** Waits until rank 0 has the cache entry `id`. Also resolves if rank 0 has opened all its datasets without it. */
+  /** Waits until rank 0 has the cache entry `id`, or until rank 0 has opened all its datasets and still lacks it. */
   awaitTokens: (id: string) => Promise<undefined>;
-  /** Copies the cache entry `id` into `folder` and returns its source. On a miss, returns undefined. */
+  /** Copies the cache entry `id` into `folder`. Returns where it was fetched from, or undefined on a cache miss. */
   fetchTokens: (id: string, folder: string) => Promise<string | undefined>;
   /** Announces that `folder` holds the complete cache entry `id`. Rank 0 stores the entry and serves it to peers. */
   offerTokens: (id: string, folder: string) => Promise<undefined>;
@@ -45,7 +45,7 @@ function answeringChannel(answers: Partial<Questions>): BroadcastChannel {
   channel.unref();
   channel.addEventListener('message', (event) => {
     const { replyTo, question, parameters } = (event as MessageEvent).data as Request;
-    // If the handler fails, send no reply. The caller does not hang, because the same error ends the whole attempt.
+    // If the handler fails, send no reply. Its error ends the job's current attempt, so the caller does not hang.
     Promise.resolve(answers[question]?.(...parameters)).then(
       (answer) => {
         const reply = new BroadcastChannel(replyTo);
@@ -66,7 +66,7 @@ export function answerOwnQuestions(answers: Partial<Questions>): void {
 /** Starts a thread. Answers the `askRank0` calls of that thread and of its child threads, until the thread exits. */
 export function answeringQuestions(answers: Partial<Questions>, start: () => Worker): Worker {
   const channel = answeringChannel(answers);
-  // The new thread gets a copy of the environment data, so the value can be cleared right after the thread starts.
+  // The new thread copies the environment data when it starts, so `channelKey` can be cleared right afterwards.
   setEnvironmentData(channelKey, channel.name);
   try {
     return start().once('exit', () => channel.close());

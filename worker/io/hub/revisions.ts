@@ -1,8 +1,9 @@
 import { askRank0, type Rank0Questions } from './rank0.ts';
 
 /*
- * Pins each Hub revision to one commit per job, because a branch may move while the job runs. Each thread resolves the
- * revision and proposes its commit to rank 0, which keeps the first proposal.
+ * Pins each Hugging Face Hub revision, such as `main`, to one commit for the whole job. Without pinning, ranks could
+ * load different files if a branch moves while the job runs. Each thread resolves the revision to a commit and proposes
+ * that commit to rank 0. Rank 0 keeps the first proposal, and all threads then use that commit.
  */
 
 export type PinRevision = Rank0Questions['pinRevision'];

@@ -64,7 +64,10 @@ export class FileSystemStorage implements Storage {
     return this.#retry(file, () => this.#withHandle(file, readFlags, fill));
   }
 
-  /** Writes via a temporary file. Each retry uses a new file, since Linux may drop dirty pages after a failed fsync. */
+  /**
+   * Writes a temporary file and then renames it to `file`. Each retry starts a new temporary file, because Linux may
+   * discard unwritten data after a failed fsync.
+   */
   write(file: string, content: Content): Promise<void> {
     return this.#retry(file, async () => {
       await this.#makeDirectory(path.dirname(file));

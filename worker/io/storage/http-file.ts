@@ -16,7 +16,7 @@ export interface RetryPolicy {
   random: () => number;
 }
 
-/** Jitter keeps ranks from retrying in lockstep. It cannot use Math.random, which is seeded while a program runs. */
+/** Random numbers for retry jitter. Math.random may be seeded, which would make all ranks retry at the same moment. */
 const unseeded = () => crypto.getRandomValues(new Uint32Array(1))[0]! / 2 ** 32;
 export const defaultRetry: RetryPolicy = { attempts: 8, backoffMs: 250, timeoutMs: 15_000, random: unseeded };
 const maxRetryAfterMs = 30_000;
@@ -25,7 +25,7 @@ interface HttpOptions {
   headers?: Headers | undefined;
   warn: (message: string) => void;
   retry?: RetryPolicy;
-  /** Where an earlier request for this file was redirected to. */
+  /** The redirect target from an earlier request for this file. */
   redirect?: Redirect | undefined;
 }
 
@@ -146,6 +146,7 @@ export class HttpFile {
           );
         this.#options.warn(`retrying requests to ${this.#url.origin}: ${reason}`);
       }
+      // Jitter keeps the ranks from retrying in lockstep.
       await sleep(Math.max(retryAfterMs, backoffMs * 2 ** (failures - 1) * (0.75 + random() / 2)));
     }
   }

@@ -11,6 +11,7 @@ export function joinLocation(base: string, ...names: string[]): string {
   return isS3(base) ? scheme + path.posix.join(base.slice(scheme.length), ...names) : path.join(base, ...names);
 }
 
+/** Like `path.resolve`, but leaves an `s3://` URL unchanged. */
 export function resolveLocation(directory: string, location: string): string {
   return isS3(location) ? location : path.resolve(directory, location);
 }

@@ -81,7 +81,10 @@ async function createClient(overrides: S3ClientConfig): Promise<S3> {
   return new sdk.S3({ ...config, region });
 }
 
-/** Creates an HTTP handler that picks a proxy for each request, because the SDK calls several hosts, such as STS. */
+/**
+ * Creates an HTTP handler that picks a proxy for each request. One fixed proxy is not enough, because the AWS SDK also
+ * calls hosts other than S3, such as STS.
+ */
 async function createHandler(): Promise<Pick<NodeHttpHandler, 'handle'>> {
   const library = await import('@smithy/node-http-handler');
   const handlers = new Map<Agent, NodeHttpHandler>();
@@ -101,7 +104,10 @@ async function createHandler(): Promise<Pick<NodeHttpHandler, 'handle'>> {
 
 const errnoCodes: Readonly<Record<string, string>> = { NoSuchKey: 'ENOENT', NotFound: 'ENOENT' };
 const errnoCodesByStatus: Readonly<Record<number, string>> = { 401: 'EACCES', 403: 'EACCES', 507: 'ENOSPC' };
-/** Transient errors of S3 and STS. The HTTP status alone is not enough: CompleteMultipartUpload can fail with a 200. */
+/**
+ * The names of transient S3 and STS errors. The HTTP status alone does not identify them. For example,
+ * CompleteMultipartUpload can fail with status 200.
+ */
 const transientNames = new Set([
   'RequestTimeout',
   'RequestTimeTooSkewed',

@@ -7,7 +7,7 @@ import { codeOf } from './storage-error.ts';
 
 export const maxConcurrentRequests = 4;
 
-/** S3 allows 10,000 parts per upload. The part size starts at 8 MiB and doubles every 1,000 parts, to fit 7.8 TiB. */
+/** Parts start at 8 MiB and double in size every 1,000 parts. S3's limit of 10,000 parts then allows 7.8 TiB. */
 export function partBytes(index: number): number {
   return 2 ** (23 + Math.floor(index / 1000));
 }
@@ -41,6 +41,7 @@ async function uploadParts(requests: S3Requests, file: string, first: Uint8Array
     const part = requests
       .send(file, (s3, options) => s3.uploadPart({ ...target, PartNumber, Body }, options))
       .then(({ ETag }) => ({ PartNumber, ETag }));
+    // Avoid an unhandled rejection if the part fails before it is awaited.
     part.catch(() => {});
     uploads.push(part);
   };

@@ -80,6 +80,7 @@ function s3Advice(code: string | undefined): string {
   }
 }
 
+/** Whether an error, or the cause of a StorageError, says that a file does not exist. */
 export function isAbsent(error: unknown): boolean {
   return codeOf(error instanceof StorageError ? error.cause : error) === 'ENOENT';
 }

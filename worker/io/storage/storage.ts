@@ -45,11 +45,11 @@ export interface Storage {
   freeBytes(directory: string): Promise<number>;
 }
 
-/** The operations needed for checkpoint shards. If a rank cannot mount the checkpoint volume, rank 0 runs them. */
+/** The operations that checkpoint shards need. Rank 0 runs them for any rank that lacks the checkpoint volume. */
 export type FileAccess = Pick<Storage, 'stat' | 'read' | 'write'>;
 
 export interface StorageOptions {
-  /** Returns how long an operation may stall, retries included. It is called again on expiry, so the limit can grow. */
+  /** Returns how long an operation may stall, including retries. The limit may change while an operation runs. */
   timeoutMs: () => number;
   /** Called before the first retry of an operation. */
   onRetry?: (message: string) => void;

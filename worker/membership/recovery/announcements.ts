@@ -15,9 +15,10 @@ export class Announcements extends EventEmitter<{ change: [Announcement] }> {
   }
 
   /**
-   * Records an announcement that names a later attempt, or that supplies rank 0's address for the current attempt. A
-   * different `groupAttempt` means that all pods were recreated, so such an announcement is meant for a new pod and is
-   * ignored. It can reach this old pod through a stale DNS record.
+   * Records an announcement if it names a later attempt, or if it supplies rank 0's address for the current attempt.
+   *
+   * An announcement with a different `groupAttempt` is ignored. That field changes when all pods are recreated, so the
+   * announcement is meant for the pod that replaces this pod. It can still arrive here because of a stale DNS record.
    */
   accept(announced: Announcement): void {
     const { jobUid, groupAttempt, attempt, rank0 } = this.#latest;

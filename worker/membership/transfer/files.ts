@@ -82,7 +82,7 @@ export function serveFiles(server: grpc.Server, { directory, attempt, storage, o
   return () => server.removeService(FilesService);
 }
 
-/** Converts an error to a gRPC status. `details` starts with the error's code, such as ENOSPC, for the client. */
+/** Converts an error to a gRPC status. The client reads the error code, such as ENOSPC, from the start of `details`. */
 function statusOf(error: unknown): Partial<grpc.StatusObject> {
   return { code: grpc.status.ABORTED, details: `${codeOf(error) ?? 'EIO'} ${(error as Error).message}` };
 }

@@ -13,7 +13,9 @@ import { parseAddress } from '../hosts.ts';
  * control port. gRPC is not used, because it copies each byte several times and keeps HTTP/2's window of 64 KiB.
  *
  * A frame consists of two lengths, a JSON header and the values. The receiver handles a connection's frames in order.
- * It acknowledges a frame once the values have reached all their destinations, which bounds the receiver's memory.
+ * The receiver may have to forward the values to other ranks, along a routing tree. It acknowledges a frame only after
+ * the values have reached all those ranks. This delay limits the receiver's memory use.
+ *
  * Ranks cannot deadlock: each connection serves one level of the routing tree, and pieces only move to deeper levels.
  */
 
@@ -163,6 +165,7 @@ class Connection {
 /** The maximum number of unanswered frames per piece. Further frames would only wait in the socket's buffer. */
 const framesInFlight = 4;
 
+/** Sends pieces of tensors to other ranks. Each connection is opened on first use. */
 export class PieceSender implements Disposable {
   readonly rank: number;
   readonly worldSize: number;

@@ -61,7 +61,10 @@ export function isReplaced(name: string): boolean {
   );
 }
 
-/** Whether `folder` holds the base model that `model` needs. Adapters and partial checkpoints need a base model. */
+/**
+ * Whether `folder` holds the base model that `model` depends on. A model depends on its base model if it is a LoRA
+ * adapter, or if its checkpoint omits some of the base model's tensors.
+ */
 export function holdsBaseModel(folder: string, { layers: { pretrained }, base: referenced }: TrainedModel): boolean {
   const isPartial = pretrained !== undefined && (pretrained.adapterConfig !== undefined || copiesTensors(pretrained));
   const base = referenced?.location ?? (isPartial ? pretrained?.source?.name : undefined);
@@ -132,20 +135,27 @@ function jsonFile(name: string, value: unknown): ModelFile {
   return { name, content: [Buffer.from(`${text}\n`)] };
 }
 
-/** Returns the base model's main dtype. Checkpoints from Hayate 0.5 list no dtypes, so the config is the fallback. */
+/**
+ * Returns the main dtype of the base model's weights. Checkpoints from Hayate 0.5 do not record this dtype, so in that
+ * case it is read from the model's config.json.
+ */
 function baseDtypeOf({ dtypes: listed, config }: PretrainedInfo): Dtype | undefined {
   const text = textConfig(config);
   const named = lineageOf(config).dtype ?? config['dtype'] ?? text['dtype'] ?? text['torch_dtype'];
   return listed?.usual ?? dtypes.find((dtype) => dtype === named);
 }
 
-/** Returns a function that tells whether a weight was trained, or else where its values came from. */
+/**
+ * Returns a function that tells where a weight's values came from. The function returns 'trained' unless the weight is
+ * frozen. For a frozen weight, it returns the weight's {@link Origin}.
+ */
 function originIn({ frozen, base }: TrainedModel): (mapping: WeightMapping) => Origin | 'trained' {
   const referenced = new Set(namesOf(base?.tensors ?? []));
   return (mapping) => {
     if (!frozen?.has(mapping.name)) return 'trained';
-    // A checkpoint normally omits frozen weights that the base model's files already hold. If it stores such a weight
-    // anyway, the adapter that training started from has changed the weight.
+    // A checkpoint normally omits frozen weights, because they can be read from the base model's files. But training
+    // may have started from a pretrained adapter that changed a frozen weight. The checkpoint then stores that weight,
+    // so report its origin as 'adapter'.
     const isStored = referenced.size > 0 && !referenced.has(mapping.name);
     return isStored && originOf(mapping) === 'base' ? 'adapter' : originOf(mapping);
   };
@@ -156,7 +166,10 @@ function withLineage(config: PretrainedInfo['config'], lineage: Lineage) {
   return { ...config, [lineageKey]: isEmpty ? undefined : lineage };
 }
 
-/** Returns the files of a PEFT adapter. They hold every weight that differs from the base model, even if frozen. */
+/**
+ * Returns the files of a PEFT adapter. The files hold every weight that differs from the base model, including weights
+ * that were frozen in this job.
+ */
 async function adapterFiles(model: TrainedModel, pretrained: PretrainedInfo, options: ResolvedOptions) {
   const { tensors } = model;
   const { source, config, adapterConfig } = pretrained;
@@ -181,7 +194,8 @@ async function adapterFiles(model: TrainedModel, pretrained: PretrainedInfo, opt
   return [
     // The adapter is a single file, because PEFT cannot read shards.
     safetensorsFile('adapter_model.safetensors', stateDict, { format: 'pt' }, options),
-    // Use the name base_config.json. With a config.json, transformers would mistake the folder for a full model.
+    // Save the base model's config as base_config.json. If the file were named config.json, transformers would mistake
+    // the adapter's folder for a full model.
     jsonFile('base_config.json', withLineage(config, { ...lineageOf(config), quantization, baseFiles })),
     jsonFile('adapter_config.json', exportedAdapterConfig(pretrained)),
   ];
@@ -210,8 +224,9 @@ function carriedTensors({ layers, tensors }: TrainedModel): ModelTensor[] {
 async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, options: ResolvedOptions) {
   const { dtype, keepsDtypes } = options;
   const weights = pretrained.weights.filter(({ isReference }) => !isReference);
-  // Open the base model now, so that any failure comes before files are replaced. Skip this if only DPO's reference
-  // model needs the base model, because the reference model is not exported.
+  // Open the base model now, so that a failure to open it occurs before the export overwrites any file. Skip this if no
+  // exported weight comes from the base model's files. For example, DPO's reference model may use those files, but the
+  // reference model is not exported.
   const referenced = new Set(namesOf(model.base?.tensors ?? []));
   const baseFiles = weights.some(({ name }) => referenced.has(name)) ? await model.base!.open() : [];
   const adapters = Map.groupBy(weights, ({ adapts }) => adapts);
@@ -219,8 +234,9 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
     referenced.has(name) && quantized === undefined && !adapters.has(name);
   const packed = options.convertsCopies ? undefined : packedExperts(pretrained, baseFiles, weights.filter(isUnchanged));
   const origin = originIn(model);
-  // If the base model is an earlier job's export in another dtype, treat all weights as trained. They are then rounded
-  // stochastically, which preserves the earlier job's small updates.
+  // The base model may itself have been exported by an earlier job, in a dtype other than the model's original dtype.
+  // In that case, treat all weights as trained. Trained weights are rounded stochastically on export, which preserves
+  // the small updates that the earlier job made.
   const isOfEarlierJob = lineageOf(pretrained.config).dtype !== undefined;
 
   const stateDict: ExportedTensor[] = [...(packed?.values() ?? [])].flat().map((copyOf) => ({ ...copyOf, copyOf }));
@@ -248,9 +264,12 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
 }
 
 /**
- * Returns the base model's MXFP4 codes and scales by weight name, so that the export can copy them. If there are none,
- * or if any MXFP4 weight has changed, returns undefined, and no weight is exported as MXFP4. Quantizing a changed
- * weight again would erase most of its update, and an export cannot mix quantized and unquantized experts.
+ * Returns the codes and scales of the base model's MXFP4-quantized expert weights, by weight name. The export copies
+ * these tensors unchanged.
+ *
+ * Returns undefined if the base model has no MXFP4 weights, or if any of them has changed. All experts are then
+ * exported unquantized. Quantizing a changed weight again would erase most of its update, and an export cannot mix
+ * quantized and unquantized experts.
  */
 function packedExperts(info: PretrainedInfo, base: readonly FileTensor[], unchanged: readonly WeightMapping[]) {
   const { files } = new StateDict(info, base, new TensorTable(base));
@@ -274,7 +293,8 @@ async function unusualDtypeOf(info: PretrainedInfo, weight: ModelTensor, isTrain
 }
 
 /**
- * Attaches adapters to a weight's state dict entries. An adapter is a LoRA update or PEFT's trainable token rows.
+ * Attaches adapters to the state dict entries of one weight, so that the export can merge them into the weight. An
+ * adapter is either a LoRA update, or the embedding rows that PEFT's trainable tokens replace.
  * @param adapters the adapter weights, keyed by the name of the weight that they adapt
  */
 function withAdapters(
@@ -316,10 +336,11 @@ function transposedUpdate({ left, right, scale }: LowRank): LowRank {
 }
 
 /**
- * Copies the tensors that training does not use, such as a vision tower. Checkpoints omit them, so they are read from
- * the base model's files. A tensor is copied byte for byte, unless it is quantized, the adapter changes it, or the user
- * has asked for another dtype.
- * @returns the tensors, and the original dtypes of the changed tensors, so that a later export can restore those dtypes
+ * Returns the base model's tensors that training does not use, such as the weights of a vision tower. Checkpoints omit
+ * these tensors, so they are read from the base model's files. A tensor is normally copied byte for byte. It is
+ * converted instead if it is quantized, if an adapter changes it, or if the user has asked for another dtype.
+ * @returns the tensors, and a map `widenedFrom`. The map holds the original dtype of each changed or dequantized
+ *   tensor, so that a later export can restore that dtype.
  */
 async function copiedTensors(model: TrainedModel, { keepsDtypes, convertsCopies, onDownload }: ResolvedOptions) {
   const pretrained = model.layers.pretrained!;

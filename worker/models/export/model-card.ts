@@ -72,7 +72,8 @@ export function publicRecipe(pretrained: PretrainedInfo | undefined, history: Hi
 export function modelCard(pretrained: PretrainedInfo, history: History | undefined, { merge = false } = {}): string {
   const isAdapter = exportsAdapter(pretrained) && !merge;
   const recipe = publicRecipe(pretrained, history);
-  // Name the Hub model as an adapter's base only if the adapter was trained on that model, not on another job's export.
+  // An adapter may have been trained on top of another job's export rather than on a model from the Hub. Such an
+  // adapter does not fit the original Hub model, so omit `base_model` in that case.
   const fitsHubModel = !isAdapter || pretrained.source?.commit !== undefined;
   const base = fitsHubModel ? hubBaseOf(pretrained)?.name : undefined;
   const metadata = {

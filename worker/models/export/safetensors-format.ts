@@ -13,6 +13,7 @@ import { type LowRank, loadUpdate, shapeOfUpdate } from '../files/weight-edits.t
 const storedTypes = { float32: 'F32', bfloat16: 'BF16', float16: 'F16' } as const;
 
 export interface SafetensorsOptions {
+  /** Defaults to float32. */
   dtype?: Dtype | undefined;
   /** The size limit of a shard. A larger tensor gets a shard of its own. Default: 5 GB, as in huggingface_hub. */
   maxShardBytes?: number;
@@ -71,7 +72,10 @@ export function safetensorsFile(
   return { name, content, bytes: header.length + bytesOf(tensors, dtype) };
 }
 
-/** Returns `model.safetensors` or, if the tensors exceed one shard, shard files and an index like `save_pretrained`. */
+/**
+ * Returns the weight files in the layout of `save_pretrained`. If the tensors fit in one shard, the only file is
+ * `model.safetensors`. Otherwise the result is several shard files and an index file.
+ */
 export function shardedSafetensors(
   tensors: readonly ExportedTensor[],
   metadata: Readonly<Record<string, string>>,
@@ -131,7 +135,7 @@ async function* storedValues(tensors: readonly TypedTensor[]): AsyncIterable<Uin
   using borrowed = new DisposableStack();
   const buffers: SharedArrayBuffer[] = [];
   const bufferOf = (slot: number) => (buffers[slot] ??= borrowed.use(borrowShared(bufferBytes)).buffer);
-  // One buffer per pool thread, plus one for the part that is being read and one for the part being written.
+  // Use one buffer per encoding thread, and two more buffers: one to read a part and one to write a part.
   const slots = poolFor(totalBytes(tensors)).threads + 2;
   yield* mapInOrder(parts, slots, (part, slot) => encode(part, bufferOf(slot)));
 }

@@ -20,6 +20,7 @@ import { indexName, type SafetensorsOptions, safetensorsFile } from './safetenso
 /** `tfjs` is for `tf.loadLayersModel`, and `page` is the HTML report. */
 export type ModelFormat = 'tfjs' | 'safetensors' | 'huggingface' | 'page';
 
+/** Returns the Hugging Face format if the model supports it, and otherwise TensorFlow.js and safetensors. */
 export function defaultFormats({ layers }: TrainedModel): ModelFormat[] {
   return exportProblem(layers) === undefined ? ['huggingface'] : ['tfjs', 'safetensors'];
 }
@@ -61,12 +62,12 @@ export async function filesOf(
 }
 
 export interface WriteOptions extends HuggingFaceOptions {
-  /** Whether to also delete the folder's files in formats that are not exported, since they hold an older model. */
+  /** Whether to also delete existing exports in other formats from the folder. They would hold an outdated model. */
   removesOtherFormats?: boolean;
   /** Called with the names of the files to be overwritten or removed. If the callback throws, no file is changed. */
   beforeReplacing?: (names: readonly string[]) => void;
   onFile?: (name: string) => void;
-  /** Called while the weights are written, with the bytes written so far and the total of all weight files. */
+  /** Reports the bytes of weights written so far, and the total size of all weight files. */
   onProgress?: (bytes: number, totalBytes: number) => void;
   /** The name of the setting that specifies the output folder. Error messages mention it. */
   setting?: string;
@@ -127,7 +128,6 @@ async function* counted(content: Content, report: (bytes: number) => void): Asyn
   }
 }
 
-/** A model's weights as a safetensors file, without optimizer state. */
 export function weightsFile({ layers, tensors, frozen }: TrainedModel, options?: SafetensorsOptions): ModelFile {
   const weights = layers.weights
     .flatMap(({ name }) => tensors.get(name) ?? [])

@@ -7,18 +7,16 @@ import { pytorchWeight, withRecurrentKernels } from './pytorch-weights.ts';
 import { type SourceTensor } from './source-tensor.ts';
 
 export interface WeightMatch {
-  /** The file's tensor for each matched weight. */
   sources: ReadonlyMap<string, SourceTensor>;
   matched: readonly string[];
-  /** Names of the weights that stay randomly initialized. If the cause is a shape mismatch, both shapes are added. */
+  /** Weights that stay randomly initialized. If the file has a weight in another shape, its entry shows both shapes. */
   missing: readonly string[];
   /** The subset of `missing` that is frozen (`trainable: false`) and therefore stays random. */
   missingFrozen: readonly string[];
-  /** Weights in the file that the model does not have. */
   unused: readonly string[];
-  /** The subset of `matched` that comes from a Hugging Face base model, and that no adapter changes. */
+  /** The weights in `matched` that come from a Hugging Face base model and are not changed by a LoRA adapter. */
   ofBaseModel?: readonly string[];
-  /** The name of the weights' source in messages. Defaults to the source's location. */
+  /** How messages to the user refer to the source of the weights. Defaults to the source's location. */
   origin?: string;
   notes?: readonly string[];
 }

@@ -12,7 +12,7 @@ export interface TrainedModel {
   tensors: ReadonlyMap<string, ModelTensor>;
   frozen?: ReadonlySet<string>;
   history?: History | undefined;
-  /** The base model's files. Set if frozen weights are read from them, or if an export copies tensors from them. */
+  /** The base model's files. Set if they hold the frozen weights, or hold other tensors that must be exported. */
   base?: BaseWeights | undefined;
   /** The digests of the base model's files, if the job has hashed them. */
   baseFiles?: readonly BaseFile[] | undefined;

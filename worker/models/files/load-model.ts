@@ -79,7 +79,8 @@ function valuesOf(sample: unknown, index: number, size: number, csv: CsvEncoding
   try {
     const isList = Array.isArray(sample) || ArrayBuffer.isView(sample);
     if (csv === undefined && !isList) throw new TypeError('it is not a list of numbers');
-    // For CSV data, reject a list of numbers. The list could hold a row's raw values, which would then not be scaled.
+    // If the model was trained on CSV data, reject a list of numbers. The list might hold a row's raw values, and they
+    // would reach the model without being scaled.
     if (csv !== undefined && (isList || !isObject(sample)))
       throw new TypeError(`it must be a row with the columns ${csv.features.map(({ name }) => name).join(', ')}`);
     const values = csv ? encodeFeatures(sample as Cells, csv) : Array.from(sample as ArrayLike<number>);

@@ -77,6 +77,7 @@ function isConv1D(layer: string, file: ReadonlyMap<string, SourceTensor>): boole
   return sizes(layer).fits && [...file.keys()].some((name) => isCertain(name.replace(/\.weight$/, '')));
 }
 
+/** Transposes a PyTorch kernel to the TensorFlow axis order. */
 function transposeKernel(weightName: string, shape: readonly number[], found: SourceTensor): SourceTensor {
   const [outputs = 1, inputs = 1, ...window] = found.shape;
   const transposed = { outputs, inputs };

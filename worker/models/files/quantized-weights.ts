@@ -14,7 +14,8 @@ import { inParts, transposed } from './weight-edits.ts';
  */
 
 /**
- * Runs `match` with the unquantized shapes of NF4 weights, and marks the matched file tensors to be quantized on load.
+ * Matches the tensors in model files to a model that has NF4 weights. `match` sees each NF4 weight with its unquantized
+ * shape. If a tensor matches an NF4 weight, it is marked so that loading quantizes it.
  * @param shapes see {@link quantizedShapes}
  */
 export function matchQuantized(

@@ -24,7 +24,7 @@ export interface CheckpointModel {
   model: TrainedModel;
 }
 
-/** Opens the pretrained model that a checkpoint is based on. `storage` is the storage that holds the checkpoint. */
+/** Opens the pretrained model that a checkpoint is based on. The checkpoint itself is in `storage`. */
 export type OpenBase = (
   layout: Pick<Layout, 'identity' | 'referenced'> & { model?: SavedModel | undefined },
   storage: FileAccess,

@@ -32,7 +32,10 @@ const manifestEntry = z.object({
     .optional(),
 });
 
-/** The stored type of each model.json dtype. int32, bool and complex64 are never read, so a same-size type will do. */
+/**
+ * Maps model.json dtypes to safetensors dtypes. int32, bool and complex64 values are skipped, and only their size
+ * matters. These dtypes are therefore mapped to any type of the same size.
+ */
 const manifestTypes = {
   float32: 'F32',
   int32: 'F32',
@@ -71,13 +74,12 @@ const safetensorsEntry = z.object({
 const floatTypes = ['F32', 'F64', 'F16', 'BF16'] as const;
 type FloatType = (typeof floatTypes)[number];
 
-/** Whether the values of a tensor with this safetensors `dtype` can be read as weights. */
 export const isFloatType = (dtype: string): dtype is FloatType => floatTypes.includes(dtype as FloatType);
 
 /** The safetensors format limits its header to this size. */
 const maxHeaderBytes = 100_000_000;
 const maxManifestBytes = 32 << 20;
-/** Bounds memory use. A malicious index could list many shards that all link to one file with a huge header. */
+/** Limits memory use. Otherwise a malicious index could list one file with a huge header under many shard names. */
 const maxTensors = 200_000;
 /** Headers are read concurrently, because each takes two round trips on the Hub or in S3. */
 const concurrentHeaders = 4;
@@ -154,6 +156,7 @@ async function openLayersModel(files: ModelFiles, json: unknown): Promise<Stream
   return found.map((tensor, at) => ({ ...tensor, name: names[at] as string }));
 }
 
+/** All tensors of a safetensors file, and its header. Throws if the file is malformed. */
 export async function parseSafetensors(
   file: ReadableFile,
   fileName: string,
@@ -264,7 +267,7 @@ function storedBytes({ type, elements }: StoredValues): number {
 
 /** A chunk of 256 KiB stays in the CPU's cache between its conversion and its use. */
 const floatsPerChunk = 2 ** 16;
-/** Read buffers are reused. Large allocations trigger full garbage collections, which take as long as the reads. */
+/** Read buffers are reused, since allocating them triggers full garbage collections that take as long as reading. */
 const spareBuffers: WeakRef<ArrayBuffer>[] = [];
 
 /** Reads values and converts them to float32. All chunks share one buffer. Throws if the file ends early. */

@@ -15,7 +15,10 @@ import { bfloat16ReaderOf, readTensor, type SourceTensor } from './source-tensor
  * work, bfloat16 values stay in bfloat16 until they are copied or quantized.
  */
 
-/** A range of a stored tensor that is read at once. It never splits an NF4 block, or a row that will be transposed. */
+/**
+ * A range of a stored tensor that is fetched in one read. A range never ends inside an NF4 block, or inside a row that
+ * will be transposed.
+ */
 export interface Read extends ElementRange {
   /** The model weights that are initialized from this range. Several weights can share one stored tensor. */
   sources: readonly SourceTensor[];
@@ -67,9 +70,9 @@ export interface LoadOptions {
   targets: readonly HostTensor[];
   peers?: Peers | undefined;
   /**
-   * State to share if one model is loaded in several calls. `totalBytes` is the model's size in float32, and determines
-   * the number of threads. `buffers` are reused between calls. New buffers would pile up, because shared memory does
-   * not trigger V8's garbage collector.
+   * State that is shared between calls, if one model is loaded in several calls. `totalBytes` is the model's size in
+   * float32, and determines the number of threads. `buffers` holds read buffers for reuse. If each call allocated its
+   * own buffers, they would pile up, because allocating shared memory does not trigger V8's garbage collector.
    */
   series?: { totalBytes: number; buffers: SharedArrayBuffer[] };
 }
@@ -117,7 +120,10 @@ const noop = () => {};
 
 const isBfloat16 = ({ data }: HostTensor) => data instanceof Uint16Array;
 
-/** If the range needs no conversion and this rank holds all of it, returns the slice of `target` to read it into. */
+/**
+ * Returns the slice of `target` that a range of the file can be read into directly. Returns undefined if the values
+ * must be transposed or quantized, or if `target` holds only part of the range.
+ */
 function directTargetOf(source: SourceTensor, target: HostTensor, { first, end }: ElementRange): Floats | undefined {
   const held = rangeOf(target);
   if (source.transposed || source.isQuantized || first < held.first || end > held.end) return undefined;

@@ -9,9 +9,15 @@ type ReadBfloat16 = (target: Uint16Array, first: number) => Promise<void>;
 export interface StreamedTensor extends TensorSpec {
   /** Yields the values in row-major order, or only `range`. Each chunk is valid until the next chunk is requested. */
   chunks: ((range?: ElementRange) => AsyncIterable<Float32Array>) & {
-    /** A fast path for bfloat16 files. It is set on `chunks`, so that code that replaces `chunks` drops it too. */
+    /**
+     * A faster way to read a tensor that is stored in bfloat16. It is deliberately a property of `chunks`. If other
+     * code replaces `chunks`, this reader disappears too, and so cannot return the old values.
+     */
     readBfloat16?: ReadBfloat16;
-    /** If this tensor is a transposed stack of matrices, the original stack. Use it instead of transposing back. */
+    /**
+     * Set if this tensor was made by transposing each matrix of another tensor. It refers to that original tensor, so
+     * that a second transpose can simply return the original values.
+     */
     transposeOf?: ModelTensor;
   };
   /** If the tensor is stored in blocks, returns the range of each block. A read always fetches whole blocks. */
@@ -20,7 +26,10 @@ export interface StreamedTensor extends TensorSpec {
   sha256?: string;
   /** If the tensor is converted from PyTorch's axis order, returns the original tensor, which is faster to read. */
   inPyTorchOrder?: () => Promise<ModelTensor>;
-  /** Set if reading the tensor may download the base model. To download it only once, rank 0 reads for all ranks. */
+  /**
+   * Set if reading the tensor may trigger a download of the base model. Rank 0 then reads the tensor on behalf of all
+   * ranks, so that the model is downloaded only once.
+   */
   isOfBaseModel?: true;
 }
 
@@ -59,6 +68,7 @@ export function valuesOf(
   return 'data' in tensor ? [range ? tensor.data.subarray(range.first, range.end) : tensor.data] : tensor.chunks(range);
 }
 
+/** The fast path that reads a tensor as bfloat16. Undefined if the tensor is not stored in bfloat16. */
 export function bfloat16ReaderOf(source: SourceTensor): ReadBfloat16 | undefined {
   return 'data' in source || source.addend !== undefined ? undefined : source.chunks.readBfloat16;
 }

@@ -49,7 +49,10 @@ export function lowRanksOf({ left, right, scale }: LowRank, splits = 1): LowRank
 
 export const shapeOfUpdate = ({ left, right }: LowRank) => [left.shape[0]!, right.shape[1]!] as const;
 
-/** Loads what is needed to update a range of whole rows of a weight: the same rows of `left`, and all of `right`. */
+/**
+ * Loads the rows of `left` that correspond to the given range of the weight, and all of `right`. The range must consist
+ * of whole rows.
+ */
 export async function loadUpdate(
   { left, right, scale }: LowRank,
   { first, end }: ElementRange,
@@ -78,6 +81,7 @@ export function withLowRankUpdate(
   return concatenated(weight.name, weight.shape, matrices);
 }
 
+/** Returns a view into `tensor`. The view starts at the flat index `start` and has the given `shape`. */
 export function partOf(tensor: ModelTensor, start: number, shape: readonly number[]): StreamedTensor {
   const chunks: StreamedTensor['chunks'] = async function* ({ first, end } = wholeRange({ shape })) {
     yield* valuesOf(tensor, { first: start + first, end: start + end });
@@ -89,6 +93,7 @@ export function partOf(tensor: ModelTensor, start: number, shape: readonly numbe
 
 /** Concatenates the values of `parts`. The result supports `readBfloat16` only if every part does. */
 export function concatenated(name: string, shape: readonly number[], parts: readonly StreamedTensor[]): StreamedTensor {
+  /** Yields each part that overlaps `range`. `first` and `end` are relative to the part. */
   function* partsIn(range: ElementRange) {
     let start = 0;
     for (const part of parts) {
@@ -243,7 +248,7 @@ export function inParts(
   return { name, shape, chunks };
 }
 
-/** Caches each block of a checkpoint's tensor. Otherwise, every small read would load and verify a whole block. */
+/** Caches a checkpoint tensor block by block. Otherwise, every small read would load and verify a whole block. */
 export function buffered(tensor: ModelTensor): ModelTensor {
   if ('data' in tensor || tensor.ranges === undefined) return tensor;
   const blocks = tensor.ranges().map(({ first, end }) => held(partOf(tensor, first, [end - first])));
@@ -252,7 +257,7 @@ export function buffered(tensor: ModelTensor): ModelTensor {
 
 const held = (tensor: ModelTensor) => computed(tensor.name, tensor.shape, () => loadTensor(tensor));
 
-/** A tensor that is computed on first use. After its last element is read, only a weak reference keeps the values. */
+/** A tensor that is computed on first use. Once its last element has been read, its values may be garbage collected. */
 function computed(name: string, shape: readonly number[], compute: () => Promise<Float32Array>): StreamedTensor {
   let kept: Promise<Float32Array> | undefined;
   let recent: WeakRef<Promise<Float32Array>> | undefined;

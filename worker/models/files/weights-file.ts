@@ -32,7 +32,7 @@ export class ModelFiles {
     this.#timeoutMs = timeoutMs;
   }
 
-  /** Resolves a file name relative to the manifest or index. Throws OutsideFolderError if it leaves that folder. */
+  /** Resolves a file name relative to the folder of `location`. Throws OutsideFolderError if it leaves that folder. */
   sibling(name: string): string {
     checkRelative(name);
     return isHttp(this.location) ? new URL(name, this.location).href : joinLocation(this.location, '..', name);
@@ -41,7 +41,8 @@ export class ModelFiles {
   /** Opens `location`, or a location returned by {@link sibling}, for ranged reads. */
   async open(location = this.location): Promise<ReadableFile> {
     if (isHttp(location)) return await openHttp(location, this.#timeoutMs, this.#buffered);
-    // For a missing file, `confine` throws ENOENT. `hayate validate` tolerates this, as the workers may have the file.
+    // If the file is missing, `confine` throws ENOENT. `hayate validate` tolerates that error, because the file may
+    // exist only on the workers.
     const target = isS3(location) ? location : confine(location, path.dirname(this.location));
     const file = await openFile(target, defaultStorage);
     if (file.ok) return file;
@@ -87,7 +88,7 @@ async function openHttp(url: string, timeoutMs: number, buffered: { bytes: numbe
   }
   const retry = { ...defaultRetry, timeoutMs };
   const file = new HttpFile(new URL(url), { warn() {}, retry, redirect });
-  // A 429 response has no size, but shows that the server is reachable. Ask again, waiting out the rate limit.
+  // A 429 response (rate limit) lacks the file size. The server is reachable, so request the size again, with retries.
   const bytes = status === 429 ? await file.size().catch(unavailable) : Number(headers['content-range']?.split('/')[1]);
   if (!Number.isSafeInteger(bytes)) throw new Error('the server does not report its size');
   const read = async (offset: number, target: Uint8Array) => {

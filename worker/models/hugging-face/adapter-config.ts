@@ -56,7 +56,7 @@ export function parseAdapterConfig(name: string, json: Json): AdapterConfig {
   const { data, error } = supported.safeParse(json);
   const unknown = Object.keys(json).filter((key) => !(key in supported.shape) && !ignored.test(key));
   const given = data?.trainable_token_indices ?? [];
-  // A plain list of token ids applies to the embedding.
+  // `trainable_token_indices` either maps module names to token ids, or is a plain list of ids for the embedding.
   const { lm_head: head = [], ...byEmbedding } = Array.isArray(given) ? { embedding: given } : given;
   const [ids = [], ...others] = Object.values(byEmbedding);
   const problems = [
@@ -121,9 +121,9 @@ export function adapterConfigOf(
 }
 
 /**
- * Copies `exclude_modules` and `layers_to_transform` from the adapter that training started from. A later job needs
- * them to select the same modules with the same `lora.targetModules`. If a setting could make PEFT skip one of the
- * adapted `modules`, that setting is left out.
+ * Copies the settings `exclude_modules` and `layers_to_transform` from the adapter that training started from. With
+ * these settings, a later job that has the same `lora.targetModules` adapts the same modules as this job. If a setting
+ * could make PEFT skip one of the adapted `modules`, that setting is left out.
  */
 function limitsOf(adapter: InitialAdapter, modules: readonly string[]) {
   const { excludeModules, layers } = adapter;
@@ -148,8 +148,8 @@ function patternsOf(adapter: InitialAdapter, modules: readonly string[], rename:
 }
 
 /**
- * Builds the exported adapter_config.json. If training started from an adapter that also covers modules that Hayate
- * does not train, such as a vision tower, these modules are added.
+ * Builds the adapter_config.json for an export. Training may have started from an adapter that also covers modules that
+ * Hayate does not train, such as a vision tower. In that case, those modules are added to the config.
  */
 export function exportedAdapterConfig({ adapterConfig, source, carried = [] }: PretrainedInfo): Json {
   if (carried.length === 0) return adapterConfig!;

@@ -28,7 +28,7 @@ const wrappers = /\.(base_layer|token_adapter|original_module|modules_to_save)(?
 
 export const peftPrefix = 'base_model.model.';
 
-/** Parses the key of an adapter's tensor. Returns the affected parameter of the base model, and the kind of tensor. */
+/** Parses a key in an adapter's file. Returns which parameter of the base model it changes, and the kind of tensor. */
 export function parseAdapterKey(key: string, modulesToSave: readonly string[] = []): { parameter: string; part: Part } {
   const name = key.startsWith(peftPrefix) ? key.slice(peftPrefix.length) : key;
   const [suffix, part] = suffixes.find(([pattern]) => pattern.test(name)) ?? [];
@@ -85,7 +85,8 @@ export class AdapterWeights {
     const adaptedModules = new Set(adapted);
     for (const tensor of tensors) {
       const { parameter, part } = parseAdapterKey(tensor.name, modulesToSave);
-      // If a module has LoRA matrices, PEFT loads its weight only from `base_layer`. Skip a weight stored elsewhere.
+      // If a module has LoRA matrices, PEFT loads the module's weight only from a key that contains `base_layer`. So
+      // ignore a weight that is stored under the plain parameter name.
       if (tensor.name.endsWith(parameter) && adaptedModules.has(moduleOfParameter(parameter))) continue;
       const key = this.#savedKey(parameter);
       if (part === 'duplicate') table.assign(tensor, 'replaced');
@@ -94,7 +95,7 @@ export class AdapterWeights {
     this.#requireModules(adapted, saved);
   }
 
-  /** For continued training of the adapter, returns the stored matrix (A or B) that initializes a LoRA weight. */
+  /** Returns the adapter's matrix A or B as the initial value of a LoRA weight, to continue training the adapter. */
   matrix({ adapts, keys, layout }: WeightMapping): FileTensor | undefined {
     if (layout !== 'transposed') return this.#takeOfExperts(keys[0]!);
     return this.#take(adapts!, parseAdapterKey(keys[0]!).part);
@@ -150,7 +151,10 @@ export class AdapterWeights {
     return withLowRankUpdate(stack, stackOfB, stackOfA, alpha / rank);
   }
 
-  /** Merges the adapter into an untrained tensor that the export copies. Returns `stored` if nothing changes. */
+  /**
+   * Merges the adapter into a base model tensor that training never uses, such as a vision weight. An export copies
+   * such tensors from the base model's files. If the adapter does not change the tensor, returns `stored`.
+   */
   mergedCopy(stored: FileTensor): StreamedTensor {
     const key = nameInEveryVersion(this.#savedKey(stored.name));
     const replacement = this.replacement(key, [key], 'copied');
@@ -161,7 +165,10 @@ export class AdapterWeights {
     return { name: stored.name, shape: stored.shape, chunks: (updated ?? weight).chunks };
   }
 
-  /** If the output head is tied to the embedding, PEFT saves their tensors twice. Marks the head's copies as tied. */
+  /**
+   * If the output head is tied to the embedding, PEFT saves the same tensors for both modules. This method marks the
+   * head's tensors as tied, so that they are not reported as unused.
+   */
   tieHead(embeddingKey: string, headKey: string): void {
     for (const part of ['saved', 'tokenRows', 'A', 'B'] as const) {
       const copy = this.#parts.get(`${headKey} ${part}`);
@@ -191,6 +198,7 @@ export class AdapterWeights {
     return [`the adapter has weights that the model lacks: ${listNames(unknown)}; ${advice}`];
   }
 
+  /** Records a problem for each module that the adapter's config selects but its weights file lacks. */
   #requireModules(adapted: readonly string[], saved: readonly string[]): void {
     const keyOf = (module: string) => this.#savedKey(`${module}.weight`);
     for (const module of adapted) {
@@ -221,6 +229,7 @@ export class AdapterWeights {
     return concatenated(stack.name, stack.shape, matrices);
   }
 
+  /** Adds the LoRA update to a weight whose possible names are `keys`. Undefined if the adapter has no update. */
   #withUpdate(
     weight: StreamedTensor,
     keys: readonly string[],
@@ -248,7 +257,7 @@ export class AdapterWeights {
     return tensor;
   }
 
-  /** Looks up a LoRA matrix of stacked experts. PEFT names it after the experts' module, not after the parameter. */
+  /** Looks up a LoRA matrix for stacked experts. Its PEFT key has the module name, but not the parameter name. */
   #takeOfExperts(adapterKey: string): FileTensor | undefined {
     const { parameter, part } = parseAdapterKey(adapterKey);
     return this.#take(this.#savedKey(parameter), part);
@@ -264,7 +273,7 @@ export class AdapterWeights {
 function savedKeyOf({ config }: AdapterInfo): (parameter: string) => string {
   const multimodal = multimodalModels.get(config['model_type']);
   if (multimodal === undefined) return architectures.get(config['model_type'])?.savedKey ?? String;
-  // An adapter that was trained on the text model alone lacks the multimodal model's prefix, so add the prefix.
+  // If the adapter was trained on the text model alone, its keys lack the multimodal model's prefix. Add that prefix.
   return (name) => multimodal.savedKey(name.replace(/^model\.(?=layers|embed_tokens|norm)/, `${textBackbone}.`));
 }
 

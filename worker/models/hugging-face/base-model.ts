@@ -157,7 +157,8 @@ interface Opening {
 /**
  * Finds the base model's files and verifies their digests. Throws StorageError. It never throws
  * UnusableCheckpointError, because falling back to an older checkpoint would not help.
- * @param expected undefined for a checkpoint of a full fine-tuning from Hayate 0.5, which recorded no digests
+ * @param expected the digests in the checkpoint. Undefined if Hayate 0.5 wrote the checkpoint during a full
+ *   fine-tuning, because such checkpoints have no digests.
  */
 async function openVerified(
   location: ModelLocation,

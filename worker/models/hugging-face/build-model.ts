@@ -154,8 +154,9 @@ export function buildModel(
   const shapes = new Map(model.weights.map(({ originalName, shape }) => [originalName, shape as number[]]));
   const isMatrix = (mapping: WeightMapping) => isQuantizable(mapping, shapes.get(mapping.name));
   const weights = nn.weights.map((each): WeightMapping => {
-    // `adapts` names the weight that a LoRA weight adapts. If it is a state dict key, rename it as in the weight files.
-    // For experts and routers it is instead a TensorFlow.js weight name, which contains a slash and stays unchanged.
+    // For a LoRA weight, `adapts` names the base weight. Usually `adapts` is a state dict key, which is renamed here to
+    // match the weight files. For experts and routers, `adapts` is a TensorFlow.js weight name instead. Such a name
+    // contains a slash, and stays unchanged.
     if (each.adapts !== undefined) return each.adapts.includes('/') ? each : { ...each, adapts: savedKey(each.adapts) };
     const isNew = isRelabeled && classifier !== undefined && moduleOf(each) === moduleOf(classifier);
     return {
@@ -187,7 +188,10 @@ function adaptsEmbedding(
   return merged.modulesThatAre('adapted').includes(module) || source!.adapter!.tokenIds.embedding.length > 0;
 }
 
-/** Renames a mapping's keys to match the weight files. Adapter files use the original keys, kept in `adapterKeys`. */
+/**
+ * Renames the keys of `mapping` to match the model's weight files. The original keys are kept in `adapterKeys`, because
+ * adapter files still use them.
+ */
 function withSavedKeys(mapping: WeightMapping, savedKey: (name: string) => string): WeightMapping {
   const { keys, otherKeys, tiedTo, tiedKey } = mapping;
   const isRenamed = otherKeys !== undefined || keys.some((key) => savedKey(key) !== key);
@@ -210,7 +214,8 @@ function modulesOf(targets: LoraTargets): PretrainedInfo['adapterModules'] {
 /** Lists the reasons why a pretrained adapter cannot be trained further. It can still be merged. */
 function obstaclesToContinuing(mappings: readonly WeightMapping[], adapter: InitialAdapter, lora: LoraTargets) {
   const frozenKeys = mappings.flatMap(({ role, keys }) => (role === 'backbone' ? keys : []));
-  // A PEFT adapter may have fully trained any module (`modules_to_save`). Find those that are always frozen here.
+  // A PEFT adapter can list any module in `modules_to_save`, which trains that module in full. Find the weights of
+  // listed modules that Hayate always freezes under LoRA.
   const untrainable = frozenKeys.filter((key) => isWithin(key, adapter.modulesToSave));
   const obstacles: string[] = [];
   if (untrainable.length > 0) obstacles.push(`has saved ${listNames(untrainable)} in full`);

@@ -96,7 +96,7 @@ function unsupportedType(json: Json, type: unknown): string {
   return `${problem}, or add the type with defineArchitecture (${guide}#add-an-architecture)`;
 }
 
-/** Matches the bare `Infinity` that transformers 4 writes, which is invalid JSON. Text in strings does not match. */
+/** Matches an unquoted `Infinity`, but not the same word in a string. transformers 4 writes this invalid JSON. */
 const bareInfinity = /-?Infinity(?=\]?,?\r?\n)/g;
 
 /** Parses a model's JSON file. `Infinity` becomes `{ __float__: 'Infinity' }`, as in files of transformers 5. */
@@ -111,7 +111,7 @@ export function parseJson(model: string, file: string, content: Buffer): Json {
 }
 
 export function unsupportedValues(file: string, json: Json, error: z.ZodError | undefined): string[] {
-  // Only the first issue of each setting is kept, because every element of an invalid array has an issue of its own.
+  // Keep only the first validation issue of each setting. Otherwise an invalid array would give one issue per element.
   const byKey = new Map(error?.issues.toReversed().map((issue) => [issue.path[0], issue]));
   return [...byKey.values()].reverse().map(({ path, message }) => {
     const key = String(path[0]);

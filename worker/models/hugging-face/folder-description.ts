@@ -83,7 +83,8 @@ async function openBucket(location: string): Promise<Pick<Repository, 'names' | 
 const sizeOf = async (path: string) => (await defaultStorage.stat(path))?.bytes ?? 0;
 
 export async function digestWeights({ names, fetch }: Pick<Repository, 'names' | 'fetch'>): Promise<string> {
-  // Skip adapter files. A job may export its adapter into its base model's folder, and the digest must not change.
+  // Leave adapter files out of the digest. A job may export its adapter into the folder of its base model, and that
+  // export must not change the base model's digest.
   const weights = names.filter((file) => isWeights(file) && !file.startsWith('adapter_')).sort();
   return digestOf(await Array.fromAsync(await fetch(weights), sampleBlocks));
 }

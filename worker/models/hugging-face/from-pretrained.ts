@@ -71,7 +71,7 @@ const opened = new Map<string, Promise<PretrainedModel>>();
 
 let needsWeights = true;
 
-/** Lets `fromPretrained` in this thread open a model without weight files. For planning, which reads no weights. */
+/** Lets `fromPretrained` in this thread open a model that has no weight files. Used by dry runs that only plan. */
 export function allowMissingWeights(isAllowed = true): void {
   needsWeights = !isAllowed;
 }
@@ -222,8 +222,9 @@ interface ModelFiles {
   base: Repository;
   source: PretrainedSource;
   adapter?: AdapterConfig & { repository: Repository };
+  /** Undefined if config.json is missing. */
   json: Json | undefined;
-  /** The paths of the files that an export copies. */
+  /** The paths of the files that are copied into an exported model. */
   paths: Paths;
 }
 
@@ -267,6 +268,7 @@ async function wholeModelFiles(name: string, base: Repository): Promise<ModelFil
   return { base, source: base.source, json, paths: await fetchAll(base, copiedFiles) };
 }
 
+/** Fetches the `wanted` files that exist, and returns their paths. */
 async function fetchAll({ names, fetch }: Repository, wanted: readonly string[]): Promise<Paths> {
   const present = wanted.filter((file) => names.includes(file));
   return new Map((await fetch(present)).map((path, at) => [present[at]!, path]));

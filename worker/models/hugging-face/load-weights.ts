@@ -19,7 +19,7 @@ import { hasWeights, haveEqualValues, listWeights, openStateDict, type WeightsKi
 
 const isPretrained = (role: WeightMapping['role']) => role === 'backbone' || role === 'saved';
 
-/** Smaller models skip {@link checkDeclaredSize}. They use little memory, and their shapes are checked later. */
+/** {@link checkDeclaredSize} accepts any model up to this size, because allocating such a model is harmless. */
 const minCheckedParameters = 2 ** 24;
 
 /**

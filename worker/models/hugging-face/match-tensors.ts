@@ -52,9 +52,15 @@ export interface TensorMatch {
   table: TensorTable;
   /** The matched weights by name. A weight is omitted if `matchTensors` was given no shape for it. */
   weights: ReadonlyMap<string, MatchedWeight>;
-  /** Tensors that an export copies from the files. `stored` is the original, and `values` has the adapter merged in. */
+  /**
+   * The tensors that training never uses, but that an export must include. `stored` is the tensor in the base model's
+   * files. `values` is the same tensor after the adapter has been merged into it.
+   */
   copies: readonly { stored: FileTensor; values: StreamedTensor }[];
-  /** Keys of the task head that are missing or mismatched in the files. A mismatch is described after its key. */
+  /**
+   * The state dict keys of the task head that are missing from the files or do not match the model. For a mismatch, the
+   * key is followed by an explanation, as in `score.weight ([3, 768] here, [2, 768] in the file)`.
+   */
   missing: readonly string[];
   /** The tensors that belong to the head of another task, or to layers that the program has removed. */
   unusedModules: readonly string[];
@@ -121,7 +127,10 @@ class Matcher {
   readonly stateDict: StateDict;
   readonly adapter: AdapterWeights | undefined;
   readonly mappings: readonly WeightMapping[];
-  /** State dict keys that are absent or have a wrong shape. Task heads go in `missing`, other keys in `lacking`. */
+  /**
+   * State dict keys that are absent from the files or have the wrong shape. `missing` lists the keys of the task head,
+   * and `lacking` lists all other keys.
+   */
   readonly missing: string[] = [];
   readonly lacking: string[] = [];
   readonly #info: MatchedInfo;
@@ -164,7 +173,8 @@ class Matcher {
     const mergesExperts = mapping.isMerged && isOfExperts(mapping);
     const values = (mergesExperts ? this.adapter?.mergedExperts(mapping, whole) : undefined) ?? whole;
     const isChanged = values !== whole || entries.some((entry) => entry.isChanged);
-    // Weights with the same `storedAs` are read only once. Tied weights share it, unless the adapter changes them.
+    // `storedAs` identifies the weight's values, so that weights with the same values are read only once. Tied weights
+    // get the same `storedAs`, unless the adapter changes their values.
     const storedAs = JSON.stringify([parts.map(({ name }) => name), isChanged && [mapping.keys, mapping.isMerged]]);
     const unchangedOrigin = mapping.role === 'adapter' ? 'new' : 'base';
     return {
@@ -175,7 +185,10 @@ class Matcher {
     };
   }
 
-  /** Computes a key's initial values as transformers and PEFT do: load the base, resize, then apply the adapter. */
+  /**
+   * Computes the initial values for a state dict key. As in transformers and PEFT, it loads the base model's tensor,
+   * resizes the tensor to the vocabulary size if needed, and then applies the adapter.
+   */
   #entry(mapping: WeightMapping, key: string, rows: number | undefined): Entry {
     const { stateDict, table } = this;
     // Skip the adapter for a single expert's tensor. `match` merges the adapter after it has stacked all experts.
@@ -195,7 +208,10 @@ class Matcher {
     return { values, stored, isChanged: provider !== stored || values !== resized };
   }
 
-  /** Returns the initial rows of the trainable tokens, from the adapter if it has them and else from the base model. */
+  /**
+   * Returns the initial embedding or head rows of the trainable tokens. The rows come from the adapter if it has them,
+   * and otherwise from the base model.
+   */
   #tokenRows({ adapts, tokenIds }: WeightMapping): Entry {
     const ofTable = this.mappings.find(({ keys }) => keys[0] === adapts)!;
     const { values: table, isChanged } = this.#entry(ofTable, adapts!, this.#vocabSize);
@@ -203,7 +219,10 @@ class Matcher {
     return { values: trained && selectRows(trained, tokenIds!), isChanged: isChanged || trained !== table };
   }
 
-  /** Like `resize_token_embeddings`. Rows are removed only to match the vocabulary that an adapter was trained with. */
+  /**
+   * Resizes an embedding or output head to the vocabulary size, like `resize_token_embeddings` in transformers. The
+   * tensor shrinks only if an adapter was trained with a smaller vocabulary than the base model has.
+   */
   #resized(tensor: FileTensor, rows: number | undefined, isOfBase: boolean): StreamedTensor {
     const [storedRows = 0] = tensor.shape;
     if (!this.#info.growsEmbeddings || rows !== this.#vocabSize) return tensor;
@@ -216,7 +235,10 @@ class Matcher {
     return Number(textConfig(this.#info.config)['vocab_size']);
   }
 
-  /** Rounds a tensor to NF4, like QLoRA. Fused projections are rounded together, as they may share an NF4 block. */
+  /**
+   * Rounds a tensor to NF4, like QLoRA. If several projections are fused into one weight, they are concatenated before
+   * rounding, because one NF4 block may span two projections.
+   */
   #roundedToNf4({ layout, keys }: WeightMapping, entry: StreamedTensor): StreamedTensor {
     // A weight in GPT-2's Conv1D layout is a single [inputs, outputs] tensor, so transpose it for rounding.
     if (layout !== 'transposed') return transposed(roundedToNf4(transposed(entry)));
@@ -227,6 +249,7 @@ class Matcher {
   }
 }
 
+/** Returns a message if the tensor for `key` is missing or has the wrong shape. Otherwise returns an empty list. */
 function mismatchOf(key: string, shape: readonly number[], { values, stored }: Entry): string[] {
   if (values === undefined) return [stored === undefined ? key : `${key} (${stored.dtype} in the file, and no float)`];
   if (values.shape.join() === shape.join()) return [];
@@ -241,8 +264,9 @@ function transpositionOf({ layout }: WeightMapping, shape: readonly number[]): P
 }
 
 /**
- * Adds to `info` the origin and dtype of each weight, and the tensors that an export copies. Mismatches are not
- * reported until the weights are loaded, because the program's `initialWeights` may replace the model's files.
+ * Returns `info` extended with each weight's origin and dtype, and with the tensors to copy into an export. If the
+ * files do not match the model, no error is reported until the weights are loaded. This is because the program's
+ * `initialWeights` may replace these files.
  */
 export function withOrigins(
   info: PretrainedInfo,
@@ -269,7 +293,10 @@ const dtypeNames: Readonly<Record<string, Dtype>> = { BF16: 'bfloat16', F16: 'fl
 
 export const dtypeOf = ({ dtype }: FileTensor): Dtype => dtypeNames[dtype] ?? 'float32';
 
-/** Returns the weights' original dtypes. If an earlier job exported the model in float32, its config lists them. */
+/**
+ * Returns the original dtypes of the weights. If an earlier job exported the model in float32, the files no longer show
+ * these dtypes, so they are read from the model's config.
+ */
 function dtypesOf(
   { config }: PretrainedInfo,
   weights: readonly MatchedWeight[],

@@ -44,6 +44,7 @@ export async function openModelFiles(name: string, revision?: string): Promise<R
   return repository;
 }
 
+/** Writes files to a cache that all threads share, and returns their paths by name. */
 export async function storeFiles(contents: ReadonlyMap<string, Uint8Array | string>): Promise<Map<string, string>> {
   const hash = createHash('sha256');
   for (const [name, content] of contents) hash.update(`${name} ${content.length} `).update(content);

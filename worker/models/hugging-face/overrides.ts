@@ -13,7 +13,10 @@ const objectAt = (json: Json, key: string): Json => (isObject(json[key]) ? json[
 const pick = (json: Json, isPicked: (key: string) => boolean): Json =>
   Object.fromEntries(Object.entries(json).filter(([key]) => isPicked(key)));
 
-/** Applies overrides to config.json. For a multimodal model, changes `text_config` and any top-level copy of a key. */
+/**
+ * Applies overrides to config.json. For a multimodal model, an override changes the key in `text_config`. If the same
+ * key also exists at the top level, it is changed there too.
+ */
 export function withOverrides(json: Json, overrides: Json = {}): Json {
   if (!multimodalModels.has({ ...json, ...overrides }['model_type'])) return withTextOverrides(json, overrides);
   const isOuter = (key: string) => key in json || /^(architectures|tie_word_embeddings)$/.test(key);
@@ -69,7 +72,8 @@ function overriddenRope(current: Json, parameters: unknown, overrides: Json): Js
   const replacements = [parameters, overrides['rope_scaling']].filter((each) => each !== undefined);
   const kept = replacements.length === 0 ? current : pick(current, (key) => unscaledRopeParameters.test(key));
   const former = pick(overrides, (key) => formerRopeSettings.includes(key));
-  // If a scaling override is not an object, store it as `rope_type`, so that parsing rejects it later.
+  // If an override of `rope_scaling` or `rope_parameters` is neither an object nor null, it is invalid. Store the value
+  // as `rope_type`, so that the config parser rejects it later.
   const given = replacements.map((each) => (each === null || isObject(each) ? each : { rope_type: each }));
   const rope: Json = Object.assign({}, kept, ...given, former);
   return { rope_type: rope['type'] ?? 'default', ...pick(rope, (key) => rope[key] !== null) };

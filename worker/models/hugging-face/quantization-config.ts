@@ -81,11 +81,11 @@ export function unreadableFormat(config: Json, files: readonly string[] = []): s
   );
 }
 
-/** The settings that distinguish the variants of a quantization method in error messages. */
+/** The settings that an error message shows to tell the variants of a quantization method apart. */
 const formatSettings = 'format quant_algo bits load_in_4bit load_in_8bit expert_dtype weight_block_size'.split(' ');
 
 /**
- * Returns the error message for an unsupported quantization format, which suggests the unquantized model.
+ * Returns the error message for an unsupported quantization format. The message suggests using the unquantized model.
  * @param card the model's README.md, whose metadata may name the unquantized model
  */
 export function unreadableFormatProblem(format: string, config: Json, card = ''): string {

@@ -16,7 +16,7 @@ import type { TensorTable } from './tensor-table.ts';
  * detected by dtype and tensor name, because the module lists in config.json are often incomplete.
  */
 
-/** Name suffixes of FP8 scales. Both kinds multiply the quantized values: `_scale_inv` is not a divisor. */
+/** Name suffixes of FP8 scales. With either suffix, even `_scale_inv`, the values are multiplied by the scale. */
 const fp8Scales = ['_scale_inv', '_scale'];
 const weightScale = /(\.weight|_proj)_(scale(_inv)?|scales)$/;
 /** Matches the scales of activations and of the KV cache. They are ignored, because only FP8 kernels need them. */
@@ -35,7 +35,7 @@ const otherFormats: readonly [RegExp, string][] = [
 /** The tensors in a model's files. The values and scales of a quantized weight appear as one dequantized tensor. */
 export class DequantizedFiles {
   readonly tensors: FileTensor[];
-  /** Why the files cannot be read. A tensor that has a problem is not among `tensors`. */
+  /** Messages that say why the files cannot be read. Any affected tensor is left out of `tensors`. */
   readonly problems: string[];
   readonly #config: Json;
   readonly #blocks: readonly BlockShape[];
@@ -123,7 +123,7 @@ export class DequantizedFiles {
 const hasShape = ({ shape }: TensorSpec, expected: readonly number[]) => shape.join() === expected.join();
 const described = ({ name, dtype, shape }: FileTensor) => `${name} (${dtype} [${shape.join(', ')}])`;
 
-/** Labels a dequantized tensor as BF16, its dtype before quantization. Merged LoRA exports use that dtype. */
+/** Labels a dequantized tensor as BF16, its dtype before quantization. An export with merged LoRA saves it as BF16. */
 function asFileTensor(values: StreamedTensor, quantized: NonNullable<FileTensor['quantized']>): FileTensor {
   return { ...withoutFile(values, quantized.codes.file, 'BF16'), quantized };
 }
@@ -138,7 +138,7 @@ function dequantized(
   const [rows, columns] = spec.shape.slice(-2) as [number, number];
   const gridRows = Math.ceil(rows / blockRows);
   const gridColumns = Math.ceil(columns / blockColumns);
-  // If the tensor holds several matrices, `row` counts through the rows of all matrices.
+  // If the tensor stacks several matrices, `row` is an index into the concatenated rows of all matrices.
   const firstScaleOf = (row: number) =>
     (Math.floor(row / rows) * gridRows + Math.floor((row % rows) / blockRows)) * gridColumns;
   return inParts(spec, columns, async (values, first) => {

@@ -55,8 +55,8 @@ const maxConnectionsPerProcess = 8;
 const minBytesPerConnection = 32 << 20;
 
 /**
- * Plans the downloads of one process in a pod. Each process begins with different files. It then waits for the files
- * that the pod's other processes are downloading.
+ * Plans the downloads of one process. The processes of a pod share a cache, so each process starts at a different
+ * position in `files`. When a process reaches a file that another process is downloading, it waits for that download.
  */
 export function planDownloads<File extends { bytes: number }>(files: readonly File[], { index, count }: Shard) {
   const first = Math.floor((index * files.length) / count);
@@ -68,7 +68,10 @@ export function planDownloads<File extends { bytes: number }>(files: readonly Fi
   return { filesAtOnce, downloads: ordered.map((file) => ({ file, connections: connectionsFor(file) })) };
 }
 
-/** The size limit of a model file. All files except weights are read into memory, and most go into every checkpoint. */
+/**
+ * Returns the maximum allowed size of a model file. Weights files have no limit. Other files are limited because they
+ * are read into memory, and because most of them are copied into every checkpoint.
+ */
 export function maxBytesOf(name: string): number {
   if (isWeights(name)) return Infinity;
   // This limit leaves room for Gemma's tokenizer.model, which has 4.5 MiB.
@@ -129,7 +132,8 @@ function openFolder(folder: string): Repository {
 async function openHub(model: string, revision: string, env: Env): Promise<Repository> {
   const cache = new HubCache(model, env);
   const client = new HubClient('model', model, env);
-  // If the cache has the weights, do not retry the Hub. Without weights, another rank may still be filling the cache.
+  // If the cache already has weights, a failed request to the Hub is not retried, and the cache is used instead. A
+  // cache without weights does not qualify, because another rank may still be filling it.
   const cached = cache.commitOf(revision);
   const isCached = cached !== undefined && cache.list(cached).some(isWeights);
   const listing = await client.listModel(revision, !isCached).catch((error: unknown) => {

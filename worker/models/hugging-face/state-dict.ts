@@ -42,10 +42,10 @@ export function inLayoutOf(mapping: WeightMapping, hasKey: (key: string) => bool
 
 type UnusedWeights = Pick<PretrainedInfo, 'config' | 'unusedModules'>;
 
-/** Matches Qwen's multi-token prediction and vision weights. The files of text-only models include them, unused. */
+/** Matches Qwen's weights for multi-token prediction and vision. Text-only models ship them but do not use them. */
 const ignoredByTextModels = /^(mtp|model\.visual)\./;
 
-/** Whether an export copies the tensor `key` unchanged because training never uses it, as with vision weights. */
+/** Whether training never uses the tensor `key`, such as a vision weight. An export copies such a tensor unchanged. */
 export function isCopied({ config, unusedModules = [] }: UnusedWeights, key: string): boolean {
   const isOfOtherModality = multimodalModels.has(config['model_type']) && !isTextWeight(key);
   const isOfUnusedModule = unusedModules.some((module) => key.startsWith(`${module}.`));
@@ -79,7 +79,7 @@ export class StateDict {
     const latest = tensors.filter((tensor) => lastOfName.get(tensor.name) === tensor);
     this.files = new DequantizedFiles(info.config, latest, table);
     for (const tensor of this.files.tensors) {
-      // Early BERT checkpoints name the weight gamma and the bias beta.
+      // Early BERT checkpoints use the names `gamma` and `beta` instead of `weight` and `bias`.
       const key = savedKey(tensor.name)
         .replace(/\.gamma$/, '.weight')
         .replace(/\.beta$/, '.bias');

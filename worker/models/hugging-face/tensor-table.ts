@@ -31,7 +31,7 @@ export class TensorTable {
     if (tensor !== undefined && this.#fates.get(tensor) !== 'loaded') this.#fates.set(tensor, fate);
   }
 
-  /** Returns the first tensor in `names` that is defined, and marks all later tensors as tied copies of that tensor. */
+  /** Returns the first defined tensor in `names`. Marks the other tensors in `names` as its tied copies. */
   tie(names: readonly (FileTensor | undefined)[]): FileTensor | undefined {
     const [original, ...copies] = new Set(names.filter((tensor) => tensor !== undefined));
     for (const copy of copies) {

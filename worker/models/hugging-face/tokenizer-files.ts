@@ -36,6 +36,7 @@ export async function withAddedTokens(
 ): Promise<{ paths: Paths; ids: number[] }> {
   const config = readJson(model.name, paths, configFile);
   const template = givenTemplate ?? templateOf(paths, config) ?? '';
+  // Opening the tokenizer also validates its file.
   const tokenizer = await openTokenizer(paths.get('tokenizer.json')!, {}, tokenizerConfigOf(paths, model));
   const json = parseBoundedJson(sourceOf(tokenizer)!.text, maxTokenizerValues) as TokenizerJson;
   const added = [...configured(json, tokenizerConfigOf(paths, model)).added_tokens];
@@ -93,8 +94,9 @@ export async function pretrainedTokenizer(paths: Paths, model: ParsedConfig): Pr
 }
 
 /**
- * Returns the tokenizer with its chat template replaced by `given`, if set, and the files that change in an export. A
- * base model's generation config often lacks the end-of-text or end-of-turn token, so the exported config lists both.
+ * Returns the updated tokenizer, and the files that an export must change to match it. If `given` is set, it replaces
+ * the tokenizer's chat template. A base model's generation config often lacks the end-of-text or end-of-turn token, so
+ * the exported generation config lists both tokens.
  */
 export function withChatTemplate(
   { name, json }: ParsedConfig,
@@ -143,7 +145,10 @@ function tokenizerConfigOf(paths: Paths, { name, json }: ParsedConfig): Tokenize
   };
 }
 
-/** The tokenizer class of each model type. With `forced`, `AutoTokenizer` ignores the class in the model's config. */
+/**
+ * The tokenizer class of each model type. If an entry is marked `forced`, `AutoTokenizer` uses the entry's class even
+ * if the model's config names a different class.
+ */
 const registeredClasses: [modelTypes: RegExp, className: string, forced?: 'forced'][] = [
   [/^(mistral|ministral|mixtral|granite|phi3|phimoe|olmo[23])/, 'TokenizersBackend', 'forced'],
   [/^qwen2$/, 'Qwen2Tokenizer', 'forced'],

@@ -192,9 +192,9 @@ async function readListing(location: ModelLocation, kind: WeightsKind, open: () 
 }
 
 /**
- * An output head counts as tied if it equals the embedding. To avoid a full download from the Hub, only this many final
- * rows are compared at first. They hold any newly added tokens. All other rows are compared when the weights are
- * loaded.
+ * An output head counts as tied if it equals the embedding. To avoid a full download from the Hub, only this many rows
+ * at the end of both matrices are compared at first. The last rows are chosen because they hold any newly added tokens.
+ * All other rows are compared when the weights are loaded.
  */
 const rowsComparedOnHub = 512;
 
@@ -207,6 +207,7 @@ async function hasOwnHead(tensors: readonly FileTensor[], lastRows: number): Pro
 
 const comparedElements = 2 ** 20;
 
+/** Whether two tensors have equal values. If `lastRows` is given, only that many final rows are compared. */
 export async function haveEqualValues(a: FileTensor, b: FileTensor, lastRows = Infinity): Promise<boolean> {
   if (a.shape.join() !== b.shape.join()) return false;
   const end = elementsOf(a.shape);

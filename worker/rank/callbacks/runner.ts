@@ -49,7 +49,10 @@ export class CallbackRunner {
     this.#callNext();
   }
 
-  /** Passes the remaining reports and `outcome` to the callbacks, then ends the thread. The first `outcome` wins. */
+  /**
+   * Passes the remaining reports and `outcome` to the callbacks, then ends the thread. If this method is called several
+   * times, only the `outcome` of the first call is used.
+   */
   async end(outcome: Outcome, timeoutMs: number): Promise<void> {
     this.#outcome ??= outcome;
     this.#callNext();

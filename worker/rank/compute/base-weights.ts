@@ -17,7 +17,10 @@ export interface ReadBaseRequest {
   state: StateLayout<HostTensor>;
   /** The names of all weights to load from the base model, in this and all other rounds. */
   names: readonly string[];
-  /** If set, this rank reads only its share of the files' weights, and sends the other ranks the pieces they need. */
+  /**
+   * If set, the ranks divide the reading among themselves. This rank reads only its share of the weights, and sends
+   * each other rank the values that the other rank needs.
+   */
   sharing?: (ReadingShare & { receivers: PieceReceivers }) | undefined;
 }
 
@@ -67,6 +70,7 @@ export class BaseWeights {
     }
   }
 
+  /** Call this method after the last {@link read}. */
   close(): void {
     this.#peers?.[Symbol.dispose]();
     this.#buffers.length = 0;
@@ -81,8 +85,9 @@ export class BaseWeights {
 }
 
 /**
- * Plans which parts of the weights this rank reads. Each large, untransposed weight, such as stacked MoE experts, is
- * divided among the ranks separately. Each rank then reads exactly its own shard of that weight.
+ * Plans which parts of the weights this rank reads. A weight is planned on its own if it is large and needs no
+ * transpose, as with stacked MoE experts. Each rank then reads exactly its own shard of that weight. All other weights
+ * are planned together.
  */
 function readsOf(sources: readonly SourceTensor[], reader: Shard): Read[] {
   const { large = [], others = [] } = Object.groupBy(sources, ({ shape, transposed }) =>

@@ -78,7 +78,7 @@ export function describeOptimizer({ kind, ...options }: OptimizerOptions): Recor
   return { optimizer: kind, ...Object.fromEntries(given.map(([name, value]) => [name, summarized(value)])) };
 }
 
-/** Formats a setting as a short text. A function appears as a digest, since its source code may hold secrets. */
+/** Formats a setting as a short string. A function is shown as a hash, since its source code may contain secrets. */
 function summarized(value: unknown): string {
   const text = canonical(value, (source) => `function ${digestOf(source)}`);
   return abbreviated(text.replaceAll('"', '').replaceAll(/[,:]/g, '$& '));

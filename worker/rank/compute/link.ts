@@ -43,7 +43,10 @@ export interface ComputeHandlers extends Partial<Questions> {
 
 interface TrainingHandlers {
   onEvent: (event: StepEvent) => void;
-  /** Resolves once the main thread has finished reading checkpoint data. The compute thread may then overwrite it. */
+  /**
+   * Resolves once the main thread has finished reading checkpoint data. The compute thread may then overwrite that
+   * data.
+   */
   flush?: () => Promise<void> | undefined;
 }
 
@@ -107,7 +110,10 @@ export class ComputeLink {
     this.#post({ kind: 'keepSnapshots', state: { step: 0, tensors }, step });
   }
 
-  /** Trains from `state` until training ends or is stopped. For each checkpoint, the thread overwrites `state`. */
+  /**
+   * Trains from `state` until training ends or is stopped. `state` also serves as the checkpoint buffer: the compute
+   * thread overwrites it at each checkpoint.
+   */
   train(state: TrainingState, allReduce: GradientAllReduce, handlers: TrainingHandlers): Promise<Finished> {
     const finished = this.#request({ kind: 'start', state, allReduce }, 'finished');
     this.#training = handlers;
@@ -142,6 +148,7 @@ export class ComputeLink {
     Atomics.store(this.#cancelled, 0, 1);
   };
 
+  /** Answers the compute thread's request to the executable store. Without a store, every `get` misses. */
   async #serveStore({ id, body: { key, executable } }: Extract<FromCompute, { kind: 'storeRequest' }>): Promise<void> {
     const store = this.#handlers.executables;
     if (executable !== undefined) await store?.put(key, executable);

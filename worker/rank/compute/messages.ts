@@ -31,12 +31,15 @@ export type ToCompute =
   | { kind: 'connect'; uniqueId: Uint8Array; watch: AllReduceWatchdog }
   /** Fill the state with initial weights, unless a checkpoint is restored. The response is `initialized`. */
   | ({ kind: 'initialize' } & InitializeRequest)
-  /** Copy `state` from rank 0 to all GPU ranks, which all get this message. The response is `broadcastDone`. */
+  /** Copy `state` from rank 0 to all GPU ranks. Every rank gets this message. The response is `broadcastDone`. */
   | { kind: 'broadcast'; state: StateLayout<HostTensor> }
   /** The response to `readBase` and to `uploadBase` is `baseDone`. */
   | ({ kind: 'readBase' } & ReadBaseRequest)
   | { kind: 'uploadBase'; state: StateLayout<HostTensor> }
-  /** The checkpoint writer no longer reads the state. Sent once after each `start`, `checkpoint` and `best` message. */
+  /**
+   * Tells the compute thread that the checkpoint writer has finished reading the training state. Sent once after each
+   * `start`, `checkpoint` and `best` message.
+   */
   | { kind: 'release' }
   /** Sent before `start` to a rank that takes in-memory snapshots. See SnapshotBuffer. */
   | { kind: 'keepSnapshots'; state: TrainingState; step: Int32Array }
@@ -79,7 +82,10 @@ export interface PretrainedWeights {
   names: ReadonlySet<string>;
   /** Whether a new job's checkpoints should refer to the source's files instead of storing the frozen weights. */
   isReferenced?: boolean;
-  /** The files with tensors that training does not use, such as a vision tower. An export copies those tensors. */
+  /**
+   * The source's files that hold tensors which training does not use, such as the tensors of a vision tower. These
+   * tensors are copied into the exported model.
+   */
   copiedFrom?: readonly string[] | undefined;
 }
 
@@ -89,11 +95,15 @@ export type FromCompute =
   /** Whether this rank is ready to take a checkpoint. The response is `checkpointDecision`. See `agreeOnCheckpoint`. */
   | { kind: 'checkpointProposal'; isReady: boolean }
   | ({ kind: 'storeRequest' } & Call<StoreRequest>)
+  /** The program has opened its training and validation data. */
   | { kind: 'dataOpened' }
   | PretrainedWeights
   /** The sizes of the GPU memory pool. Sent before the training step is compiled, even if the pool is too small. */
   | ({ kind: 'reserved' } & PoolSizes)
-  /** Sent before the training step is compiled. If the step does not fit in memory, another layout may follow. */
+  /**
+   * Describes the tensors of the training state. Sent before the training step is compiled. If the compiled step does
+   * not fit in memory, this message may be sent again with a different layout.
+   */
   | { kind: 'layout'; layout: StateLayout }
   | IdentifiedBuild
   | Connected

@@ -7,7 +7,10 @@ import {
 } from '../../checkpoint/state-buffer.ts';
 import type { HostTensor } from '../../graph/saved-model.ts';
 
-/** Converts a message's tensors to {@link PackedTensor}s, since postMessage cuts typed array lengths to 32 bits. */
+/**
+ * Converts a message's tensors to {@link PackedTensor}s, which hold raw buffers instead of typed arrays. This is needed
+ * because postMessage truncates the length of a typed array to 32 bits.
+ */
 export function packMessage(message: { kind: string; state?: StateLayout<HostTensor> }): object {
   const { state, ...rest } = message;
   return state === undefined ? message : { ...rest, packedState: { ...state, ...mapTensors(state, packTensor) } };

@@ -106,7 +106,6 @@ class Compute {
   #stepsDone: number | undefined;
   #stopAfter: number | undefined;
   #checkpointDecision = Promise.withResolvers<boolean>();
-  /** Set while training waits for the result of a validation across all ranks. */
   #pendingValidation: { isLast: boolean; resolve: (decision: ValidationOutcome | undefined) => void } | undefined;
 
   constructor(port: MessagePort, change: (opened: ProgramAndEngine) => ProgramAndEngine) {
@@ -157,8 +156,8 @@ class Compute {
         return this.#storeCalls.receive(message);
       case 'stop':
         this.#stopAfter = Math.min(message.afterStep, this.#stopAfter ?? Infinity);
-        // Stop waiting for the validation result, because other ranks may stop without validating. After the last step,
-        // keep waiting, because every rank runs the final validation.
+        // Stop waiting for a validation result, because other ranks may stop without validating. The exception is the
+        // validation after the last step: every rank runs it, so keep waiting for its result.
         if (this.#pendingValidation?.isLast === false) this.#pendingValidation.resolve(undefined);
         return;
       case 'checkpointDecision':
@@ -306,8 +305,9 @@ class Compute {
     base.close();
     const finished = await runTraining({
       training,
-      // With a lock, checkpoints share one buffer, and a checkpoint is skipped if that buffer is busy. Sharded state is
-      // locked even if it is small, so that all ranks can agree to skip the same checkpoints.
+      // If `stateLock` is set, all checkpoints share one buffer, and a checkpoint is skipped while that buffer is busy.
+      // Large state uses this mode to save memory. Sharded state always uses it, whatever its size, so that all ranks
+      // can agree to skip the same checkpoints.
       stateLock: isLarge || isSharded ? this.#stateLock : undefined,
       agreeOnCheckpoint: isSharded ? (isReady) => this.#proposeCheckpoint(isReady) : undefined,
       reducer: openReducer(training, allReduce, state.step),
@@ -377,7 +377,7 @@ function readData(
   const { program, parameters: rawParameters, globalBatchSize, seed } = training;
   const { batchSize } = splitBatch(globalBatchSize, worldSize);
   const context = { rank, worldSize, batchSize, globalBatchSize, seed, startStep: 0, startSample: 0 };
-  // `startupSeconds` is twice the operator's own limit. Time out at 45 % of it, just before the operator would.
+  // The operator gives up on the startup after half of `startupSeconds`. Time out just before that, at 45 %.
   const timeouts = {
     openMs: 450 * startupSeconds,
     // 80 % of the all-reduce timeout, so that slow data is reported before the waiting peers time out.
@@ -392,6 +392,7 @@ function readData(
   return reading;
 }
 
+/** Build info that only rank 0 needs, for checkpoints and reports. */
 function rank0Info(
   { model, plan, graph, optimizer }: CompiledTraining,
   { stockPeakBytes }: BuildSummary,

@@ -33,6 +33,7 @@ export interface Diagnosis {
 /** The memlock limit that RDMA needs. NCCL pins several MiB per connection, but containers often get 8 MiB or less. */
 const minMemlockBytes = 2 ** 30;
 
+/** Checks which network NCCL uses on a connected rank, and returns any warnings or a failure. */
 export function diagnose(evidence: NetworkFacts): Diagnosis {
   const { rank, host, requireRdma } = evidence;
   const name = lastMatch(evidence, /Using network (.+)/) ?? 'unknown';
@@ -60,7 +61,7 @@ export function diagnose(evidence: NetworkFacts): Diagnosis {
   return { ...healthy, warnings: [{ reason: 'SocketFallback', message }] };
 }
 
-/** Lists the active RDMA adapters that NCCL's log names. If the log names none, lists all active adapters. */
+/** Lists the active RDMA adapters that appear in NCCL's log. If the log has no list, returns all active adapters. */
 export function activeAdapters(evidence: NetworkFacts): string[] {
   const { name: network, nodes } = diagnose(evidence).network;
   if (nodes === 1 || network === 'Socket') return [];
@@ -96,7 +97,7 @@ function localCause(evidence: NetworkFacts): Termination | undefined {
   if (settings['NCCL_NET'] === 'IB' && lastMatch(evidence, /(Failed to initialize any NET|network IB not found)/))
     return misconfigured('RdmaUnavailable', `rank ${rank} cannot use NCCL_NET=IB: ${likelyCause(evidence)}`);
   if (nodesOf(evidence) === 1) return undefined;
-  // A rank that fell back to sockets cannot connect to ranks that use RDMA, so check for such a fallback.
+  // If this rank fell back to sockets, it cannot connect to ranks that use RDMA. So the fallback may be the cause.
   const usesSockets = lastMatch(evidence, /Using network (.+)/) === 'Socket';
   return usesSockets ? diagnose(evidence).failure : missingPlugin(evidence);
 }
@@ -115,7 +116,7 @@ function hasPlugin({ log }: NetworkFacts): boolean {
   return log.some((line) => /Loaded net plugin|Successfully loaded external network plugin/.test(line));
 }
 
-/** Explains why NCCL does not use RDMA, and what to change. Of several causes, reports the one that NCCL hits first. */
+/** Explains why NCCL does not use RDMA, and what to change. Checks the possible causes in the same order as NCCL. */
 function likelyCause(evidence: NetworkFacts): string {
   const { settings, host } = evidence;
   const names = host.adapters.map(({ name }) => name).join(', ');

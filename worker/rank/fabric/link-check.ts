@@ -60,7 +60,10 @@ export class LinkCheck {
   }
 }
 
-/** Returns a rank to probe on each of the next two nodes. If both probes fail, the fault is likely on this node. */
+/**
+ * Returns two ranks to probe, one on each of the next two nodes in rank order. Two nodes are probed to locate a fault:
+ * if both probes fail, the fault is probably on this rank's own node.
+ */
 function probedRanks(
   { rank, worldSize, processesPerWorker }: Place,
   ranks: readonly Pick<PeerInfo, 'node'>[],
@@ -75,7 +78,10 @@ function probedRanks(
   return [...byNode.values()].slice(1);
 }
 
-/** Probes use the discard port, so they do not disturb NCCL. Even a refused connection proves that a route exists. */
+/**
+ * Probes connect to the port of the TCP discard service, so that they do not disturb NCCL. Nothing needs to listen on
+ * this port, because even a refused connection proves that a route exists.
+ */
 const probePort = 9;
 
 /** The error codes that indicate a broken route. Other errors, such as EMFILE, say nothing about the network. */
@@ -87,7 +93,8 @@ async function isReachable(host: string): Promise<boolean> {
     () => true,
     ({ code = '' }: NodeJS.ErrnoException) => !noRoute.test(code),
   );
-  // A busy event loop runs timers before I/O. So after the timeout, wait one more turn for an answer that has arrived.
+  // The event loop runs timers before I/O callbacks. If the loop is busy, the timeout may fire although an answer has
+  // already arrived. So after the timeout, wait for one more turn of the loop.
   const timeout = sleep(linkCheckMs.probe, undefined, { ref: false }).then(() => setImmediate(false));
   return await Promise.race([answer, timeout]).finally(() => socket.destroy());
 }

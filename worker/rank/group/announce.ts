@@ -19,14 +19,15 @@ export interface Announcer {
   coordinator: Address | undefined;
   /** Looks up a peer's IP address. Resolves to undefined if the peer's host name is unknown. */
   resolve: (peer: Address) => Promise<Address | undefined>;
-  /** Called after each call to a peer. The argument is undefined if all peers with a known address have answered. */
+  /** Runs after each request to a peer. The argument is undefined if all peers with a known address have answered. */
   onReachability: (reachability: Reachability | undefined) => void;
 }
 
 /**
  * Tells each peer which attempt this rank belongs to, and learns rank 0's address from the answers. Retries until each
- * peer confirms the attempt and knows rank 0's address. A running worker always answers, even while it compiles, so the
- * calls also test the network. A silent peer never causes a rejection, because that peer may not have started yet.
+ * peer confirms the attempt and knows rank 0's address. The requests also test the network, because a running worker
+ * always answers, even while it compiles. If a peer does not answer, this function keeps retrying instead of failing,
+ * because the peer may not have started yet.
  * @param isNeeded whether the peer at an index still needs the announcement
  */
 export async function announce(

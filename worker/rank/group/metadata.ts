@@ -2,7 +2,6 @@ import type { History } from '../../checkpoint/history.ts';
 import type { JobIdentity } from '../../checkpoint/identity.ts';
 import { countersOf, type TrainingState } from '../../checkpoint/state.ts';
 
-/** The contents of a checkpoint other than its tensors. */
 export interface StateMetadata extends Omit<TrainingState, 'tensors' | 'frozen'> {
   history?: History | undefined;
   identity?: JobIdentity | undefined;
@@ -10,10 +9,13 @@ export interface StateMetadata extends Omit<TrainingState, 'tensors' | 'frozen'>
   warnings?: History['warnings'];
 }
 
-/** Size limit of the encoded metadata. Two copies, plus the addresses of all peers, must fit in one gRPC message. */
+/** Size limit of the encoded metadata. One gRPC message must hold the metadata twice, plus all peer addresses. */
 const maxCharacters = 256 << 10;
 
-/** Encodes metadata as JSON, without the timeline and memory profile. Thins out validation results to fit the limit. */
+/**
+ * Encodes metadata as JSON, without the timeline and the memory profile. If the JSON is longer than `maxCharacters`,
+ * drops every second validation result until it fits.
+ */
 export function encodeMetadata(metadata: StateMetadata): string {
   const { earlyStopping, history, identity, warnings } = metadata;
   for (let validations = history?.validations ?? []; ; ) {

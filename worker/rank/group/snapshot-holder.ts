@@ -37,7 +37,10 @@ export class SnapshotHolder {
     return (await this.offer()) === undefined ? undefined : { ...this.#metadata!, tensors: this.#buffer!.tensors };
   }
 
-  /** The encoded metadata, if the snapshot is committed and its weights are finite. Call only between attempts. */
+  /**
+   * Returns the snapshot's encoded metadata. Returns undefined if {@link commit} was not called for the snapshot, or if
+   * a weight is NaN or infinite. Call this method only between attempts.
+   */
   async offer(): Promise<string | undefined> {
     const buffer = this.#buffer;
     const metadata = this.#metadata;

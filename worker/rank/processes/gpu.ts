@@ -1,8 +1,8 @@
 /**
  * Returns the CUDA_VISIBLE_DEVICES value for local rank `process`, or undefined if there are too few GPUs.
  *
- * NVIDIA_VISIBLE_DEVICES is used only if it lists UUIDs (`GPU-…`, `MIG-…`). Its indexes are useless, because containers
- * renumber GPUs from 0. Privileged containers need the UUIDs, because they also see other containers' GPUs.
+ * NVIDIA_VISIBLE_DEVICES is used only if it lists UUIDs (`GPU-…`, `MIG-…`). A privileged container also sees other
+ * containers' GPUs, so it needs these UUIDs. GPU indexes are ignored, because containers renumber GPUs from 0.
  */
 export function gpuOf(process: number, env: NodeJS.ProcessEnv): string | undefined {
   const names = env['CUDA_VISIBLE_DEVICES'] ?? namesIn(env['NVIDIA_VISIBLE_DEVICES']);
@@ -11,6 +11,7 @@ export function gpuOf(process: number, env: NodeJS.ProcessEnv): string | undefin
   return name === '' ? undefined : name;
 }
 
+/** Returns `text` if it is a list of GPU UUIDs only. */
 function namesIn(text: string | undefined): string | undefined {
   return text?.split(',').every((name) => /^(?:GPU|MIG)-/.test(name.trim())) === true ? text : undefined;
 }

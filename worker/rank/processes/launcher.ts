@@ -84,7 +84,10 @@ export async function waitForExits(
   return ends;
 }
 
-/** Serves merged metrics, the first rank's status, and probes. A probe passes only if all running ranks pass it. */
+/**
+ * Serves the worker's telemetry: the merged metrics of its ranks, the status of its first rank, and the health probes.
+ * A probe passes only if all running ranks pass it.
+ */
 async function serveAggregatedTelemetry(ranks: readonly RankProcess[], environment: Environment): Promise<void> {
   const fetchAll = (page: string) => Promise.all(ranks.filter((rank) => rank.isRunning).map((rank) => rank.get(page)));
   const all = async (page: string) => (await fetchAll(page)).every((response) => response !== undefined);
@@ -164,6 +167,7 @@ export class RankProcess {
     this.#kill('SIGKILL');
   }
 
+  /** Returns the response body, or undefined on an error or timeout. */
   async get(page: string): Promise<string | undefined> {
     const port = this.#telemetryPort;
     if (port === undefined) return undefined;
@@ -197,8 +201,9 @@ export interface WorkerExit {
 }
 
 /**
- * Derives a multi-process worker's exit status from the rank that failed first, or from its first rank if none failed.
- * A `peerLost` failure is chosen only if there is no other cause. The message includes rank 0's report, if any.
+ * Returns the exit status of a multi-process worker, taken from the rank that failed first. If no rank failed, uses the
+ * worker's first rank. A rank that failed with `peerLost` is chosen only if no rank failed for another reason. If rank
+ * 0 logged a report, the exit message includes that report.
  */
 export function workerExit(ends: readonly [ProcessExit, ...ProcessExit[]]): WorkerExit {
   const failed = ends.filter((end) => exitCodeOf(end) !== 0);
@@ -221,6 +226,7 @@ function exitCodeOf({ code, signal }: ProcessExit): number {
   return code ?? 128 + (signal === null ? 0 : constants.signals[signal]);
 }
 
+/** Describes the exit of a rank that left no termination message. */
 export function describeSilentExit({ rank, code, signal, isLeftover }: ProcessExit): {
   reason: string;
   message: string;

@@ -9,6 +9,7 @@ import { localRankCount } from '../../engine/threads.ts';
 import { gpuOf } from './gpu.ts';
 
 export interface NumaHost {
+  /** The file system root, which contains `sys` and `proc`. */
   root: string;
   pid: number;
   /** `os.availableParallelism()` */

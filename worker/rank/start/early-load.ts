@@ -74,8 +74,8 @@ async function agreeOnLayout(
   const isNew = mayLoad && (rank > 0 || (await files.fetchIfNewJob()));
   const proposed = isNew && rank === 0 ? (await compute.firstLayout).layout : {};
   const answering = failure.watch(member.allGather('layout', isNew ? JSON.stringify(proposed) : ''));
-  // The all-gather ends only once the other ranks have built their models, and that wait would be reported as loading
-  // time. So if there is nothing to load, do not await the all-gather.
+  // If there is nothing to load, do not await the all-gather. It ends only once the other ranks have built their
+  // models, and the wait would be wrongly reported as loading time.
   if (files.source === undefined) return undefined;
   const answers = await answering;
   if (answers.includes('')) return undefined;

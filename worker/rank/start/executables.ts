@@ -63,7 +63,10 @@ export function openRank0Store(
   };
 }
 
-/** Opens the store of a rank other than 0. It fetches executables from rank 0. On a miss, the rank compiles locally. */
+/**
+ * Opens the executable store of any rank other than rank 0. The store fetches executables from rank 0. If rank 0 cannot
+ * provide an executable, this rank compiles the executable itself.
+ */
 export function openPeerStore(member: Member, warn: (message: string) => void): ExecutableStore {
   return {
     async get(key) {

@@ -14,7 +14,7 @@ export interface Rank0 extends Rank0Questions {
   executables: ExecutableStore;
 }
 
-/** The implementation that runs on rank 0. It serves both rank 0's own threads and the other ranks. */
+/** Implements {@link Rank0} on rank 0. It serves both rank 0's own threads and the other ranks. */
 export function localRank0(attempt: Attempt): Rank0 {
   const { config, log, retained, failure } = attempt;
   const pinRevision = openPinnedRevisions(attempt);
@@ -38,7 +38,10 @@ function answeredOnce(answer: (question: string) => Promise<string>): typeof ans
   };
 }
 
-/** The implementation for all other ranks, which forwards each call to rank 0. Calls wait until `member` has joined. */
+/**
+ * Implements {@link Rank0} on every rank except rank 0, by forwarding each call to rank 0. Calls wait until `member`
+ * has joined the job.
+ */
 export function remoteRank0({ log, failure }: Attempt, member: Member): Rank0 {
   return {
     pinRevision: (revision, proposed) => failure.race(member.pinRevision(revision, proposed)),

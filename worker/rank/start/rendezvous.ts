@@ -57,6 +57,7 @@ export interface RendezvousResult {
   saver: Saver | undefined;
   frozen: FrozenWeights;
   shards: ShardGroup | undefined;
+  /** Whether an earlier attempt already finished training. */
   isFinished: boolean;
   /** Result of the attempt that finished training. Set on rank 0 only. */
   outcome?: RunResult | undefined;
@@ -129,7 +130,8 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
     withProgram,
     shards,
   );
-  // Use the preloaded weights only if no checkpoint was read. A failed read may have overwritten those weights.
+  // Use the preloaded weights only if the rank has not tried to read a checkpoint. Even a failed read may have
+  // overwritten those weights.
   const isLoaded = loaded !== undefined && !isRestored && restored.unusable.length === 0;
   const hasReplicated = isLoaded && !hasShardedWeights(layout);
   const isEmpty = isRestored ? restored.isPartial === true : !hasReplicated && expectsBroadcast(attempt, built);
@@ -228,7 +230,10 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
   };
 }
 
-/** If the state is sharded, opens the shard group, and opens a saver so that this rank can write its own shards. */
+/**
+ * If the state is sharded, opens the group of ranks that hold the shards. Also opens a Saver, so that this rank can
+ * write its own shards.
+ */
 async function openStorage(
   attempt: Attempt,
   { group, build, saver, probed }: Parts,

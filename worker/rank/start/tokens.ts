@@ -88,7 +88,10 @@ export class JobTokens {
     };
   }
 
-  /** Call once all datasets are open. Ranks then stop waiting for tokens that rank 0 lacks, and tokenize locally. */
+  /**
+   * Call this once all datasets are open. Another rank may be waiting for the tokens of a dataset that rank 0 has not
+   * opened. That rank then stops waiting, and tokenizes the dataset itself.
+   */
   dataOpened(): void {
     this.#dataOpened.resolve(undefined);
   }
@@ -140,7 +143,10 @@ export class JobTokens {
     }
   }
 
-  /** Downloads the tokens from rank 0, but switches to the faster storage once rank 0 has uploaded them there. */
+  /**
+   * Downloads the tokens from rank 0. Once rank 0 has uploaded the tokens to the job's storage, the download continues
+   * from the storage, which is faster.
+   */
   async #fetchOfRank0(id: string, folder: string, group: TokenGroup): Promise<string | undefined> {
     const manifest = await this.#manifestOfRank0(id, group);
     if (manifest === undefined) return undefined;

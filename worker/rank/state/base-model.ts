@@ -68,8 +68,8 @@ export async function loadBaseModel(
 
   const { stored, referenced } = splitFrozen(restored.state.frozen ?? [], plans[0]!.names);
   const weights = referenced.map((each) => ({ ...specOf(each), isBfloat16: built.bfloat16Weights.has(each.name) }));
-  // If the ranks have different plans, skip loading, because their collectives would not match. A later check of the
-  // plans fails the attempt.
+  // If the ranks have different plans, skip loading, because their collectives would not match. The plans are compared
+  // again later, and the mismatch then fails the attempt.
   const isAgreed = plans.every(({ planHash }) => planHash === own.planHash);
   if (plans[0]!.isNeeded && isAgreed) await loadRounds(context, parts, weights);
   const held = referenced.length === 0 ? restored : { ...restored, state: { ...restored.state, frozen: stored } };
@@ -197,7 +197,8 @@ export async function identifyBaseFiles(
   // A job that only evaluates needs no digests, unless it has restored a checkpoint that refers to the base model.
   if (config.rank > 0 || (onlyEvaluates(config) && !(isRestored && refersToBase))) return {};
   const { baseFiles, copiedFiles } = restored.identity ?? {};
-  // If training has ended, reuse the recorded digests. Only the export still reads the files, and it verifies them.
+  // If training has ended, reuse the recorded digests without checking them. From now on, only the model export reads
+  // the files, and the export checks the digests itself.
   if (restored.outcome !== undefined) return { baseFiles, copiedFiles };
   if (refersToBase) return { baseFiles: await checkBaseFiles(context, pretrained, restored) };
   return { copiedFiles: copiedFiles ?? (await pretrained.digestsOfCopies()) };

@@ -22,6 +22,7 @@ export function overdueAfterMs(
   return 1000 * (timeoutSeconds / 4 + bytes / minBytesPerSecond);
 }
 
+/** Calls `onOverdue` if a background write exceeds `limitMs` or fails with a StorageError. */
 export async function watchWrite<T>(write: Promise<T>, limitMs: number, onOverdue: () => void): Promise<T> {
   const timer = setTimeout(onOverdue, limitMs);
   try {
@@ -43,9 +44,9 @@ export interface StopTimes {
   intervalSeconds: number;
 }
 
-/** How many steps still run after a stop request. The ranks must agree on a final step that no rank has reached yet. */
+/** Training continues for this many steps after a stop request, so that all ranks can agree on the same final step. */
 const stepsUntilStop = 3;
-/** No warning is given if a stop would lose less training time than this. */
+/** A short grace period causes a warning only if stopping the job could lose more training time than this. */
 const maxLostSeconds = 1800;
 
 /** Returns a warning if the grace period is too short for a final checkpoint, and a stop would lose much training. */

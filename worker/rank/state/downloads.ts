@@ -17,7 +17,7 @@ interface JobState {
   referenced?: ModelLocation | undefined;
   /**
    * Set if the job resumes another job's checkpoint (`checkpoint.resumeFrom`), and that checkpoint refers to a base
-   * model. The checkpoint's location of that model may be outdated, so the download waits until the program opens it.
+   * model. The location in the checkpoint may be outdated, so the model is downloaded only once the program opens it.
    */
   inheritsReference?: boolean;
 }
@@ -70,20 +70,22 @@ export class Downloads {
     if (this.downloadsBaseModel) await Promise.allSettled(this.#started.values());
   }
 
-  /** Prefetches an opened model, but only for a built-in program. A custom program may never load the weights. */
+  /**
+   * Called when the program opens a Hugging Face model. For a built-in program, starts downloading the weights. For a
+   * custom program, does nothing, because such a program may never load the weights.
+   */
   opened(location: ModelLocation, kind: WeightsKind): void {
     if (this.#context.config.training.program.builtin === undefined) return;
     void this.prefetchInitialWeights(location, kind);
     if (kind === 'model') void this.prefetchFrozenBase(location);
   }
 
-  /** If the job is new and this pod has rank 0, starts the download. A later {@link fetch} reports any error. */
+  /** In rank 0's pod of a new job, starts downloading the initial weights. A later {@link fetch} reports any error. */
   async prefetchInitialWeights(location: ModelLocation, kind: WeightsKind): Promise<void> {
     const isNeeded = location.commit !== undefined && this.isInFirstPod && (await this.isNewJob().catch(() => false));
     if (isNeeded) void this.fetch(location, kind);
   }
 
-  /** If this pod needs the base model that checkpoints refer to, starts downloading it. */
   prefetchBaseModel(location: ModelLocation): void {
     if (location.commit !== undefined && this.downloadsBaseModel) void this.fetch(location, 'model');
   }
@@ -120,7 +122,8 @@ export class Downloads {
     const share = { index: rank % processesPerWorker, count: processesPerWorker };
     const download = fetchWeights({ name, commit }, onProgress, kind, share);
     download.catch((error: unknown) => {
-      // Warn once per pod, and not for a cancelled download. In rank 0's pod, the error fails the attempt instead.
+      // Log one warning per pod, unless the download was cancelled. Rank 0's pod needs no warning, because a download
+      // error in that pod fails the attempt.
       if (this.isInFirstPod || share.index > 0 || !(error instanceof ProgramError)) return;
       this.#context.log.warn(`this pod cannot download ${name}, so other pods send it the weights: ${error.message}`);
     });
@@ -138,6 +141,7 @@ async function readJobState(context: Context): Promise<JobState> {
   return { isNew: checkpoint.resumeFrom === undefined, inheritsReference: inherited?.referenced !== undefined };
 }
 
+/** Reads the header of a job's newest checkpoint. Undefined if the job has no checkpoint. */
 async function readNewest(
   context: Context,
   job: Pick<AttemptLocation, 'directory' | 'jobUid'>,

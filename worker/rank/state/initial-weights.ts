@@ -31,7 +31,7 @@ import type { Downloads } from './downloads.ts';
 import { checkpointDirectory } from './restore.ts';
 import type { ShardGroup } from './shard-group.ts';
 
-/** Whether a rank without a checkpoint should expect to receive the replicated tensors from rank 0. */
+/** Whether this rank, if it has no checkpoint, should expect rank 0 to broadcast the tensors that are not sharded. */
 export function expectsBroadcast({ config: { rank, job, checkpoint } }: Context, built: BuildSummary): boolean {
   return rank > 0 && (job.attempt > 1 || checkpoint.resumeFrom !== undefined || built.hasInitialWeights);
 }
@@ -77,7 +77,7 @@ export class PretrainedFiles {
     if (!onlyEvaluates(config)) await (this.isReferenced ? this.digests() : this.digestsOfCopies());
   }
 
-  /** Runs on rank 0. If the model is an adapter, throws WorkerError if the adapter's base model has changed. */
+  /** Runs on rank 0. Throws WorkerError if the model is an adapter whose base model has changed since its training. */
   async checkAdapterBase(): Promise<void> {
     const { name, adapter } = this.#weights?.source ?? {};
     const change = adapter?.baseFiles && baseFileChange(adapter.baseFiles, await this.digests());
@@ -89,6 +89,7 @@ export class PretrainedFiles {
     throw new WorkerError({ class: 'configuration', reason: 'BaseModelChanged', message: `${problem}; ${advice}` });
   }
 
+  /** Undefined unless the model starts from a Hugging Face model. */
   get source(): ModelLocation | undefined {
     return this.#weights?.source;
   }
@@ -112,7 +113,7 @@ export class PretrainedFiles {
   }
 
   /**
-   * Downloads and hashes the base model's files. Rank 0 calls this before and after reading them, to detect changes.
+   * Downloads and hashes the base model's files. To detect changes, rank 0 calls this before and after loading them.
    * @throws StorageError if the files have changed since the first call; WorkerError or StorageError for other failures
    */
   async digests(): Promise<BaseFile[]> {
@@ -125,8 +126,8 @@ export class PretrainedFiles {
   }
 
   /**
-   * Runs on rank 0. Downloads and hashes the base model's files that an export will copy tensors from. An export copies
-   * the tensors that training does not use, such as a vision tower. Returns undefined if there are no such files.
+   * Runs on rank 0. An export copies unused tensors, such as a vision tower, from the base model's files. This method
+   * downloads and hashes the files that hold such tensors. Returns undefined if there are no such files.
    * @throws WorkerError or StorageError
    */
   async digestsOfCopies(): Promise<BaseFile[] | undefined> {
@@ -137,6 +138,7 @@ export class PretrainedFiles {
     return await (this.#digestsOfCopies ??= digest().catch(throwAsWorkerError));
   }
 
+  /** Runs on rank 0. Returns whether the job is new. If it is new, first waits until the files are downloaded. */
   async fetchIfNewJob(): Promise<boolean> {
     const isNewJob = await this.downloads.isNewJob();
     if (isNewJob) await this.fetch();
@@ -158,7 +160,10 @@ export class PretrainedFiles {
     return files.flat();
   }
 
-  /** Whether this rank can help to read the weights. Requires sharded weights, and all of `files` in the Hub cache. */
+  /**
+   * Whether this rank can read a part of the pretrained weights for the other ranks. This requires that the weights are
+   * sharded, and that all of `files` are in this pod's Hub cache.
+   */
   canShareReading(files: readonly CachedFile[], state: TrainingState): boolean {
     if (this.#weights === undefined) return true;
     const { source, names } = this.#weights;

@@ -6,14 +6,16 @@ import type { Storage } from '../../io/storage/storage.ts';
 import type { Context } from '../context.ts';
 
 /**
- * Opens the job's storage. If the job sets no timeout, requests are retried until an S3 outage ends, because exiting
- * would lose the node and all unsaved steps. After SIGTERM, the request timeout is at least the pod's grace period.
+ * Opens the job's storage. If the job sets no timeout, requests are retried until an S3 outage ends. Exiting instead
+ * would give up the job's Kubernetes node and lose all unsaved steps. After SIGTERM, the request timeout is at least
+ * the pod's grace period.
  */
 export function jobStorage(context: Pick<Context, 'config' | 'stopping' | 'log' | 'outages'>): Storage {
   const { config, stopping, log, outages } = context;
   const { timeoutSeconds } = config.checkpoint;
-  // Wait for an outage to end only if the pod's own network works. With several workers, assume that it works, because
-  // peers would report a disconnected worker as lost. With one worker, a recent poll by the operator proves it.
+  // Wait for a storage outage to end only if this pod's own network works. If the job has several workers, assume that
+  // the network works, because the other workers would report a disconnected worker as lost. If the job has one worker,
+  // require that the operator has recently polled this pod.
   const isConnected = () =>
     config.worldSize > config.processesPerWorker || config.rank > 0 || outages?.isPolled === true;
   return openStorage({

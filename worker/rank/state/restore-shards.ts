@@ -68,7 +68,7 @@ async function runOnPeers({ allGather }: ShardGroup, task: PeerTask): Promise<re
   return (await allGather('restore', '')).slice(1);
 }
 
-/** On ranks other than 0: runs each task from rank 0 on `buffer`, until the search ends. Throws StorageError. */
+/** Runs the tasks that rank 0 sends during its checkpoint search, reading into `buffer`. Throws StorageError. */
 async function followSearch(
   { allGather, files, peers }: ShardGroup,
   buffer: TrainingState,

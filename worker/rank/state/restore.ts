@@ -38,8 +38,8 @@ export interface Restored {
   /** The newest checkpoint that was skipped. It may belong to this job or to the job in checkpoint.resumeFrom. */
   skipped?: CheckpointSearch['skipped'][number] | undefined;
   /**
-   * The other job, if `state` comes from another job's checkpoint. This job then saves `state` immediately, because the
-   * other job's checkpoint may be deleted.
+   * If `state` comes from another job's checkpoint, this field identifies that job. The current job then saves its own
+   * copy of `state` immediately, because the other job's checkpoint may be deleted.
    */
   otherJob?: { directory: string; jobUid: string } | undefined;
   /** Describes the checkpoint or in-memory snapshot that `state` came from, for messages to the user. */
@@ -154,7 +154,7 @@ export function refusal(
   return configurationError({ reason, message: `${problem}. ${choices.join('; ')}` });
 }
 
-/** If training already finished with the checkpoint's weights, returns the saved result. Program edits are ignored. */
+/** If an earlier attempt finished training at this checkpoint, returns its result, even if the code has changed. */
 async function outcomeOf(
   context: Context,
   { state, newest }: CheckpointSearch,
@@ -240,7 +240,7 @@ export interface Resumed {
   warnings: Warning[];
 }
 
-/** Adds the total number of updates and the warmup length to `identity`. The job trains from `start` to `steps`. */
+/** Adds the total number of optimizer updates and the warmup length to `identity`. `steps` is the job's last step. */
 export function withDuration(identity: JobIdentity, start: TrainingState, steps: number): JobIdentity {
   const totalUpdates = updatesAfter(steps, start, identity.schedule.accumulationSteps);
   const { warmupRatio } = identity.schedule;

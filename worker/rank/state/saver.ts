@@ -105,6 +105,7 @@ export class Saver {
     await checkFreeSpace(attemptDirectory(this.#options), unwritten, this.#options.storage);
   }
 
+  /** Marks checkpoint files as unusable, so that they do not count toward the number of checkpoints to keep. */
   markUnusable(files: readonly string[]): void {
     this.#unusable = new Set(files);
   }
@@ -156,7 +157,8 @@ export class Saver {
       if (step > state.step) await remove(path);
     const expected = history.validations.findLast(({ isBest }) => isBest)?.step;
     const stored = await inspectBestModel(this.#options, storage);
-    // Return if the stored best model is as expected. No model needs to be stored for step 0 (validation.onStart).
+    // If the stored best model matches `history`, there is nothing to fix. If the best step is 0 (validation.onStart),
+    // no model needs to be stored.
     if (stored === undefined ? !savesBest || !expected : expected !== undefined && stored.step === expected)
       return undefined;
     if (expected === state.step) {
@@ -176,11 +178,13 @@ export class Saver {
     };
   }
 
+  /** Queues a checkpoint. */
   save(state: TrainingState, history: History | undefined): void {
     this.#next = { state, history };
     this.#writing ??= this.#run();
   }
 
+  /** Queues `state` as the best model, replacing the previous one. */
   saveBest(state: TrainingState, history: History | undefined): void {
     this.#best = { state, history };
     this.#writing ??= this.#run();
@@ -267,7 +271,8 @@ export class Saver {
   /** Writes the queued best model, if any, and then returns the next checkpoint to write. */
   async #take(): Promise<Progress | undefined> {
     for (;;) {
-      // Dequeue the best model and the checkpoint together, so that new best models cannot starve the checkpoint.
+      // Dequeue the best model and the checkpoint together. Otherwise a steady stream of new best models could delay
+      // the checkpoint forever.
       const best = this.#best;
       const next = this.#next;
       this.#best = undefined;

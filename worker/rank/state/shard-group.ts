@@ -79,8 +79,9 @@ export async function openShardGroup(
 }
 
 /**
- * Exchanges addresses with the other ranks, and starts to store and forward the tensor values that they send. Ranks
- * must pass a barrier before they send any values.
+ * Exchanges addresses with the other ranks, and starts accepting tensor values from them. Received values are stored,
+ * and forwarded to any other ranks that need them. After this call, all ranks must pass a barrier before any rank sends
+ * values.
  */
 export async function exchangePieces(
   { config: { rank, job, startupSeconds }, environment }: Context,
@@ -159,7 +160,10 @@ export async function requireSharedStorage(context: Context, member: Group['memb
   throw new WorkerError({ class: 'configuration', reason: 'StorageNotShared', message, blamedRank: 0 });
 }
 
-/** Finds the ranks that do not share rank 0's volume. Each rank tries to read rank 0's test file and write a file. */
+/**
+ * Finds the ranks that do not share rank 0's volume. Rank 0 writes a test file. Each rank then tries to read that file,
+ * and to write a file of its own.
+ */
 async function probeStorage(context: Context, member: Group['member']): Promise<Probed> {
   const { rank, worldSize, processesPerWorker, job } = context.config;
   const own = checkpointDirectory(context);

@@ -48,7 +48,7 @@ export class CompilationTracker {
     this.#isTraining = true;
   }
 
-  /** Call this every {@link progressIntervalMs}. Otherwise one slow compilation leaves the log silent for a minute. */
+  /** Call this every {@link progressIntervalMs}, so that the log shows progress even during one long compilation. */
   logProgress(): void {
     if (this.#latest === undefined || this.#compilingSinceMs === undefined) return;
     const { done, total } = this.#latest;

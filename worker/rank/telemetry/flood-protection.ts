@@ -8,8 +8,8 @@ const headerEnd = '\r\n\r\n';
 const coalesceMs = 10;
 
 /**
- * Passes `server` only the headers of a connection's first request. Otherwise a client could pipeline thousands of
- * requests, and Node would parse them all without yielding to probes and heartbeats.
+ * Forwards only the headers of a connection's first request to `server`. Otherwise a client could pipeline thousands of
+ * requests. Node would parse them all at once, which would delay health probes and heartbeats.
  */
 export function serveFirstRequest(server: Server, socket: Socket): void {
   let received = '';

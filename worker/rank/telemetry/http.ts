@@ -12,10 +12,14 @@ export interface TelemetryOptions {
   host: string;
   port: number;
   metrics: () => Promise<{ contentType: string; text: string }>;
+  /** Defaults to always healthy. */
   healthy?: () => Promise<boolean>;
   /** Whether training has started. */
   ready: () => boolean | Promise<boolean>;
-  /** The /status body, or undefined for a 404. Ranks other than 0 respond only to report on peers, DNS or storage. */
+  /**
+   * Returns the body of a /status response. If the result is undefined, the server responds with 404. A rank other than
+   * 0 returns a body only if it has something to report about its peers, DNS or storage.
+   */
   status: () => WorkerReport | undefined | Promise<WorkerReport | undefined>;
 }
 

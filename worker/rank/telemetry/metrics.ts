@@ -100,7 +100,7 @@ export function createMetrics(source: MetricsSource) {
     'device',
     'precision',
   );
-  // Remove the default value of 0 from the metrics that are unknown before the first step.
+  // These metrics are unknown before the first step. Remove their initial value, so that they are not reported as 0.
   const unknown = [loss, learningRate, lowerBound, snapshotStep, tokens, utilization, gradientNorm, quantizationError];
   for (const metric of unknown) metric.remove();
   const { engine: name, device, precision } = source.engine;
@@ -125,6 +125,7 @@ export function createMetrics(source: MetricsSource) {
       if (work.tokens !== undefined) tokens.inc(work.tokens);
       if (modelFlopsUtilization !== undefined) utilization.set(modelFlopsUtilization);
     },
+    /** Mean over all ranks. */
     loss: (mean: number) => loss.set(mean),
     validated: ({ metrics }: ValidationResult) => {
       for (const [metric, value] of Object.entries(metrics)) validation.set({ metric }, value);

@@ -36,7 +36,8 @@ export function waitingAdvice(
   { algorithm }: Pick<WorkerConfig['communication'], 'algorithm'>,
 ): string | undefined {
   const measured = withMeasuredTimes(operations, steps);
-  // The link may have been slow only during calibration. So give advice only if the last step also had to wait.
+  // The network speed was measured once, before training, and the network may have been slow only at that time. So give
+  // advice only if the last recorded step also spent much of its time waiting for communication.
   const waitedSeconds = secondsIn(steps[steps.length - 1]!, ['wait']);
   if (waitedSeconds <= maxWaitedShare * (waitedSeconds + computeSecondsOf(measured))) return undefined;
   const device = constants.allReduceTimes ? 'gpu' : 'cpu';

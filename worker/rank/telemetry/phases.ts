@@ -20,7 +20,10 @@ export class PhaseTracker {
     return this.#phase;
   }
 
-  /** Ends the current phase and starts `phase`. For background work, a phase covers only the time spent waiting. */
+  /**
+   * Ends the current phase and starts `phase`. If a phase's work runs in the background, the phase measures only how
+   * long the rank waits for that work.
+   */
   enter(phase: StartupPhase | 'training'): void {
     const nowMs = this.#clock();
     if (!this.#hasStepped && this.#phase !== 'training')
@@ -38,7 +41,7 @@ export class PhaseTracker {
     this.enter(this.#hasStepped ? 'training' : 'firstStep');
   }
 
-  /** Ends the startup. Only the first call counts, so that a late step report cannot end a `validating` phase. */
+  /** Ends the startup. Later calls do nothing, so that a delayed report of a step cannot end a `validating` phase. */
   stepEnded(): void {
     if (this.#hasStepped) return;
     this.enter('training');
@@ -46,6 +49,7 @@ export class PhaseTracker {
     this.#log(describeStartup(this.#seconds));
   }
 
+  /** Call periodically. */
   logProgress(): void {
     const { firstStepSeconds = 0, validationSeconds = 0 } = this.status;
     if (validationSeconds > 1) this.#log(`validating: ${validationSeconds} s`);

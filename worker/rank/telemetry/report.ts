@@ -73,6 +73,7 @@ export interface Run {
   outcome?: RunResult;
 }
 
+/** Number of steps over which rates are computed. */
 const recentSteps = 20;
 
 export function beginRun(config: WorkerConfig, engine: EngineName, settings: EngineSettings): Run {
@@ -123,6 +124,7 @@ export function withPoint(run: Run, done: StepDone, loss: number | undefined): R
 
 const maxRecorded = 6;
 
+/** Returns a copy of `plan` that has only the gradient buckets shown in timelines. */
 function gradientPlan(plan: AllReducePlan): AllReducePlan {
   return { ...plan, buckets: recordedBuckets(plan.buckets) };
 }
@@ -146,7 +148,7 @@ export function withRecorded(run: Run, step: RecordedStep): Run {
   if (agreed === undefined || built === undefined) return run;
   const { constants } = agreed;
   const plan = gradientPlan(agreed.plan);
-  // Drop the steps of an earlier attempt, because that attempt had a different all-reduce plan.
+  // If the timeline comes from an earlier attempt, drop its steps. They ran with a different all-reduce plan.
   const before = run.timeline?.constants === constants ? run.timeline.steps : [];
   const timeline: Timeline = {
     rank,
@@ -172,13 +174,15 @@ export function withRecorded(run: Run, step: RecordedStep): Run {
   return { ...run, timeline };
 }
 
+/** Mean duration of recent steps, or undefined before the first step. */
 export function stepSeconds(run: Run): number | undefined {
   return mean(run.recent.map(({ seconds }) => seconds));
 }
 
 /**
- * Estimates the remaining time from the recent step time and the mean pause for validation and checkpoints. Time spent
- * in the current step is subtracted, up to one mean step time. Undefined before the first step and after the last step.
+ * Estimates the remaining training time. The estimate uses the duration of recent steps, plus the mean time per step
+ * for validation and checkpoints. The time already spent in the current step is subtracted, but never more than the
+ * duration of one step. Returns undefined before the first step and after the last step.
  */
 export function remainingSeconds(run: Run, nowMs: number): number | undefined {
   const { period, trained, step, totalSteps } = run;
@@ -343,7 +347,8 @@ function fineTuningOf(run: Run): Pick<FinalReport, 'fineTuned' | 'completion' | 
   const { pretrained } = built?.model ?? {};
   const { completions = [] } = predictions ?? {};
   const cut = (text: string) => (text.length > maxShownCharacters ? `${text.slice(0, maxShownCharacters)}…` : text);
-  // An evaluation-only job writes no model and no HTML report, so only the final report can show all its completions.
+  // A job with zero steps only evaluates a model. It writes no model and no HTML report, so include all its completions
+  // in the final report.
   if (totalSteps === 0) {
     const all = completions.flatMap(({ samples }) => samples);
     return all.length === 0

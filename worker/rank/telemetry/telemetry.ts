@@ -238,6 +238,7 @@ export class Telemetry {
     if (!this.#ready) this.#preparation = { ...preparation, ...(loading && { loading }) };
   }
 
+  /** Records the progress of a checkpoint's write. `progress` is undefined once the write has ended. */
   saving(progress: WorkerReport['saving']): void {
     this.#saving = progress;
   }
@@ -270,7 +271,10 @@ export class Telemetry {
     return { ...this.#run.trained, exposedSeconds: this.#run.exposedSeconds };
   }
 
-  /** A step that no rank will pass within the next half second. This assumes that ranks are at most one step apart. */
+  /**
+   * A future step number, far enough ahead that no rank will get past it within the next half second. The estimate
+   * assumes that ranks are at most one step apart.
+   */
   get unreachedStep(): number {
     return this.#run.step + 2 + Math.ceil(0.5 / Math.max(stepSeconds(this.#run) ?? 1, 1e-4));
   }
@@ -425,6 +429,7 @@ export class Telemetry {
     this.#metrics.loss(loss);
   }
 
+  /** Marks the checkpoint of `step` as overdue if `write` is late or fails. */
   watchCheckpoint<T>(step: number, write: Promise<T>): Promise<T> {
     const { timeoutSeconds = defaultStorageTimeoutSeconds, directory } = this.#context.config.checkpoint;
     const limitMs = overdueAfterMs(timeoutSeconds, this.#run.built, this.#run.checkpoint === undefined);

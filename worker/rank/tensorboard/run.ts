@@ -52,7 +52,8 @@ export class TensorBoardRun {
   }
 
   validated({ step, metrics }: ValidationResult): void {
-    // A resumed job validates its checkpoint's step again. Open the log at that step, so the old result is replaced.
+    // A resumed job repeats the validation at its checkpoint's step. Start the log at that step, so that TensorBoard
+    // replaces the old result with the new result.
     this.#validation ??= this.#open('validation', this.#options.step);
     this.#validation.append(scalarsEvent({ step, values: metrics }, this.#options.now()));
   }
@@ -88,8 +89,8 @@ export class TensorBoardRun {
 const eventFile = /^events\.out\.tfevents\.(\d+)\.(.+)$/;
 
 /**
- * Returns a job's TensorBoard directory. If an earlier job used the name, adds a suffix such as `.2`. The result cannot
- * collide with another job's name, since job names contain no dots. Throws StorageError.
+ * Returns a job's TensorBoard directory, which is named after the job. If an earlier job had the same name, adds a
+ * suffix such as `.2`. Job names contain no dots, so the result is never another job's name. Throws StorageError.
  */
 async function runDirectory(
   directory: string,
@@ -103,7 +104,7 @@ async function runDirectory(
   }
 }
 
-/** Path of a new event file that sorts after all existing ones. Throws StorageError. */
+/** Returns a path for a new event file. Its name sorts after the existing event files. Throws StorageError. */
 async function nextEventFile(runPath: string, uid: string, storage: Storage): Promise<string> {
   const numbers = (await listDirectory(runPath, storage)).map((file) => Number(eventFile.exec(file)?.[1] ?? 0));
   const next = String(Math.max(0, ...numbers) + 1).padStart(6, '0');
@@ -146,6 +147,7 @@ class EventFile {
     this.#writing ??= this.#write();
   }
 
+  /** Resolves when all records are written or writing has failed. */
   async close(): Promise<void> {
     this.#closing.abort();
     await this.#writing;

@@ -29,7 +29,7 @@ export function groupVersions(types: readonly ResourceType[]): { group: string; 
   return [...seen.values()];
 }
 
-/** The emulated Kubernetes minor version. Clients warn about a large version skew. */
+/** The Kubernetes minor version that this server reports. Clients warn if it is far from their own version. */
 const minor = 36;
 
 /** Response for /version. The `+hayate` suffix shows that the server is not a real kube-apiserver. */

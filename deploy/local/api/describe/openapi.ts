@@ -53,7 +53,6 @@ function kindPaths(type: ResourceType, root: string): [string, object][] {
   ];
 }
 
-/** Returns the reverse-DNS schema name, such as `dev.hayate.v1alpha1.TrainingJob`. */
 function schemaName({ group, version, kind }: ResourceType): string {
   const prefix = group === '' ? ['io', 'k8s', 'api', 'core'] : group.split('.').reverse();
   return [...prefix, version, kind].join('.');

@@ -145,7 +145,7 @@ const pod: readonly Column[] = [
   wide('Node', text('spec.nodeName')),
 ];
 
-/** Returns Terminating, or else the container's waiting or termination reason, or else the phase. Source: printPod. */
+/** Computes the STATUS column of `kubectl get pods`. Source: printPod in Kubernetes. */
 function podStatus(object: KubeObject): string {
   const phase = textAt(object, 'status.phase', 'Unknown');
   if (object.metadata.deletionTimestamp !== undefined && phase !== 'Succeeded' && phase !== 'Failed')

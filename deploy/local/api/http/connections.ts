@@ -11,7 +11,8 @@ export interface ConnectionLimits {
 
 /**
  * Enforces `limits` by closing existing connections, so that new connections are always accepted. If there are too many
- * connections, closes the least recently used. If too many bytes are buffered, closes the largest backlogs.
+ * connections, closes the least recently used connection. If too many bytes are buffered, closes the connections with
+ * the most unread bytes.
  * @returns a function to call for each authenticated request. It returns false if the request's connection was closed.
  */
 export function boundConnections(
@@ -36,7 +37,8 @@ export function boundConnections(
     clients.add(socket);
     closeFirst(clients, limits.clients);
     closeUnread(clients, limits.unreadBytes);
-    // Disconnect a client that pipelines requests, since it could queue thousands. Kubernetes clients never pipeline.
+    // If a client sends a request before its previous response has finished (HTTP pipelining), disconnect the client.
+    // It could otherwise queue thousands of requests. Kubernetes clients never use pipelining.
     const before = answers.get(socket);
     if (before !== undefined && !before.writableFinished) socket.destroy();
     answers.set(socket, response);

@@ -66,7 +66,6 @@ function decodePart(part: string): string {
   }
 }
 
-/** Throws 400 if an option is invalid. */
 export function writeOptions(query: URLSearchParams): Omit<WriteOptions, 'warnings'> {
   const dryRun = query.getAll('dryRun');
   if (dryRun.some((value) => value !== 'All'))
@@ -78,6 +77,7 @@ export function writeOptions(query: URLSearchParams): Omit<WriteOptions, 'warnin
   return { dryRun: dryRun.length > 0, fieldValidation };
 }
 
+/** Parses an integer query parameter. Throws 400 if it is malformed or below `minimum`. */
 export function integerParameter(query: URLSearchParams, name: string, minimum = 0): number | undefined {
   const text = query.get(name);
   if (text === null || text === '') return undefined;
@@ -112,7 +112,7 @@ export function contentType(request: IncomingMessage): string | undefined {
   return request.headers['content-type']?.split(';')[0]?.trim().toLowerCase();
 }
 
-/** Reads a request body. Throws 413 if it is too large, or 429 if in-flight bodies exceed their memory limit. */
+/** Reads a request body. Throws 413 if it is too large, or 429 if all concurrent bodies together are too large. */
 export type BodyReader = (request: IncomingMessage) => Promise<Buffer>;
 
 /** Creates the body reader of a server. All requests that it reads share one memory limit. */
@@ -165,8 +165,8 @@ export function parseBody(body: Buffer, mediaType: string | undefined, accepted:
 }
 
 function parseText(text: string, type: string): Json {
-  // JSON is valid YAML, but JSON.parse is faster. YAML is parsed with js-yaml, which runs in linear time. The YAML
-  // library that parses manifests would take quadratic time to check for duplicate keys.
+  // If a YAML body looks like JSON, use JSON.parse, which is faster. Parse other YAML with js-yaml, which takes linear
+  // time. Hayate's parser for manifests is not used here, because its check for duplicate keys takes quadratic time.
   const json = !type.endsWith('yaml') || /^\s*[{[]/.test(text);
   try {
     return (json ? JSON.parse(text) : load(text, { schema: CORE_SCHEMA })) as Json;

@@ -78,6 +78,7 @@ function fieldProblem(name: string, value: Json, field: string, kind: string): s
   return `json: cannot unmarshal ${wrong} into Go struct field ${kind}.${field} of type ${type}`;
 }
 
+/** If `value` does not have the type `wanted`, returns its actual type, named as in Go's JSON errors. */
 function mismatch(value: Json, wanted: ExpectedType): string | undefined {
   const actual = nameOf(value);
   switch (wanted) {

@@ -73,6 +73,7 @@ const valuePattern = /^(?:[A-Za-z0-9](?:[-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?)?$/;
 const qualifiedRule = `name part must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character (e.g. 'MyName',  or 'my.name',  or '123-abc', regex used for validation is '([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]')`;
 const valueRule = `a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character (e.g. 'MyValue',  or 'my_value',  or '12345', regex used for validation is '(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?')`;
 
+/** Validates the name, labels, annotations and owner references. A value that is too long gets no pattern check. */
 export function* metadataCauses(object: KubeObject): Generator<StatusCause> {
   const { name, labels = {}, annotations = {}, ownerReferences = [] } = object.metadata;
   const asLabel = object.kind === 'Namespace' || object.kind === 'Service';

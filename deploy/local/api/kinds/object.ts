@@ -81,6 +81,7 @@ export function jsonEqual(a: unknown, b: unknown): boolean {
   return keys.every((key) => Object.hasOwn(b, key) && jsonEqual(a[key], b[key]));
 }
 
+/** Serializes with sorted keys, so that equal values give equal strings. */
 export function canonicalText(value: unknown): string {
   const sorted = (_: string, inner: unknown): unknown =>
     isObject(inner) ? Object.fromEntries(Object.entries(inner).sort(([a], [b]) => (a < b ? -1 : 1))) : inner;

@@ -8,6 +8,7 @@ const magic = [0x6b, 0x38, 0x73, 0x00];
 const decoder = new TextDecoder();
 const text = (bytes: Uint8Array): string => decoder.decode(bytes);
 
+/** Yields a message's length-delimited fields. No other wire type is needed. */
 function* fieldsOf(message: Uint8Array): Generator<{ number: number; value: Uint8Array }> {
   const reader = new BinaryReader(message);
   while (reader.pos < reader.len) {

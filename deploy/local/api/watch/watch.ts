@@ -25,6 +25,7 @@ export interface Watch {
 
 export interface WatchPlan {
   bookmarks: boolean;
+  /** Undefined means no timeout. */
   timeoutMs: number | undefined;
   /** The resource version to resume from. If undefined, the watch first sends all existing objects. */
   since: number | 'now' | undefined;

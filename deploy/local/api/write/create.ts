@@ -52,6 +52,7 @@ function newObject(backend: Backend, request: WriteRequest, object: KubeObject):
   return complete;
 }
 
+/** Only custom resources and pods track metadata.generation. */
 export function hasGeneration(type: { schema?: unknown; plural: string; group: string }): boolean {
   return type.schema !== undefined || (type.group === '' && type.plural === 'pods');
 }

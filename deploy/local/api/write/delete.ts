@@ -20,6 +20,7 @@ export interface DeleteOptions {
 /** Blocks an owner's removal until its dependents are deleted. */
 export const foregroundFinalizer = 'foregroundDeletion';
 
+/** Built-in namespaces, which cannot be deleted. */
 export const permanentNamespaces: readonly string[] = ['default', 'hayate-system', 'kube-system'];
 
 /** Reads the options of a DELETE from its body, or else from its query. Throws a 400 error if an option is invalid. */
@@ -82,7 +83,7 @@ function checkPreconditions(type: ResourceType, live: KubeObject, options: Delet
   }
 }
 
-/** Computes the object's state after a DELETE. Returns `live` if nothing changes, and undefined if it is removed. */
+/** Returns the object as it is after a DELETE: `live` if nothing changes, or undefined if the object is removed. */
 function planDelete(
   type: ResourceType,
   live: KubeObject,

@@ -61,7 +61,7 @@ function checkIdentity(request: WriteRequest, live: KubeObject, wanted: KubeObje
   if (resourceVersion !== undefined && resourceVersion !== live.metadata.resourceVersion) throw conflict(type, name);
 }
 
-/** Returns the defaulted and validated result of the write. Only /status can change the status. Throws 422. */
+/** Returns the new object, with defaults applied. Only /status can change the status. Throws 422 if invalid. */
 function nextObject(request: WriteRequest, live: KubeObject, wanted: KubeObject): KubeObject {
   const { type, subresource } = request;
   const ofStatus = subresource === 'status';
@@ -109,6 +109,7 @@ function storeNext(backend: Backend, request: WriteRequest, live: KubeObject, ne
   return backend.store.putBounded(key, next);
 }
 
+/** Returns the accepted patch media types. Only core kinds support strategic merge patch. */
 export function patchTypes(type: ResourceType): string[] {
   return [
     'application/json-patch+json',
@@ -118,7 +119,6 @@ export function patchTypes(type: ResourceType): string[] {
   ];
 }
 
-/** Handles PATCH, except server-side apply. */
 export function patchObject(backend: Backend, request: WriteRequest, mediaType: string, body: Json): KubeObject {
   const live = liveObject(backend, request);
   const document = live as unknown as JsonObject;
@@ -147,6 +147,7 @@ function isStrategic(patch: Json): boolean {
 /** Completes the metadata of a patched object. A conflict is possible only if the patch sets a resourceVersion. */
 function preparePatched(patched: JsonObject, live: KubeObject, body: Json): JsonObject {
   const metadata = isObject(patched['metadata']) ? patched['metadata'] : {};
+  // If the patch removed `uid` or `creationTimestamp`, restore them.
   const { uid, creationTimestamp } = live.metadata;
   const kept = { uid: uid ?? null, creationTimestamp: creationTimestamp ?? null, ...metadata } as JsonObject;
   const named = isObject(body) && isObject(body['metadata']) ? body['metadata']['resourceVersion'] : undefined;

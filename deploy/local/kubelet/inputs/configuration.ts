@@ -9,6 +9,7 @@ export interface ConfigurationSource {
   optional: boolean;
 }
 
+/** The data of each ConfigMap and Secret, by {@link sourceKey}. */
 export type Configuration = ReadonlyMap<string, Readonly<Record<string, string>>>;
 
 /** Reads the data of a ConfigMap or Secret. Resolves to undefined if the object does not exist. */
@@ -18,6 +19,7 @@ export function configurationResource(kind: ConfigurationSource['kind']): Resour
   return { group: '', version: 'v1', plural: kind === 'Secret' ? 'secrets' : 'configmaps' };
 }
 
+/** Decodes the `data` field, which is base64 in a Secret and plain text in a ConfigMap. */
 export function decodeData(
   kind: ConfigurationSource['kind'],
   data: Readonly<Record<string, string>> = {},

@@ -7,7 +7,6 @@ import type { Container } from '@hayate/operator/kube/core.ts';
 import type { Pod } from '../pod.ts';
 import { type Configuration, sourceKey } from './configuration.ts';
 
-/** Runtime values that the kubelet provides in addition to the pod spec. */
 export interface PodRuntime {
   hostPorts: HostPorts;
   nodeName: string;
@@ -77,7 +76,8 @@ export function podEnvironment(
   // As in the worker images, make malloc use transparent huge pages, which avoid most page faults on large tensors.
   env['GLIBC_TUNABLES'] ??= 'glibc.malloc.hugetlb=1';
   env['PATH'] = [dirname(nodePath), env['PATH'] ?? '/usr/local/bin:/usr/bin:/bin'].join(delimiter);
-  // As in a cluster, a pod that requests no GPU sees none. HAYATE_DEVICE=gpu exposes the host's GPUs to all pods.
+  // Hide all GPUs from a pod that requests none, as a cluster does. But if the kubelet has HAYATE_DEVICE=gpu, all pods
+  // see the host's GPUs.
   const shared = host['HAYATE_DEVICE'] === 'gpu' ? host['CUDA_VISIBLE_DEVICES'] : '';
   if (shared !== undefined) env['CUDA_VISIBLE_DEVICES'] = shared;
   env['HOSTNAME'] = pod.spec.hostname ?? pod.metadata.name;
@@ -162,11 +162,11 @@ function referredValue(
   const { containerName, resource, divisor } = resourceFieldRef;
   const of = pod.spec.containers.find(({ name }) => name === containerName) ?? container;
   const amount = resourceAmount(of, resource, facts.capacity) / (parseQuantity(divisor) || 1);
-  // Round up, as Kubernetes does. toPrecision keeps a rounding error such as 3.0000000000000004 from giving 4.
+  // Round up, as Kubernetes does. Call toPrecision first, so that 3.0000000000000004 is not rounded up to 4.
   return String(Math.ceil(Number(amount.toPrecision(12))));
 }
 
-/** Resolves a field such as `limits.cpu`. Requests default to limits, and limits to the node's capacity. */
+/** Resolves a field such as `limits.cpu`. Requests default to limits, and limits default to the node's capacity. */
 function resourceAmount({ resources }: Container, field: string, capacity: PodRuntime['capacity']): number {
   const [kind, name = ''] = field.split(/\.(.*)/);
   const limit = parseQuantity(resources?.limits?.[name]);

@@ -93,7 +93,10 @@ class LogReader {
     }
   }
 
-  /** Opens the next newer log file, if there is one. If the current file is unset or deleted, opens the oldest file. */
+  /**
+   * Opens the next newer log file, if there is one. If no file has been opened yet, or if the current file was deleted,
+   * opens the oldest file.
+   */
   async #next(): Promise<OpenFile | undefined> {
     for (;;) {
       const inodes = this.#inodes();

@@ -40,6 +40,7 @@ export const requiredCudaLibraries: readonly string[] = [
 const oldestDriver = [580, 0] as const;
 const oldestComputeCapability = 7.5;
 
+/** The reasons why a process on this machine cannot use a GPU. Empty if it can. */
 export function gpuSupportProblems(machine: Machine): string[] {
   return [...gpuProblems(machine), ...libraryProblems(machine.cudaFiles)];
 }
@@ -48,6 +49,7 @@ export function visibleGpus(machine: Pick<Machine, 'gpus' | 'visibleDevices'>): 
   return visibleDevices(machine).map(({ gpu }) => gpu);
 }
 
+/** A GPU and the CUDA_VISIBLE_DEVICES value that selects it. */
 export interface VisibleDevice {
   name: string;
   gpu: Gpu;
@@ -67,7 +69,7 @@ export function visibleDevices({
   return visible;
 }
 
-/** `name` is an index, a UUID prefix or a MIG instance id. For any MIG instance, the first GPU is returned. */
+/** Finds a GPU by index or by UUID prefix. If `name` is the id of a MIG instance, returns the first GPU. */
 function findGpuByName(name: string, gpus: readonly Gpu[]): Gpu | undefined {
   if (/^\d+$/.test(name)) return gpus[Number(name)];
   if (name.startsWith('MIG-')) return gpus[0];
@@ -129,6 +131,7 @@ export function gpuMemoryLimitMib(env: NodeJS.ProcessEnv): number | undefined {
   return limitMib <= 0 ? undefined : limitMib;
 }
 
+/** Returns an error message if the limit is malformed, or exceeds the GPU's memory. */
 export function limitProblem(
   limitMib: number | undefined,
   gpu: { name: string; memoryMiB: number },

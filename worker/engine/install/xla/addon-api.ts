@@ -52,7 +52,7 @@ export interface NativeClient extends Pick<Diagnostics, 'mark' | 'between' | 'cl
   serialize(executable: number): Uint8Array;
   deserialize(bytes: Uint8Array): number;
   unload(executable: number): void;
-  /** Runs an executable and returns the buffer id of its first output. The other outputs have the following ids. */
+  /** Runs an executable and returns the buffer id of its first output. The outputs have consecutive ids. */
   execute(executable: number, parameters: Float64Array): number;
   synchronize(): void;
   upload(data: Uint8Array, type: ElementType, shape: readonly number[]): number;

@@ -18,7 +18,8 @@ export interface LoadedPlugin {
 const gpuFlags = [
   // Captures convolutions in CUDA graphs too, which saves 13 % of a ResNet-50 step in bfloat16 on an H200.
   '--xla_gpu_enable_command_buffer=+CONVOLUTION',
-  // Disables partitioning of the GPU memory pool. It fragments the pool, and helps only XLA's own collectives.
+  // Stops XLA from partitioning the GPU memory pool. Partitioning fragments the pool, and helps only XLA's own
+  // collectives.
   '--xla_gpu_enable_allocator_spatial_partitioning=false',
 ];
 
@@ -34,7 +35,10 @@ export function xlaFlags(device: 'cpu' | 'gpu', userFlags = ''): string {
   return device === 'cpu' || isFileName ? flags : `${gpuFlags.join(' ')} ${flags}`.trim();
 }
 
-/** Advice for a plugin that fails to load. The installer skips existing files, so the user must remove them first. */
+/**
+ * Returns advice on how to reinstall a PJRT plugin that failed to load. The installer does not overwrite existing
+ * files, so the advice tells the user to remove the old installation first.
+ */
 export function reinstallAdvice(device: 'cpu' | 'gpu', env: NodeJS.ProcessEnv): string {
   const { root, wheels } = xlaPaths(env, device);
   const run = `run npx hayate install ${device}`;
@@ -55,11 +59,13 @@ export function loadPlugin(device: 'cpu' | 'gpu', env: NodeJS.ProcessEnv): Loade
   const addon = loadXlaAddon(addonFile, command);
   const flags = xlaFlags(device, env['XLA_FLAGS']);
   addon.setEnvironment('XLA_FLAGS', flags);
-  // Hide XLA's error log, which has noise such as slow autotuning. XLA still returns real errors to the caller.
+  // Hide XLA's error log by default, because it contains harmless messages, for example about slow autotuning. Real
+  // errors are not lost, because XLA also returns them to the caller.
   addon.setEnvironment('TF_CPP_MIN_LOG_LEVEL', env['TF_CPP_MIN_LOG_LEVEL'] ?? '3');
   try {
     const cuda = cudaFiles(file, env);
-    // Preload NVRTC's builtins library, which cuDNN's fused attention needs. NVRTC has no RPATH to find it.
+    // cuDNN's fused attention compiles kernels with NVRTC, and NVRTC needs its `nvrtc-builtins` library. Load that
+    // library in advance, because NVRTC has no RPATH and would not find the library by itself.
     if (device === 'gpu') for (const library of cuda.nvrtcBuiltins) addon.loadLibrary(library);
     return { addon, file, flags, cuda, version: `0.${addon.loadPlugin(file, device === 'gpu')}` };
   } catch (cause) {

@@ -33,6 +33,7 @@ export interface XlaPaths {
   plugin: string;
   /** Whether HAYATE_XLA_PLUGIN names the plugin. */
   isExternal: boolean;
+  /** The Python wheels that contain the plugin. Undefined if `isExternal` is set. */
   wheels: WheelSet | undefined;
 }
 
@@ -49,7 +50,7 @@ export function xlaPaths(env: NodeJS.ProcessEnv, device: 'cpu' | 'gpu'): XlaPath
 /** Whether XLA is installed for `device`. Does not check that the file in HAYATE_XLA_PLUGIN exists. */
 export function isInstalled(env: NodeJS.ProcessEnv, device: 'cpu' | 'gpu'): boolean {
   const { plugin, addon, isExternal } = xlaPaths(env, device);
-  // Use an external plugin only for GPU jobs, because HAYATE_XLA_PLUGIN usually names a CUDA plugin.
+  // If HAYATE_XLA_PLUGIN is set, count XLA as installed only for the GPU. That variable usually names a CUDA plugin.
   return (isExternal ? device === 'gpu' : existsSync(plugin)) && existsSync(addon);
 }
 

@@ -4,10 +4,12 @@ import type { Device, Inputs, Kernels } from '../device.ts';
 /**
  * Batch normalization in training, over all axes but the last (Ioffe and Szegedy, 2015).
  *
- * Inputs: x […, C]; gamma, beta, movingMean and movingVariance [C]; and optionally residual […, C], which is added to
- * the result. The attribute `activation` may be relu, which is applied last.
+ * The input `x` has shape […, C]. The inputs `gamma`, `beta`, `movingMean` and `movingVariance` have shape [C]. The
+ * optional input `residual` has the shape of `x`, and is added to the normalized values. If the attribute `activation`
+ * is relu, a ReLU is applied last.
  *
- * Outputs: y […, C]; mean and biased variance of the batch [C], for the gradient; new moving mean and variance [C].
+ * The first output is `y`, with the shape of `x`. The next two outputs are the mean and the biased variance of the
+ * batch, which the backward pass needs. The last two outputs are the updated moving mean and moving variance.
  */
 function batchNorm(
   device: Device,

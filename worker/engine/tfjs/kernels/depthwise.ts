@@ -33,7 +33,10 @@ export const depthwiseGradients: Kernels = {
     }),
 };
 
-/** Calls `visit` with the offsets of channel 0, for each output pixel and filter position. Skips the padding. */
+/**
+ * Calls `visit` for each output pixel and filter position, except for positions in the padding. The arguments are the
+ * offsets of channel 0 in the input, the output gradient and the filter.
+ */
 function eachTap(w: Window, visit: (xAt: number, dyAt: number, filterAt: number) => void): void {
   for (let n = 0; n < w.batchSize; n++) {
     for (let oh = 0; oh < w.outHeight; oh++) {

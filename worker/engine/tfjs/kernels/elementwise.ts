@@ -27,7 +27,7 @@ export const elementwise: Kernels<WasmDevice> = {
   // Cast to bool in JavaScript, because TensorFlow.js's kernel keeps only the lowest byte, so 256 would be false.
   Cast: (device, { x }: Inputs<'x'>, { dtype }: { dtype: DType }) => {
     if (dtype === x.dtype) return device.alias(x);
-    // If the device only infers shapes, also skip TensorFlow.js's kernel, which would still convert every element.
+    // If the device only infers shapes, use `map` too, because TensorFlow.js's kernel would convert every element.
     if (dtype !== 'bool' && device.computes) return device.call('Cast', { x }, { dtype });
     return map(device, x, dtype, (value) => Number(value !== 0));
   },

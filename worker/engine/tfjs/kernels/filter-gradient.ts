@@ -9,7 +9,10 @@ import { copyRow, transpose } from './permute.ts';
 /** Up to this many input channels, {@link byPatches} is faster and uses less memory than {@link byConvolution}. */
 const fewChannels = 4;
 
-/** Images are processed in groups. `bytes` limits the temporaries of a group. `images` is the minimum group size. */
+/**
+ * Images are processed in groups. `bytes` limits the size of a group's temporary tensors, and `images` is the minimum
+ * number of images in a group.
+ */
 const limits = { patches: { bytes: 2 ** 20, images: 1 }, convolution: { bytes: 2 ** 23, images: 16 } };
 
 /**
@@ -111,7 +114,10 @@ function byPatches(device: WasmDevice, { x, dy }: Inputs<'x' | 'dy'>, w: Window)
   return reshaped(product, w.filterShape);
 }
 
-/** Writes a row of the im2col matrix to `target` at `at`: the pixels of channel `c` under filter position [kh, kw]. */
+/**
+ * Writes one row of the im2col matrix to `target`, starting at index `at`. The row holds the input pixels of channel
+ * `c` that filter position [kh, kw] is multiplied with.
+ */
 function readTap(x: Float32Array, w: Window, kh: number, kw: number, c: number, target: HostData, at: number): void {
   const { outWidth, strideWidth } = w;
   const left = kw - w.padInfo.left;

@@ -63,9 +63,10 @@ function groupedLinearGrad(
   return gradient;
 }
 
-/** Splits each matrix's assignments into blocks. If only shapes are computed, one empty block stands for all blocks. */
+/** Splits each weight matrix's assignments into blocks. A run that computes only shapes gets a single empty block. */
 function assignBlocks(device: Device, groups: TensorInfo, numGroups: number) {
-  // Use half the mean number of assignments per matrix. Padding each last block then adds 25 % more rows on average.
+  // A block holds half the mean number of assignments per matrix. Each matrix's last block is padded with zeros, and at
+  // this block size the padding adds 25 % more rows on average.
   const blockRows = Math.ceil(elementsOf(groups.shape) / numGroups / 2);
   const blocksByGroup = new Map<number, number[][]>();
   if (!device.computes) return { blockRows, blocksByGroup: blocksByGroup.set(0, [[]]) };
@@ -78,7 +79,7 @@ function assignBlocks(device: Device, groups: TensorInfo, numGroups: number) {
   return { blockRows, blocksByGroup };
 }
 
-/** Returns the row of a tensor for a token-matrix pair. In a 2D tensor, all pairs of a token share one row. */
+/** Returns the tensor row of an assignment (a token-matrix pair). A 2D tensor has only one row per token. */
 function rowOf({ shape }: TensorInfo, groups: TensorInfo, assignment: number): number {
   return shape.length === 2 ? Math.floor(assignment / groups.shape[1]!) : assignment;
 }

@@ -30,9 +30,11 @@ function product(device: WasmDevice, kernel: string, inputs: Factors, attrs: Ker
   const columns = b.shape.at(-1)!;
   const outer = broadcast_util.assertAndGetBroadcastShape(a.shape.slice(0, -2), b.shape.slice(0, -2));
   const count = elementsOf(outer);
-  // TensorFlow.js's kernel cannot broadcast only some batch axes. Each operand must have one matrix or a full batch.
+  // TensorFlow.js's kernel supports only simple broadcasting. Each operand must be either a single matrix, or have as
+  // many matrices as the result.
   const isFlatBatch = [a, b].every(({ shape }) => [1, count].includes(elementsOf(shape.slice(0, -2))));
-  // Fused matmuls must avoid TensorFlow.js's scalar loop for small matrices, because that loop misindexes the bias.
+  // For small matrices, TensorFlow.js uses a scalar loop that indexes the bias incorrectly. So only the plain
+  // BatchMatMul kernel may use that loop. The fused kernel, which adds a bias, never counts as small.
   const isSmall = rows * inner * columns < smallProduct && kernel === 'BatchMatMul';
   if (count === 1 || (isSmall && isFlatBatch)) {
     if (kernel === 'BatchMatMul' || a.shape.length > 2) return multiply(device, kernel, inputs, attrs);
@@ -40,7 +42,8 @@ function product(device: WasmDevice, kernel: string, inputs: Factors, attrs: Ker
     return reshaped(multiply(device, kernel, flat, attrs), [rows, columns]);
   }
   const out = device.allocate([...outer, rows, columns]);
-  // If the device only tracks shapes and memory, run one product, because each product allocates the same amount.
+  // In a dry run, the device only tracks shapes and memory. It is then enough to multiply one pair of matrices, because
+  // every pair allocates the same amount of memory.
   for (let i = 0; i < (device.computes ? count : Math.min(count, 1)); i++) {
     const part = device.withSlice(a, matrixIndex(a, outer, i) * rows * inner, [1, rows, inner], (left) =>
       device.withSlice(b, matrixIndex(b, outer, i) * inner * columns, [1, inner, columns], (right) =>

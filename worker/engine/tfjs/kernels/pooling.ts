@@ -43,7 +43,8 @@ export function avgPoolGrad(device: Device, inputs: Inputs<'dy', 'input'>, attrs
 }
 
 /**
- * Routes each gradient to the first maximum of its window. TensorFlow.js loses the gradient if no element is positive.
+ * Routes each gradient to the first maximum of its pooling window. This replaces TensorFlow.js's own kernel, which
+ * loses the gradient if the window has no positive element.
  * @param floor a window gets no gradient unless its maximum exceeds `floor`. Pass 0 to include the gradient of a ReLU.
  */
 export function maxPoolGrad(floor: number) {
@@ -65,6 +66,7 @@ function routeWindows(w: Window, x: Float32Array, dy: Float32Array, target: Host
   });
 }
 
+/** Whether the fast path applies: 2 × 2 windows with stride 2, where each element is in exactly one window. */
 function is2x2Stride2(w: Window): boolean {
   const sizes = [w.filterHeight, w.filterWidth, w.strideHeight, w.strideWidth];
   return sizes.every((size) => size === 2) && w.inHeight === 2 * w.outHeight && w.inWidth === 2 * w.outWidth;

@@ -12,7 +12,7 @@ export interface LayerOptions {
   inputShape?: Shape;
 }
 
-/** A base class for layers that serialize as their options. The output keeps the Keras mask of the first input. */
+/** A base class for layers whose saved config is their options. The output keeps the Keras mask of the first input. */
 export abstract class ConfiguredLayer<Options extends LayerOptions> extends layers.Layer {
   protected readonly options: Options;
 

@@ -10,7 +10,7 @@ export interface DecodingCache {
   positions: Tensor;
   /** Float32 `[batchSize, chunkLength]`: 1 for a token and 0 for padding. */
   isToken: Tensor;
-  /** Extends `x` (`[batchSize, chunkLength, …]`) backwards by `count` tokens from earlier chunks. Pads with zeros. */
+  /** Prepends the previous `count` tokens to `x` (`[batchSize, chunkLength, …]`). Missing tokens are zeros. */
   withPast: (x: Tensor, count: number) => Tensor;
   /** Keeps a recurrent state, initially zero. `update` gets the state before the chunk and returns the new state. */
   recur: (shape: number[], update: (state: Tensor) => Tensor) => void;
@@ -18,6 +18,7 @@ export interface DecodingCache {
 
 let current: DecodingCache | undefined;
 
+/** Returns the cache of the model that is decoding, or undefined if no model is decoding. */
 export const decodingCache = (): DecodingCache | undefined => current;
 
 export function withDecodingCache<T>(cache: DecodingCache, body: () => T): T {

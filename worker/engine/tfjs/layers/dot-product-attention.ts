@@ -15,6 +15,7 @@ export interface AttentionCall {
   maxDocuments?: number | undefined;
   /** `[heads]`: the attention sinks. A sink is an extra, unscaled logit in the softmax, and has no value vector. */
   sinks?: tf.Tensor | undefined;
+  /** Query i attends to keys 0 to i. */
   causal: boolean;
   /** With `causal`, each query attends to at most this many keys, including the key at its own position. */
   window?: number | undefined;
@@ -45,9 +46,10 @@ export function dotProductAttention(call: AttentionCall): tf.Tensor {
 }
 
 /**
- * Causal attention of a chunk of new tokens to itself and to the KV cache. Keys are cached without rotary embedding,
- * and each call rotates them by their index in the cache. The chunk always starts at position `past`, as if the cache
- * were full. This shift is harmless, because rotary scores depend only on the distance between a query and a key.
+ * Computes causal attention from a chunk of new tokens to that chunk and to the KV cache. Keys are cached without
+ * rotary embedding, and each call rotates them by their index in the cache. The chunk is rotated as if it started right
+ * after a full cache, whatever its true position. The result is the same, because a rotary score depends only on the
+ * distance between the query and the key.
  */
 export function cachedAttention(
   cache: DecodingCache,

@@ -2,7 +2,10 @@ import * as tf from '@tensorflow/tfjs-core';
 
 /** The attributes of the kernel GroupedLinear, whose inputs are `x`, `weights` and `groups`. */
 export type GroupedLinearAttrs = {
-  /** Whether each matrix is `[inputs, outputs]` instead of `[outputs, inputs]`. Set to compute the gradient of `x`. */
+  /**
+   * Whether each weight matrix has the shape `[inputs, outputs]` instead of `[outputs, inputs]`. It is true when the
+   * kernel computes the gradient of `x`.
+   */
   transposed: boolean;
   /** Whether to sum a token's k products, where k is the number of matrices that `groups` selects per token. */
   sums: boolean;

@@ -24,7 +24,8 @@ export function trackKerasMasks(): void {
   const prototype: { apply: layers.Layer['apply'] } = layers.Layer.prototype;
   const { apply } = prototype;
   let depth = 0;
-  // A nested layer runs in tf.tidy, which would dispose its mask. Keep such masks until the outermost layer returns.
+  // A layer inside another layer runs in tf.tidy, which would dispose the inner layer's mask. So keep the masks of
+  // inner layers until the outermost layer returns.
   const kept: Tensor[] = [];
   prototype.apply = function tracked(this: layers.Layer, given, options) {
     const inputs = [given].flat();

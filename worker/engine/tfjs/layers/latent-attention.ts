@@ -2,7 +2,10 @@ import * as tf from '@tensorflow/tfjs-core';
 import type { Shape } from '@tensorflow/tfjs-layers';
 import { CausalAttention } from './causal-attention.ts';
 
-/** Multi-head latent attention (MLA). Expands its inputs to ordinary heads, so the fused kernel and KV cache work. */
+/**
+ * Multi-head latent attention (MLA). The layer expands its inputs to ordinary attention heads, so that it can use the
+ * fused attention kernel and the KV cache.
+ */
 export class LatentAttention extends CausalAttention {
   static override readonly className = 'LatentAttention';
 
@@ -27,7 +30,8 @@ export class LatentAttention extends CausalAttention {
     const [forOwnKeys, forSharedKey] = tf.split(q, [ownKeyDim, sharedKey.shape[2]], 3);
     const [ownKeys, values] = tf.split(kv, [ownKeyDim, valueDim], 3);
     const sharedKeys = tf.tile(tf.expandDims(sharedKey, 2), [1, 1, heads, 1]);
-    // Rotary embeddings apply to a head's first features, so put the shared key first. Reorder the queries to match.
+    // Put the key that all heads share first, because rotary embeddings apply to the first features of a head. Put the
+    // query features in the same order.
     const queries = tf.concat([forSharedKey!, forOwnKeys!], 3);
     const keys = tf.concat([sharedKeys, ownKeys!], 3);
 

@@ -14,7 +14,10 @@ export interface LoraOptions {
 /** Adds the LoRA update to the `outputs` [rows, units] of a frozen projection. `inputs` is […, features]. */
 export type Adapter = (inputs: tf.Tensor, outputs: tf.Tensor, training: boolean) => tf.Tensor;
 
-/** Creates the weights `lora_a` [features, rank] and `lora_b` [rank, units], with PEFT's init (Hu et al., 2021). */
+/**
+ * Creates the LoRA weights (Hu et al., 2021), and initializes them as PEFT does. `lora_a` has the shape
+ * [features, rank], and `lora_b` has the shape [rank, units].
+ */
 export function createAdapter(
   { rank, alpha = rank, dropout = 0 }: LoraOptions,
   [features, units]: readonly [number, number],

@@ -27,8 +27,9 @@ export interface MultiHeadAttentionOptions extends LayerOptions {
    */
   packed?: boolean;
   /**
-   * With `packed`, the maximum number of documents per sample. Hopper and newer GPUs use it to skip attention between
-   * documents, and give NaN if a batch has more than `batchSize` × `maxDocuments` documents. Default: no limit.
+   * The maximum number of documents per sample, if `packed` is set. On Hopper and newer GPUs, this limit lets the
+   * attention kernel skip the scores between different documents. On these GPUs, the output is NaN if a batch has more
+   * than `batchSize` × `maxDocuments` documents. Default: no limit.
    */
   maxDocuments?: number | undefined;
   /** A token attends to at most this many tokens, including itself. Needs causal self-attention. Default: all. */

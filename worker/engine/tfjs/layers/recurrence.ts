@@ -24,13 +24,19 @@ export function causalConvolution(x: tf.Tensor, kernel: tf.Tensor, positions: tf
   return tf.addN(terms);
 }
 
-/** During decoding, zeroes the padding tokens of `x`, `[batchSize, length, heads]`, so they do not alter the state. */
+/**
+ * During decoding, sets `x` to 0 at padding tokens, so that padding does not change the recurrent state.
+ * @param x `[batchSize, length, heads]`
+ */
 export function zeroForPadding(x: tf.Tensor): tf.Tensor {
   const cache = decodingCache();
   return cache === undefined ? x : tf.mul(x, tf.expandDims(cache.isToken, 2));
 }
 
-/** The chunk length of flash-linear-attention. It balances the memory within a chunk against the number of chunks. */
+/**
+ * The same chunk length as in the flash-linear-attention library. Longer chunks need more memory per chunk, but there
+ * are fewer chunks to process.
+ */
 const maxChunkLength = 64;
 
 /**
@@ -81,7 +87,8 @@ export class Chunks {
   }
 
   /**
-   * The state S before each chunk, in the shape of `offset`. Each chunk maps S to decay · S + `matrix` · S + `offset`.
+   * Returns the recurrent state S at the start of each chunk. The result has the same shape as `offset`. Each chunk
+   * updates S to decay · S + `matrix` · S + `offset`.
    * @param offset `[count × batchSize, heads, rows, columns]`
    * @param matrix `[count × batchSize, heads, rows, rows]`. Default: 0.
    */
@@ -114,7 +121,10 @@ function padTokens(x: tf.Tensor, before: number, after: number): tf.Tensor {
   return before + after === 0 ? x : tf.pad(x, paddings);
 }
 
-/** `visible` marks the tokens that each token sees. `continues` marks tokens whose document began before the chunk. */
+/**
+ * Returns two masks. `visible[i, j]` is 1 if token j is in the same document as token i and does not come after it.
+ * `continues[i]` is 1 if the document of token i began in an earlier chunk.
+ */
 function chunkMasks(size: number, positions: tf.Tensor | undefined) {
   const past = squareMask(size, (row, column) => column <= row);
   if (positions === undefined) return { visible: past };

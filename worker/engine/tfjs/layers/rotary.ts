@@ -32,6 +32,7 @@ export function rotate(x: tf.Tensor4D, rotary: Rotary, first = 0): tf.Tensor4D {
   );
 }
 
+/** Splits `x` into the first half of the rotated features, the second half, and any features that are not rotated. */
 function splitHalves(x: tf.Tensor4D, pairs: number): tf.Tensor[] {
   const sizes = [pairs, pairs, x.shape[3] - 2 * pairs].filter((size) => size > 0);
   return tf.split(x, sizes, 3);
@@ -46,7 +47,7 @@ function splitPairs(x: tf.Tensor4D, pairs: number): tf.Tensor[] {
   return [...tf.split(tf.reshape(halves, x.shape.with(3, 2 * pairs)), 2, 3), ...rest];
 }
 
-/** Caches the cosine and sine tables of the last two settings. Recomputing them per layer would slow down tracing. */
+/** The cosine and sine tables of the last two rotary configurations. Computing them in every layer would be slow. */
 let cached: { key: string; tables: Float32Array[] }[] = [];
 
 function tablesOf(rotary: Rotary, length: number, pairs: number): Float32Array[] {

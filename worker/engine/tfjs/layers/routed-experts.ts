@@ -68,7 +68,10 @@ export interface Routing {
 
 let observer: ((routing: Routing) => void) | undefined;
 
-/** Runs `body`, and passes each router's decisions to `observe`. The tensors are disposed when the layer returns. */
+/**
+ * Runs `body`. Whenever a mixture-of-experts layer routes tokens during `body`, `observe` is called with the layer's
+ * `Routing`. The tensors in a `Routing` are disposed when that layer's forward pass returns.
+ */
 export function observeRouting<T>(observe: (routing: Routing) => void, body: () => T): T {
   const before = observer;
   observer = observe;
@@ -142,20 +145,25 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
       return tf.mul(this.activation.apply(gate), up);
     }
     const { alpha, limit } = this.options.clampedSwiGlu;
-    // Transpose first. Splitting interleaved values directly would cost the eager engines one call per value.
+    // The gate and up values alternate. Transpose them into two contiguous halves before splitting. In the eager
+    // engines, splitting the alternating values directly would take one call per value.
     const halves = tf.transpose(tf.reshape(gateUp, [-1, this.options.units, 2]), [0, 2, 1]);
     const [gate, up] = tf.split(tf.reshape(halves, gateUp.shape), 2, 2);
     const capped = tf.minimum(gate!, limit);
     return tf.mul(tf.add(tf.clipByValue(up!, -limit, limit), 1), tf.mul(capped, tf.sigmoid(tf.mul(capped, alpha))));
   }
 
-  /** Adds each expert's bias. A one-hot matmul selects it, since a gather's gradient is not deterministic on GPUs. */
+  /**
+   * Adds the bias of each chosen expert. The biases are selected by a matmul with a one-hot matrix instead of by a
+   * gather. The gradient of a gather is not deterministic on GPUs.
+   */
   private withGateUpBias(gateUp: tf.Tensor, experts: tf.Tensor): tf.Tensor {
     if (this.biases === undefined) return gateUp;
     const isChosen = tf.oneHot(tf.reshape(experts, [-1]), this.options.numExperts, 1, 0, 'float32');
     return tf.add(gateUp, tf.reshape(tf.matMul(isChosen, this.biases.gate_up.read()), gateUp.shape));
   }
 
+  /** Adds the down projection's bias of each chosen expert, multiplied by that expert's routing weight. */
   private withDownBias(sums: tf.Tensor, experts: tf.Tensor, weights: tf.Tensor): tf.Tensor {
     if (this.biases === undefined) return sums;
     const isChosen = tf.oneHot(experts, this.options.numExperts, 1, 0, 'float32');
@@ -163,6 +171,7 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
     return tf.add(sums, tf.matMul(ofAllExperts, this.biases.down.read()));
   }
 
+  /** Returns the experts of each row and their weights, both `[tokens, topK]`. */
   private route(rows: tf.Tensor): { experts: tf.Tensor; weights: tf.Tensor } {
     const { numExperts, scoring = 'softmax', normalize = true, scale = 1, loadBalancingWeight = 0 } = this.options;
     const logits = this.biases ? tf.add(this.logits(rows), this.biases.router.read()) : this.logits(rows);
@@ -179,10 +188,11 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
     return { experts, weights: scale === 1 ? weights : tf.mul(weights, scale) };
   }
 
+  /** Returns the experts with the best scores, as int32 `[tokens, topK]`. */
   private choose(scores: tf.Tensor): tf.Tensor {
     const { topK, groups } = this.options;
     const biased = this.selectionBias ? tf.add(scores, this.selectionBias.read()) : scores;
-    // Rank NaN first, as `torch.topk` does. Otherwise each engine would order NaN differently.
+    // Treat NaN as the highest score, as `torch.topk` does. Otherwise each engine would order NaN differently.
     const ranked = tf.where(tf.isNaN(biased), tf.fill(biased.shape, Infinity), biased);
     if (groups === undefined || groups.topK === groups.count) return tf.topk(ranked, topK).indices;
     const grouped = tf.reshape(ranked, [scores.shape[0], groups.count, -1]);
@@ -194,7 +204,10 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
     return tf.topk(tf.reshape(eligible, scores.shape), topK).indices;
   }
 
-  /** Creates a projection's weights and returns its forward function. `down` also sums over a token's experts. */
+  /**
+   * Creates the weights of a projection, and returns the projection's forward function. If `name` is `down`, that
+   * function also sums the outputs of each token's experts.
+   */
   private projection(name: ExpertProjection, inputs: number, outputs: number): Projection {
     const { numExperts, lora } = this.options;
     const sums = name === 'down';
@@ -234,7 +247,10 @@ export class RoutedExperts extends ConfiguredLayer<RoutedExpertsOptions> {
   }
 }
 
-/** A matmul that stays in float32 under mixed precision. Rounded router logits would select different experts. */
+/**
+ * A matmul that stays in float32 under mixed precision. The router needs it, because rounding the router's logits would
+ * change which experts are selected.
+ */
 function exactLinear(rows: tf.Tensor, weight: LayerVariable): tf.Tensor {
   const attrs = { transposeA: false, transposeB: true, isFloat32: true };
   return tf.engine().runKernel<tf.Tensor>('BatchMatMul', { a: rows, b: weight.read() }, attrs);

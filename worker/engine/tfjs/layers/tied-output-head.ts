@@ -34,7 +34,7 @@ export class TiedOutputHead extends ConfiguredLayer<TiedOutputHeadOptions<{ name
   }
 
   override getConfig(): tf.serialization.ConfigDict {
-    // Store the embedding's name as `name`. Under any other key, TensorFlow.js would change the string's case.
+    // The key must be `name`. TensorFlow.js converts strings under other keys between camelCase and snake_case.
     return { ...super.getConfig(), embedding: { name: this.options.embedding.name } };
   }
 

@@ -3,12 +3,14 @@ import { initializers, type LayerVariable, type Shape } from '@tensorflow/tfjs-l
 import { ConfiguredLayer, type Initializer, type LayerOptions } from './configured-layer.ts';
 
 /*
- * These layers train only the embedding rows of some tokens, like PEFT's `trainable_token_indices`. The table stays
- * frozen and gets no gradient. The trained weight `token_rows`, `[tokens, features]`, overrides those tokens' rows.
+ * These layers train only the embedding rows of selected tokens, like PEFT's `trainable_token_indices`. The embedding
+ * table stays frozen. The selected rows come from a trained weight `token_rows` of shape `[tokens, features]`.
  */
 
 interface TrainableTokensOptions extends LayerOptions {
+  /** The tokens whose rows are trained. */
   tokenIds: number[];
+  /** Default: zeros. */
   initializer?: Initializer;
 }
 

@@ -8,7 +8,8 @@
 
 namespace hayate {
 
-// A library that stays loaded until the process exits. Errors have the code FAILED_PRECONDITION and start with `what`.
+// A library that stays loaded until the process exits. Errors have the code FAILED_PRECONDITION. Their messages start
+// with `what`, a description of the library.
 class DynamicLibrary {
  public:
   DynamicLibrary(const std::string& file, const std::string& what)

@@ -2,7 +2,7 @@ import type { KernelCall } from '../../kernel-call.ts';
 import type { Tensor } from './stablehlo/builder.ts';
 import { materialize, reshape } from './stablehlo/ops.ts';
 
-/** This many uses of one weight indicate a loop. Two uses are too few, since a Siamese network also has two. */
+/** A weight used this many times is assumed to be in a loop. Two uses could also be a Siamese network. */
 const minIterations = 3;
 
 /**
@@ -16,7 +16,7 @@ const minIterations = 3;
 export class LoopFences {
   readonly #tensorOf: (id: number) => Tensor;
   readonly #weightUses = new Map<string, number>();
-  /** For each value computed in a loop: its iteration, and the value that owns its buffer (`root`). */
+  /** Maps each value computed in a loop to its iteration and to `root`, the value before any reshapes. */
   readonly #carried = new Map<number, { iteration: number; root: number }>();
   #iteration = 0;
 
@@ -31,7 +31,8 @@ export class LoopFences {
 
   /** Call this for each kernel call, before reading the call's inputs. */
   enter(call: KernelCall): void {
-    // Reset the use counts at a barrier. Barriers separate the chunks of a loss, which share a weight without looping.
+    // A chunked loss reuses one weight for every chunk, but must not count as a loop. Barriers separate its chunks, so
+    // reset the use counts at each barrier.
     if (call.kernel === 'Barrier') this.#weightUses.clear();
     const begins = this.#countWeightUse(call) >= minIterations;
     if (begins) this.#iteration += 1;
@@ -39,7 +40,7 @@ export class LoopFences {
       .flat()
       .map((id) => this.#carried.get(id));
     const source = operands.find((operand) => operand?.iteration === this.#iteration);
-    // Do not fence the outputs of an Unpack. They are the inputs of the next loop, which can read them without a copy.
+    // Do not fence the outputs of an Unpack. They are the inputs of a following loop, and a fence would copy them.
     if ((!begins && source === undefined) || call.kernel === 'Unpack') return;
     const view = call.kernel === 'Reshape' ? source : undefined;
     for (const id of call.outputs) this.#carried.set(id, view ?? { iteration: this.#iteration, root: id });

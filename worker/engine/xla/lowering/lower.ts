@@ -11,8 +11,9 @@ import { convert, f32 } from './stablehlo/types.ts';
 export type { Target };
 
 /**
- * Lowers a computation to a StableHLO module. Its `@main` returns `computation.results`, then `computation.updates`.
- * The text omits layer names, so identical layers share an executable. `notes` tell the user about slow fallbacks.
+ * Lowers a computation to the text of a StableHLO module. The module's `@main` returns `computation.results`, then
+ * `computation.updates`. The text omits layer names, so identical layers share an executable. The returned `notes` are
+ * messages that tell the user about slow fallbacks.
  * @throws EngineError `kernelMissing` if a kernel has no lowering
  */
 export function lowerComputation(

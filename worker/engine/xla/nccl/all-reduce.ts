@@ -22,7 +22,7 @@ const bufferAlignmentBytes = 4096;
 /** A broadcast is sent in pieces of this size, which is large enough to make the latency of a piece negligible. */
 const broadcastBufferBytes = 64 << 20;
 
-/** Keeps active watchdogs from being garbage collected, because native threads poll their cancellation flags. */
+/** Holds the watchdogs in use. Native threads poll their cancellation flags, so they must not be garbage collected. */
 const watched = new Set<AllReduceWatchdog>();
 
 /** A {@link DeviceAllReduce} with NCCL's collectives. A single rank needs neither NCCL nor {@link connect}. */
@@ -132,7 +132,7 @@ export class NcclAllReduce implements DeviceAllReduce {
     this.#attempt(() => {
       this.#native.allocate(broadcastBufferBytes);
       for (const array of arrays) this.#native.broadcast(array);
-      // Free the broadcast buffer before the weights are uploaded, because the memory plan does not count it.
+      // Free the broadcast buffer now. The memory plan leaves no room for it once the weights are on the GPU.
       this.#native.allocate(0);
     });
   }
@@ -167,6 +167,7 @@ export class NcclAllReduce implements DeviceAllReduce {
   }
 }
 
+/** Lays out `buffers` in one allocation. Returns the allocation's size and each buffer's offset. */
 export function layOutBuffers(buffers: readonly CommunicationBuffer[]): { bytes: number; offsets: number[] } {
   const offsets: number[] = [];
   let bytes = 0;

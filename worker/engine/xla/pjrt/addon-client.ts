@@ -9,6 +9,7 @@ import type { BufferId, Executable, PjrtClient, XlaOptions } from './client.ts';
 import { attempt } from './errors.ts';
 
 export interface Device extends Pick<PjrtClient, 'platform' | 'deviceName' | 'computeCapability' | 'fingerprint'> {
+  /** Undefined for the CPU. */
   memory?: Omit<MemoryPool, 'reserve'>;
   /** @param poolBytes a fixed size for the GPU's memory pool */
   open: (poolBytes?: number) => NativeClient;
@@ -17,10 +18,10 @@ export interface Device extends Pick<PjrtClient, 'platform' | 'deviceName' | 'co
 /** The minimum interval between queries of free GPU memory. A query can take as long as a small training step. */
 const freeMemoryIntervalMs = 1000;
 
-/** The interval for polling a compilation. Unlike a blocking wait, polling lets a worker thread terminate at once. */
+/** How often to check whether a compilation has finished. A blocking wait would delay the thread's termination. */
 const compilePollMs = 4;
 
-/** Keeps open clients from being garbage collected. A client holds the arrays that pending GPU copies write to. */
+/** Keeps open clients from being garbage collected, because pending GPU copies may still write to their arrays. */
 const openClients = new Set<AddonClient>();
 
 export class AddonClient implements PjrtClient {

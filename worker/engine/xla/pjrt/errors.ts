@@ -1,6 +1,9 @@
 import { EngineError, outOfMemory } from '../../../errors/engine-error.ts';
 
-/** Error messages are cut to this length, because XLA may append a whole module. `cause` keeps the full text. */
+/**
+ * Error messages are cut to this length, because XLA may append the text of a whole HLO module. The error's `cause`
+ * keeps the full message.
+ */
 const maxMessageLength = 800;
 
 /** Runs `body`, which calls the native addon. Converts any error to an {@link EngineError} that names `operation`. */
@@ -15,7 +18,7 @@ export function attempt<T>(operation: string, body: () => T): T {
 export function engineErrorOf(operation: string, error: unknown): EngineError {
   if (error instanceof EngineError) return error;
   const { code, message } = error as NodeJS.ErrnoException;
-  // Check the message too, because XLA sometimes reports running out of memory with another code, as in autotuning.
+  // Check the message too, because XLA sometimes gives an out-of-memory error another code, such as during autotuning.
   if (code === 'RESOURCE_EXHAUSTED' || /out.of.memory/i.test(message)) return outOfMemory(operation, error);
   return new EngineError('kernelFailed', `${operation} failed: ${message.trim().slice(0, maxMessageLength)}`, {
     cause: error,

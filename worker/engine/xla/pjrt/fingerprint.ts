@@ -1,10 +1,10 @@
 import { createHash } from 'node:crypto';
 import { closeSync, existsSync, fstatSync, openSync, readFileSync, readSync } from 'node:fs';
 
-/** Hashing a whole library takes seconds. Only its first bytes are hashed, which hold the ELF headers and build ID. */
+/** How much of a library is hashed. Hashing it all would take seconds, and the first bytes include the ELF build ID. */
 const headBytes = 65_536;
 
-/** Returns a SHA-256 of `facts` and of each binary's size and first bytes. Paths and missing binaries are ignored. */
+/** Hashes `facts`, and the size and first bytes of each file in `binaries`. Missing files are skipped. */
 export function fingerprintOf(binaries: readonly string[], facts: readonly (string | number)[]): string {
   const hash = createHash('sha256').update(JSON.stringify(facts));
   for (const file of binaries.filter((binary) => existsSync(binary))) {

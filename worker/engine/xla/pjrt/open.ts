@@ -40,7 +40,7 @@ function usingGpu<T>(body: () => T): T {
 
 function openCpu(plugin: LoadedPlugin, env: Environment): AddonClient {
   const { addon, file, flags } = plugin;
-  // Limit XLA's threads. By default, each rank starts one thread per node core, ignoring the container's CPU limit.
+  // Limit XLA's threads. By default, XLA ignores the container's CPU limit and starts a thread per core of the node.
   addon.setEnvironment('PJRT_NPROC', String(intraOpThreads(env, availableParallelism())));
   const deviceName = cpus()[0]?.model ?? 'CPU';
   const fingerprint = fingerprintOf([file], [deviceName, cpuFeatures(), flags]);

@@ -12,12 +12,12 @@ export interface Chart {
   yScale: Scale;
   second?: { names: readonly [first: string, second: string]; positions: readonly number[]; values: readonly number[] };
   text: (value: number) => string;
-  /** A horizontal reference line. */
   level?: { value: number; text: string } | undefined;
   /** Hover text for each value. */
   readings: readonly string[];
 }
 
+/** If a series has at most this many points, each point gets a marker. */
 const maxMarkers = 24;
 /** Size of the SVG viewBox, which is stretched to fit the page. */
 const size = 1000;

@@ -12,6 +12,7 @@ import type { StepMemory } from '../../../memory/profile.ts';
 import type { Chart } from './chart.ts';
 import { fractionScale, linear, linearOrLogarithmic, type Scale, stepScale } from './scale.ts';
 
+/** The charts of a run. Charts without data are omitted. */
 export function chartsOf(history: History): Chart[] {
   const { spans, validations, memory, workers } = history;
   const [first] = spans;

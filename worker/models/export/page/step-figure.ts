@@ -14,6 +14,7 @@ const width = 1000;
 const left = 150;
 const computeHeight = 26;
 const rowHeight = 18;
+/** If there are more gradient buckets than this, several buckets share a row of the figure. */
 const maxRows = 16;
 
 const style = `svg.step{--ink:#1f2530;--quiet:#69707c;--rule:#e5e3dc;--forward:#14748a;--backward:#b8570f;--busy:#8a9099;--wait:#d3382f;--sent:#5b8fd0;font:12px system-ui,sans-serif}
@@ -92,7 +93,10 @@ function legend(y: number): string {
     .join('');
 }
 
-/** The figure row of each bucket. With more than `maxRows` buckets, each bucket takes the first row that is free. */
+/**
+ * Assigns a row of the figure to each gradient bucket. If there are more than `maxRows` buckets, buckets share rows:
+ * each bucket takes the first row that is free when the bucket becomes ready.
+ */
 function rowsOf(buckets: readonly ReducedBucket[]): number[] {
   if (buckets.length <= maxRows) return buckets.map((_, id) => id);
   const freeFrom: number[] = [];

@@ -37,8 +37,9 @@ export interface Architecture<Schema extends z.ZodObject = z.ZodObject> {
   /** The modules that LoRA adapts if `lora.targetModules` is unset. Default: `q_proj` and `v_proj`. */
   loraTargets?: readonly string[];
   /**
-   * Whether `embed_tokens` normalizes its output in transformers. If true, a LoRA job can train this module only in
-   * full. Merging an adapter for the module would change the model's results. Default: false.
+   * Whether the `embed_tokens` module normalizes its output in transformers. If true, `embed_tokens` cannot have a LoRA
+   * adapter, although a LoRA job can still train all of the module's weights. PEFT does not normalize the adapter's
+   * output, so merging the adapter would change the model's results. Default: false.
    */
   hasNormalizedEmbedding?: boolean;
   /** Converts a parameter's name to its key in model.safetensors. Needed only if the name and the key differ. */
@@ -93,7 +94,10 @@ export const size = z
   .int()
   .min(1)
   .max(2 ** 24);
-/** Limits keep a bad config.json from exhausting memory while the layers are built. Llama 3.1 405B has 126 layers. */
+/**
+ * The schemas for a model's number of layers and for its width. The upper limits prevent a bad config.json from
+ * exhausting memory while the layers are built. For comparison, Llama 3.1 405B has 126 layers.
+ */
 export const depth = size.max(256);
 export const width = size.max(2 ** 15);
 export const positive = z.number().positive();

@@ -52,6 +52,7 @@ const llamaOf = (config: Config) => ({ ...config, rope_parameters: undefined, hi
 const layersOf = (config: Config) => Array.from({ length: config.num_hidden_layers }, (_, layer) => layer);
 const sharesKeys = (config: Config, layer: number) => layer >= config.num_hidden_layers - config.num_kv_shared_layers;
 
+/** The last layer always has full attention. */
 function typeOf({ layer_types: types, num_hidden_layers }: Config, layer: number) {
   if (layer === num_hidden_layers - 1) return 'full_attention';
   return types?.[layer] ?? ((layer + 1) % 6 > 0 ? 'sliding_attention' : 'full_attention');
@@ -140,7 +141,10 @@ function headsOf(config: Config, layer: number): { headDim: number; keyHeads: nu
   };
 }
 
-/** Builds attention. Some layers reuse the keys and values of the last layer of their type (sliding or full). */
+/**
+ * Builds the attention blocks. The last `num_kv_shared_layers` layers compute no keys or values. Each of them reuses
+ * the keys and values of the latest earlier layer with the same attention type (sliding or full).
+ */
 function attention(nn: Modules, config: Config): NonNullable<DecoderOptions['attention']> {
   const norm = { epsilon: config.rms_norm_eps };
   const keysAndValues = new Map<string, SymbolicTensor[]>();
@@ -173,6 +177,7 @@ function attention(nn: Modules, config: Config): NonNullable<DecoderOptions['att
   };
 }
 
+/** The MLP, the experts and the router each normalize the input in their own way. */
 function feedForward(nn: Modules, config: Config, path: string, layer: number): Module {
   const epsilon = config.rms_norm_eps;
   const norm = (name: string) => nn.rmsNorm(`${path}.${name}`, { epsilon });
@@ -200,7 +205,7 @@ function feedForward(nn: Modules, config: Config, path: string, layer: number): 
   };
 }
 
-/** Builds the end of a decoder layer, which mixes in any per-layer embedding and then scales the result. */
+/** Builds the end of a decoder layer. It mixes in the per-layer embedding, if there is one, and scales the result. */
 function endOfLayer(nn: Modules, config: Config, task: Task): NonNullable<DecoderOptions['afterLayer']> {
   const { hidden_size_per_layer_input: units, num_hidden_layers: layers } = config;
   const { layers: tfLayers } = nn.tf;

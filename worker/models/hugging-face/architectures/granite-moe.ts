@@ -27,6 +27,7 @@ defineArchitecture({
 
 export function graniteExperts(nn: Modules, config: z.output<typeof graniteMoeConfig>, path: string): Module {
   const { num_local_experts: numExperts, num_experts_per_tok: topK, intermediate_size: units } = config;
-  // Use the default routing (softmax, top-k, renormalize). It gives the same result as Granite's softmax after top-k.
+  // Granite selects the top k experts and then applies softmax. The default routing applies softmax first, selects the
+  // top k and renormalizes. Both give the same result, so use the default.
   return mixtureOfExperts(nn, config, `${path}.block_sparse_moe`, { numExperts, topK, units, router: 'router' });
 }

@@ -27,6 +27,7 @@ export type LoraConfig = z.input<typeof loraConfig>;
  */
 export type ModuleKind = 'linear' | 'unadaptable' | 'attention' | 'embedding' | 'experts' | 'other';
 
+/** An update is scaled by `alpha / rank`. */
 export interface LoraSize {
   rank: number;
   alpha: number;
@@ -39,6 +40,7 @@ const cannotBeSaved: readonly ModuleKind[] = ['attention', 'experts'];
 
 const endsWith = (module: string, suffix: string) => `.${module}`.endsWith(`.${suffix}`);
 
+/** Whether the name of `module`, or of one of its parent modules, ends with one of `suffixes`. */
 export const isWithin = (module: string, suffixes: readonly string[]) =>
   suffixes.some((suffix) => `.${module}.`.includes(`.${suffix}.`));
 
@@ -253,8 +255,8 @@ export class LoraTargets {
     const isSameSelection = [selected, asList].some((modules) => isDeepStrictEqual(modules, adapted));
     // For all-linear, do not compare the experts: whether PEFT includes them depends on the model.
     if (targetModules === 'all-linear' || isSameSet(targetModules, own.targetModules)) return isSameSelection;
-    // The names must not select experts that the adapter leaves frozen. Test only the names that match no adapted or
-    // excluded module.
+    // `targetModules` must not select experts that the adapter leaves frozen. For this check, skip every name that
+    // matches a module that the adapter adapts or excludes.
     const excluded = Array.isArray(own.excludeModules) ? own.excludeModules : [];
     const others = targetModules.filter((name) => ![...adapted, ...excluded].some((module) => endsWith(module, name)));
     const given = this.#replayed({ targetModules: others });
@@ -264,7 +266,8 @@ export class LoraTargets {
   #isSavedBy(modulesToSave: string[]): boolean {
     const selected = this.#selectedBy({ modulesToSave }, 'saved');
     const listed = this.#selectedBy({ modulesToSave: this.#adapter!.modulesToSave }, 'saved');
-    // The selection must equal the modules in the adapter's config, with or without an output head tied to them.
+    // `modulesToSave` must select the same modules as the adapter's config. It may also select the output head, if the
+    // head is tied to one of those modules.
     return [listed, this.modulesThatAre('saved')].some((modules) => isDeepStrictEqual(modules, selected));
   }
 
@@ -289,7 +292,8 @@ export class LoraTargets {
     if (namesExcept('other') === '') return ['LoRA needs linear modules, but the model has none; remove lora'];
     const isMatched = (target: string) =>
       [...this.#modules].some(([module, { kind }]) => isTarget(module, kind, target));
-    // Of the default targets, only one has to match. A hybrid model may lack the layer types that other defaults name.
+    // If the default targets are used, only one of them has to match a module. The defaults may name layer types that a
+    // particular hybrid model does not have.
     const required = this.#hasDefaultTargets && this.#targets.some(isMatched) ? [] : this.#targets;
     return [
       ...required

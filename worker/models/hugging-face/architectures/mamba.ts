@@ -12,14 +12,20 @@ const noLimit = z.object({ __float__: z.literal('Infinity') }).transform(() => u
 /** The settings of config.json that all models with Mamba-2 share. Add them to `decoderConfig` with `extend`. */
 export const mambaConfig = { time_step_limit: z.tuple([z.number().min(0), positive.or(noLimit)]).optional() };
 
-/** The entries of `layer_types` for Mamba-2 and attention. In each pair, the second name is from transformers 5. */
+/**
+ * The schemas for the values in `layer_types` that mean a Mamba-2 layer or an attention layer. Each schema accepts two
+ * names, because transformers 5 calls these layers `linear_attention` and `full_attention`.
+ */
 export const mambaLayerType = z.enum(['mamba', 'linear_attention']).transform(() => 'mamba' as const);
 export const attentionLayerType = z.enum(['attention', 'full_attention']).transform(() => 'attention' as const);
 
 interface MambaMixerOptions extends Mamba2Options {
   numGroups: number;
   useProjectionBias: boolean;
-  /** Whether LoRA may adapt `out_proj`. PEFT refuses it in some models, whose fused CUDA kernel skips the adapter. */
+  /**
+   * Whether LoRA may adapt `out_proj`. For some models, PEFT refuses to adapt `out_proj`, because their fused CUDA
+   * kernel would bypass the adapter.
+   */
   isOutputAdaptable: boolean;
 }
 

@@ -85,13 +85,11 @@ type ExpertsTarget = NonNullable<RoutedExpertsOptions['lora']>['targets'][number
 interface ModuleOptions {
   initializerRange: number;
   lora: LoraTargets | undefined;
-  /** The modules that a LoRA adapter targets, if the adapter is merged into the weights. */
+  /** The targets of a LoRA adapter that is merged into the weights on loading. Unset if there is no such adapter. */
   mergedLora?: LoraTargets | undefined;
   /** With LoRA, the token ids that get trainable rows in the embedding and in the output head. */
   trainableTokens: TrainableTokens;
-  /** Overrides config.json. */
   attentionDropout: number | undefined;
-  /** Overrides config.json. */
   routerAuxLossCoef: number | undefined;
   /** The model's `position_ids` input. Set only if each sequence packs several documents. */
   positions: SymbolicTensor | undefined;
@@ -162,7 +160,8 @@ export class Modules {
       mappingOf(`${name}/kernel`).tiedTo = `${embedding.name}.weight`;
       return head;
     }
-    // Sharing the embedding's LoRA matrices is unsupported. Return a placeholder; build-model.ts then throws the error.
+    // A LoRA adapter on the head cannot share its matrices with the embedding's adapter. Return a placeholder layer
+    // here, because build-model.ts reports this case as an error.
     if (lora?.tiesHead && lora.adapted.modules.includes(name))
       return this.tf.layers.dense({ name, units: Number(embedding.getConfig()['inputDim']) });
     if (useBias) this.#map(name, { bias: 'bias' });
@@ -218,7 +217,10 @@ export class Modules {
     return applyLayers([inputs, this.#options.positions ?? []].flat(), layer);
   }
 
-  /** Creates a {@link mamba2} with `conv1d`, `A_log`, `dt_bias` and `D`. Packed documents do not share state. */
+  /**
+   * Creates a {@link mamba2} layer. The PyTorch module `name` holds `conv1d`, `A_log`, `dt_bias` and `D`. In a packed
+   * sequence, no state carries over from one document to the next.
+   */
   mamba2(name: string, options: Mamba2Options): Module {
     this.#map(name, { conv_kernel: 'conv1d.weight' }, 'transposed');
     if (options.useBias !== false) this.#map(name, { conv_bias: 'conv1d.bias' });
@@ -274,7 +276,8 @@ export class Modules {
     const projections = [options.gated === false ? 'up' : 'gate_up', 'down'] as const;
     const targets = projections.filter((each) => (lora ?? mergedLora)?.selectExperts(`${name}.${each}_proj`));
     for (const projection of projections) {
-      // PEFT wraps the module once per adapted parameter, so the first adapter's keys get an extra `.base_layer`.
+      // PEFT wraps the experts module once for each adapted projection. If both projections are adapted, the first
+      // adapter is in the inner wrapper, so its state dict keys have an extra `.base_layer`.
       const wrapper = projection === targets.at(-1) ? name : `${name}.base_layer`;
       const updateKeys = [`${wrapper}.lora_A.weight`, `${wrapper}.lora_B.weight`] as const;
       const isAdapted = targets.includes(projection);
@@ -421,7 +424,7 @@ export class Modules {
       this.weights.push({ name: `${module}/${weight}`, keys: [`${module}.${key}`], layout, role });
   }
 
-  /** Whether selected token rows are trained. PEFT allows this only in an otherwise frozen embedding or head. */
+  /** Whether the rows of selected tokens are trained in `table`. PEFT allows this only if the table is frozen. */
   #trainsTokenRows(table: keyof TrainableTokens, treatment: string | undefined): boolean {
     return treatment === 'frozen' && this.#options.trainableTokens[table].length > 0;
   }

@@ -55,7 +55,10 @@ type Config = z.output<typeof nemotronConfig>;
 
 const letters = { mamba: 'M', attention: '*', mlp: '-', moe: 'E' };
 
-/** Returns the layer types as one letter per layer, such as `ME*-`. transformers 5 stores a list of names instead. */
+/**
+ * Returns the layer types as a string with one letter per layer, such as `ME*-`. A config that was saved by
+ * transformers 5 has a list of type names instead, and this list is converted to letters.
+ */
 const patternOf = ({ layers_block_type: types, hybrid_override_pattern: pattern = 'ME*-' }: Config) =>
   types?.map((type) => letters[type]).join('') ?? pattern;
 
@@ -130,7 +133,10 @@ function mlp(nn: Modules, { mlp_bias: useBias, ...config }: Config, name: string
     );
 }
 
-/** If `moe_latent_size` is set, the input is projected to that size, but only for the routed experts. */
+/**
+ * Builds a mixture of experts. If `moe_latent_size` is set, the routed experts get the input projected to that size.
+ * The router and the shared expert always get the original input.
+ */
 function mixtureOfMlps(nn: Modules, config: Config, name: string): Module {
   const latentProjection = (module: string, units: number | undefined) =>
     config.moe_latent_size === undefined ? [] : [nn.linear(`${name}.${module}`, units!, { useBias: config.mlp_bias })];

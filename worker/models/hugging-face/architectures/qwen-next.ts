@@ -38,7 +38,10 @@ defineArchitecture({
   },
 });
 
-/** Applies `in_proj_qkvz` and `in_proj_ba`, and splits their outputs. The outputs are interleaved by key head. */
+/**
+ * Applies the fused projections `in_proj_qkvz` and `in_proj_ba`, and splits their outputs. The features are grouped by
+ * key head. For example, `in_proj_ba` outputs b and a of head 0, then b and a of head 1, and so on.
+ */
 function fusedInputs(
   nn: Modules,
   config: z.output<typeof qwen35Config>,

@@ -15,7 +15,10 @@ const common = {
 const scaled = { ...common, factor: positive };
 const factors = z.array(positive).max(2048);
 
-/** Rotary parameters to ignore. transformers never reads max_position_embeddings here, and text does not need mrope. */
+/**
+ * Keys of `rope_parameters` that are ignored. The transformers library never reads `max_position_embeddings` from
+ * there. The `mrope_*` keys configure multimodal RoPE, which text does not need.
+ */
 const unused = /^(max_position_embeddings|mrope_section|mrope_interleaved)$/;
 
 /** Renames `type`, which older config files use, to `rope_type`. If a file has both keys, `rope_type` wins. */
@@ -60,6 +63,7 @@ export const extendedRopeParameters = z.preprocess(
   ]),
 );
 
+/** The parameters of rotary embeddings. `rope_theta` defaults to 10,000. */
 export type RopeParameters = z.output<typeof extendedRopeParameters>;
 
 /** The rotary parameters for model types without `partial_rotary_factor` and `llama_4_scaling_beta`. */
@@ -74,7 +78,7 @@ export const yarnGain = (factor: number, slope: number) => 1 + 0.1 * slope * Mat
 /** `maxLength` is `max_position_embeddings`, and `length` is the sequence length of the samples. */
 type Sizes = Record<'headDim' | 'maxLength' | 'length', number>;
 
-/** Computes the rotary frequencies. Most RoPE types interpolate each frequency f between f and f / `factor`. */
+/** Computes the rotary frequencies. Most RoPE types replace each frequency f by a value between f / `factor` and f. */
 export function rotaryOf(parameters: RopeParameters, { headDim, maxLength, length }: Sizes): Rotary {
   const { rope_theta = 10_000, original_max_position_embeddings: pretrained = maxLength } = parameters;
   const features = Math.floor(headDim * (parameters.partial_rotary_factor ?? 1));

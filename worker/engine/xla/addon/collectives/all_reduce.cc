@@ -89,7 +89,8 @@ void GpuAllReduce::Broadcast(std::span<char> memory) {
     Start({0, Collective::kBroadcast, buffer.data(), bytes, nccl::kUint8});
     WaitFor(0);
     cuda::Check(driver_.stream_synchronize(compute_), what);
-    // Check for failure first, so that a failed broadcast cannot corrupt `memory`. This rank may restart from it.
+    // Check for failure before copying, so that a failed broadcast cannot corrupt `memory`. This rank may still need
+    // the state in `memory` to restart.
     communicator().ThrowIfFailed();
     if (!is_root) cuda::Check(driver_.to_host(&memory[first], address, bytes, compute_), what);
   }

@@ -33,7 +33,8 @@ class GpuAllReduce {
   void AwaitOnHost(size_t bucket, std::span<char> sums);
   // Copies rank 0's host `memory` to all ranks. The data passes through the gradient buffers and overwrites them.
   void Broadcast(std::span<char> memory);
-  // Returns and resets the GPU's total stall time in ms. Only finished Join calls with `is_timed` count.
+  // Returns how many ms the compute stream has waited in Join, and resets that total. A wait counts only if it has
+  // finished and `is_timed` was true.
   double TakeWaited();
 
  private:

@@ -11,7 +11,8 @@ using cuda::Check;
 using Lock = std::unique_lock<std::mutex>;
 
 constexpr std::chrono::milliseconds kWatchInterval{5};
-// Most NCCL calls finish within 300 µs, and sleeping adds 50 µs of latency, so spin first.
+// While an NCCL call is in progress, poll it without sleeping for kSpinDuration, and then sleep between polls. Most
+// calls finish within 300 µs, and each sleep adds 50 µs of latency.
 constexpr std::chrono::microseconds kSpinDuration{300}, kSleepDuration{50};
 // If the thread of Run() has not checked for cancellation for this long, the watchdog treats it as blocked.
 constexpr std::chrono::milliseconds kBlockedDuration{250};
@@ -47,7 +48,8 @@ void Communicator::Start(const Launch& launch, std::optional<cuda::Stream> compu
   if (failure_.has_value()) return;
   if (bucket.done == nullptr) bucket.done = events_.Take();
   const cuda::Event ready = compute ? events_.Take() : nullptr;
-  // Unlock around event_record, which can block on a full launch queue. The watchdog needs the mutex to abort a hang.
+  // Release the mutex while calling event_record, because that call blocks if CUDA's launch queue is full. If a
+  // collective hangs in the meantime, the watchdog thread needs the mutex to abort the collective.
   lock.unlock();
   if (compute) Check(driver_.event_record(ready, *compute), "starting a collective");
   lock.lock();
@@ -101,9 +103,9 @@ void Communicator::Run() {
   }
 }
 
-// The watchdog. It aborts the collectives if the thread of Run() is stuck in the CUDA driver. This happens if XLA loads
-// a kernel after a peer was lost. The load blocks other threads until all running kernels end, but the kernel of a
-// collective waits forever for the lost peer.
+// The watchdog thread. It aborts the collectives if the thread that executes Run() is stuck in the CUDA driver. This
+// happens if XLA loads a kernel after a peer was lost. While CUDA loads a kernel, it blocks other threads until all
+// running kernels have ended. But a running collective never ends, because it waits for the lost peer.
 void Communicator::WatchThread() {
   Lock lock(mutex_);
   while (!failure_.has_value()) {
@@ -248,7 +250,8 @@ void Communicator::Await(nccl::Communicator communicator, nccl::Result result) {
 }
 
 nccl::Result Communicator::StateOf(nccl::Communicator communicator) {
-  // Check for a failure under the lock, because the abort that follows a failure frees the communicator.
+  // Hold the lock from the failure check until the NCCL call returns. After a failure, Abort() frees the NCCL
+  // communicator, so the communicator must no longer be queried.
   const Lock lock(mutex_);
   if (failure_.has_value()) throw Failure(*failure_);
   nccl::Result state = nccl::kSuccess;

@@ -21,8 +21,8 @@ namespace hayate {
 struct Membership {
   nccl::UniqueId unique_id;
   int rank, world_size;
-  // The number of ranks in a pod, which are consecutive. If positive, each reduce-scatter, all-gather or all-to-all
-  // runs either within a pod or between pods. If 0, it runs over all ranks.
+  // The number of ranks in each pod. A pod's ranks are numbered consecutively. If this field is positive, each
+  // reduce-scatter, all-gather or all-to-all runs either within a pod or between pods. If it is 0, they span all ranks.
   int ranks_per_pod;
   // Set to 1 by another JavaScript thread to cancel all collectives.
   const volatile int32_t* cancelled;
@@ -41,6 +41,7 @@ struct Launch {
   nccl::DataType type;
   // If not null, page-locked memory that is copied to `address` before the collective, and back afterwards.
   char* host = nullptr;
+  // If not null, timing events to record around the collective.
   TimingEvent started = nullptr, ended = nullptr;
   bool is_within_pod = false;
 };
@@ -83,12 +84,14 @@ class Communicator {
   };
 
   void Run();
+  // Waits for the next launch. Returns nullopt if no launch arrives within the polling interval.
   std::optional<Queued> Next();
   void Enqueue(const Queued& queued);
   void Call(const Launch& launch, cuda::Stream stream);
   nccl::Result AllToAll(const Launch& launch, nccl::Communicator group, int rank, int ranks, cuda::Stream stream);
   // Creates a child communicator of the ranks that pass the same color, like ncclCommSplit.
   void Split(int color, nccl::Communicator* child);
+  // Records the first failure, and aborts the communicators.
   void Fail(const Failure& failure);
   void Abort();
   // The watchdog thread. It aborts the collectives if the thread that enqueues them is blocked in the driver.

@@ -11,7 +11,8 @@ namespace {
 constexpr int kOldest = 22600;
 
 Library FindAll(const std::string& name) {
-  // Force nonblocking calls, which can be aborted when a rank is lost. This variable overrides Config::blocking.
+  // Make NCCL calls nonblocking, so that they can be aborted if a rank is lost. The environment variable takes
+  // precedence over Config::blocking, so it must be set too.
   SetEnvironment("NCCL_COMM_BLOCKING", "0");
   const DynamicLibrary library(name, "NCCL");
   Library l{};

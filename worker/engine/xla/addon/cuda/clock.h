@@ -23,8 +23,8 @@ class GpuClock {
     cuda::Check(driver_.event_record(event, stream_), "recording a timing event");
     return marks_.size() - 1;
   }
-  // Like Mark, but also returns the `event`, which the caller records again on another stream. The event is recorded
-  // here as well, so that the mark can be read even if the caller fails.
+  // Like Mark, but also returns the mark's CUDA event in `event`. The caller then records the event again on another
+  // stream. The first recording ensures that the mark can be read even if the caller fails.
   size_t Share(TimingEvent* event) {
     const size_t mark = Mark();
     *event = marks_[mark];

@@ -22,7 +22,8 @@ struct ClientState {
   Client client;
   // GPU only.
   std::optional<GpuClock> clock;
-  // Declared last to be destroyed first. Collectives must be aborted before the client's destructor waits for the GPU.
+  // This member is declared last, so that it is destroyed first. Its collectives must be aborted before the destructor
+  // of `client` waits for the GPU.
   std::optional<GpuAllReduce> all_reduce;
 };
 

@@ -103,8 +103,9 @@ void OnCrash(int number, siginfo_t* info, void* context) {
   Report(number, __builtin_return_address(0));
   signal(number, SIG_DFL);
   raise(number);
-  // raise() does not kill PID 1 in a container, so the code may get here. After a hardware fault, simply return: the
-  // faulting instruction runs again and kills the process. A signal sent by software does not recur, so exit instead.
+  // raise() does not kill a process that is PID 1 in a container, so execution may continue here. If a hardware fault
+  // caused the signal, simply return: the faulting instruction runs again and kills the process. If software sent the
+  // signal, the signal will not recur, so exit explicitly.
   if (info->si_code <= 0) _exit(128 + number);
 }
 

@@ -37,7 +37,8 @@ class Client {
   void Unload(Id executable);
   // Returns the id of the first output. The outputs have consecutive ids.
   Id Execute(Id executable, std::span<const double> parameters);
-  // Waits for all executions. If an execution failed, the error is reported when its output is downloaded.
+  // Waits for all executions, but does not report their errors. The error of a failed execution is reported when an
+  // output of that execution is downloaded.
   void Synchronize();
 
   Id Upload(const void* data, const BufferType& type);
@@ -72,7 +73,8 @@ class Client {
   std::unordered_map<Id, PJRT_Buffer*> buffers_;
   std::unordered_map<Id, Event> transfers_;
   std::vector<void*> pinned_;
-  // The executions in flight, on a CPU only. A CPU has no stream, so Synchronize waits for these events instead.
+  // The completion events of the executions in flight. Used only on a CPU. A CPU has no stream to wait on, so
+  // Synchronize waits for these events instead.
   std::deque<Event> executions_;
 };
 

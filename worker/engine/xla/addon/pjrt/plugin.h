@@ -30,7 +30,8 @@ class Plugin {
  public:
   // Opens the plugin. Only the first call in a process configures the memory pool; later calls ignore `pool`.
   static Plugin& Open(const std::string& file, Pool pool);
-  // Loads a plugin without a client, to compile without a GPU driver. `target_config` is a text GpuTargetConfigProto.
+  // Loads a plugin without a client, so that code can be compiled without a GPU driver. `target_config` is a
+  // GpuTargetConfigProto in text format.
   static Plugin& Describe(const std::string& file, const std::string& target_config);
 
   // Throws `error`, if any, as a Failure.
@@ -62,6 +63,7 @@ class Plugin {
 // Loads a plugin without opening a device. Throws Failure FAILED_PRECONDITION if the plugin is incompatible.
 const PJRT_Api* LoadPjrtApi(const std::string& file, bool is_gpu);
 
+// Null if the plugin lacks the extension.
 const PJRT_Extension_Base* FindExtension(const PJRT_Api* api, PJRT_Extension_Type type);
 
 // Calls PJRT_<name> with the given designated initializers, and returns the argument struct with its outputs.

@@ -26,7 +26,8 @@ struct FfiExtension {
   PJRT_Error* (*register_handler)(RegisterHandlerArgs*);
 };
 
-// Omit the command buffer trait. With it, XLA could pass a CUDA graph's capture stream instead of the compute stream.
+// Do not declare the probe compatible with command buffers (CUDA graphs). Otherwise XLA could give the probe the stream
+// that captures a CUDA graph, instead of the compute stream.
 constexpr XLA_FFI_Handler_Traits kProbeTraits = 0;
 
 thread_local cuda::Stream probed_stream = nullptr;

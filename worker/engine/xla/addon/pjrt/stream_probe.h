@@ -10,8 +10,8 @@ namespace hayate {
 PJRT_Error* RegisterStreamProbe(const PJRT_Extension_Base* ffi_extension);
 
 // Returns the compute stream that `hayate_stream_probe` recorded. Throws Failure if the probe did not run on this
-// thread. That would mean that PJRT's Execute can return before it has enqueued its work. A CUDA event recorded after
-// Execute could then precede that work.
+// thread, because PJRT's Execute might then return before it has enqueued its kernels. A CUDA event that is recorded
+// after Execute could then complete before those kernels have run.
 cuda::Stream TakeProbedStream();
 
 }  // namespace hayate

@@ -17,7 +17,10 @@ export type EpilogueInputs = Inputs<never, 'bias' | 'preluActivationWeights'>;
 
 export type EpilogueAttrs = { activation?: backend_util.Activation; leakyreluAlpha?: number };
 
-/** Applies a fused kernel's bias and activation. The bias is cast to the product's type, or XLA would not fuse it. */
+/**
+ * Adds the bias to the `product` of a fused matmul or convolution, and then applies the activation. The bias is first
+ * cast to the dtype of `product`, because XLA would not fuse the addition otherwise.
+ */
 export function epilogue(product: Tensor, inputs: EpilogueInputs, attrs: EpilogueAttrs): Tensor {
   const x = inputs.bias === undefined ? product : add(product, convert(inputs.bias, product.type));
   const { activation = 'linear', leakyreluAlpha = 0.2 } = attrs;

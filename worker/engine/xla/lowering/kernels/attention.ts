@@ -41,14 +41,14 @@ function distances({ builder }: Tensor, shape: readonly number[]): Tensor {
   return sub(builder.iota(shape, shape.length - 2), builder.iota(shape, shape.length - 1));
 }
 
-/** Builds a bias [B, T, T] for packed sequences from the positions [B, T]. It masks the keys of earlier documents. */
+/** Builds an attention bias [B, T, T] that hides earlier documents in a packed sequence. `positions` is [B, T]. */
 function documentBias(positions: Tensor): Tensor {
   const shape = [...positions.shape, sizeOf(positions, 1)];
   const isVisible = compare(distances(positions, shape), '<=', broadcast(positions, shape, [0, 1]));
   return select(isVisible, 0, positions.builder.constant(maskedScore, 'f32'));
 }
 
-/** Adds a bias to the operands. cuDNN rejects a bias plus a sliding window, so the window is folded into the bias. */
+/** Adds an attention bias. cuDNN cannot combine a bias with a sliding window, so the bias also applies the window. */
 function withBias(operands: AttentionOperands, bias: Tensor): AttentionOperands {
   const { q, k, window } = operands;
   if (window === undefined) return { ...operands, bias };
@@ -138,8 +138,9 @@ function plainAttentionGrad(operands: AttentionOperands, backward: BackwardOpera
 }
 
 /**
- * Applies attention sinks to the output and logSumExp. A sink is one extra logit per head that only enlarges the
- * softmax's denominator. With the adjusted results, the ordinary backward pass computes exact gradients of q, k and v.
+ * Adjusts the attention output and logSumExp for attention sinks. A sink is one extra logit per head that only enlarges
+ * the softmax's denominator. The backward pass needs no change: given the adjusted output and logSumExp, it computes
+ * the exact gradients of q, k and v.
  */
 function withSinks([y, logSumExp]: [Tensor, Tensor], sinks: Tensor): Tensor[] {
   const ofQueries = broadcast(f32(sinks), logSumExp.shape, [1]);

@@ -77,7 +77,10 @@ function roundingSums(blocks: Tensor, scales: Tensor, bits: QuantizedBits): Tens
   return stack([sum(square(errors)), sum(square(values))], 0);
 }
 
-/** Quantizes `x`, [rows, elements]. Returns packed 32-bit words, [rows, words], and the {@link roundingSums}. */
+/**
+ * Quantizes `x`, which has the shape [rows, elements]. Returns two tensors: the quantized data as 32-bit words, with
+ * the shape [rows, words], and the result of {@link roundingSums}.
+ */
 function quantize({ x }: Inputs<'x'>, { bits }: { bits: QuantizedBits }): Tensor[] {
   const [rows, elements] = x.shape as [number, number];
   const count = blockCount(elements);
@@ -102,6 +105,7 @@ function quantize({ x }: Inputs<'x'>, { bits }: { bits: QuantizedBits }): Tensor
   return [bitcast(words, 'f32'), roundingSums(blocks, scales, bits)];
 }
 
+/** Decodes each row of `x`, [rows, words], to [rows, elements]. */
 function dequantize({ x }: Inputs<'x'>, { bits, elements }: { bits: QuantizedBits; elements: number }): Tensor {
   const rows = sizeOf(x, 0);
   const count = blockCount(elements);
@@ -120,5 +124,8 @@ function dequantize({ x }: Inputs<'x'>, { bits, elements }: { bits: QuantizedBit
   return sliceAxis(values, 1, 0, elements);
 }
 
-/** engine/block-quantization.ts describes the format. The packed words are typed f32, like all collective buffers. */
+/**
+ * The quantized format is described in engine/block-quantization.ts. The quantized data is packed into 32-bit words.
+ * The words are declared as f32, so that collectives can send them like any other buffer.
+ */
 export const blockQuantizations: Lowerings = { QuantizeBlocks: quantize, DequantizeBlocks: dequantize };

@@ -91,7 +91,10 @@ function patchMatMul(window: Window, precision: Precision): Algorithm {
 /** Tensor cores need the number of channels to be a multiple of this value. */
 const channelAlignment = 8;
 
-/** Rewrites a strided convolution to stride 1 with more channels, since 3 RGB channels are too few for tensor cores. */
+/**
+ * Rewrites a strided convolution as a convolution with stride 1 and more input channels. The new convolution can use
+ * tensor cores, whereas the 3 channels of an RGB image are too few.
+ */
 function spaceToDepth(window: Window, precision: Precision): Algorithm {
   const { batchSize, inChannels, outChannels, filterShape } = window;
   const [height, width] = spatialAxes(window);
@@ -147,7 +150,8 @@ function chooseAlgorithm(window: Window, isDepthwise: boolean, { precision }: Co
     ({ filter, extent, stride, before, after }) =>
       filter === stride && extent === stride && before === 0 && after === 0,
   );
-  // This includes 1 × 1 filters. A cuBLAS matmul is as fast as cuDNN, and avoids seconds of autotuning per shape.
+  // If the filter windows tile the image, as 1 × 1 filters do, use a matmul. A cuBLAS matmul is as fast as cuDNN, and
+  // avoids seconds of autotuning per shape.
   if (isTiling) return patchMatMul(window, precision);
   const isStrided = spatialAxes(window).every(({ stride, dilation }) => stride > 1 && dilation === 1);
   if (isStrided && window.inChannels < channelAlignment) return spaceToDepth(window, precision);

@@ -75,7 +75,10 @@ function randomUniform(
   return add(mul(f32(shiftRight(hash, 8)), attrs.width / 2 ** 24), attrs.min);
 }
 
-/** Uses inverse transform sampling. As in TensorFlow.js, a seed gives different samples on different backends. */
+/**
+ * Draws samples by inverse transform sampling. The same seed may give different samples on another backend, which is
+ * also true of TensorFlow.js's own backends.
+ */
 function multinomial(
   { logits }: Inputs<'logits'>,
   attrs: { numSamples: number; seed: number; normalized?: boolean },

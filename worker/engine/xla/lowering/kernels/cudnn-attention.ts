@@ -50,7 +50,8 @@ function dotDimensions(lhsContracting: number, rhsContracting: number, lhsHeads:
 /** Returns y and logSumExp. */
 export function cudnnAttention(attention: AttentionOperands): Tensor[] {
   const { q, k, documents } = attention;
-  // If a sample packs too many documents, make the output NaN. cuDNN would leave the extra documents uninitialized.
+  // If the batch has too many packed documents, set `v` to NaN so that the output is NaN. Otherwise cuDNN would
+  // silently skip the extra documents and leave their output uninitialized.
   const v = documents ? select(documents.overflows(), NaN, attention.v) : attention.v;
   const operands = [...[q, k, v].map(bf16), ...biasOperands(attention), ...documentOperands(attention)];
   const sequences = sizeOf(q, 0) * (documents?.perSample ?? 1);
@@ -81,8 +82,8 @@ export function cudnnAttentionGrad(
   const workspaceBytes = isDeviceless ? cudnnWorkspaceBytes({ q, k }, documents?.perSample ?? 1) : 0;
   const results = [...[q, k, v].map(headsFirst), workspace(workspaceBytes)];
   return customCall('SoftmaxBackward', attention, operands, results, {
-    // Set force_deterministic explicitly. If several attention calls are identical, XLA sets the flag on only one call
-    // and then fails.
+    // Set force_deterministic explicitly instead of letting XLA set it. If several attention calls are identical, XLA
+    // would set the flag on only one of the calls, and would then fail.
     ...(deterministic && { force_deterministic: true }),
     bmm1_grad_gemm1_dot_dimension_numbers: dotDimensions(2, 1, 1),
     bmm1_grad_gemm2_dot_dimension_numbers: dotDimensions(3, 1, 1),

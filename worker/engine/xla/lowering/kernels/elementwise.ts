@@ -47,7 +47,8 @@ function floorMod(a: Tensor, b: Tensor): Tensor {
 
 function floorDiv(a: Tensor, b: Tensor): Tensor {
   if (!isFloat(a) && !isFloat(b)) return div(sub(a, floorMod(a, b)), b);
-  // XLA's division is approximate. If `a` is a multiple of `b`, the floor may be one too low, so test the next integer.
+  // XLA's division is approximate. If `a` is a multiple of `b`, `quotient` may therefore be too small by 1. So use
+  // `quotient + 1` if multiplying it by `b` gives exactly `a`.
   const quotient = floor(div(f32(a), b));
   const next = add(quotient, 1);
   return select(compare(mul(next, b), '==', a), next, quotient);

@@ -28,10 +28,14 @@ import { oneHotMask } from './indexing.ts';
 import type { Context, Inputs, Lowerings } from './lowering.ts';
 
 /*
- * Builds the grouped matmul from ordinary ops, because XLA's `ragged_dot` would multiply each token with every matrix.
- * Each token is routed to k matrices. An assignment is one token-matrix pair, given as an index into `groups`. The
- * assignments of one matrix form a group, and each group is cut into blocks (see grouped-blocks.ts). A CPU loops over
- * the blocks in use. A GPU multiplies all blocks at once, because a dynamic loop would wait for the host repeatedly.
+ * A grouped matmul multiplies each token with the k weight matrices that the token is routed to, as in a mixture of
+ * experts. This file builds it from ordinary ops, because XLA's `ragged_dot` would multiply each token with every
+ * matrix.
+ *
+ * An assignment is one token-matrix pair, given as an index into the input `groups`. The assignments of one matrix form
+ * a group, and each group is cut into blocks (see grouped-blocks.ts). On a CPU, a loop visits only the nonempty blocks.
+ * On a GPU, all blocks are multiplied at once, because a loop of dynamic length would make the GPU wait for the host in
+ * every iteration.
  */
 
 interface Sorted {
@@ -42,7 +46,10 @@ interface Sorted {
   sizes: Tensor;
 }
 
-/** Sorts token-matrix pairs by matrix. Duplicate ops are merged, so all matmuls of a layer share one sort. */
+/**
+ * Sorts token-matrix pairs by matrix. Each grouped matmul of a layer calls this function, but the sort runs only once,
+ * because identical ops are merged.
+ */
 function sortByGroup(groups: Tensor, numGroups: number): Sorted {
   const groupOf = reshape(groups, [elementsOf(groups.shape)]);
   const sizes = sum(oneHotMask(groupOf, numGroups), [0]);
@@ -69,6 +76,7 @@ function rowsOf(x: Tensor, k: number, assignments: Tensor): Tensor {
   return gather(reshape(x, [sizeOf(x, 0) * k, sizeOf(x, -1)]), [assignments]);
 }
 
+/** Like {@link rowsOf}, with zeros for padding. */
 function usedRowsOf(x: Tensor, k: number, { assignments, isUsed }: Blocks): Tensor {
   return select(column(isUsed), rowsOf(x, k, assignments), 0);
 }
@@ -98,7 +106,8 @@ function forEachGroup(
     const index = dynamicRow(inner(usedFirst), at);
     const start = dynamicRow(inner(starts), index);
     const size = dynamicRow(inner(sizes), index);
-    // Round to the nearest number of large blocks. Any remaining rows go into small blocks.
+    // Split the group's rows into large blocks, followed by small blocks. The number of large blocks is `size / large`,
+    // rounded to the nearest integer. Any remaining rows go into the small blocks.
     const largeCount = div(add(size, Math.ceil(large / 2) - 1), large);
     const inLarge = min(mul(largeCount, large), size);
     const runs = [
@@ -133,7 +142,8 @@ function linearOnCpu(
     return group.forEachBlock(before, ({ assignments, isUsed }, current, inner) => {
       const equation = transposed ? 'ri,io->ro' : 'ri,oi->ro';
       const product = einsum(equation, rowsOf(inner(x), k, assignments), inner(matrix), precision, 'f32');
-      // Padding rows get an out-of-bounds index, so the scatter drops them. On a CPU, scatter-add is deterministic.
+      // Add each product to its output row with a scatter-add, which is deterministic on a CPU. Padding rows get an
+      // out-of-bounds index, so that the scatter drops them.
       const targets = select(isUsed, sums ? div(assignments, k) : assignments, rows);
       return scatter(current, [targets], product, add);
     });
@@ -158,7 +168,10 @@ function gradientOnCpu({ x, dy, groups }: GradientInputs, numGroups: number, { p
 interface GpuLayout {
   first: Blocks;
   extra: Blocks;
-  /** A group that overflows its first block gets extra blocks. This `[maxExtraBlocks]` tensor maps them to groups. */
+  /**
+   * For each block in `extra`, the index of its group. The shape is `[maxExtraBlocks]`. A group gets extra blocks if
+   * its rows do not all fit into its block in `first`.
+   */
   groupOfExtra: Tensor;
   /** For each token-matrix pair, its row in the concatenation of the blocks in `first` and `extra`. */
   slots: Tensor;

@@ -53,6 +53,7 @@ function bincount({ x, weights }: Inputs<'x' | 'weights'>, attrs: { size: number
   return attrs.binaryOutput ? min(counts, 1) : counts;
 }
 
+/** Booleans of shape [...indices.shape, depth]. */
 export function oneHotMask(indices: Tensor, depth: number): Tensor {
   const rank = indices.shape.length;
   const shape = [...indices.shape, depth];

@@ -14,7 +14,7 @@ export interface Context extends Target {
 export type Inputs<Required extends string, Optional extends string = never> = Record<Required, Tensor> &
   Partial<Record<Optional, Tensor>>;
 
-/** Emits the StableHLO ops for one kernel. `never` lets each implementation declare its own parameter types. */
+/** Emits the StableHLO ops for one kernel. Parameters are typed `never`, so each kernel can declare its own types. */
 export type Lowering = (inputs: never, attrs: never, context: Context) => Tensor | Tensor[];
 
 export type Lowerings = Readonly<Record<string, Lowering>>;

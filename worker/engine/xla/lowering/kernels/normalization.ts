@@ -42,8 +42,10 @@ function channelSums(a: Tensor, b: Tensor): [Tensor, Tensor] {
 }
 
 /**
- * Mean and biased variance by channel. The one-pass formula E[x²] − E[x]² loses precision if the mean is large, so each
- * channel's first value is subtracted from float32 input. bf16 input is too imprecise to benefit from this shift.
+ * Returns the mean and biased variance of each channel. If `precision` is float32, this takes two passes over `x`.
+ * Otherwise it uses the one-pass formula E[x²] − E[x]², which is inaccurate if the mean is large. To reduce that error,
+ * each channel is first shifted by subtracting its first value. If `x` is bf16, the shift is skipped, because bf16
+ * values are too imprecise to benefit from it.
  */
 function statistics({ x }: Inputs<'x'>, _: unknown, { precision }: Context): [Tensor, Tensor] {
   const axes = batchAxes(x);

@@ -67,7 +67,10 @@ function maxPool({ x }: Inputs<'x'>, attrs: KernelAttrs): Tensor {
   return reduceWindow('max', x, sliding(window));
 }
 
-/** Returns each window's maximum, and the entry of `labels` for its position. In a tie, the first position wins. */
+/**
+ * Returns each window's maximum as `value`. If the maximum is at position i of the window, `label` is taken from
+ * `labels[i]`. In a tie, the first position wins.
+ */
 function firstMaximum(x: Tensor, window: Window, labels: readonly Tensor[]): { value: Tensor; label: Tensor } {
   return taps(x, window, -Infinity)
     .map((value, at) => ({ value, label: broadcast(labels[at] as Tensor, value.shape) }))
@@ -86,8 +89,9 @@ function maxPoolWithArgmax({ x }: Inputs<'x'>, attrs: { includeBatchInIndex?: bo
 }
 
 /**
- * The gradient of max pooling. It avoids a scatter, which would need atomics or run serially. Instead, each input
- * element checks the few windows that cover it. If it is a window's first maximum, it receives that window's gradient.
+ * Computes the gradient of max pooling without a scatter, which would need atomics or run serially. Instead, each input
+ * element checks the few windows that cover it. If the element is a window's first maximum, the element receives that
+ * window's gradient.
  */
 function gatherGradient(x: Tensor, dy: Tensor, window: Window, hasRelu: boolean): Tensor {
   const { builder } = x;

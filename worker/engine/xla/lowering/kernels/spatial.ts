@@ -34,7 +34,10 @@ export function forwardPadding(window: Window): Padding {
   return spatialAxes(window).map(({ before, after }) => [before, Math.max(0, after)]);
 }
 
-/** The padding of the convolution that computes the input gradient from the stride-dilated output gradient. */
+/**
+ * Returns the padding for computing a convolution's input gradient. That computation is itself a convolution, which
+ * runs over the output gradient after dilating it by the stride.
+ */
 export function backwardPadding(window: Window): Padding {
   return spatialAxes(window).map(({ extent, before, after }) => [extent - 1 - before, extent - 1 - after]);
 }

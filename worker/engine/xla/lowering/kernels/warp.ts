@@ -87,7 +87,7 @@ function rotate(
   return sample(image, { ...grid, y, x }, 'nearest', image.builder.constant(color, image.type, [channels]));
 }
 
-/** Maps a coordinate into the image, with the formulas of TensorFlow's ImageProjectiveTransform. */
+/** Handles coordinates outside the image, with the formulas of TensorFlow's ImageProjectiveTransform. */
 function applyFillMode(position: Tensor, size: number, mode: string): Tensor {
   if (mode === 'constant') return position;
   if (mode === 'nearest' || size === 1) return clamp(position, 0, size - 1);

@@ -128,7 +128,7 @@ function attributeText(value: Attributes[string]): string {
 
 function literal(value: number, type: ElementType): string {
   if (type === 'i1') return String(Boolean(value));
-  // Clamp to the int32 range, so that ±Infinity also works as the initial value of an integer minimum or maximum.
+  // A min or max reduction starts from ±Infinity. Clamp to the int32 range, so that this also works for integers.
   if (type === 'i32') return String(Math.max(-(2 ** 31), Math.min(2 ** 31 - 1, value)) | 0);
   if (type === 'ui32' || type === 'ui8') return String(value >>> 0);
   const rounded = Math.fround(value);

@@ -1,12 +1,10 @@
 import { declaration, region, type Tensor } from './builder.ts';
 import { add, compare, reshape } from './ops.ts';
 
-/* Ops whose work depends on data: loops, dynamic slices and sorting. */
-
-/** Makes a tensor from outside a loop usable in its body. */
+/** Makes a tensor from outside a loop usable inside the loop's body. */
 export type Capture = (outer: Tensor) => Tensor;
 
-/** Runs `body` `count` times. Each call gets an i32 `index` and the previous result, or `initial` the first time. */
+/** Runs `body` `count` times. `index` is an i32. `carried` is the previous result of `body`, starting as `initial`. */
 export function forLoop(
   count: Tensor,
   initial: Tensor,
@@ -26,12 +24,14 @@ export function forLoop(
 
 const startOfRow = (x: Tensor, index: Tensor) => [index, ...x.shape.slice(1).map(() => x.builder.constant(0, 'i32'))];
 
+/** `x[index]`. */
 export function dynamicRow(x: Tensor, index: Tensor): Tensor {
   const shape = x.shape.with(0, 1);
   const row = x.builder.op('dynamic_slice', [x, ...startOfRow(x, index)], { ...x, shape }, { slice_sizes: shape });
   return reshape(row, x.shape.slice(1));
 }
 
+/** `x` with `row` in place of `x[index]`. */
 export function withDynamicRow(x: Tensor, index: Tensor, row: Tensor): Tensor {
   return x.builder.op('dynamic_update_slice', [x, reshape(row, x.shape.with(0, 1)), ...startOfRow(x, index)], x);
 }

@@ -68,6 +68,7 @@ export function compare(a: Operand, relation: keyof typeof directions, b: Operan
   return left.builder.op('compare', [left, right], { shape: left.shape, type: 'i1' }, attributes);
 }
 
+/** 0 ≤ index ≤ size − 1. */
 export function inBounds(index: Tensor, size: number): Tensor {
   return and(compare(index, '>=', 0), compare(index, '<=', size - 1));
 }
@@ -144,7 +145,10 @@ export function gather(x: Tensor, indices: readonly Tensor[], axes = range(indic
   });
 }
 
-/** Combines `updates` into `x`. `indices` has one tensor per leading axis of `x`. Out-of-range indices are skipped. */
+/**
+ * Returns `x` with the elements at `indices` replaced by `combine(current, update)`. `indices` has one tensor per
+ * leading axis of `x`. Out-of-range indices are skipped.
+ */
 export function scatter(
   x: Tensor,
   indices: readonly Tensor[],
@@ -177,6 +181,7 @@ export function range(length: number, first = 0): number[] {
   return Array.from({ length }, (_, index) => first + index);
 }
 
+/** A negative `axis` counts from the end. */
 export function sizeOf(x: Tensor, axis: number): number {
   return x.shape.at(axis) as number;
 }
@@ -193,7 +198,7 @@ export function reshape(x: Tensor, shape: Shape): Tensor {
   return x.shape.join() === shape.join() ? x : x.builder.op('reshape', [x], { shape, type: x.type });
 }
 
-/** Axis i of `x` becomes axis `axes[i]`. By default, the last axes are aligned as in NumPy. */
+/** Broadcasts `x` to `shape`. Axis i of `x` becomes axis `axes[i]`. By default, trailing axes align as in NumPy. */
 export function broadcast(
   x: Tensor,
   shape: Shape,
