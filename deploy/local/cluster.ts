@@ -112,7 +112,7 @@ export async function startCluster(options: ClusterOptions): Promise<Cluster> {
   }
 }
 
-/** Returns a function that waits for work, but rejects as soon as `signal` aborts. */
+/** Returns a function that awaits a promise, but rejects as soon as `signal` aborts. */
 function abortable(signal: AbortSignal | undefined): <T>(work: Promise<T>) => Promise<T> {
   if (signal === undefined) return (work) => work;
   const aborted = new Promise<never>((_, reject) => {

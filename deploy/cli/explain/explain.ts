@@ -34,6 +34,7 @@ export async function explain(
   return 0;
 }
 
+/** @throws CommandError if the requested step was not recorded */
 function recordingOf(job: string, timeline: Recording['timeline'] | undefined, requested?: number): Recording {
   if (timeline === undefined) {
     const why = 'steps are recorded from the tenth on, with at least two ranks, and without training.maxSkippedSteps';

@@ -112,6 +112,7 @@ export async function openVolume(
  * Finds the checkpoints that match `selector` on a job's volume. The result has a function `load`, which reads the
  * model from a checkpoint. Most of a checkpoint is optimizer state, so `load` transfers only the byte ranges that it
  * needs. Nothing is stored on this machine.
+ * @throws CommandError, ExecError or StorageError
  */
 export async function findOnVolume(run: Run, { metadata, spec }: TrainingJob, selector: CheckpointSelector) {
   const directory = posix.resolve(volumePath, spec.checkpoint.directory, metadata.uid);

@@ -64,6 +64,7 @@ export async function submit(
   }
 }
 
+/** @throws CommandError that lists the problems of all programs */
 function prepareAll(jobs: readonly Manifest[], namespace: string): Submission[] {
   const problems: string[] = [];
   const submissions = jobs.flatMap((job) => {

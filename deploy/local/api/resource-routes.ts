@@ -41,6 +41,7 @@ interface Reply {
 
 const interactive = ['exec', 'attach', 'portforward', 'proxy'];
 
+/** Handles a resource request. Throws the same StatusErrors as kube-apiserver. */
 export async function serveResource(call: Call): Promise<void> {
   const { target, query, request } = call;
   const { type, subresource } = target;

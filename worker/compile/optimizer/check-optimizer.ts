@@ -57,6 +57,7 @@ const translations = new Map([
   ['globalclipnorm', 'write clip: { globalNorm: … }'],
 ]);
 
+/** Validates the result of a program's `optimizer`. Throws a {@link ProgramError} that lists every problem. */
 export function checkOptimizer(returned: unknown): OptimizerOptions {
   const kinds = Object.keys(optimizers);
   const expected = `optimizer must return { kind: ${kinds.join(' | ')}, learningRate, … }`;

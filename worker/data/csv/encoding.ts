@@ -46,6 +46,7 @@ export function numberIn(row: Cells, name: string): number | undefined {
   throw new TypeError(`column ${name} has ${textOf(text)}, which is not a finite number`);
 }
 
+/** @throws TypeError if the row lacks the column */
 export function textIn(row: Cells, name: string): string {
   if (!Object.hasOwn(row, name))
     throw new TypeError(`there is no column ${name}; the columns are ${Object.keys(row).join(', ')}`);
