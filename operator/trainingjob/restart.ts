@@ -242,8 +242,8 @@ function disruptionOf({ status }: Pod) {
 
 /**
  * If a worker was stopped from outside, looks for the specific cause in its pod's status. The pod may have exceeded its
- * deadline, or been evicted, preempted, or rejected by the kubelet. If the status shows no such cause, or
- * the worker ended by itself, returns the termination unchanged.
+ * deadline, or been evicted, preempted, or rejected by the kubelet. If the worker was not stopped from outside,
+ * returns the termination unchanged.
  */
 function withPodCause(pod: Pod, termination: Termination): Termination {
   if (!stoppedClasses.has(termination.class)) return termination;

@@ -180,7 +180,8 @@ export class PieceSender implements Disposable {
   }
 
   /**
-   * Sends a piece to `rank`. Resolves once that rank has stored its part and forwarded the other ranks' parts.
+   * Sends a piece to `rank`. A piece may hold values for the shards of several ranks. Resolves once `rank` has stored
+   * its own values, and has forwarded the remaining values to their ranks.
    * @throws AllReduceError `peerLost`, which names the rank that failed to receive the piece
    */
   readonly send = async (rank: number, { offset, data, ...place }: Piece): Promise<void> => {
