@@ -26,10 +26,10 @@ export function endAttempt(observed: Observed, job: Job, cause: Termination): Pl
   // - Failed workers are being replaced, and a new worker turns out to have a different program or image.
   // - A service such as DNS is down, and a worker loses its connection to its peers.
   const isPeerLost = termination.class === 'peerLost';
-  const endedForLackOfPods = isRecovering(status)
+  const hasSurvivorGivenUp = isRecovering(status)
     ? isPeerLost || termination.class === 'configuration'
     : isPeerLost && hasTrained(status) && isSharedService(status.waiting?.for);
-  if (endedForLackOfPods) return abandonRecovery(observed, job, `${termination.pod}: ${termination.message}`);
+  if (hasSurvivorGivenUp) return abandonRecovery(observed, job, `${termination.pod}: ${termination.message}`);
   const { counted, recovered = 0, uncounted = 0 } = { counted: 0, ...status.restarts };
   const memory = decideMemoryRetry(termination, job, status);
   const decision = decideRestart(

@@ -36,10 +36,10 @@ export function foldRepeats(graph: Graph, count: number): Graph | undefined {
     }
     nodesOf.get(layer)?.forEach((node, at) => nodesInLastPeriod.set(node, nodesOf.get(layer + gapLayers)?.[at]));
   }
-  const standIn = (id: ValueId) => keptValues.get(id) ?? id;
+  const keptValueOf = (id: ValueId) => keptValues.get(id) ?? id;
   const rewire = (node: Node) => {
-    const ofTwin = inputsOf(nodesInLastPeriod.get(node) ?? node);
-    const ids = inputsOf(node).map((id, at) => (keptValues.has(id) ? standIn(ofTwin[at]!) : id));
+    const inputsInLastPeriod = inputsOf(nodesInLastPeriod.get(node) ?? node);
+    const ids = inputsOf(node).map((id, at) => (keptValues.has(id) ? keptValueOf(inputsInLastPeriod[at]!) : id));
     return mapInputs(node, () => ids.shift()!);
   };
 
@@ -56,8 +56,8 @@ export function foldRepeats(graph: Graph, count: number): Graph | undefined {
   if (variables.some(({ localGradient }) => keptValues.has(localGradient))) return undefined;
   return editor.finish({
     variables: variables.map((variable, index) => ({ ...variable, index, layer: renumber(variable.layer) })),
-    ...(graph.loss !== undefined && { loss: standIn(graph.loss) }),
-    outputs: graph.outputs.map(standIn),
+    ...(graph.loss !== undefined && { loss: keptValueOf(graph.loss) }),
+    outputs: graph.outputs.map(keptValueOf),
     layerCount: graph.layerCount - gapLayers,
     repeats: { ...repeats, count },
   });
