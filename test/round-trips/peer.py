@@ -49,7 +49,18 @@ def load_adapter(folder, model, tokenizer):
         model.resize_token_embeddings(rows, mean_resizing=False)
     with warnings.catch_warnings():
         warnings.filterwarnings("error", message=".*missing adapter keys")
-        return peft.PeftModel.from_pretrained(model, str(folder)).eval()
+        adapted = peft.PeftModel.from_pretrained(model, str(folder)).eval()
+    if adapted.peft_config["default"].ensure_weight_tying:
+        separate_head_matrices(adapted, folder)
+    return adapted
+
+
+def separate_head_matrices(model, folder):
+    """Loads the head's low-rank matrices as PEFT trained them. It shares them with the embedding only in float32."""
+    for name, weight in model.get_output_embeddings().named_parameters():
+        if name.startswith("lora_"):
+            weight.data = weight.data.clone()
+    peft.set_peft_model_state_dict(model, load_file(f"{folder}/adapter_model.safetensors"))
 
 
 def load(folder, base=None):

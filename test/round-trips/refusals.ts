@@ -44,7 +44,8 @@ const reasons: Reason[] = [
     isTrue: ({ base, adapter }, stage) => {
       // TRL adds the tokens of the chat template that it clones.
       const addsTokens = Boolean(stage?.addedTokens.length) || adapter?.writer === 'trlWithChatTemplate';
-      return hasLayerInputs(base) && addsTokens;
+      const hasLargerTable = adapter?.newTokens.startsWith('resized') === true;
+      return hasLayerInputs(base) && (addsTokens || hasLargerTable);
     },
   },
   {

@@ -7,7 +7,7 @@ import { architectures } from './architectures/architecture.ts';
 import { isWithin, sizeIn, targetsModule, targetsParameter } from './architectures/lora-targets.ts';
 import { multimodalModels, textBackbone } from './multimodal.ts';
 import { isCopied, isOfRouter } from './state-dict.ts';
-import type { Fate, TensorTable } from './tensor-table.ts';
+import type { TensorTable, UntiedFate } from './tensor-table.ts';
 
 /**
  * The kinds of tensor that an adapter can hold for one parameter of its base model.
@@ -105,7 +105,7 @@ export class AdapterWeights {
    * The tensor that takes the place of the base model's tensor `key`, if the adapter has one.
    * @param tiedKeys all keys of that tensor in the base model
    */
-  replacement(key: string, tiedKeys: readonly string[], fate: Fate = 'loaded'): FileTensor | undefined {
+  replacement(key: string, tiedKeys: readonly string[], fate: UntiedFate = 'loaded'): FileTensor | undefined {
     const original = this.#table.tie(tiedKeys.map((each) => this.#parts.get(`${each} original`)));
     const saved = this.#take(key, 'saved', fate);
     this.#table.assign(original, saved === undefined ? fate : 'replaced');
@@ -170,13 +170,11 @@ export class AdapterWeights {
    * head's tensors as tied, so that they are not reported as unused.
    */
   tieHead(embeddingKey: string, headKey: string): void {
-    for (const part of ['saved', 'tokenRows', 'A', 'B'] as const) {
+    for (const part of ['saved', 'tokenRows'] as const) {
       const copy = this.#parts.get(`${headKey} ${part}`);
       const original = this.#parts.get(`${embeddingKey} ${part}`);
       if (copy === undefined || original === undefined || this.#table.fateOf(copy) !== undefined) continue;
-      if (part === 'saved' || part === 'tokenRows') this.#table.tie([original, copy]);
-      // The head's LoRA matrices equal the embedding's LoRA matrices, transposed and with A and B swapped.
-      else if (this.#source.lora.ensuresWeightTying) this.#table.assign(copy, 'tied');
+      this.#table.tie([original, copy]);
     }
   }
 
@@ -234,7 +232,7 @@ export class AdapterWeights {
     weight: StreamedTensor,
     keys: readonly string[],
     isInputsFirst: boolean,
-    fate: Fate = 'loaded',
+    fate: UntiedFate = 'loaded',
   ): StreamedTensor | undefined {
     const key = keys.find((each) => this.#parts.has(`${each} A`) && this.#parts.has(`${each} B`));
     if (key === undefined) return undefined;
@@ -251,7 +249,7 @@ export class AdapterWeights {
       : withLowRankUpdate(weight, b, a, alpha / rank);
   }
 
-  #take(key: string, part: Part, fate: Fate = 'loaded'): FileTensor | undefined {
+  #take(key: string, part: Part, fate: UntiedFate = 'loaded'): FileTensor | undefined {
     const tensor = this.#parts.get(`${key} ${part}`);
     this.#table.assign(tensor, fate);
     return tensor;

@@ -12,6 +12,7 @@ import type { FileTensor } from '../files/source-tensor.ts';
  *   or from the adapter, or is a new head.
  */
 export type Fate = 'loaded' | 'tied' | 'copied' | 'dequantized' | 'buffer' | 'replaced';
+export type UntiedFate = Exclude<Fate, 'tied'>;
 
 /** Records how each tensor in a model's files is used. The model is loaded only if every tensor is accounted for. */
 export class TensorTable {
@@ -26,8 +27,15 @@ export class TensorTable {
     return this.#fates.get(tensor);
   }
 
-  /** Records how a tensor is used. A `loaded` tensor stays `loaded`, even if it also serves as a tied output head. */
-  assign(tensor: FileTensor | undefined, fate: Fate): void {
+  /**
+   * Records how a tensor is used. A `loaded` tensor stays `loaded`, even if it also serves as a tied output head. Only
+   * {@link tie} can mark a tensor as `tied`, so every tied tensor has an original that its values are compared with.
+   */
+  assign(tensor: FileTensor | undefined, fate: UntiedFate): void {
+    this.#record(tensor, fate);
+  }
+
+  #record(tensor: FileTensor | undefined, fate: Fate): void {
     if (tensor !== undefined && this.#fates.get(tensor) !== 'loaded') this.#fates.set(tensor, fate);
   }
 
@@ -35,7 +43,7 @@ export class TensorTable {
   tie(names: readonly (FileTensor | undefined)[]): FileTensor | undefined {
     const [original, ...copies] = new Set(names.filter((tensor) => tensor !== undefined));
     for (const copy of copies) {
-      this.assign(copy, 'tied');
+      this.#record(copy, 'tied');
       this.#originals.set(copy, original!);
     }
     return original;

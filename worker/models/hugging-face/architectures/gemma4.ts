@@ -74,7 +74,8 @@ const withChecks = (schema: typeof gemma4Config) =>
       (config) => config.hidden_size_per_layer_input === 0 || config.vocab_size <= config.vocab_size_per_layer_input,
       {
         path: ['vocab_size'],
-        error: 'the inputs of the layers have only vocab_size_per_layer_input rows, so no tokens can be added',
+        error:
+          'the inputs of the layers have only vocab_size_per_layer_input rows, so neither addedTokens nor an adapter can enlarge the vocabulary',
       },
     )
     .refine(hasExpertSizes, {

@@ -102,8 +102,10 @@ export function sizeIn(adapter: InitialAdapter, name?: string): LoraSize {
 /** Selects the modules that are trained, by the rules of PEFT's `target_modules` and `modules_to_save`. */
 export class LoraTargets {
   readonly options: LoraSize & { dropout: number };
-  /** Whether the output head stays tied to the embedding while LoRA trains it, as with PEFT's `ensure_weight_tying`. */
+  /** Whether the adapter treats the output head like the tied embedding, as with PEFT's `ensure_weight_tying`. */
   tiesHead = false;
+  /** The output head, if it is adapted only because it is tied to an adapted embedding. */
+  #impliedTarget: string | undefined;
   readonly #adapter: InitialAdapter | undefined;
   readonly #targets: readonly string[];
   readonly #hasDefaultTargets: boolean;
@@ -130,7 +132,7 @@ export class LoraTargets {
   /** Decides and records what LoRA does with a module. Call it for each module that has weights. */
   select(module: string, kind: ModuleKind): Treatment {
     const isSaved = !cannotBeSaved.includes(kind) && this.isToBeSaved(module);
-    const isAdapted = this.#isTarget(module, kind);
+    const isAdapted = module === this.#impliedTarget || this.#isTarget(module, kind);
     if (isAdapted && kind === 'unadaptable')
       this.refuse(`PEFT refuses an adapter for ${module.replace(/^.*\./, '')} in this model; do not target it`);
     const unsaved = isAdapted ? 'adapted' : 'frozen';
@@ -148,7 +150,10 @@ export class LoraTargets {
     const ofEmbedding = this.select(embedding, 'embedding');
     if (head === undefined) return ofEmbedding !== 'frozen';
     this.tiesHead = this.#adapter?.ensuresWeightTying === true && ofEmbedding !== 'frozen';
-    if (this.tiesHead) {
+    // The head keeps its own low-rank matrices, because they can differ from those of the embedding. PEFT means to
+    // share the matrices, but its cast to float32 separates them if the base model is in bfloat16 or float16.
+    if (this.tiesHead && ofEmbedding === 'adapted') this.#impliedTarget = head;
+    else if (this.tiesHead) {
       this.#modules.set(head, { kind: 'linear', treatment: ofEmbedding });
       return false;
     }

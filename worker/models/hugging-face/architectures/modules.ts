@@ -160,10 +160,6 @@ export class Modules {
       mappingOf(`${name}/kernel`).tiedTo = `${embedding.name}.weight`;
       return head;
     }
-    // A LoRA adapter on the head cannot share its matrices with the embedding's adapter. Return a placeholder layer
-    // here, because build-model.ts reports this case as an error.
-    if (lora?.tiesHead && lora.adapted.modules.includes(name))
-      return this.tf.layers.dense({ name, units: Number(embedding.getConfig()['inputDim']) });
     if (useBias) this.#map(name, { bias: 'bias' });
     if (useBias && linear !== name) mappingOf(`${name}/bias`).tiedKey = `${linear}.bias`;
     return tiedOutputHead({ name, embedding, useBias, trainable: lora === undefined });
