@@ -6,7 +6,6 @@ export const exitCodes = {
   peerLost: 10,
   allReduceTimeout: 11,
   outOfMemory: 12,
-  memoryPlanInfeasible: 13,
   nonFinite: 14,
   engineMissing: 15,
   fenced: 16,
@@ -46,7 +45,6 @@ export function failureClass(exitCode: number): FailureClass {
 export const permanentClasses: ReadonlySet<FailureClass> = new Set<FailureClass>([
   'configuration',
   'program',
-  'memoryPlanInfeasible',
   'nonFinite',
   'engineMissing',
 ]);
@@ -65,7 +63,6 @@ export const causeDistances: Readonly<Record<FailureClass, number>> = {
   configuration: 0,
   program: 0,
   outOfMemory: 0,
-  memoryPlanInfeasible: 0,
   nonFinite: 0,
   engineMissing: 0,
   storage: 0,
@@ -86,7 +83,6 @@ export const failureMessages: Readonly<Record<FailureClass, string>> = {
   allReduceTimeout: 'an all-reduce did not finish within communication.timeoutSeconds',
   networkFailed: 'could not reach the other ranks through the network of the all-reduce, although none had failed',
   outOfMemory: 'ran out of device memory; set a lower memory.budget, lower globalBatchSize, or use more workers',
-  memoryPlanInfeasible: 'the memory plan does not fit its budget',
   nonFinite: 'the loss or a gradient became NaN or infinite; lower the learning rate or check the data',
   engineMissing: 'the compute engine or the requested GPU is unavailable on this worker',
   fenced: 'belongs to a stale attempt',

@@ -1,5 +1,6 @@
 import { z } from 'zod';
 import { withRules } from './cel-rule.ts';
+import { maxUrlLength } from './waiting.ts';
 
 const matchers = ['onExitCodes', 'onReasons', 'onPodConditions'] as const;
 /** Keep this limit small. The API server's cost estimate for the CEL rule of {@link rules} grows with maxItems⁴. */
@@ -104,11 +105,17 @@ export const failure = z.object({
   rank: z.int32().optional(),
   pod: z.string().max(253).optional(),
   node: z.string().max(253).optional(),
+  suspectedNode: z
+    .string()
+    .max(253)
+    .optional()
+    .describe('Set instead of node if the workers on all nodes were affected alike. New pods prefer other nodes.'),
   container: z.string().max(63).optional(),
   exitCode: z.int32().optional(),
   reason: z.string().max(256),
   message: z.string().max(1024),
   logTail: z.string().max(2048).optional().describe('Last output of a container that exited without a report.'),
+  unavailableUrl: z.string().max(maxUrlLength).optional().describe('The URL of a data source that did not answer.'),
   step: z.int().optional(),
   time: z.iso.datetime(),
 });

@@ -1438,6 +1438,10 @@ spec:
                       node:
                         type: string
                         maxLength: 253
+                      suspectedNode:
+                        type: string
+                        description: Set instead of node if the workers on all nodes were affected alike. New pods prefer other nodes.
+                        maxLength: 253
                       container:
                         type: string
                         maxLength: 63
@@ -1456,6 +1460,10 @@ spec:
                         type: string
                         description: Last output of a container that exited without a report.
                         maxLength: 2048
+                      unavailableUrl:
+                        type: string
+                        description: The URL of a data source that did not answer.
+                        maxLength: 256
                       step:
                         type: integer
                         format: int64

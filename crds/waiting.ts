@@ -28,3 +28,12 @@ export const isSharedService = (subject: string | undefined) => sharedServices.s
 
 /** The failure reason that a worker reports if a remote data source, such as the Hugging Face Hub, is down. */
 export const serviceUnavailable = 'ServiceUnavailable';
+
+/** A worker reports at most this much of a URL that does not answer. A prefix still leads to the same server. */
+export const maxUrlLength = 256;
+
+/**
+ * If this variable has a URL, a worker only tests whether the URL answers, and then exits. See
+ * operator/trainingjob/failure/probes.ts.
+ */
+export const probeVariable = 'HAYATE_PROBE';

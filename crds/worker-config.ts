@@ -264,8 +264,6 @@ export const workerReport = z.object({
   reachability: reachedPeers.optional(),
   /** Set while the worker retries requests to DNS or storage that get no response. Any worker may report this field. */
   outage: z.object({ service: z.enum(['DNS', 'Storage']), message: z.string() }).optional(),
-  /** Whether S3 answered the worker's latest test request. These requests are sent only while /status is polled. */
-  reachesStorage: z.boolean().optional(),
   /** Lower bound on the mean step time. See `communication.limits` in {@link finalReport}. */
   stepLowerBoundSeconds: z.number().optional(),
   /** Peak memory. `deviceBytes` is reported by the GPU allocator. */
@@ -358,6 +356,7 @@ export const terminationMessage = z.object({
   message: z.string(),
   blamedRank: z.int().optional(),
   startupPlan: startupPlan.optional(),
+  unavailableUrl: z.string().optional(),
   report: workerReport.optional(),
 });
 export type TerminationMessage = z.output<typeof terminationMessage>;

@@ -10,7 +10,7 @@ import { Counter, Gauge, type Registry } from 'prom-client';
 import type { Clock } from './kube/clock.ts';
 import { hasEnded, type Pod } from './kube/core.ts';
 import { keyOf } from './kube/object.ts';
-import { isReservation } from './trainingjob/desired/labels.ts';
+import { isProbe, isReservation } from './trainingjob/desired/labels.ts';
 import { type JobSnapshot, jobMetrics } from './trainingjob/metrics.ts';
 import type { Caches, StoredJob } from './trainingjob/observe.ts';
 import { scheduledMs } from './trainingjob/startup.ts';
@@ -106,7 +106,8 @@ function observer(
 
 /** GPUs allocated to pods that are scheduled and have not terminated. */
 function allocatedGpus(pods: readonly Pod[], workers: Workers): number {
-  const holding = pods.filter((pod) => scheduledMs(pod) !== undefined && !hasEnded(pod) && !isReservation(pod));
+  const requesting = pods.filter((pod) => !isReservation(pod) && !isProbe(pod));
+  const holding = requesting.filter((pod) => scheduledMs(pod) !== undefined && !hasEnded(pod));
   // The operator cannot read ResourceClaims. It counts the processes instead, because each process uses one GPU.
   if (claimsGpus(workers)) return holding.length * workers.processesPerWorker;
   const resourceName = acceleratorOf(workers);

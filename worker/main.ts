@@ -3,6 +3,7 @@ import { availableParallelism } from 'node:os';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { standbyVariable } from '@hayate/crds/elastic.ts';
 import { Redactor } from '@hayate/crds/redact.ts';
+import { probeVariable } from '@hayate/crds/waiting.ts';
 import { parseWorkerConfig } from '@hayate/crds/worker-config.ts';
 import pino from 'pino';
 import { sizeLibuvPool } from './data/loader/sizing.ts';
@@ -16,6 +17,7 @@ import { AttemptRunner } from './rank/attempt-runner.ts';
 import { readEnvironment } from './rank/environment.ts';
 import { prepareFabric } from './rank/fabric/fabric.ts';
 import { Outages } from './rank/outages.ts';
+import { probe } from './rank/probe.ts';
 import { launchRanks } from './rank/processes/launcher.ts';
 import { bindToNumaNode } from './rank/processes/numa.ts';
 import { exitCode, finished, terminationOf, terminationText } from './rank/termination.ts';
@@ -65,7 +67,10 @@ if (environment.parentOnStdin) {
   process.stdin.on('error', orphaned).on('close', orphaned).on('end', orphaned).resume();
 }
 
-if (process.env[standbyVariable] !== undefined) {
+const probedUrl = process.env[probeVariable];
+if (probedUrl !== undefined) {
+  terminate(await probe(probedUrl));
+} else if (process.env[standbyVariable] !== undefined) {
   log.info('this pod reserves a place for a worker, until the job grows');
   await sleep(2 ** 31 - 1, undefined, { signal: stopping.signal }).catch(() => {});
   terminate();
@@ -122,7 +127,8 @@ function terminate(termination: Termination = finished): never {
   if (termination !== finished) log.error(termination.message);
   // Redact secrets first. `terminationText` shortens the message, and half of a secret would not be recognized.
   const message = redactor.text(termination.message);
-  const text = terminationText({ ...termination, message }, rank, redactor.value(attempts?.lastReport));
+  const unavailableUrl = termination.unavailableUrl && redactor.text(termination.unavailableUrl);
+  const text = terminationText({ ...termination, message, unavailableUrl }, rank, redactor.value(attempts?.lastReport));
   exit(text, termination === finished ? 0 : exitCode(termination));
 }
 

@@ -22,7 +22,7 @@ import { controllerOf, type KubeObject, keyOf } from '../kube/object.ts';
 import type { OptionalCache } from '../kube/optional-api.ts';
 import type { Cache } from '../kube/store.ts';
 import type { TimeLeft } from './delays.ts';
-import { isReservation, isStandby, type Job } from './desired/labels.ts';
+import { isProbe, isReservation, isStandby, type Job } from './desired/labels.ts';
 import { networkPolicyName } from './desired/network-policy.ts';
 import { atCurrentSize } from './desired/size.ts';
 import { withNodeLoss } from './failure/lost-nodes.ts';
@@ -67,6 +67,8 @@ export interface Observed {
   standby: Pod[];
   /** The pods that hold the job's nodes during a resize. See elastic/reservations.ts. */
   reservations: Pod[];
+  /** The pods that test a node. See failure/probes.ts. */
+  probes: Pod[];
   /** Pods left behind by a deleted job of the same name. */
   orphans: Pod[];
   otherPods: () => Pod[];
@@ -141,7 +143,7 @@ export function observe(
     .filter(isOwned)
     .map((pod) => withNodeLoss(pod, nodes, written.data ?? {}, pollAnswers))
     .sort((a, b) => (a.metadata.name < b.metadata.name ? -1 : 1));
-  const pods = owned.filter((pod) => !isStandby(pod) && !isReservation(pod));
+  const pods = owned.filter((pod) => !isStandby(pod) && !isReservation(pod) && !isProbe(pod));
   const service = caches.services.get(key);
   const policy = caches.networkPolicies.get(`${namespace}/${networkPolicyName(identity)}`);
   const manifest = { apiVersion, kind: resource.kind, metadata: { name, namespace }, spec: stored.spec };
@@ -160,6 +162,7 @@ export function observe(
     pods,
     standby: owned.filter(isStandby),
     reservations: owned.filter(isReservation),
+    probes: owned.filter(isProbe),
     orphans: caches.pods.indexed(key).filter((pod) => !isOwned(pod)),
     otherPods: () => caches.pods.list().filter((pod) => !isOwned(pod)),
     jobs: caches.jobs,

@@ -9,6 +9,7 @@ import type { Job } from './desired/labels.ts';
 import { deleteStaleReservations, reserveNodes } from './elastic/reservations.ts';
 import { isShrinking, resizeIfDue } from './elastic/resize.ts';
 import { createStandbyPods, deleteStaleStandbyPods } from './elastic/standby.ts';
+import { runProbes } from './failure/probes.ts';
 import { obeyKueue, obeyKueueWhileIgnored } from './kueue/admission.ts';
 import { keepRank0Pod } from './kueue/finalizer.ts';
 import { offerOfQueue } from './kueue/partial-admission.ts';
@@ -75,11 +76,10 @@ const stages: Readonly<Record<string, Stage>> = {
       kueue ? obeyKueue(observed, job, plan, kueue, workerImage) : plan,
   },
   reservations: { amend: (plan, { observed }) => reserveNodes(observed, plan) },
-  image: { amend: recordImage },
 };
 
 /** These stages run after {@link stages}. Unlike `stages`, they run even if the job is invalid or being deleted. */
-const cleanupStages = [keepRank0Pod, deleteStaleStandbyPods, deleteStaleReservations, deleteOrphans];
+const cleanupStages = [keepRank0Pod, deleteStaleStandbyPods, deleteStaleReservations, deleteOrphans, runProbes];
 
 /** These stages run after the plan's actions were executed, and change only the status and the events. */
 const outcomeStages = [yieldUnlessShrinking, reportLostNodes, reportWorkerWarnings, reportWait, countGoodput];
@@ -153,7 +153,7 @@ function firstPlan(state: JobState, { observed, job, settings }: Planning): Plan
     case 'Suspended':
       return suspend(observed, job);
     case 'BetweenAttempts':
-      return prepareAttempt(observed, job);
+      return prepareAttempt(observed, job, imageOf(job, settings));
     case 'InAttempt':
       return planAttempt(observed, job, settings);
   }
@@ -163,14 +163,6 @@ function warnOfOverdueCheckpoint(plan: Plan, before: TrainingJobStatus): Plan {
   const overdue = conditionOf(plan.status, 'CheckpointOverdue');
   if (overdue?.status !== 'True' || isTrue(before, 'CheckpointOverdue')) return plan;
   return { ...plan, events: [warning('CheckpointOverdue', overdue.message), ...plan.events] };
-}
-
-/** Records the worker image in the status. Later, `hayate export` starts a pod from it to read the job's volume. */
-function recordImage(plan: Plan, { observed, job, settings }: Planning): Plan {
-  const { attempt = 0, workerImage } = plan.status;
-  const isCurrent = workerImage !== undefined && attempt === observed.status.attempt;
-  if (attempt === 0 || isCurrent) return plan;
-  return { ...plan, status: { ...plan.status, workerImage: imageOf(job, settings) } };
 }
 
 function yieldUnlessShrinking(observed: Observed, plan: Plan): Plan {

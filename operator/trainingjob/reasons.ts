@@ -46,13 +46,11 @@ export const conditionReasons = [
   'PodsRefused',
   'Unschedulable',
   'NodeUnfit',
-  'ImageUnavailable',
   'AvoidedNodesNeeded',
   // Worker failures
   'Configuration',
   'Program',
   'NonFinite',
-  'MemoryPlanInfeasible',
   'EngineMissing',
   'NoSpace',
   'Fenced',

@@ -3,7 +3,7 @@ import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import type { ApiError } from '../kube/errors.ts';
 import { accepted, isFinished, isTrue, warning } from './conditions.ts';
 import { type Plan, withRequeue } from './decision.ts';
-import { isReservation } from './desired/labels.ts';
+import { isProbe, isReservation } from './desired/labels.ts';
 import { cancelGrowth } from './elastic/resize.ts';
 import { isQuotaExceeded, namesPod, withAdvice } from './kubernetes-messages.ts';
 import type { Observed } from './observe.ts';
@@ -34,6 +34,10 @@ export function afterRejection(observed: Observed, planned: Plan, rejection: Api
   const message = [withAdvice(rejection.serverMessage), ...decodeProblems(rejection, job?.spec.workers)].join('; ');
   const pods = planned.actions.flatMap((action) => (action.kind === 'createPod' ? action.pod : []));
   if (job !== undefined && pods.some(isReservation)) return cancelGrowth(observed, job, planned, message);
+  if (pods.some(isProbe)) {
+    const refusal = warning('ProbeRefused', `a broken node cannot be told from an outage: ${message}`);
+    return { ...planned, events: [...planned.events, refusal] };
+  }
   const isOutage = rejection.retryable || rejection.code >= 500;
   const plan = isOutage ? withRequeue(planned, outageRetryMs) : planned;
   if (isOutage && rejection.code < 500 && observed.timeLeft('rejection', transientMs) > 0) return plan;

@@ -37,8 +37,8 @@ export function removePods(observed: Observed, job: WithFailurePolicy, pods: rea
       continue;
     }
     const dueMs = Date.parse(deletionTimestamp);
-    const leftMs = untilForceDeletionMs(pod, forceAfterMs, observed.timeLeft);
-    const overdueMs = forceAfterMs - leftMs;
+    const overdueMs = -graceLeftMs(pod, observed.timeLeft);
+    const leftMs = forceAfterMs - overdueMs;
     if (overdueMs > confirmationMs && mayBlock(observed, pod))
       removal.overdue ??= overdue(pod, dueMs, dueMs + forceAfterMs);
     if (leftMs <= 0 && finalizers.length === 0) removal.actions.push({ kind: 'deletePod', name, uid, graceSeconds: 0 });
@@ -65,9 +65,8 @@ export function deleteOrphans(observed: Observed, plan: Plan): Plan {
 }
 
 /** Describes the wait for a terminating pod that blocks new pods. See {@link isAwaited}. */
-export function waitForEnd({ timeLeft }: Observed, job: WithFailurePolicy, pod: Pod): Wait {
-  const forceAfterMs = job.spec.failurePolicy.forceDeleteAfterSeconds * 1000;
-  const leftMs = isTerminating(pod) ? untilForceDeletionMs(pod, forceAfterMs, timeLeft) - forceAfterMs + 1 : 0;
+export function waitForEnd({ timeLeft }: Observed, pod: Pod): Wait {
+  const leftMs = isTerminating(pod) ? graceLeftMs(pod, timeLeft) + 1 : 0;
   return {
     for: 'Pod',
     message: `the pods of attempt ${attemptOf(pod)} may use their grace period to terminate`,
@@ -111,10 +110,10 @@ function graceSeconds({ status, nodes }: Observed, pod: Pod): number | undefined
   return !maySave && own > usualGraceSeconds ? usualGraceSeconds : undefined;
 }
 
-function untilForceDeletionMs({ metadata }: Pod, forceAfterMs: number, timeLeft: Observed['timeLeft']): number {
+function graceLeftMs({ metadata }: Pod, timeLeft: Observed['timeLeft']): number {
   const { name, deletionTimestamp = '', deletionGracePeriodSeconds = 0 } = metadata;
   const graceMs = deletionGracePeriodSeconds * 1000;
-  return timeLeft(`end of ${name}`, graceMs + forceAfterMs, Date.parse(deletionTimestamp) - graceMs);
+  return timeLeft(`end of ${name}`, graceMs, Date.parse(deletionTimestamp) - graceMs);
 }
 
 /**
@@ -122,15 +121,9 @@ function untilForceDeletionMs({ metadata }: Pod, forceAfterMs: number, timeLeft:
  * checkpoint, and frees resources for the new pods. The wait ends with the pod's grace period. Old and new pods may
  * then safely run at the same time, because each attempt has its own connections and checkpoint directory.
  */
-export function isAwaited(
-  { timeLeft, nodes }: Observed,
-  job: WithFailurePolicy,
-  pod: Pod,
-  isReplacement: boolean,
-): boolean {
+export function isAwaited({ timeLeft, nodes }: Observed, pod: Pod, isReplacement: boolean): boolean {
   if (pod.metadata.deletionTimestamp === undefined) return true;
-  const forceAfterMs = job.spec.failurePolicy.forceDeleteAfterSeconds * 1000;
-  if (isTerminated(pod) || untilForceDeletionMs(pod, forceAfterMs, timeLeft) < forceAfterMs) return false;
+  if (isTerminated(pod) || graceLeftMs(pod, timeLeft) < 0) return false;
   if (hasSilentKubelet(pod, nodes)) return false;
   return !isReplacement || (indexOf(pod) === 0 && pod.status?.phase === 'Running');
 }

@@ -68,7 +68,7 @@ describe('rootCause', () => {
 
 describe('decideRestart', () => {
   it('fails immediately on a permanent failure', () => {
-    for (const kind of ['configuration', 'program', 'nonFinite', 'engineMissing', 'memoryPlanInfeasible'] as const) {
+    for (const kind of ['configuration', 'program', 'nonFinite', 'engineMissing'] as const) {
       assert.equal(decideRestart(termination(0, kind), 1, [], 0, policy).kind, 'fail', kind);
     }
   });

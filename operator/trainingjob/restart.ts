@@ -31,7 +31,6 @@ export type CauseClass =
   | 'unresponsive'
   | 'unschedulable'
   | 'nodeUnfit'
-  | 'imageUnavailable'
   | 'startupTimeout';
 
 export interface Termination {
@@ -39,6 +38,7 @@ export interface Termination {
   rank: number;
   pod: string;
   node?: string | undefined;
+  suspectedNode?: string | undefined;
   /** The types of the pod's conditions whose status is True. */
   podConditions?: readonly string[];
   container?: string | undefined;
@@ -48,6 +48,7 @@ export interface Termination {
   message: string;
   step?: number;
   startupPlan?: StartupPlan;
+  unavailableUrl?: string;
   timeMs: number;
 }
 
@@ -95,7 +96,7 @@ export function workerContainer({ spec }: Pod): Container | undefined {
   );
 }
 
-function workerStatus(pod: Pod): ContainerStatus | undefined {
+export function workerStatus(pod: Pod): ContainerStatus | undefined {
   const worker = workerContainer(pod);
   return pod.status?.containerStatuses?.find(({ name }) => name === worker?.name);
 }
@@ -110,6 +111,13 @@ export function hasRun(pod: Pod): boolean {
   const { state, lastState } = workerStatus(pod) ?? {};
   return (state?.running ?? state?.terminated ?? lastState?.terminated) !== undefined;
 }
+
+/** Whether the kubelet reports that it has not yet set up the pod's volumes, sandbox and network. */
+export function lacksSandbox({ status }: Pod): boolean {
+  return status?.conditions?.some((each) => each.type === sandboxCondition && each.status === 'False') === true;
+}
+
+export const sandboxCondition = 'PodReadyToStartContainers';
 
 /** Parses the worker's termination message. Returns undefined if it is missing or invalid. */
 export function terminationMessageOf(pod: Pod): TerminationMessage | undefined {
@@ -195,6 +203,7 @@ function terminationOf(pod: Pod, terminated: Terminated, nowMs: number): Termina
       : reported?.message || excerpt || failureMessages[kind],
     ...(reported?.step === undefined ? {} : { step: reported.step }),
     ...(reported?.startupPlan && { startupPlan: reported.startupPlan }),
+    ...(reported?.unavailableUrl && { unavailableUrl: reported.unavailableUrl }),
     timeMs: Number.isNaN(finishedMs) ? nowMs : finishedMs,
   };
 }
@@ -208,6 +217,14 @@ export function podTermination(
   nowMs: number,
 ): Termination {
   return { class: kind, rank: firstRankOf(pod), ...podDetails(pod), reason, message, timeMs: nowMs };
+}
+
+/**
+ * Records the node of a failure as merely suspected, because no other node has done better. The job never avoids a
+ * suspected node. New pods only prefer other nodes, so that the next attempt has a node to compare with.
+ */
+export function withoutBlame({ node, ...termination }: Termination): Termination {
+  return { ...termination, suspectedNode: node };
 }
 
 function podDetails({ metadata, spec, status }: Pod) {
@@ -320,9 +337,6 @@ function waitingProblem(pod: Pod, stuck: ReturnType<typeof stuckContainer>): str
     // or labels, which may concern only the other nodes.
     return node && !blamesHostPorts && !blamesVolume ? problem : withAdvice(problem, pod);
   }
-  if (unscheduled?.reason === 'SchedulingGated') {
-    return withAdvice(`SchedulingGated: ${unscheduled.message ?? 'waiting for queue admission'}`);
-  }
   if (unscheduled?.reason !== undefined) return explained(unscheduled);
   if (stuck === undefined) return otherWaitingProblem(pod);
   if (!isPullError(stuck.reason)) return explained(stuck);
@@ -355,7 +369,6 @@ const distances: Readonly<Record<CauseClass, number>> = {
   unresponsive: 1,
   unschedulable: 1,
   nodeUnfit: 1,
-  imageUnavailable: 1,
   podFailed: 0,
   podRejected: 0,
   evicted: 0,
@@ -368,8 +381,8 @@ export function isOwnFailure({ class: kind, exitCode }: Termination): boolean {
 }
 
 /** Whether a worker has failed only because a shared service was down. */
-export function isCausedByOutage({ class: kind, reason }: Pick<Failure, 'class' | 'reason'>): boolean {
-  return reason === serviceUnavailable || kind === 'imageUnavailable';
+export function isCausedByOutage({ reason }: Pick<Failure, 'reason'>): boolean {
+  return reason === serviceUnavailable;
 }
 
 /** If the workers have reported only lost peers, the operator waits this long for the root cause to appear. */

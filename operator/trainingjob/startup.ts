@@ -9,7 +9,17 @@ import type { Job } from './desired/labels.ts';
 import { hashToUnit } from './failure/backoff.ts';
 import { isPullError, schedulingFailureOf } from './kubernetes-messages.ts';
 import type { Observed } from './observe.ts';
-import { hasRun, isUp, podTermination, stuckContainer, type Termination, type WorkerState } from './restart.ts';
+import {
+  hasRun,
+  isUp,
+  lacksSandbox,
+  podTermination,
+  sandboxCondition,
+  stuckContainer,
+  type Termination,
+  type WorkerState,
+  withoutBlame,
+} from './restart.ts';
 
 export interface Member {
   pod: Pod;
@@ -204,10 +214,10 @@ function startupTimeout(observed: Observed, job: Job, members: readonly Member[]
     return podTermination(pod, 'configuration', 'ContainerCannotStart', message, nowMs);
   const termination = podTermination(pod, 'startupTimeout', 'StartupTimeout', message, nowMs);
   // If a worker on another node is further along in its startup, this pod's node may be at fault. Otherwise the delay
-  // is probably not specific to the node. In that case, clear `node` in the result, so that the node is not blamed.
+  // is probably not specific to the node.
   const isAhead = (other: Member) => (state.kind === 'waiting' ? hasRun(other.pod) : isUp(other.state));
   const isCompared = members.some((other) => other.pod.spec.nodeName !== pod.spec.nodeName && isAhead(other));
-  return isCompared ? termination : { ...termination, node: undefined };
+  return isCompared ? termination : withoutBlame(termination);
 }
 
 /**
@@ -223,8 +233,7 @@ export function rescheduleDelayMs({ uid, spec: { limits, failurePolicy } }: Job,
  * Describes a pod that has no sandbox yet. The message refers the user to `kubectl describe`. The kubelet reports the
  * cause only in an event, and the operator has no permission to read events.
  */
-function sandboxProblem({ metadata, status }: Pod): string | undefined {
-  const type = 'PodReadyToStartContainers';
-  if (!status?.conditions?.some((each) => each.type === type && each.status === 'False')) return undefined;
-  return `the kubelet has not started it (${type} is False); kubectl describe pod ${metadata.name} shows why`;
+export function sandboxProblem(pod: Pod): string | undefined {
+  const advice = `kubectl describe pod ${pod.metadata.name} shows why`;
+  return lacksSandbox(pod) ? `the kubelet has not started it (${sandboxCondition} is False); ${advice}` : undefined;
 }

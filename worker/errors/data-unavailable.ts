@@ -6,15 +6,22 @@ import { ProgramError } from './program-error.ts';
  */
 export class DataUnavailableError extends ProgramError {
   readonly blamedRank: number | undefined;
-  /** Set if a remote service does not answer. The job then retries for as long as the outage lasts. */
-  readonly isOutage: boolean;
+  /**
+   * If a remote service does not answer, the URL of the failed request, without credentials. The job then retries for
+   * as long as the outage lasts.
+   */
+  readonly unavailableUrl: string | undefined;
   constructor(
     message: string,
-    { cause, blamedRank, isOutage = false }: { cause?: unknown; blamedRank?: number; isOutage?: boolean },
+    {
+      cause,
+      blamedRank,
+      unavailableUrl,
+    }: { cause?: unknown; blamedRank?: number; unavailableUrl?: string | undefined },
   ) {
     super('dataThrew', message, { cause });
     this.blamedRank = blamedRank;
-    this.isOutage = isOutage;
+    this.unavailableUrl = unavailableUrl;
   }
 }
 

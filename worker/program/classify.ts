@@ -34,13 +34,11 @@ export function failureOf(error: unknown, step: number | undefined, module?: str
     blamedRank,
   });
   if (error instanceof DataError) return { ...error.failure, step };
-  if (error instanceof DataUnavailableError)
-    return failure(
-      'dataUnavailable',
-      error.isOutage ? serviceUnavailable : 'dataUnavailable',
-      error.message,
-      error.blamedRank,
-    );
+  if (error instanceof DataUnavailableError) {
+    const { message, blamedRank, unavailableUrl } = error;
+    if (unavailableUrl === undefined) return failure('dataUnavailable', 'dataUnavailable', message, blamedRank);
+    return { ...failure('dataUnavailable', serviceUnavailable, message, blamedRank), unavailableUrl };
+  }
   // If `fromPretrained` cannot reach the Hub, its error gets wrapped in another error. Classify the original error.
   if ((error instanceof ProgramError || error instanceof GraphError) && error.cause instanceof DataUnavailableError)
     return failureOf(error.cause, step);

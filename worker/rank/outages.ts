@@ -6,16 +6,12 @@ type Outage = NonNullable<WorkerReport['outage']>;
 const outageValidMs = 60_000;
 /** How long `isPolled` stays true after a poll. The operator polls every 5 to 15 s. */
 const pollValidMs = 60_000;
-const probeIntervalMs = 10_000;
-const probeValidMs = 25_000;
 
 /** Tracks outages of the shared services that a rank needs, such as storage, and reports them to the operator. */
 export class Outages {
   readonly #clock: () => number;
   readonly #failures = new Map<Outage['service'], { message: string; atMs: number }>();
   #polledMs = -Infinity;
-  #probeDueMs = 0;
-  #probed: { isReached: boolean; atMs: number } | undefined;
 
   /** @param clock monotonic milliseconds */
   constructor(clock: () => number) {
@@ -33,27 +29,11 @@ export class Outages {
     return this.#clock() - this.#polledMs < pollValidMs;
   }
 
-  /**
-   * Answers the operator's poll. The operator compares the ranks' `reachesStorage` fields to find out whether the
-   * storage is down, or only one node cannot reach it.
-   * @param probe checks whether the storage answers. It first runs after the operator has been polling for 10 s.
-   */
-  report(probe: (() => Promise<boolean>) | undefined): Pick<WorkerReport, 'outage' | 'reachesStorage'> {
+  /** Answers the operator's poll. */
+  report(): Pick<WorkerReport, 'outage'> {
     const nowMs = this.#clock();
-    if (!this.isPolled) this.#probeDueMs = nowMs + probeIntervalMs;
     this.#polledMs = nowMs;
-    if (probe !== undefined && nowMs >= this.#probeDueMs) {
-      this.#probeDueMs = nowMs + probeIntervalMs;
-      void probe().then((isReached) => (this.#probed = { isReached, atMs: this.#clock() }));
-    }
     const [service, failure] = [...this.#failures].find(([, { atMs }]) => nowMs - atMs < outageValidMs) ?? [];
-    return {
-      ...(service && failure && { outage: { service, message: failure.message } }),
-      ...(this.#probed && nowMs - this.#probed.atMs < probeValidMs && { reachesStorage: this.#probed.isReached }),
-    };
-  }
-
-  has(service: Outage['service']): boolean {
-    return this.#failures.has(service);
+    return service && failure ? { outage: { service, message: failure.message } } : {};
   }
 }

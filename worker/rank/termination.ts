@@ -1,4 +1,5 @@
 import { exitCodes, type FailureClass, linkDown } from '@hayate/crds/exit-codes.ts';
+import { maxUrlLength } from '@hayate/crds/waiting.ts';
 import type { TerminationMessage, WorkerReport } from '@hayate/crds/worker-config.ts';
 import { AllReduceError, allReduceClasses } from '../errors/all-reduce-error.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
@@ -131,7 +132,7 @@ export function terminationText(termination: Termination, rank: number, last?: W
     last && isLong
       ? { ...last, validation: undefined, best: undefined, initialWeights: undefined, data: undefined, warnings }
       : last;
-  const { class: cause, reason, step, blamedRank, startupPlan } = termination;
+  const { class: cause, reason, step, blamedRank, startupPlan, unavailableUrl } = termination;
   const text = (message: string) =>
     JSON.stringify({
       class: cause,
@@ -141,6 +142,7 @@ export function terminationText(termination: Termination, rank: number, last?: W
       message,
       ...(blamedRank === undefined ? {} : { blamedRank }),
       ...(startupPlan === undefined ? {} : { startupPlan }),
+      ...(unavailableUrl && { unavailableUrl: unavailableUrl.slice(0, maxUrlLength) }),
       ...(report === undefined ? {} : { report }),
     } satisfies TerminationMessage);
   let message = termination.message;

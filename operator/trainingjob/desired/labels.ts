@@ -1,3 +1,4 @@
+import { hash } from 'node:crypto';
 import type { OwnerReference } from '@hayate/crds/object-meta.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { apiVersion, resource } from '@hayate/crds/trainingjob.ts';
@@ -46,6 +47,25 @@ export const reservationLabels = { 'app.kubernetes.io/component': 'reservation',
 
 export function isReservation({ metadata }: Pod): boolean {
   return metadata.labels?.['app.kubernetes.io/component'] === 'reservation';
+}
+
+/**
+ * Labels of the pods that test a node. See failure/probes.ts. A probe has the component of a worker, so that a
+ * NetworkPolicy for workers also restricts the probe.
+ */
+export const probeLabels = {
+  'app.kubernetes.io/component': 'worker',
+  'hayate.dev/probe': 'true',
+  [managedBy.label]: managedBy.value,
+};
+
+export function isProbe({ metadata }: Pod): boolean {
+  return metadata.labels?.['hayate.dev/probe'] !== undefined;
+}
+
+/** Stands for `text` in a name or a label value, which allow only a few characters. */
+export function shortDigest(text: string): string {
+  return hash('sha256', text).slice(0, 10);
 }
 
 export function selectorOf(job: Pick<Job, 'name'>): string {

@@ -53,17 +53,12 @@ export function decideSize(facts: SizeFacts): SizeDecision {
   const change = (state: SizeChange['state'], to: number | undefined, afterMs = 0): SizeDecision =>
     to === undefined || to === replicas ? { state: 'Steady' } : { state, to, afterMs };
 
-  if (!sizes.includes(replicas)) return change('Excluded', sizeInsteadOf(replicas, sizes));
+  if (!sizes.includes(replicas)) return change('Excluded', largestUpTo(replicas) ?? sizes[0]);
   if (admitted !== undefined) return change('Admitted', largestUpTo(admitted));
   if (placed !== undefined) return change('Short', largestUpTo(placed), shrinkDelayMs(facts));
   const reachable = largestUpTo(replicas + spare);
   if (spare > 0 && reachable === replicas) return { state: 'Stranded', afterMs: facts.holdMs };
   return change('Spare', reachable, growthDelayMs(facts));
-}
-
-/** Picks a replacement for the size `excluded`: the next smaller entry of `sizes`, or else the smallest entry. */
-export function sizeInsteadOf(excluded: number, sizes: readonly number[]): number {
-  return sizes.findLast((size) => size < excluded) ?? sizes[0]!;
 }
 
 /**

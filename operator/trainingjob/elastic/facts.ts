@@ -198,7 +198,6 @@ export function nodeCapacityOf({ pods, nodes }: Observed, tenants: readonly Pod[
  * worker would then need even more memory.
  */
 export function exclusionAfter({ class: kind, reason, message }: Failure, replicas: number): ExcludedSize | undefined {
-  const lacksMemory =
-    ['outOfMemory', 'memoryPlanInfeasible'].includes(kind) || ['OOMKilled', 'MemoryBudget'].includes(reason);
+  const lacksMemory = kind === 'outOfMemory' || ['OOMKilled', 'MemoryBudget'].includes(reason);
   return lacksMemory || reason === 'UnevenBatch' ? { replicas, andFewer: lacksMemory, message } : undefined;
 }

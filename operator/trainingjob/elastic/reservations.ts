@@ -8,19 +8,20 @@ import { labels } from '@hayate/crds/worker-config.ts';
 import { hostnameLabel, type Pod } from '../../kube/core.ts';
 import { conditionOf, isBetweenAttempts, isTrue } from '../conditions.ts';
 import { type Action, type Plan, withRequeue } from '../decision.ts';
-import { reservationLabels } from '../desired/labels.ts';
+import { auxiliaryPod } from '../desired/auxiliary-pod.ts';
+import { reservationLabels, shortDigest } from '../desired/labels.ts';
 import { withPreference } from '../failure/avoided-nodes.ts';
 import { lossOfPodNode } from '../failure/lost-nodes.ts';
 import type { Observed } from '../observe.ts';
 import { isActive } from '../placement/membership.ts';
 import { isAwaited } from '../removal.ts';
-import { attemptOf, indexOf, workerContainer } from '../restart.ts';
+import { attemptOf, indexOf } from '../restart.ts';
 import { scheduledMs } from '../startup.ts';
 import { isMember } from '../status/status.ts';
 
 /**
- * Labels a new worker pod whose node is reserved. A reservation repels the pods of other jobs, unless they have this
- * label. Without this exception, two jobs that resize on the same node would block each other's new pods.
+ * Labels a new worker pod with a digest of its reserved node. A reservation repels the pods of other jobs, unless they
+ * have reserved the same node. Without this exception, two jobs that resize on one node would block each other's pods.
  */
 const successorLabel = 'hayate.dev/reserved';
 /**
@@ -45,49 +46,25 @@ export function reserveNodes(observed: Observed, plan: Plan): Plan {
 }
 
 function reservationFor(pod: Pod, job: string, index: number, attempt: number): Pod {
-  const { metadata, spec } = pod;
-  const { nodeName, tolerations, priorityClassName, serviceAccountName, imagePullSecrets, securityContext } = spec;
-  const inherited = { nodeName, tolerations, priorityClassName, serviceAccountName, imagePullSecrets, securityContext };
-  const worker = workerContainer(pod);
-  // Request zero CPU and memory explicitly. If a ResourceQuota limits a resource, Kubernetes refuses every pod that
-  // does not specify an amount of that resource.
-  const zeros = (amounts = {}) =>
-    Object.fromEntries(['cpu', 'memory'].flatMap((name) => (name in amounts ? [[name, '0']] : [])));
-  const container = {
-    name: 'reservation',
-    image: worker?.image,
-    env: [{ name: standbyVariable, value: 'true' }],
-    resources: { requests: zeros(worker?.resources?.requests), limits: zeros(worker?.resources?.limits) },
-    securityContext: worker?.securityContext,
-  };
+  const nodeName = pod.spec.nodeName!;
   const matchExpressions = [
     { key: labels.job, operator: 'NotIn', values: [job] },
-    { key: successorLabel, operator: 'DoesNotExist' },
+    { key: successorLabel, operator: 'NotIn', values: [shortDigest(nodeName)] },
     // Only DaemonSet pods have this label. Do not repel them: the node may need them, and they cannot run elsewhere.
     { key: 'pod-template-generation', operator: 'DoesNotExist' },
   ];
   const repulsion = { labelSelector: { matchExpressions }, namespaceSelector: {}, topologyKey: hostnameLabel };
-  return {
-    apiVersion: 'v1',
-    kind: 'Pod',
-    metadata: {
-      name: nameOf(job, index, attempt),
-      namespace: metadata.namespace,
-      // Omit the labels that contain the job's name. The workers may use those labels in an anti-affinity rule, which
-      // would then keep the job's new workers off the reserved node.
-      labels: { ...reservationLabels, [labels.attempt]: String(attempt) },
-      ownerReferences: metadata.ownerReferences,
-    },
+  return auxiliaryPod(pod, {
+    name: nameOf(job, index, attempt),
+    labels: { ...reservationLabels, [labels.attempt]: String(attempt) },
     spec: {
-      ...inherited,
-      automountServiceAccountToken: false,
-      terminationGracePeriodSeconds: 0,
+      nodeName,
       // The deadline frees the node even if the operator is down.
       activeDeadlineSeconds: 3600,
       affinity: { podAntiAffinity: { requiredDuringSchedulingIgnoredDuringExecution: [repulsion] } },
-      containers: [container],
     },
-  } as Pod;
+    container: { env: [{ name: standbyVariable, value: 'true' }] },
+  });
 }
 
 /** If a node is reserved for a new worker pod, makes the pod prefer that node. */
@@ -95,7 +72,7 @@ export function onReservedNode(pod: Pod, { identity, reservations }: Observed): 
   const name = nameOf(identity.name, indexOf(pod), attemptOf(pod) - 1);
   const node = reservations.find(({ metadata }) => metadata.name === name)?.spec.nodeName;
   if (node === undefined) return pod;
-  const metadata = { ...pod.metadata, labels: { ...pod.metadata.labels, [successorLabel]: 'true' } };
+  const metadata = { ...pod.metadata, labels: { ...pod.metadata.labels, [successorLabel]: shortDigest(node) } };
   return withPreference({ ...pod, metadata }, [{ key: 'metadata.name', operator: 'In', values: [node] }]);
 }
 
@@ -108,7 +85,7 @@ export function deleteStaleReservations(observed: Observed, plan: Plan): Plan {
   const placed = pods.filter((pod) => isMember(pod, status, size) && scheduledMs(pod) !== undefined);
   const isPlaced = (status.attempt ?? 0) > newest && placed.length === size;
   const isResizing = job !== undefined && !isPlaced && isTrue(plan.status, 'Restarting');
-  const isVacating = isResizing && pods.some((pod) => attemptOf(pod) <= newest && isAwaited(observed, job, pod, false));
+  const isVacating = isResizing && pods.some((pod) => attemptOf(pod) <= newest && isAwaited(observed, pod, false));
   const leftMs = isVacating ? Infinity : observed.timeLeft(`handover ${newest}`, handoverSeconds * 1000);
   const stale = isResizing && leftMs > 0 ? reservations.filter((pod) => attemptOf(pod) < newest) : reservations;
   const deletions = stale.map(

@@ -19,10 +19,9 @@ import {
 } from '../conditions.ts';
 import { type Plan, withRequeue } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
-import { usableSizes } from '../desired/size.ts';
 import type { Observed } from '../observe.ts';
 import { restartUncounted, waitForNextAttempt } from '../status/end-attempt.ts';
-import { decideSize, minPatienceMs, type SizeChange, sizeInsteadOf } from './decide.ts';
+import { decideSize, minPatienceMs, type SizeChange } from './decide.ts';
 import {
   exclusionAfter,
   hasEphemeralCheckpoints,
@@ -121,12 +120,11 @@ function newExclusion({ status }: Observed, job: Job, { status: planned }: Plan)
  */
 function leaveFailedSize(observed: Observed, job: Job, plan: Plan, exclusion: ExcludedSize): Plan {
   const { status } = observed;
-  const { replicas, minReplicas = replicas } = job.spec.workers;
+  const { replicas } = job.spec.workers;
   const excluded = [exclusion, ...(status.elastic?.excluded ?? [])].slice(0, maxElasticEntries);
   const elastic = { resizes: [], ...status.elastic, replicas, excluded };
-  const recorded = { ...status, failures: plan.status.failures!, elastic };
-  const to = sizeInsteadOf(replicas, usableSizes(minReplicas, job.maxReplicas!, excluded));
-  return resize({ ...observed, status: recorded }, job, { state: 'Excluded', to, afterMs: 0 });
+  const failed = { ...observed, status: { ...status, failures: plan.status.failures!, elastic } };
+  return resize(failed, job, decideSize(sizeFacts(failed, job)) as SizeChange);
 }
 
 /** Resizes the job by ending its attempt. The workers save a checkpoint as they stop. No restart is counted. */

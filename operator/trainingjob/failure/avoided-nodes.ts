@@ -54,19 +54,20 @@ export function nodesToAvoid({ spec }: Job, status: TrainingJobStatus, nowMs: nu
 }
 
 const inconclusiveCauses: ReadonlySet<string> = new Set<CauseClass>([
-  'imageUnavailable',
+  'startupTimeout',
   'storage',
   'noSpace',
   'dataUnavailable',
 ]);
 
 /**
- * Returns the nodes with a recent image, storage or data failure, which may not be the node's fault. New pods prefer
- * other nodes but may still use these nodes, so the job never waits or shrinks to avoid them.
+ * Returns the nodes with a recent failure that may not be the node's fault. New pods prefer other nodes but may still
+ * use these nodes, so the job never waits or shrinks to avoid them.
  */
 export function softAvoidedNodes(status: TrainingJobStatus, nowMs: number): AvoidedNodes {
-  const failures = recentFailures(status, nowMs).filter((each) => inconclusiveCauses.has(each.class));
-  const names = [...new Set(failures.flatMap(({ node }) => node ?? []))];
+  const doubtfulNode = ({ class: kind, node, suspectedNode }: Failure) =>
+    suspectedNode ?? (inconclusiveCauses.has(kind) ? node : undefined);
+  const names = [...new Set(recentFailures(status, nowMs).flatMap((failure) => doubtfulNode(failure) ?? []))];
   return names.length === 0 ? undefined : { names, required: false };
 }
 

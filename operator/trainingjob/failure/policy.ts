@@ -2,6 +2,7 @@ import { permanentClasses } from '@hayate/crds/exit-codes.ts';
 import type { FailureRule } from '@hayate/crds/failure-policy.ts';
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { Failure, TrainingJobSpec, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import { maxUrlLength } from '@hayate/crds/waiting.ts';
 import { conditionOf } from '../conditions.ts';
 import { isNodePressure } from '../kubernetes-messages.ts';
 import type { ConditionReason } from '../reasons.ts';
@@ -24,7 +25,6 @@ const uncountedCauses: ReadonlySet<CauseClass> = new Set<CauseClass>([
   'noSpace',
   'unschedulable',
   'nodeUnfit',
-  'imageUnavailable',
 ]);
 
 /** `counted` is true if the restart counts toward `failurePolicy.maxRestarts`. */
@@ -126,11 +126,13 @@ function recordOf(termination: Termination, attempt: number): Failure {
     rank: termination.rank,
     pod: termination.pod,
     ...(termination.node === undefined ? {} : { node: termination.node }),
+    ...(termination.suspectedNode === undefined ? {} : { suspectedNode: termination.suspectedNode }),
     ...(termination.container === undefined ? {} : { container: termination.container }),
     ...(termination.exitCode === undefined ? {} : { exitCode: termination.exitCode }),
     reason: termination.reason.slice(0, 256),
     message: termination.message.slice(0, 1024),
     ...(termination.logTail === undefined ? {} : { logTail: termination.logTail }),
+    ...(termination.unavailableUrl && { unavailableUrl: termination.unavailableUrl.slice(0, maxUrlLength) }),
     ...(termination.step === undefined ? {} : { step: termination.step }),
     time: timestamp(termination.timeMs),
   };

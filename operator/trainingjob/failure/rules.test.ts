@@ -3,7 +3,9 @@ import assert from 'node:assert/strict';
 import { exitCodes } from '@hayate/crds/exit-codes.ts';
 import { boundedWaits, sharedServices } from '@hayate/crds/waiting.ts';
 import * as fc from 'fast-check';
-import { isReservation } from '../desired/labels.ts';
+import type { Pod } from '../../kube/core.ts';
+import { ApiError } from '../../kube/errors.ts';
+import { isProbe, isReservation } from '../desired/labels.ts';
 import { type NodeFault, nodeFaults, repels, type Service, SimulatedNodes } from '../testing/simulated-nodes.ts';
 
 const fixed = { replicas: 3 };
@@ -120,13 +122,30 @@ describe('a node that cannot run a worker', () => {
     assert.match(JSON.stringify(cluster.status.conditions), /node n1 is not ready \(container runtime is down\)/);
   });
 
-  it('is left by a replacement that cannot pull the image, and the survivors stay', () => {
-    const cluster = training(4, fixed);
-    cluster.breakNode('n1', 'noRegistry');
-    cluster.kill('n1');
-    assertRecovers(cluster, 60);
-    assert.deepEqual(cluster.podNames, ['vgg-w0-a1', 'vgg-w1-a3', 'vgg-w2-a1']);
-  });
+  for (const [fault, limitSeconds] of [
+    ['noRegistry', 30],
+    ['noSandbox', 75],
+    ['noHub', 120],
+  ] as const) {
+    it(`is left after ${fault} by a replacement, for a spare, and the survivors stay`, () => {
+      const cluster = training(4, fixed);
+      cluster.breakNode('n1', fault);
+      cluster.kill('n1');
+      assertRecovers(cluster, limitSeconds);
+      assert.deepEqual(cluster.podNames, ['vgg-w0-a1', 'vgg-w1-a3', 'vgg-w2-a1']);
+      assert.deepEqual([cluster.workerNodes, cluster.status.restarts?.counted], [['n0', 'n2', 'n3'], 1]);
+    });
+
+    it(`is left after ${fault} by a replacement that has no other node to try, for a smaller size`, () => {
+      const cluster = training(3, elastic);
+      cluster.breakNode('n1', fault);
+      cluster.kill('n1');
+      assertRecovers(cluster, limitSeconds + 30);
+      assert.deepEqual([cluster.workerNodes, cluster.status.avoidedNodes?.names], [['n0', 'n2'], ['n1']]);
+      assert.match(cluster.status.failures![0]!.message, /the same works on node n0$/);
+      assert.deepEqual(cluster.pods.list().filter(isProbe), []);
+    });
+  }
 
   it('is left if only its rank 0 cannot reach the storage', () => {
     const cluster = training(4, fixed);
@@ -135,39 +154,50 @@ describe('a node that cannot run a worker', () => {
     assert.partialDeepStrictEqual(cluster.status, { phase: 'Running', avoidedNodes: { names: ['n0'] } });
   });
 
-  it('is left if it alone cannot reach the Hub', () => {
-    const cluster = training(4, fixed);
-    cluster.breakNode('n1', 'noHub');
-    cluster.kill('n1');
-    assertRecovers(cluster, 100);
-    assert.deepEqual([cluster.workerNodes, cluster.status.avoidedNodes], [['n0', 'n2', 'n3'], undefined]);
-  });
-
-  it('is kept if it alone cannot reach the Hub and no other node is free, and the job names the Hub', () => {
-    const cluster = training(4, elastic);
-    cluster.breakNode('n3', 'off');
-    cluster.breakNode('n1', 'noHub');
-    cluster.kill('n1');
-    const waits = new Set<string | undefined>();
-    for (let second = 0; second < 400; second++) {
-      cluster.advance(1);
-      waits.add(cluster.status.waiting?.for);
-    }
-    assert.deepEqual([waits.has('DataSource'), sizesOf(cluster)], [true, []]);
-    cluster.healNode('n3');
-    assertRecovers(cluster, 120);
-  });
-
-  for (const fault of ['noRegistry', 'noStorage'] as const) {
-    it(`is left after ${fault} and limits.startupSeconds by a job that has no other node to compare it with`, () => {
-      const cluster = training(2, { replicas: 1 }, { limits: { startupSeconds: 100 } });
+  for (const fault of ['noRegistry', 'noStorage', 'noSandbox', 'noHub'] as const) {
+    it(`is left after ${fault} by a job that has only this node`, () => {
+      const cluster = training(2, { replicas: 1 });
       cluster.breakNode('n0', fault);
       cluster.kill('n0');
-      assertRecovers(cluster, 140);
-      const { avoidedNodes, restarts } = cluster.status;
-      assert.deepEqual([cluster.workerNodes, avoidedNodes, restarts?.counted], [['n1'], undefined, 1]);
+      assertRecovers(cluster, 100);
+      assert.deepEqual([cluster.workerNodes, cluster.status.restarts?.counted], [['n1'], 1]);
+    });
+
+    it(`is left after ${fault} by a new job whose other node has the same fault`, () => {
+      const cluster = new SimulatedNodes(4, { replicas: 2 });
+      for (const node of ['n0', 'n1']) cluster.breakNode(node, fault);
+      assertRecovers(cluster, 300);
+      // Only rank 0 needs the storage.
+      assert.ok(!cluster.workerNodes.includes('n0'));
     });
   }
+
+  it('is left if all nodes of the job have lost the pod network', () => {
+    const cluster = training(4, { replicas: 2 });
+    for (const node of ['n0', 'n1']) cluster.breakNode(node, 'podsCut');
+    cluster.advance(100);
+    assert.match(cluster.status.failures![0]!.message, /no worker answers the operator/);
+    assert.equal(cluster.status.failures![0]!.node, undefined);
+    assertRecovers(cluster, 300);
+    assert.deepEqual(cluster.workerNodes, ['n2', 'n3']);
+  });
+
+  it('is left after one startup timeout if no node of a new job has a pod network', () => {
+    const cluster = new SimulatedNodes(4, { replicas: 2 }, { limits: { startupSeconds: 100 } });
+    for (const node of ['n0', 'n1']) cluster.breakNode(node, 'podsCut');
+    assertRecovers(cluster, 400);
+    assert.deepEqual(cluster.workerNodes, ['n2', 'n3']);
+  });
+
+  it('is kept if the namespace refuses probes, and the job says so', () => {
+    const cluster = training(4, fixed);
+    cluster.admitPod = (pod) => (isProbe(pod) ? new ApiError(403, 'Forbidden', 'minimum cpu is 100m') : undefined);
+    cluster.breakNode('n1', 'noRegistry');
+    cluster.kill('n1');
+    cluster.advance(1000);
+    assert.partialDeepStrictEqual(cluster.status, { attempt: 2, waiting: { for: 'Registry' } });
+    assert.ok(cluster.events.includes('ProbeRefused'));
+  });
 
   it('is not left again and again if the job fits nowhere else', () => {
     const cluster = new SimulatedNodes(3, fixed);
@@ -222,6 +252,28 @@ describe('jobs that compete', () => {
       assert.ok(jobs.every((job) => job.status.phase === 'Running' && !job.pods.list().some(isReservation)));
     });
   }
+
+  it('do not swap their nodes if they grow at the same moment', () => {
+    const first = training(4, pair);
+    const jobs = [first, training(first, pair)];
+    for (const node of ['n1', 'n2']) first.breakNode(node, 'off');
+    first.advance(200);
+    for (const node of ['n1', 'n2']) first.healNode(node);
+    const successors = new Map<string, Pod>();
+    const reservations = new Map<string, Pod>();
+    for (let second = 0; second < 200; second++) {
+      first.advance(1);
+      for (const pod of jobs[0]!.pods.list().filter(isReservation)) reservations.set(pod.metadata.name, pod);
+      for (const pod of jobs[1]!.pods.list()) successors.set(pod.metadata.name, pod);
+    }
+    assert.deepEqual(jobs.map(sizesOf), [
+      [1, 2],
+      [1, 2],
+    ]);
+    assert.equal(reservations.size, 2);
+    for (const reservation of reservations.values())
+      for (const pod of successors.values()) assert.ok(repels(reservation, pod), pod.metadata.name);
+  });
 
   it('keep no DaemonSet from a reserved node', () => {
     const job = training(3, elastic);
@@ -279,7 +331,7 @@ type Event = typeof event extends fc.Arbitrary<infer T> ? T : never;
 const maxWaitMs = 901_000;
 
 /** Two jobs of two workers each. The second is elastic, and so is the first unless there are spare nodes. */
-function simulate(events: Event[], isElastic: boolean, spec: object): 'quickly' | 'lateOrNever' {
+function simulate(events: Event[], isElastic: boolean, spec: object): 'quickly' | 'late' {
   const failurePolicy = { maxRestarts: 20, backoff: { maxSeconds: 20 }, ...spec };
   const site = new SimulatedNodes(isElastic ? 4 : 7, isElastic ? pair : { replicas: 2 }, { failurePolicy });
   const jobs = [site, new SimulatedNodes(site, pair, { failurePolicy })];
@@ -304,11 +356,8 @@ function simulate(events: Event[], isElastic: boolean, spec: object): 'quickly' 
         if ((size?.replicas ?? 0) > (before[at]!.size ?? Infinity)) beforeGrowth.set(job, before[at]!.nodes);
         if (phase !== 'Running' && waiting?.for !== 'Workers') continue;
         const former = beforeGrowth.get(job) ?? [];
-        // Two jobs that grow at the same time may swap nodes, because each passes the other's reservations.
-        const [ownMs, otherMs] = jobs.map(({ status }) => Date.parse(status.elastic?.resizes?.[0]?.time ?? ''));
-        const hasSwapped = Math.abs(ownMs! - otherMs!) <= 5000 && job.workerNodes.length > former.length;
         for (const node of former)
-          assert.ok(job.workerNodes.includes(node) || broken.has(node) || hasSwapped, `${node} was given up`);
+          assert.ok(job.workerNodes.includes(node) || broken.has(node), `${node} was given up`);
         beforeGrowth.delete(job);
       }
     }
@@ -340,31 +389,22 @@ function simulate(events: Event[], isElastic: boolean, spec: object): 'quickly' 
   const isStalled = (job: SimulatedNodes, at: number) => {
     const taken = jobs[1 - at]!.pods.list().map(({ spec }) => spec.nodeName);
     const usable = isElastic ? nodes.filter((node) => !broken.has(node) && !taken.includes(node)).length : Infinity;
-    // Rule 3: without another node to try, a node that lacks the Hub looks like an outage of the Hub.
-    const { class: cause, node = '' } = job.status.failures?.[0] ?? {};
-    const waitsForHub = usable < pair.replicas && cause === 'dataUnavailable' && broken.get(node) === 'noHub';
-    return job.step === steps[at] && usable > 0 && !waitsForHub;
+    return job.step === steps[at] && usable > 0;
   };
   if (!jobs.some(isStalled)) return 'quickly';
   advance((2 * maxWaitMs) / 1000 + 200);
-  for (const [at, job] of jobs.entries()) {
-    // Rule 3: a job whose workers are all on broken nodes has no node to compare them with.
-    const { reason, node } = job.status.failures?.[0] ?? {};
-    const ownNodes = reason === 'ContainerCannotStart' ? [node!] : job.workerNodes;
-    const hasOnlyBrokenNodes = ownNodes.length > 0 && ownNodes.every((each) => broken.has(each));
-    assert.ok(!isStalled(job, at) || hasOnlyBrokenNodes, `no progress: ${JSON.stringify(job.status)}`);
-  }
-  return 'lateOrNever';
+  for (const [at, job] of jobs.entries()) assert.ok(!isStalled(job, at), `no progress: ${JSON.stringify(job.status)}`);
+  return 'late';
 }
 
 describe('jobs that compete under random faults of nodes and services', () => {
-  /** Returns the scenarios in which a job recovered only after its startup timeouts, or had only broken nodes. */
+  /** Returns the scenarios in which a job recovered only after its startup timeouts. */
   function slowRecoveries(parameters: { numRuns: number; seed?: number }): string[] {
     const strategy = fc.record({ restartStrategy: fc.constantFrom('ReplaceFailed', 'Recreate') });
     const events = fc.array(event, { minLength: 1, maxLength: 4 });
     const slow: string[] = [];
     const property = fc.property(events, fc.boolean(), strategy, (...scenario) => {
-      if (simulate(...scenario) === 'lateOrNever') slow.push(JSON.stringify(scenario));
+      if (simulate(...scenario) === 'late') slow.push(JSON.stringify(scenario));
     });
     fc.assert(property, { ...parameters, endOnFailure: true });
     return slow;

@@ -28,7 +28,7 @@ import type { Job } from '../desired/labels.ts';
 import { nodesWithRecurringFaults } from '../failure/avoided-nodes.ts';
 import type { Observed } from '../observe.ts';
 import { isActive } from '../placement/membership.ts';
-import { isAwaited, removePods, type WithFailurePolicy } from '../removal.ts';
+import { isAwaited, removePods } from '../removal.ts';
 import { restartUncounted } from '../status/end-attempt.ts';
 import { completeStatus, countWorkers, isMember } from '../status/status.ts';
 import { afterFailedReplacement, onUsableNodes } from './nodes.ts';
@@ -86,8 +86,8 @@ interface Queueing {
 export function obeyKueue(observed: Observed, job: Job, plan: Plan, kueue: KueueCaches, image: string): Plan {
   const { status, nowMs } = observed;
   const workload = kueue.workloads.store.get(`${job.namespace}/${workloadName(job)}`);
-  if (isFinished(plan.status)) return withActions(plan, finishWorkload(observed, job, workload));
-  const hasPods = observed.pods.some((pod) => isAwaited(observed, job, pod, false));
+  if (isFinished(plan.status)) return withActions(plan, finishWorkload(observed, workload));
+  const hasPods = observed.pods.some((pod) => isAwaited(observed, pod, false));
   const requested = requestedQueueOf(observed, job, kueue, workload, hasPods);
   if (requested === undefined) return withoutQueue(observed, plan, workload);
 
@@ -113,10 +113,10 @@ export function obeyKueue(observed: Observed, job: Job, plan: Plan, kueue: Kueue
  * Releases the quota of a finished job once its pods have freed their GPUs. Does nothing until the job's outcome is
  * stored in its status. Otherwise an operator crash could leave an unfinished job with a finished Workload.
  */
-function finishWorkload(observed: Observed, job: WithFailurePolicy, workload: Workload | undefined): Action[] {
+function finishWorkload(observed: Observed, workload: Workload | undefined): Action[] {
   const { status, pods, nowMs } = observed;
   if (workload === undefined || !isFinished(status)) return [];
-  const holdsGpus = pods.some((pod) => !hasEnded(pod) && isAwaited(observed, job, pod, false));
+  const holdsGpus = pods.some((pod) => !hasEnded(pod) && isAwaited(observed, pod, false));
   return holdsGpus ? [] : patchStatus(workload, finish(workload, status, nowMs));
 }
 
@@ -137,8 +137,8 @@ export function obeyKueueWhileIgnored(observed: Observed, plan: Plan, kueue: Kue
   // Do not delete pods that have exited on their own, so that a later reconcile can still read their exit codes.
   const stopping = pods.filter((pod) => isActive(pod) || pod.metadata.deletionTimestamp !== undefined);
   const { overdue: _, ...removal } = removePods(observed, job, stopping);
-  if (isFinished(status)) return withActions({ ...plan, ...removal }, finishWorkload(observed, job, workload));
-  const mayRelease = workload !== undefined && !stopping.some((pod) => isAwaited(observed, job, pod, false));
+  if (isFinished(status)) return withActions({ ...plan, ...removal }, finishWorkload(observed, workload));
+  const mayRelease = workload !== undefined && !stopping.some((pod) => isAwaited(observed, pod, false));
   const hold = mayRelease ? patchStatus(workload, release(workload, cause, nowMs)) : [];
   const problem = { reason: 'Queued', message: `Workload ${workloadName(identity)} is on hold: ${cause}` } as const;
   return withAdmitted(observed, withActions({ ...plan, ...removal }, hold), false, problem);

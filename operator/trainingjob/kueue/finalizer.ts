@@ -25,7 +25,7 @@ export function keepRank0Pod(observed: Observed, plan: Plan): Plan {
   // If `plan` marks the job as finished, keep the finalizer for one more reconcile. By then, the job's final status has
   // been stored.
   const isOutcomePending =
-    isStopping && (isFinished(plan.status) || pods.some((pod) => isAwaited(observed, job, pod, false)));
+    isStopping && (isFinished(plan.status) || pods.some((pod) => isAwaited(observed, pod, false)));
   if (!isOutcomePending) return { ...plan, actions: [...plan.actions, ...removeFinalizers(pods)] };
 
   const rank0 = pods.find((pod) => indexOf(pod) === 0 && /Running|Succeeded/.test(pod.status?.phase ?? ''));

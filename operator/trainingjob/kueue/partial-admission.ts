@@ -40,6 +40,6 @@ export function reclaimSurplus(observed: Observed, job: Job, workload: Workload)
   const { replicas } = job.spec.workers;
   // If the Workload has only just been admitted, keep all its quota, because the job has not chosen its size yet.
   if (!isTrue(observed.status, 'Admitted') || admittedPods(workload) <= replicas) return undefined;
-  if (observed.pods.filter((pod) => isAwaited(observed, job, pod, false)).length > replicas) return undefined;
+  if (observed.pods.filter((pod) => isAwaited(observed, pod, false)).length > replicas) return undefined;
   return { reclaimablePods: [{ name: podSetName, count: workload.spec.podSets[0]!.count - replicas }] };
 }

@@ -30,7 +30,7 @@ import { fail, waitForNextAttempt } from '../status/end-attempt.ts';
 import { completeStatus, countWorkers, isMember, noWorkers, withProgress, withReady } from '../status/status.ts';
 
 /** Starts the next attempt. First waits for the backoff, and for the deletion of the pods that will be replaced. */
-export function prepareAttempt(observed: Observed, job: Job): Plan {
+export function prepareAttempt(observed: Observed, job: Job, workerImage: string): Plan {
   const failed = failByRule(observed, job);
   if (failed !== undefined) return failed;
   const { status, nowMs } = observed;
@@ -45,14 +45,14 @@ export function prepareAttempt(observed: Observed, job: Job): Plan {
   const savers =
     job.spec.checkpoint.resumeFrom === job.name ? observed.orphans.filter((pod) => indexOf(pod) === 0) : [];
   const blocker = [...pods, ...savers.filter(isTerminating)].find((pod) =>
-    isAwaited(observed, job, pod, recovery !== undefined),
+    isAwaited(observed, pod, recovery !== undefined),
   );
   if (blocker !== undefined || waitMs > 0) {
     const { overdue, ...removal } = removePods(observed, job, pods);
     // While individual pods are being replaced, keep the old worker counts. Otherwise every pod that becomes unready
     // would cause a status write.
     const waiting = recovery ? status : { ...status, workers: countWorkers(observed, job) };
-    const wait = blocker === undefined ? waitForNextAttempt(status, waitMs) : waitForEnd(observed, job, blocker);
+    const wait = blocker === undefined ? waitForNextAttempt(status, waitMs) : waitForEnd(observed, blocker);
     const next = completeStatus(observed, waiting, [accepted, overdue ?? waitingCondition(status, wait)]);
     const requeueAfterMs = Math.min(waitMs, removal.requeueAfterMs ?? waitMs);
     return { ...removal, ...(blocker === undefined && { requeueAfterMs }), status: next, events: [], wait };
@@ -74,6 +74,8 @@ export function prepareAttempt(observed: Observed, job: Job): Plan {
     workers: { ...noWorkers, desired: size, created, summary: `0/${size}` },
     startTime: status.startTime ?? timestamp(nowMs),
     attemptStartTime: timestamp(nowMs),
+    // `hayate export` starts a pod from this image to read the job's volume.
+    workerImage,
   };
   const next = completeStatus(observed, started, [
     accepted,

@@ -99,7 +99,7 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   const stale = pods.filter((pod) => !isMember(pod, status, size));
   const removal = removePods(observed, job, stale);
   if (removal.requeueAfterMs !== undefined) delaysMs.push(removal.requeueAfterMs);
-  const blocker = stale.find((pod) => isAwaited(observed, job, pod, status.recovery !== undefined));
+  const blocker = stale.find((pod) => isAwaited(observed, pod, status.recovery !== undefined));
   const mayCreate = blocker === undefined && !wasComplete && terminations.length === 0;
   const create: Action[] = [];
   for (const index of mayCreate ? missing.slice(0, maxActionsPerReconcile) : []) {
@@ -132,7 +132,7 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
   const source = reportSource(job, attempt, members, (zero) => isRejoining || !seemsUp(zero));
   const isBlocked = blocker !== undefined && missing.length > 0;
   return {
-    wait: isBlocked ? waitForEnd(observed, job, blocker) : (startup?.wait ?? 'Nothing'),
+    wait: isBlocked ? waitForEnd(observed, blocker) : (startup?.wait ?? 'Nothing'),
     actions: [...removal.actions, ...serviceActions(observed, job), ...networkPolicyActions(observed, job), ...create],
     status: withRecoveredBudget(next, job.spec.failurePolicy.backoff.resetAfterSeconds, observed.nowMs),
     events: [

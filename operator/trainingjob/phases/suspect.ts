@@ -5,10 +5,20 @@
  */
 import { publishedPort } from '@hayate/crds/host-ports.ts';
 import type { Pod } from '../../kube/core.ts';
+import { isTrue } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
+import { nodeLossDetectionMs } from '../failure/lost-nodes.ts';
 import type { PollAnswer } from '../failure/poll-answers.ts';
 import type { Observed } from '../observe.ts';
-import { attemptOf, hasStarted, indexOf, podTermination, type Termination } from '../restart.ts';
+import {
+  attemptOf,
+  hasStarted,
+  indexOf,
+  podTermination,
+  type Termination,
+  withoutBlame,
+  workerStatus,
+} from '../restart.ts';
 
 /** The time allowed for a worker to exit or become ready, and for the kubelet to update the pod's status. */
 export const kubeletDelayMs = 10_000;
@@ -38,23 +48,37 @@ export function unresponsiveWorker(
   const pollAnswerOf = (pod: Pod) => observed.pollAnswers.find((each) => each.pod === pod.metadata.name);
   const losses = lossesOfPeers(observed, job, members, pollAnswerOf);
   const unreachableReports = losses.length > 0 ? losses : failedCalls(observed, job, members, pollAnswerOf);
-  if (unreachableReports.length === 0) return undefined;
+  if (unreachableReports.length === 0) return silentGroup(observed, members);
 
   const { pod, isCertain } = suspectOf(unreachableReports, pollAnswerOf);
   const against = unreachableReports.find(({ to }) => to === pod);
   const { message } = against ?? unreachableReports.find(({ from }) => from === pod)!;
   const reason = losses.length > 0 ? 'Unresponsive' : 'Unreachable';
   const explained = isCertain ? message : `${message}; the workers accuse each other, so no node is blamed`;
-  const termination = {
+  const blamed = {
     ...podTermination(pod, 'unresponsive', reason, explained, nowMs),
     ...(against?.lostRank !== undefined && { rank: against.lostRank }),
-    ...(!isCertain && { node: undefined }),
   };
+  const termination = isCertain ? blamed : withoutBlame(blamed);
   // Give workers at least the heartbeat timeout to connect, and enough time for a cached DNS answer to expire.
   const connectMs = Math.max(dnsCacheMs, 1000 * job.spec.communication.heartbeatTimeoutSeconds) + kubeletDelayMs;
   const leftMs =
     losses.length > 0 ? timeLeft('unresponsive', kubeletDelayMs) : timeLeft(`reach ${pod.metadata.name}`, connectMs);
   return { termination, leftMs };
+}
+
+/**
+ * Finds that a group has stopped training although no worker reports why, as when all of its nodes have lost the pod
+ * network. The kubelets still see that their workers are not ready.
+ */
+function silentGroup({ status, pollAnswers, nowMs, timeLeft }: Observed, members: readonly Pod[]) {
+  const isSilent = pollAnswers.length > 0 && pollAnswers.every((each) => each.isSilent);
+  const isUnready = (pod: Pod) => workerStatus(pod)?.state?.running !== undefined && !workerStatus(pod)?.ready;
+  const pod = members.findLast(isUnready);
+  if (!isTrue(status, 'Running') || !isSilent || pod === undefined) return undefined;
+  const message = `it is not ready, and no worker answers the operator; ${advice}`;
+  const termination = withoutBlame(podTermination(pod, 'unresponsive', 'Unreachable', message, nowMs));
+  return { termination, leftMs: timeLeft('silent group', nodeLossDetectionMs) };
 }
 
 type PollAnswerOf = (pod: Pod) => PollAnswer | undefined;

@@ -37,8 +37,7 @@ const maxBytes = 64 * 1024;
 /**
  * Tracks the latest report of each job's rank 0. While rank 0 runs, its reports are polled with `GET /status`. After it
  * exits, its last report is read from the pod's termination message. A finished worker no longer responds, so the
- * latest report is kept until `forget` is called. If rank 0 is not training or reports an outage, other workers are
- * polled too.
+ * latest report is kept until `forget` is called. If rank 0 is not training, other workers are polled too.
  */
 export class ReportReader {
   readonly #options: ReportReaderOptions;
@@ -110,9 +109,7 @@ export class ReportReader {
     const isTraining = report !== undefined && !isOfStartup(report) && source.isStarting !== true;
     const answers = [
       first,
-      ...(isTraining && report.outage === undefined
-        ? []
-        : await Promise.all(others.map((each) => askWorker(each, source.uid)))),
+      ...(isTraining ? [] : await Promise.all(others.map((each) => askWorker(each, source.uid)))),
     ];
     if (this.#followed.get(key) !== followed) return;
     const delayMs = Math.min(maxPollMs, Math.max(minPollMs, this.#followed.size * pollMsPerJob));
@@ -149,8 +146,8 @@ async function askWorker({ pod, address, port }: Worker, uid: string): Promise<A
  * previous answer is kept until it misses a second poll.
  */
 function pollAnswerOf({ pod, hasAnswered, report }: Answer, { poll, missed }: Followed): PollAnswer {
-  const { lostPeer, reachability, outage, reachesStorage } = report ?? {};
-  if (hasAnswered) return { pod, attempt: report?.job.attempt, lostPeer, reachability, outage, reachesStorage };
+  const { lostPeer, reachability, outage } = report ?? {};
+  if (hasAnswered) return { pod, attempt: report?.job.attempt, lostPeer, reachability, outage };
   if (missed?.has(pod)) return { pod, isSilent: true };
   return poll?.pollAnswers.find((previous) => previous.pod === pod) ?? { pod };
 }

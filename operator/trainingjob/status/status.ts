@@ -65,9 +65,7 @@ function weightsCondition({ report }: Observed): DesiredCondition[] {
 
 function dataCondition({ report }: Observed): DesiredCondition[] {
   if (report?.data === undefined) return [];
-  // Truncate to the maximum length of a condition's message. A list of many unused dataset columns can exceed it.
-  const message = report.data.join('. ').slice(0, 32_768);
-  return [{ type: 'DataPrepared', status: true, reason: 'Tokenized', message }];
+  return [{ type: 'DataPrepared', status: true, reason: 'Tokenized', message: report.data.join('. ') }];
 }
 
 /** The CheckpointOverdue condition. Only a saved checkpoint clears it; a restart does not. */

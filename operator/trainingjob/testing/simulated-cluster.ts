@@ -10,7 +10,7 @@ import { Store } from '../../kube/store.ts';
 import { isFinished, isTrue } from '../conditions.ts';
 import type { Action, Plan } from '../decision.ts';
 import { Delays } from '../delays.ts';
-import { isReservation } from '../desired/labels.ts';
+import { isProbe, isReservation } from '../desired/labels.ts';
 import type { Poll, PollAnswer } from '../failure/poll-answers.ts';
 import type { GangIntegration } from '../gang/scheduler.ts';
 import { shortageIndex } from '../gang/waiting-jobs.ts';
@@ -80,7 +80,7 @@ export class SimulatedCluster {
   get podNames(): string[] {
     return this.pods
       .indexed(this.#key)
-      .filter((pod) => !isReservation(pod))
+      .filter((pod) => !isReservation(pod) && !isProbe(pod))
       .map((pod) => pod.metadata.name)
       .sort();
   }
@@ -128,7 +128,8 @@ export class SimulatedCluster {
     assert.ok(!isWaiting || status.waiting?.message, `a wait without a name: ${JSON.stringify(status)}`);
     this.requested = { ...outcome, ...(plan.reportSource && { reportSource: plan.reportSource }) };
     const patch = mergeDiff(observed.written, status);
-    if (patch === undefined) return plan.actions.length;
+    // The real controller repeats a refused request only after a backoff.
+    if (patch === undefined) return rejection === undefined ? plan.actions.length : 0;
     if (left > 0 && this.job !== undefined) {
       this.writes.push('status');
       this.jobs.put({ ...this.job, metadata: this.#withNewVersion(this.job.metadata), status });

@@ -1,10 +1,10 @@
 import { isDeepStrictEqual } from 'node:util';
 import { exitCodes } from '@hayate/crds/exit-codes.ts';
-import type { sharedServices } from '@hayate/crds/waiting.ts';
+import { probeVariable, type sharedServices } from '@hayate/crds/waiting.ts';
 import { configVariable, type WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { hasEnded, type Node, type Pod } from '../../kube/core.ts';
 import { Store } from '../../kube/store.ts';
-import { isReservation, isStandby } from '../desired/labels.ts';
+import { isProbe, isReservation, isStandby } from '../desired/labels.ts';
 import type { PollAnswer } from '../failure/poll-answers.ts';
 import type { Observed } from '../observe.ts';
 import { capacityFor, selectsNode } from '../placement/competition.ts';
@@ -26,11 +26,14 @@ const seconds = {
   poll: 5,
   hubRetries: 60,
   storageRetries: 130,
+  probe: 2,
+  failingProbe: 14,
 };
 
 /**
  * `off` has no goodbye. `apiCut` silences only the kubelet, and `podsCut` breaks only the pod network. Running workers
- * survive `runtimeDead`. With `noRegistry`, `noStorage` and `noHub`, only this node cannot reach that service.
+ * survive `runtimeDead`. With `noRegistry`, `noStorage` and `noHub`, only this node cannot reach that service. With
+ * `noSandbox`, its network plugin fails for new pods.
  */
 export const nodeFaults = [
   'off',
@@ -42,6 +45,7 @@ export const nodeFaults = [
   'noRegistry',
   'noStorage',
   'noHub',
+  'noSandbox',
 ] as const;
 export type NodeFault = (typeof nodeFaults)[number];
 export type Service = (typeof sharedServices)[number];
@@ -119,7 +123,8 @@ export class SimulatedNodes extends SimulatedCluster {
 
   /** The nodes of the job's workers that have not ended, sorted. */
   get workerNodes(): string[] {
-    const workers = this.pods.list().filter((pod) => isActive(pod) && !isStandby(pod) && !isReservation(pod));
+    const isWorker = (pod: Pod) => !isStandby(pod) && !isReservation(pod) && !isProbe(pod);
+    const workers = this.pods.list().filter((pod) => isActive(pod) && isWorker(pod));
     return workers.flatMap(({ spec }) => spec.nodeName ?? []).sort();
   }
 
@@ -260,7 +265,8 @@ export class SimulatedNodes extends SimulatedCluster {
     const { name, deletionTimestamp } = metadata;
     if (deletionTimestamp !== undefined) return;
     const tenants = this.#site.jobs.flatMap((job) => job.pods.list()).filter((each) => !hasEnded(each));
-    const blockers = tenants.filter((each) => each.spec.containers[0]?.resources?.limits?.[gpu] || repels(each, pod));
+    const hasGpu = (each: Pod) => each.spec.containers[0]?.resources?.limits?.[gpu] !== undefined;
+    const blockers = tenants.filter((each) => (hasGpu(each) && hasGpu(pod)) || repels(each, pod));
     const used = blockers.map((each) => each.spec.nodeName);
     const suitable = this.#site.nodes.list().filter((node) => capacityFor(spec, node) > 0);
     const candidates = suitable.filter((node) => !used.includes(node.metadata.name));
@@ -280,7 +286,8 @@ export class SimulatedNodes extends SimulatedCluster {
     if (nodeName === undefined || this.#secondsOf(nodeName, 'off', 'deleted', 'apiCut', 'runtimeDead') >= 0) return;
     const process = this.#processes.get(name);
     if (process?.exitCode !== undefined && !hasEnded(pod)) {
-      const report = { class: 'dataUnavailable', reason: 'ServiceUnavailable', rank: 0, message: 'the Hub is down' };
+      const outage = { reason: 'ServiceUnavailable', message: 'the Hub is down', unavailableUrl: 'https://hub' };
+      const report = { class: 'dataUnavailable', rank: 0, ...outage };
       const isOfHub = process.exitCode === exitCodes.dataUnavailable;
       return this.terminate(name, process.exitCode, isOfHub ? { message: JSON.stringify(report) } : {});
     }
@@ -297,12 +304,15 @@ export class SimulatedNodes extends SimulatedCluster {
       const rejection = { message: 'Pod was rejected: The node had condition: [DiskPressure]. ' };
       return this.change(name, { phase: 'Failed', reason: 'Evicted', ...(process ? eviction : rejection) });
     }
+    if (!this.#pulled.has(name) && !this.#createSandbox(pod)) return;
+    if (isProbe(pod) && pod.spec.containers[0]?.imagePullPolicy !== 'Always') return this.#runProbe(pod);
     const cannotPull = this.outages.has('Registry') || this.#secondsOf(nodeName, 'noRegistry', 'diskFull') >= 0;
     if (cannotPull && (this.#pulled.get(name) ?? 0) < this.pullSeconds) {
       const failed = [{ name: 'worker', state: { waiting: { reason: 'ErrImagePull', message: 'i/o timeout' } } }];
       if (!isDeepStrictEqual(pod.status?.containerStatuses, failed)) this.change(name, { containerStatuses: failed });
-      return void this.#pulled.delete(name);
+      return void this.#pulled.set(name, 0);
     }
+    if (isProbe(pod)) return this.terminate(name, 0);
     const pulledSeconds = (this.#pulled.get(name) ?? 0) + 1;
     this.#pulled.set(name, pulledSeconds);
     const waiting = { name: 'worker', ready: false, state: { waiting: { reason: 'ContainerCreating' } } };
@@ -318,6 +328,22 @@ export class SimulatedNodes extends SimulatedCluster {
     this.run(name, isReady);
     this.change(name, { podIP: name });
     this.#setCondition(name, ready);
+  }
+
+  #createSandbox({ metadata, spec, status }: Pod): boolean {
+    const isCreated = this.#secondsOf(spec.nodeName, 'noSandbox') < 0;
+    const condition = { type: 'PodReadyToStartContainers', status: isCreated ? 'True' : 'False' };
+    if (!status?.conditions?.some((each) => isDeepStrictEqual(each, condition)))
+      this.#setCondition(metadata.name, condition);
+    return isCreated;
+  }
+
+  #runProbe({ metadata: { name, creationTimestamp }, spec }: Pod): void {
+    const url = spec.containers[0]?.env?.find((variable) => variable.name === probeVariable)?.value;
+    const passes = url === undefined || this.#reaches(spec.nodeName!, url.startsWith('s3:') ? 'Storage' : 'DataSource');
+    const ageSeconds = (this.nowMs - Date.parse(creationTimestamp!)) / 1000;
+    if (ageSeconds >= (passes ? seconds.probe : seconds.failingProbe))
+      this.terminate(name, passes ? 0 : exitCodes.dataUnavailable);
   }
 
   #startProcess(pod: Pod): void {
@@ -373,13 +399,15 @@ export class SimulatedNodes extends SimulatedCluster {
         );
   }
 
-  #reachesStorage(process: Process): boolean {
-    return this.#hasNetwork(process) && !this.outages.has('Storage') && this.#secondsOf(process.node, 'noStorage') < 0;
+  #reaches(node: string, service: 'Storage' | 'DataSource'): boolean {
+    const fault = service === 'Storage' ? 'noStorage' : 'noHub';
+    return !this.outages.has(service) && this.#secondsOf(node, 'off', 'deleted', 'podsCut', fault) < 0;
   }
 
   /** Only rank 0 uses the storage, and only the workers of a new group use DNS. */
   #outageOf(process: Process, isNew: boolean): PollAnswer['outage'] {
-    if (process.index === 0 && !this.#reachesStorage(process)) return { service: 'Storage', message: 'ETIMEDOUT' };
+    if (process.index === 0 && !this.#reaches(process.node, 'Storage'))
+      return { service: 'Storage', message: 'ETIMEDOUT' };
     const usesDns =
       isNew && process.index > 0 && !process.config.replacement && process.attempt === process.config.job.attempt;
     return usesDns && this.outages.has('DNS') ? { service: 'DNS', message: 'EAI_AGAIN' } : undefined;
@@ -438,7 +466,6 @@ export class SimulatedNodes extends SimulatedCluster {
         lostPeer: process.lostPeer,
         reachability,
         outage: process.outage,
-        reachesStorage: this.#reachesStorage(process),
       };
     });
     const { uid, attempt } = reportSource;

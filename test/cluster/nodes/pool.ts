@@ -3,6 +3,8 @@ import { run } from '../kubernetes.ts';
 
 export type Cut = 'all' | 'api' | 'pods';
 
+const bridgePlugin = '/mnt/bin/cni/bridge';
+
 /** Runs test/cluster/node/nodes. */
 const nodes = async (...args: string[]): Promise<void> => void (await run('nodes', args));
 
@@ -33,6 +35,8 @@ export class Pool implements AsyncDisposable {
   cut = (node: string, cut: Cut) => this.#disturb('cut', node, cut);
   heal = (node: string) => nodes('heal', node);
   crashRuntime = (node: string) => this.#disturb('crash', node);
+  /** Makes the network plugin fail for new pods. The node stays Ready. */
+  breakNetworkPlugin = (node: string) => this.#disturb('exec', node, 'mount', '--bind', '/bin/false', bridgePlugin);
   exec = (node: string, ...command: string[]) => nodes('exec', node, ...command);
 
   /** Cuts nodes off from the service on a port, until the result is disposed. On all nodes, that is an outage. */

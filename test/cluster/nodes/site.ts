@@ -7,7 +7,7 @@ import { startS3Server } from '../../../worker/io/storage/testing/s3-server.ts';
 import { apply, reflectorOf } from '../kubernetes.ts';
 
 /** The address of the first node, on which pods reach the servers of tests. */
-const firstNodeAddress = '10.99.0.1';
+export const firstNodeAddress = '10.99.0.1';
 const programFiles = ['../../e2e/programs/small.ts', 'experts.ts'];
 
 /** Holds the programs. */

@@ -1,9 +1,13 @@
 /** Faults that could stall a job although its nodes are up: broken nodes, shared outages, and jobs that compete. */
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { apply, kubectl } from '../kubernetes.ts';
 import type { WatchedJob } from './job.ts';
 import { assertExcused, assertSaid, sizesOf } from './scenarios.ts';
+import { firstNodeAddress } from './site.ts';
 import type { Scenario, Trial } from './trial.ts';
 
 const pair = { replicas: 2, minReplicas: 1 };
@@ -32,6 +36,32 @@ async function startOnBrokenNode(
 
 function assertBlamesNobody(job: WatchedJob): void {
   assert.deepEqual([job.status.avoidedNodes, job.said(/avoiding/)], [undefined, []]);
+}
+
+/** Breaks the node of worker 1 and kills that worker. The job has no other node to try, so it must shrink. */
+async function shrinkAfter(
+  trial: Trial,
+  job: WatchedJob,
+  reason: string,
+  breakNode: (node: string) => Promise<unknown>,
+) {
+  const [healthy, node = ''] = nodesOf(job);
+  await trial.recoverFrom(async () => {
+    await breakNode(node);
+    await trial.pool.signal(job.worker(1)!, 'SIGKILL');
+  });
+  const { avoidedNodes, restarts } = await trial.finish();
+  assert.deepEqual([sizesOf(job), avoidedNodes?.names, restarts?.counted], [[1], [node], 1]);
+  assertSaid(job, `^event .*node ${node}: ${reason}: .*the same works on node ${healthy}`);
+}
+
+/** Serves the file that each new worker reads. */
+async function serveData() {
+  const server = createServer((_, response) => response.end(Buffer.alloc(64))).listen(0, firstNodeAddress);
+  await once(server, 'listening');
+  const { port } = server.address() as AddressInfo;
+  const parameters = { batchMs: 250, remoteUrl: `http://${firstNodeAddress}:${port}/tokens.bin` };
+  return { port, parameters, [Symbol.dispose]: () => void server.close() };
 }
 
 export const stalls = {
@@ -158,6 +188,54 @@ export const stalls = {
     goalSeconds: 90,
     async run(trial) {
       await startOnBrokenNode(trial, 'blank', (node) => trial.pool.block(trial.ports.Registry, [node]));
+    },
+  },
+  'no-registry-replacement': {
+    title: 'the node of a replacement cannot pull the image; elastic',
+    async run(trial) {
+      const job = await trial.train(2, { ...pair, imagePullPolicy: 'Always' });
+      await shrinkAfter(trial, job, '\\w*ImagePull\\w*', (node) => trial.pool.block(trial.ports.Registry, [node]));
+    },
+  },
+  'no-sandbox': {
+    title: "a Ready node's network plugin fails; a spare",
+    goalSeconds: 90,
+    async run(trial) {
+      assertSaid(await startOnBrokenNode(trial, 'withImage', trial.pool.breakNetworkPlugin), 'NoSandbox');
+    },
+  },
+  'no-data-source': {
+    title: 'the node of a replacement cannot reach a data source; elastic',
+    async run(trial) {
+      using data = await serveData();
+      const job = await trial.train(2, { ...pair, parameters: data.parameters });
+      await shrinkAfter(trial, job, 'DataSourceUnreachable', (node) => trial.pool.block(data.port, [node]));
+    },
+  },
+  'data-source-outage': {
+    title: 'a data source is down for 300 s, and a worker is killed; elastic',
+    async run(trial) {
+      using data = await serveData();
+      const job = await trial.train(2, { ...pair, parameters: data.parameters });
+      await trial.recoverFrom(async () => {
+        await using _outage = await trial.pool.block(data.port);
+        await trial.pool.signal(job.worker(1)!, 'SIGKILL');
+        await sleep(300_000);
+      });
+      const { restarts } = await trial.finish();
+      assert.deepEqual([sizesOf(job), restarts?.counted, job.waits.has('DataSource')], [[], 1, true]);
+      assertBlamesNobody(job);
+    },
+  },
+  'all-pods-cut': {
+    title: 'both nodes of a job lose the pod network; two spares',
+    async run(trial) {
+      const job = await trial.train(4, { replicas: 2 });
+      const broken = nodesOf(job);
+      await trial.recoverFrom(() => Promise.all(broken.map((node) => trial.pool.cut(node, 'pods'))));
+      await trial.finish();
+      assertSaid(job, 'no worker answers the operator');
+      assert.ok(nodesOf(job).every((node) => !broken.includes(node)));
     },
   },
   'no-storage': {

@@ -1,9 +1,11 @@
-import { defineTraining } from 'hayate';
+import { defineTraining, tokenDataset } from 'hayate';
 import { z } from 'zod';
 
 const parameters = z.object({
   /** Delay before each batch, so that a test can act during a step. */
   batchMs: z.number().default(0),
+  /** A file that each new worker must reach before its first batch, as it might need the Hub. */
+  remoteUrl: z.string().optional(),
   /** Fault to inject when `rank` loads the batch for `step`. */
   fault: z
     .object({ rank: z.number(), step: z.number(), kind: z.enum(['throw', 'nan', 'infinity', 'hang']) })
@@ -25,7 +27,8 @@ export default defineTraining<z.output<typeof parameters>>({
     }),
   loss: 'softmaxCrossEntropy',
   optimizer: () => ({ kind: 'momentum', learningRate: 0.05, momentum: 0.9 }),
-  async *data({ parameters: { batchMs, fault }, rank, batchSize, seed, startStep }) {
+  async *data({ parameters: { batchMs, remoteUrl, fault }, rank, batchSize, seed, startStep }) {
+    if (remoteUrl !== undefined) await tokenDataset(remoteUrl, { sequenceLength: 4, dtype: 'uint8' });
     for (let step = startStep; ; step += 1) {
       if (batchMs > 0) await new Promise((resolve) => setTimeout(resolve, batchMs));
       const injected = fault?.rank === rank && fault.step === step ? fault.kind : undefined;

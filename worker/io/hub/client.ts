@@ -230,7 +230,8 @@ export class HubClient {
       // A misconfiguration does not count as an outage, because it persists until the user changes a setting.
       const isMisconfigured = this.#isOffline || status === 200 || status === 407 || cause instanceof RequestError;
       const isOutage = !isMisconfigured && settingsAdvice(cause) === undefined;
-      throw new DataUnavailableError(`${this.#name} is not in the cache, and ${why}; ${advice}`, { cause, isOutage });
+      const message = `${this.#name} is not in the cache, and ${why}; ${advice}`;
+      throw new DataUnavailableError(message, { cause, unavailableUrl: isOutage ? nameOf(url) : undefined });
     }
     if (waitMs > 0) {
       // Log to the console instead of the data loader's logger. That logger is available only inside a program's `data`

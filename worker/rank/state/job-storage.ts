@@ -1,7 +1,5 @@
 import { defaultStorageTimeoutSeconds } from '@hayate/crds/checkpoint.ts';
-import { joinLocation } from '../../io/storage/location.ts';
 import { openStorage } from '../../io/storage/open-storage.ts';
-import { S3Error } from '../../io/storage/s3-client.ts';
 import type { Storage } from '../../io/storage/storage.ts';
 import type { Context } from '../context.ts';
 
@@ -25,15 +23,6 @@ export function jobStorage(context: Pick<Context, 'config' | 'stopping' | 'log' 
     outlastsOutage: () => timeoutSeconds === undefined && !stopping.aborted && isConnected(),
     onOutcome: (problem) => outages?.record('Storage', problem),
   });
-}
-
-const probeTimeoutMs = 4000;
-const probeStorage = openStorage({ timeoutMs: () => probeTimeoutMs });
-
-/** Whether the S3 endpoint of `directory` responds. A permanent error, such as access denied, counts as a response. */
-export function reachesStorage(directory: string): Promise<boolean> {
-  const isRefusal = (error: unknown) => error instanceof S3Error && !error.isTransient;
-  return probeStorage.stat(joinLocation(directory, 'probe')).then(() => true, isRefusal);
 }
 
 /** Returns the pod's grace period, which defaults to 30 s as in Kubernetes. It is capped at setTimeout's maximum. */

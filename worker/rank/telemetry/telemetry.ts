@@ -33,7 +33,6 @@ import { totalSteps } from '../../data/epochs.ts';
 import type { Termination } from '../../errors/termination.ts';
 import { formatBytes } from '../../format.ts';
 import type { Rank0Questions } from '../../io/hub/rank0.ts';
-import { isS3 } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import { storageError } from '../../io/storage/storage-error.ts';
 import type { RankStartup, StepTotals } from '../../membership/generated/control.ts';
@@ -46,7 +45,7 @@ import type { StartupProgress } from '../compute/messages.ts';
 import { type Context, times } from '../context.ts';
 import { telemetryAddress } from '../environment.ts';
 import { gracePeriodProblem, overdueAfterMs, watchWrite } from '../state/checkpoint-watchdog.ts';
-import { gracePeriodMs, jobStorage, reachesStorage } from '../state/job-storage.ts';
+import { gracePeriodMs, jobStorage } from '../state/job-storage.ts';
 import { checkpointDirectory } from '../state/restore.ts';
 import { TensorBoardRun } from '../tensorboard/run.ts';
 import { CompilationTracker, progressIntervalMs } from './compilation.ts';
@@ -179,11 +178,7 @@ export class Telemetry {
 
   #status(): WorkerReport | undefined {
     const { config, outages } = this.#context;
-    const { directory } = config.checkpoint;
-    // The operator polls rank 0 all the time. To save requests, rank 0 probes S3 only during an outage. Other ranks are
-    // polled only when something is wrong, so they can afford to probe S3 on every poll.
-    const mayProbe = isS3(directory) && (config.rank > 0 || outages?.has('Storage'));
-    const services = outages?.report(mayProbe ? () => reachesStorage(directory) : undefined) ?? {};
+    const services = outages?.report() ?? {};
     if (this.#lostPeer !== undefined) return { ...workerReport(this.#run), ...services, lostPeer: this.#lostPeer };
     const remaining = remainingSeconds(this.#run, this.#context.clock());
     const reachability = this.#ready ? undefined : this.#unreached?.reachability;
