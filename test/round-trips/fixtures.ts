@@ -1,29 +1,25 @@
 import { cpSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
-import { buildCase } from './generator.ts';
+import { writeCase } from './generator.ts';
 import { type BuiltCase, type Oracle, runJob } from './round-trip.ts';
 import { peerServer, type Server } from './servers.ts';
 
 const fixturesFolder = join(import.meta.dirname, 'fixtures');
 
-/** The cases that run without Python. A change of random-case.ts draws other cases for these numbers. */
-const fixtureCases: Record<string, [seed: number, index: number]> = {
-  'trl-chat-template': [2, 71],
-  'experts-and-saved-tables': [2, 78],
-  'adapted-vision-tower': [1, 12],
-  'model-and-adapter-in-one-folder': [1, 33],
-};
-
 export const fixtureNames = () => readdirSync(fixturesFolder);
 
-/** Copies the inputs of each fixture case into the repository, with the peers' losses. */
+/**
+ * Writes the files of each fixture again, with the peers' losses. To add a fixture, create a folder whose case.json has
+ * the `testCase` that a failed run has printed.
+ */
 export async function writeFixtures(print: (line: string) => void): Promise<void> {
   const root = mkdtempSync(join(tmpdir(), 'hayate-round-trips-'));
   await using peer = peerServer(root);
-  rmSync(fixturesFolder, { recursive: true, force: true });
-  for (const [name, [seed, index]] of Object.entries(fixtureCases)) {
-    const { folder, ...recorded } = await buildCase(peer, seed, index, join(root, name), print);
+  for (const name of fixtureNames()) {
+    const { testCase } = JSON.parse(readFileSync(join(fixturesFolder, name, 'case.json'), 'utf8')) as BuiltCase;
+    const { folder, ...recorded } = await writeCase(peer, testCase, join(root, name));
+    rmSync(join(fixturesFolder, name), { recursive: true });
     nameBase(folder, 'base');
     const isNeeded = (file: string) => !['README.md', 'training_args.bin'].includes(basename(file));
     cpSync(folder, join(fixturesFolder, name), { recursive: true, filter: isNeeded });

@@ -1,6 +1,6 @@
 import { mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { randomCase } from './random-case.ts';
+import { type RoundTripCase, randomCase } from './random-case.ts';
 import { type BuiltCase, type Oracle, type Outcome, roundTrip } from './round-trip.ts';
 import { hayateServer, peerServer, type Server } from './servers.ts';
 
@@ -58,7 +58,7 @@ function kindOf(outcome: Outcome): string {
 }
 
 /** Writes the files of a case. A combination that the peers cannot write and read themselves is drawn again. */
-export async function buildCase(
+async function buildCase(
   peer: Server,
   seed: number,
   index: number,
@@ -67,16 +67,20 @@ export async function buildCase(
 ): Promise<BuiltCase> {
   for (let redraws = 0; redraws <= maxRedraws; redraws++) {
     const testCase = randomCase(seed, index, redraws);
-    rmSync(folder, { recursive: true, force: true });
-    mkdirSync(folder, { recursive: true });
     try {
-      const losses = await peer.call<Pick<BuiltCase, 'inputLoss' | 'initialLoss'>>('build', { case: testCase, folder });
-      return { testCase, folder, ...losses };
+      return await writeCase(peer, testCase, folder);
     } catch (error) {
       print(`case ${index} (${testCase.base.architecture}) is drawn again: ${(error as Error).message}`);
     }
   }
   throw new Error(`the peers have built no draw of case ${index}`);
+}
+
+export async function writeCase(peer: Server, testCase: RoundTripCase, folder: string): Promise<BuiltCase> {
+  rmSync(folder, { recursive: true, force: true });
+  mkdirSync(folder, { recursive: true });
+  const losses = await peer.call<Pick<BuiltCase, 'inputLoss' | 'initialLoss'>>('build', { case: testCase, folder });
+  return { testCase, folder, ...losses };
 }
 
 function peerOracle(peer: Server, caseFolder: string): Oracle {
