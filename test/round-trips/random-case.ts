@@ -304,8 +304,11 @@ function withTables(choice: Choice, base: Base, settings: PeftSettings, tokenIds
       return { ...settings, ...tying, modules_to_save: tables };
     case 'adapted':
       return { ...settings, ...tying, target_modules: [names, tables].flat() };
-    case 'tokens':
-      return { ...settings, ...tying, trainable_token_indices: tokenIds };
+    case 'tokens': {
+      const adaptsHead = Array.isArray(names) && choice.chance(0.2);
+      const targets = adaptsHead && { target_modules: [...names, 'lm_head'] };
+      return { ...settings, ...tying, ...targets, trainable_token_indices: tokenIds };
+    }
   }
 }
 

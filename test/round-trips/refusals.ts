@@ -58,6 +58,16 @@ const reasons: Reason[] = [
     message: /PEFT cannot train single rows of a tied embedding together with all of lm_head/,
     isTrue: (testCase, stage) => Boolean(stage?.addedTokens.length) && stage!.lora !== 'none' && hasOneTable(testCase),
   },
+  {
+    name: 'training tokens of a tied embedding while LoRA adapts the head',
+    message: /single trained rows of a tied embedding cannot be combined with an adapter for lm_head/,
+    isTrue: (testCase, stage) => {
+      const { base, adapter, stages } = testCase;
+      const trainsTokens = Boolean(stage?.addedTokens.length) || 'trainable_token_indices' in (adapter?.settings ?? {});
+      const targets = [adapter?.settings.target_modules, ...stages.map(({ lora }) => Object(lora).targetModules)];
+      return base.head !== 'untied' && trainsTokens && targets.flat().includes('lm_head');
+    },
+  },
 ];
 
 function hasUnevenAttention({ base, adapter }: RoundTripCase): boolean {
