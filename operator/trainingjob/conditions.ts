@@ -19,8 +19,9 @@ export function isFinished(status: TrainingJobStatus): boolean {
  * Whether the job has completed a step. Before the first step, an error that looks like an outage of a service, such as
  * the image registry, may really be a misconfiguration.
  */
-export function hasTrained({ progress }: TrainingJobStatus): boolean {
-  return (progress?.step ?? 0) > 0;
+export function hasTrained({ progress, recovery }: TrainingJobStatus): boolean {
+  // Only a group that was running has a recovery. It may have failed before the operator has read its first step.
+  return (progress?.step ?? 0) > 0 || recovery !== undefined;
 }
 
 export function isBetweenAttempts(status: TrainingJobStatus): boolean {

@@ -2,6 +2,7 @@
  * The work of a probe pod, which tests whether its node reaches a service. The operator compares the results of
  * several nodes, in operator/trainingjob/failure/probes.ts.
  */
+import { NODATA, NOTFOUND, Resolver } from 'node:dns/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { serviceUnavailable } from '@hayate/crds/waiting.ts';
 import { textOf } from '../errors/program-error.ts';
@@ -15,7 +16,8 @@ const requestCount = 3;
 const pauseMs = 500;
 
 /**
- * Sends a few requests to an HTTP or S3 URL. A refusal, such as access denied, counts as an answer.
+ * Sends a few requests to an HTTP or S3 URL, or queries for the name in a `dns://` URL. A refusal, such as access
+ * denied or an unknown name, counts as an answer.
  * @returns undefined if all requests got an answer, and a termination of the class `dataUnavailable` if none did. Mixed
  *   results prove nothing about the node, and have the class `unknown`.
  */
@@ -23,8 +25,7 @@ export async function probe(url: string, timeoutMs = 4000): Promise<Termination 
   const problems: string[] = [];
   for (let request = 0; request < requestCount; request++) {
     if (request > 0) await sleep(pauseMs);
-    const answered = isS3(url) ? requestS3(url, timeoutMs) : requestHttp(url, timeoutMs);
-    await answered.catch((error: unknown) => problems.push(textOf(error)));
+    await send(url, timeoutMs).catch((error: unknown) => problems.push(textOf(error)));
   }
   if (problems.length === 0) return undefined;
   const message = `${problems.length} of ${requestCount} requests to ${url} got no answer: ${problems.at(-1)}`;
@@ -32,11 +33,26 @@ export async function probe(url: string, timeoutMs = 4000): Promise<Termination 
   return { class: hasAnyAnswer ? 'unknown' : 'dataUnavailable', reason: serviceUnavailable, message };
 }
 
+function send(url: string, timeoutMs: number): Promise<void> {
+  if (url.startsWith('dns://')) return queryDns(url, timeoutMs);
+  return isS3(url) ? requestS3(url, timeoutMs) : requestHttp(url, timeoutMs);
+}
+
+async function queryDns(url: string, timeoutMs: number): Promise<void> {
+  try {
+    await new Resolver({ timeout: timeoutMs, tries: 1 }).resolve4(new URL(url).hostname);
+  } catch (error) {
+    const { code } = error as NodeJS.ErrnoException;
+    if (code !== NOTFOUND && code !== NODATA) throw error;
+  }
+}
+
 async function requestS3(url: string, timeoutMs: number): Promise<void> {
   try {
     await openStorage({ timeoutMs: () => timeoutMs }).stat(url);
   } catch (error) {
-    const isRefusal = error instanceof S3Error && !error.isTransient;
+    // Without a status, the request has not reached S3. For example, the node's credentials agent may be down.
+    const isRefusal = error instanceof S3Error && !error.isTransient && error.status !== undefined;
     if (!isRefusal) throw error;
   }
 }

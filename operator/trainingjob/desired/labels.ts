@@ -54,6 +54,7 @@ export function isReservation({ metadata }: Pod): boolean {
  * NetworkPolicy for workers also restricts the probe.
  */
 export const probeLabels = {
+  'app.kubernetes.io/name': 'hayate',
   'app.kubernetes.io/component': 'worker',
   'hayate.dev/probe': 'true',
   [managedBy.label]: managedBy.value,

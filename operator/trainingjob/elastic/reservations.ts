@@ -8,7 +8,7 @@ import { labels } from '@hayate/crds/worker-config.ts';
 import { hostnameLabel, type Pod } from '../../kube/core.ts';
 import { conditionOf, isBetweenAttempts, isTrue } from '../conditions.ts';
 import { type Action, type Plan, withRequeue } from '../decision.ts';
-import { auxiliaryPod } from '../desired/auxiliary-pod.ts';
+import { auxiliaryPod } from '../desired/auxiliary-pods.ts';
 import { reservationLabels, shortDigest } from '../desired/labels.ts';
 import { withPreference } from '../failure/avoided-nodes.ts';
 import { lossOfPodNode } from '../failure/lost-nodes.ts';

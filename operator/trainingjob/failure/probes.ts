@@ -1,77 +1,80 @@
 /**
- * Probe pods tell a broken node from an outage. If a worker cannot start or cannot reach a service, a first probe tries
- * the same on another node. If that works, a second probe tries it on the worker's node. The node is at fault only if
- * the second probe fails. The job's own pods stay where they are in the meantime.
+ * Probe pods tell a broken node from an outage. If a worker cannot start or cannot reach a service, three probes try
+ * the same in turn: on a reference node, on the worker's node, and on the reference node again. The worker's node is at
+ * fault if only the second probe fails. The job's own pods stay where they are in the meantime.
  */
 import { exitCodes } from '@hayate/crds/exit-codes.ts';
-import { probeVariable } from '@hayate/crds/waiting.ts';
-import { configVariable } from '@hayate/crds/worker-config.ts';
 import { hostnameLabel, type Pod } from '../../kube/core.ts';
 import { isFinished, isTrue } from '../conditions.ts';
 import { type Action, type Plan, withRequeue } from '../decision.ts';
-import { auxiliaryPod } from '../desired/auxiliary-pod.ts';
-import { probeLabels, shortDigest } from '../desired/labels.ts';
-import { isPullError } from '../kubernetes-messages.ts';
+import { type ProbeTest, probePod } from '../desired/auxiliary-pods.ts';
+import { type Job, shortDigest } from '../desired/labels.ts';
+import { hasVanished, isPullError } from '../kubernetes-messages.ts';
 import type { Observed } from '../observe.ts';
 import { capacityFor } from '../placement/competition.ts';
 import { isActive } from '../placement/membership.ts';
-import { hasRun, lacksSandbox, stuckContainer, workerContainer, workerStatus } from '../restart.ts';
+import { hasRun, lacksSandbox, stuckContainer, workerStatus } from '../restart.ts';
 import { sandboxProblem } from '../startup.ts';
 import { lossOfNode } from './lost-nodes.ts';
 
-/** What a worker has failed to do on `node`. `target` is the image to pull or the URL to reach. */
-interface Symptom {
+/** What a worker has failed to do on `node`. */
+interface Symptom extends ProbeTest {
   node: string;
-  test: 'Pull' | 'Request' | 'Sandbox';
-  target: string;
   reason: string;
   message: string;
-  /** How long the symptom must last before the first probe. Most problems pass by themselves in this time. */
+  /** How long the symptom must last before the first probe. */
   patienceMs: number;
 }
 
-/** While a symptom lasts, the probes are repeated at this interval. */
-const roundMs = 120_000;
-/** The rounds take turns among this many other nodes, because one of those nodes may be broken too. */
+/** Most errors of the network pass by themselves in this time. */
+const usualPatienceMs = 20_000;
+/** While a symptom lasts, the probes are repeated at this interval. containerd gives a stalled pull five minutes. */
+const roundMs = { Pull: 420_000, Request: 120_000, Sandbox: 120_000 };
+/** The rounds take turns among this many reference nodes, because one of those nodes may be broken too. */
 const maxReferenceNodes = 3;
 /** A healthy node creates a sandbox within a few seconds. */
 const sandboxMs = 30_000;
 
 /** Returns the job's most telling symptom. Skips avoided nodes, where a pod is only because no other node had room. */
-function symptomOf({ job, status, pods, pollAnswers, deleting }: Observed): Symptom | undefined {
+function symptomOf(observed: Observed): Symptom | undefined {
+  const { job, status, pods, deleting } = observed;
   if (job === undefined || deleting || job.spec.suspend || isFinished(status)) return undefined;
-  const symptoms: Symptom[] = [];
-  for (const pod of pods.filter(isActive)) {
-    const node = pod.spec.nodeName ?? '';
-    const stuck = stuckContainer(pod);
-    const outage = pollAnswers.find((each) => each.pod === pod.metadata.name)?.outage;
-    if (stuck && isPullError(stuck.reason)) {
-      const { image: target, reason, message } = stuck;
-      symptoms.push({ node, test: 'Pull', target, reason, message, patienceMs: 0 });
-    } else if (outage?.service === 'Storage') {
-      const request = { node, test: 'Request', target: job.spec.checkpoint.directory } as const;
-      symptoms.push({ ...request, reason: 'StorageUnreachable', message: outage.message, patienceMs: 20_000 });
-    } else if (lacksSandbox(pod)) {
-      const message = sandboxProblem(pod)!;
-      symptoms.push({ node, test: 'Sandbox', target: '', reason: 'NoSandbox', message, patienceMs: 20_000 });
-    }
-  }
+  const symptoms = pods.filter(isActive).flatMap((pod) => symptomOfPod(observed, job, pod) ?? []);
   // A worker exits if a data source does not answer, so this symptom outlasts the worker's pod.
-  const { attempt = 0, node = '', unavailableUrl: target, message = '' } = status.failures?.[0] ?? {};
+  const { attempt = 0, node, unavailableUrl: target, message = '' } = status.failures?.[0] ?? {};
   const isRestartingForIt = !isTrue(status, 'Running') && (status.attempt ?? 0) <= attempt + 1;
-  if (target !== undefined && isRestartingForIt)
+  if (node && target && isRestartingForIt)
     symptoms.push({ node, test: 'Request', target, reason: 'DataSourceUnreachable', message, patienceMs: 0 });
-  const open = symptoms.filter((each) => each.node !== '' && !status.avoidedNodes?.names.includes(each.node));
+  const open = symptoms.filter((each) => !status.avoidedNodes?.names.includes(each.node));
   // A slow image pull looks like a missing sandbox, so any other symptom comes first.
   return open.find(({ test }) => test !== 'Sandbox') ?? open[0];
+}
+
+function symptomOfPod({ status, pollAnswers }: Observed, { spec }: Job, pod: Pod): Symptom | undefined {
+  const usual = { node: pod.spec.nodeName!, patienceMs: usualPatienceMs };
+  const stuck = stuckContainer(pod);
+  if (stuck && isPullError(stuck.reason))
+    return { ...usual, ...stuck, test: 'Pull', target: stuck.image, patienceMs: 0 };
+  if (lacksSandbox(pod))
+    return { ...usual, test: 'Sandbox', target: '', reason: 'NoSandbox', message: sandboxProblem(pod)! };
+
+  const { service, message = '' } = pollAnswers.find((each) => each.pod === pod.metadata.name)?.outage ?? {};
+  const request = { ...usual, test: 'Request', reason: `${service}Unreachable`, message } as const;
+  const isTraining = isTrue(status, 'Running');
+  if (service === 'DNS' && !isTraining) return { ...request, target: 'dns://kubernetes.default.svc' };
+  if (service !== 'Storage') return undefined;
+  // A job's only worker would take all unsaved steps with it, so give its node much longer to recover.
+  const hasOnlyCopy = isTraining && spec.workers.replicas === 1;
+  const patienceMs = hasOnlyCopy ? 1000 * spec.limits.startupSeconds : usualPatienceMs;
+  return { ...request, target: spec.checkpoint.directory, patienceMs };
 }
 
 /** The state of the probes for one symptom. */
 interface Comparison {
   symptom: Symptom;
-  /** The probes of this round so far, in their order. The last one may not exist yet. */
-  probes: { name: string; node: string | undefined }[];
-  /** Set once the test has worked on this node and has then failed on the node of the symptom. */
+  /** The probes of this round so far, in their order. The last probe may not exist yet, or have no node to run on. */
+  probes: { name: string; node: string | undefined; pod: Pod | undefined }[];
+  /** The reference node, once the probes have shown that the node of the symptom is at fault. */
   worksOn?: string | undefined;
   recheckMs: number;
 }
@@ -84,98 +87,74 @@ export function compareNodes(observed: Observed): Comparison | undefined {
   const probingMs = -timeLeft(key, symptom.patienceMs);
   if (probingMs < 0) return { symptom, probes: [], recheckMs: -probingMs };
 
-  const round = Math.floor(probingMs / roundMs);
-  const recheckMs = roundMs - (probingMs % roundMs);
-  const nameOf = (step: number) => `${identity.name}-p${step}-${shortDigest(`${key} ${round}`)}`;
-  const [reference, suspect] = [0, 1].map((step) => probes.find(({ metadata }) => metadata.name === nameOf(step)));
+  const round = Math.floor(probingMs / roundMs[symptom.test]);
+  const recheckMs = (round + 1) * roundMs[symptom.test] - probingMs;
+  const probeOn = (step: number, node: string | undefined) => {
+    const name = `${identity.name}-p${step}-${shortDigest(`${key} ${round}`)}`;
+    return { name, node, pod: probes.find(({ metadata }) => metadata.name === name) };
+  };
   const candidates = referenceNodes(observed, symptom);
-  const first = { name: nameOf(0), node: candidates[round % candidates.length] };
-  if (reference === undefined || !hasPassed(reference, symptom)) return { symptom, probes: [first], recheckMs };
+  const before = probeOn(0, candidates[round % candidates.length]);
+  if (!hasPassed(before.pod, symptom)) return { symptom, probes: [before], recheckMs };
 
-  const both = { symptom, probes: [first, { name: nameOf(1), node: symptom.node }], recheckMs };
-  if (suspect === undefined || hasPassed(suspect, symptom)) return both;
-  const failsInMs = untilFailureMs(suspect, symptom, observed);
-  if (failsInMs > 0) return { ...both, recheckMs: Math.min(recheckMs, failsInMs) };
-  return { ...both, worksOn: reference.spec.nodeName };
+  const suspect = probeOn(1, symptom.node);
+  const failsInMs = suspect.pod ? untilFailureMs(suspect.pod, symptom, observed) : Infinity;
+  if (failsInMs > 0) return { symptom, probes: [before, suspect], recheckMs: Math.min(recheckMs, failsInMs) };
+
+  const after = probeOn(2, before.pod?.spec.nodeName);
+  const worksOn = hasPassed(after.pod, symptom) ? after.node : undefined;
+  return { symptom, probes: [before, suspect, after], worksOn, recheckMs };
 }
 
 /** Lists the nodes to compare with. The nodes of running workers come first, because they already have the image. */
 function referenceNodes({ pods, nodes }: Observed, symptom: Symptom): string[] {
-  const active = pods.filter(isActive);
-  const peers = active.filter(hasRun).flatMap(({ spec }) => spec.nodeName ?? []);
-  const { [hostnameLabel]: _pinned, ...nodeSelector } = active[0]?.spec.nodeSelector ?? {};
-  const worker = active[0] && { ...active[0].spec, nodeSelector };
-  const suitable = (nodes?.list() ?? []).filter((node) => worker && capacityFor(worker, node) > 0);
-  const strangers = suitable.map(({ metadata }) => metadata.name).filter((name) => !active.some(isOn(name)));
+  const workers = pods.filter(isActive);
+  if (workers[0] === undefined) return [];
+  const { [hostnameLabel]: _pinned, ...nodeSelector } = workers[0].spec.nodeSelector ?? {};
+  const unpinned = { ...workers[0].spec, nodeSelector };
   const isUsable = (name: string) => name !== symptom.node && lossOfNode(nodes, name) === undefined;
-  const usablePeers = [...new Set(peers)].filter(isUsable).slice(0, maxReferenceNodes - 1);
-  return [...usablePeers, ...strangers.filter(isUsable)].slice(0, maxReferenceNodes);
+  const peers = [...new Set(workers.filter(hasRun).flatMap(({ spec }) => spec.nodeName ?? []))].filter(isUsable);
+  const others = (nodes?.list() ?? [])
+    .filter((node) => capacityFor(unpinned, node) > 0)
+    .map(({ metadata }) => metadata.name)
+    .filter((name) => isUsable(name) && workers.every(({ spec }) => spec.nodeName !== name));
+  return [...peers.slice(0, maxReferenceNodes - 1), ...others].slice(0, maxReferenceNodes);
 }
 
-const isOn = (node: string) => (pod: Pod) => pod.spec.nodeName === node;
-
-function hasPassed(probe: Pod, { test }: Symptom): boolean {
-  if (test === 'Request') return workerStatus(probe)?.state?.terminated?.exitCode === 0;
-  // The kubelet looks for the image only after it has created the sandbox.
-  return hasRun(probe) || (test === 'Sandbox' && stuckContainer(probe) !== undefined);
+function hasPassed(probe: Pod | undefined, { test }: Symptom): boolean {
+  if (probe === undefined) return false;
+  const { running, terminated } = workerStatus(probe)?.state ?? {};
+  if (test === 'Request') return terminated?.exitCode === 0;
+  // The kubelet creates the sandbox, pulls the image, and only then creates the container. So an error in a later one
+  // of these steps shows that the earlier steps have worked.
+  const stuck = stuckContainer(probe);
+  if (stuck !== undefined) return test === 'Sandbox' || !isPullError(stuck.reason);
+  return running !== undefined || (terminated !== undefined && !hasVanished(terminated));
 }
 
-/** Returns how long it is until a probe that has not passed counts as failed. Infinite if nothing shows a failure. */
+/** Returns how long it is until a probe counts as failed. Infinite if nothing points to a failure. */
 function untilFailureMs(probe: Pod, { test }: Symptom, { timeLeft }: Observed): number {
-  switch (test) {
-    case 'Request':
-      return workerStatus(probe)?.state?.terminated?.exitCode === exitCodes.dataUnavailable ? 0 : Infinity;
-    case 'Pull':
-      return isPullError(stuckContainer(probe)?.reason) ? 0 : Infinity;
-    case 'Sandbox':
-      return lacksSandbox(probe) ? timeLeft(`sandbox of ${probe.metadata.name}`, sandboxMs) : Infinity;
-  }
+  if (test === 'Pull') return isPullError(stuckContainer(probe)?.reason) ? 0 : Infinity;
+  if (lacksSandbox(probe) && stuckContainer(probe) === undefined)
+    return timeLeft(`sandbox of ${probe.metadata.name}`, sandboxMs);
+  return workerStatus(probe)?.state?.terminated?.exitCode === exitCodes.dataUnavailable ? 0 : Infinity;
 }
 
 /** Creates the probe that is due, and deletes the probes of earlier rounds and symptoms. */
 export function runProbes(observed: Observed, plan: Plan): Plan {
   const comparison = compareNodes(observed);
-  const isWanted = ({ metadata }: Pod) => comparison?.probes.some(({ name }) => name === metadata.name);
-  const actions = observed.probes
-    .filter((pod) => !isWanted(pod) && pod.metadata.deletionTimestamp === undefined)
+  const isStale = (probe: Pod) => !comparison?.probes.some(({ pod }) => pod === probe);
+  const deletions = observed.probes
+    .filter((probe) => isStale(probe) && probe.metadata.deletionTimestamp === undefined)
     .map(({ metadata: { name, uid = '' } }): Action => ({ kind: 'deletePod', name, uid, graceSeconds: 0 }));
-  if (comparison === undefined) return { ...plan, actions: [...plan.actions, ...actions] };
+  const actions = [...plan.actions, ...deletions];
+  if (comparison === undefined) return { ...plan, actions };
 
-  const { name, node } = comparison.probes.at(-1) ?? {};
+  const due = comparison.probes.at(-1);
   const worker = observed.pods.find(isActive);
-  const exists = observed.probes.some(({ metadata }) => metadata.name === name);
   // Create a probe only on its own, so that its refusal is never mistaken for the refusal of another pod.
   const createsPods = plan.actions.some(({ kind }) => kind === 'createPod');
-  if (name && node && worker && !exists && !createsPods)
-    actions.push({ kind: 'createPod', pod: probePod(worker, name, node, comparison.symptom) });
-  return withRequeue({ ...plan, actions: [...plan.actions, ...actions] }, comparison.recheckMs);
-}
-
-/** Builds a probe with the network, the environment and the certificates of `worker`, but without its data volumes. */
-function probePod(worker: Pod, name: string, node: string, { test, target }: Symptom): Pod {
-  const { hostNetwork, hostAliases, dnsPolicy, dnsConfig, runtimeClassName } = worker.spec;
-  // Kueue may add a scheduling gate to the probe, and a gated pod must not have a `nodeName`.
-  const nodeSelectorTerms = [{ matchFields: [{ key: 'metadata.name', operator: 'In', values: [node] }] }];
-  const affinity = { nodeAffinity: { requiredDuringSchedulingIgnoredDuringExecution: { nodeSelectorTerms } } };
-  const network = { hostNetwork, hostAliases, dnsPolicy, dnsConfig, runtimeClassName };
-  const spec = { ...network, affinity, restartPolicy: 'Never' } as Pod['spec'];
-  const common = { name, labels: probeLabels, spec };
-  // It does not matter whether the image has the command `true`. Even a failed start proves the pull and the sandbox.
-  if (test === 'Pull')
-    return auxiliaryPod(worker, {
-      ...common,
-      container: { image: target, imagePullPolicy: 'Always', command: ['true'] },
-    });
-  if (test === 'Sandbox')
-    return auxiliaryPod(worker, { ...common, container: { imagePullPolicy: 'Never', command: ['true'] } });
-
-  const { env = [], envFrom = [], volumeMounts = [] } = workerContainer(worker) ?? {};
-  const volumes = (worker.spec.volumes ?? []).filter((each) => each.secret || each.configMap || each.projected);
-  const container = {
-    imagePullPolicy: 'IfNotPresent',
-    env: [...env.filter((each) => each.name !== configVariable), { name: probeVariable, value: target }],
-    envFrom,
-    volumeMounts: volumeMounts.filter((mount) => volumes.some((each) => each.name === mount.name)),
-  };
-  return auxiliaryPod(worker, { ...common, spec: { ...spec, volumes }, container });
+  if (due?.node && due.pod === undefined && worker && !createsPods)
+    actions.push({ kind: 'createPod', pod: probePod(observed.job!, worker, due.name, due.node, comparison.symptom) });
+  return withRequeue({ ...plan, actions }, comparison.recheckMs);
 }

@@ -6,6 +6,7 @@ import * as fc from 'fast-check';
 import type { Pod } from '../../kube/core.ts';
 import { ApiError } from '../../kube/errors.ts';
 import { isProbe, isReservation } from '../desired/labels.ts';
+import { completeRestart, runningCluster } from '../testing/simulated-cluster.ts';
 import { type NodeFault, nodeFaults, repels, type Service, SimulatedNodes } from '../testing/simulated-nodes.ts';
 
 const fixed = { replicas: 3 };
@@ -189,14 +190,40 @@ describe('a node that cannot run a worker', () => {
     assert.deepEqual(cluster.workerNodes, ['n2', 'n3']);
   });
 
-  it('is kept if the namespace refuses probes, and the job says so', () => {
+  it('is left without blame if the namespace refuses probes, and the job says so', () => {
     const cluster = training(4, fixed);
     cluster.admitPod = (pod) => (isProbe(pod) ? new ApiError(403, 'Forbidden', 'minimum cpu is 100m') : undefined);
     cluster.breakNode('n1', 'noRegistry');
     cluster.kill('n1');
-    cluster.advance(1000);
-    assert.partialDeepStrictEqual(cluster.status, { attempt: 2, waiting: { for: 'Registry' } });
+    assertRecovers(cluster, 90);
+    assert.deepEqual(cluster.podNames, ['vgg-w0-a1', 'vgg-w1-a3', 'vgg-w2-a1']);
+    assert.deepEqual([cluster.status.avoidedNodes, cluster.status.restarts?.counted], [undefined, 1]);
     assert.ok(cluster.events.includes('ProbeRefused'));
+  });
+
+  it('is left if a new group starts, and only this node has no DNS', () => {
+    const cluster = new SimulatedNodes(4, fixed);
+    cluster.breakNode('n1', 'noDns');
+    assertRecovers(cluster, 75);
+    assert.deepEqual(cluster.status.avoidedNodes?.names, ['n1']);
+  });
+
+  it('is left if it cannot write its shards, also if someone has cordoned it', () => {
+    const cluster = training(4, fixed);
+    cluster.isSharded = true;
+    cluster.breakNode('n2', 'noStorage');
+    cluster.cordon('n2');
+    cluster.advance(100);
+    assert.partialDeepStrictEqual(cluster.status, { phase: 'Running', avoidedNodes: { names: ['n2'] } });
+  });
+
+  it("keeps a job's only worker for limits.startupSeconds while it trains without storage", () => {
+    const cluster = training(2, { replicas: 1 });
+    cluster.breakNode('n0', 'noStorage');
+    cluster.advance(900);
+    assert.equal(cluster.status.attempt, 1);
+    cluster.advance(100);
+    assert.deepEqual([cluster.workerNodes, cluster.status.phase], [['n1'], 'Running']);
   });
 
   it('is not left again and again if the job fits nowhere else', () => {
@@ -229,6 +256,18 @@ describe('an outage of a shared service', () => {
       assert.equal(cluster.podNames.includes('vgg-w2-a1'), service !== 'DNS');
     });
   }
+});
+
+describe('an outage of the registry', () => {
+  it('does not fail a job that was running, even if the operator has not read any of its steps', () => {
+    const cluster = runningCluster();
+    cluster.terminate('vgg-w1-a1', 137);
+    completeRestart(cluster);
+    const state = { waiting: { reason: 'ErrImagePull' } };
+    cluster.change('vgg-w1-a2', { containerStatuses: [{ name: 'worker', state }] });
+    cluster.reconcile();
+    assert.deepEqual([cluster.status.progress, cluster.status.waiting?.for], [undefined, 'Registry']);
+  });
 });
 
 describe('jobs that compete', () => {

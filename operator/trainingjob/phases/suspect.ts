@@ -48,7 +48,7 @@ export function unresponsiveWorker(
   const pollAnswerOf = (pod: Pod) => observed.pollAnswers.find((each) => each.pod === pod.metadata.name);
   const losses = lossesOfPeers(observed, job, members, pollAnswerOf);
   const unreachableReports = losses.length > 0 ? losses : failedCalls(observed, job, members, pollAnswerOf);
-  if (unreachableReports.length === 0) return silentGroup(observed, members);
+  if (unreachableReports.length === 0) return silentGroup(observed, job, members);
 
   const { pod, isCertain } = suspectOf(unreachableReports, pollAnswerOf);
   const against = unreachableReports.find(({ to }) => to === pod);
@@ -71,14 +71,15 @@ export function unresponsiveWorker(
  * Finds that a group has stopped training although no worker reports why, as when all of its nodes have lost the pod
  * network. The kubelets still see that their workers are not ready.
  */
-function silentGroup({ status, pollAnswers, nowMs, timeLeft }: Observed, members: readonly Pod[]) {
+function silentGroup({ status, pollAnswers, nowMs, timeLeft }: Observed, job: Job, members: readonly Pod[]) {
   const isSilent = pollAnswers.length > 0 && pollAnswers.every((each) => each.isSilent);
   const isUnready = (pod: Pod) => workerStatus(pod)?.state?.running !== undefined && !workerStatus(pod)?.ready;
   const pod = members.findLast(isUnready);
   if (!isTrue(status, 'Running') || !isSilent || pod === undefined) return undefined;
   const message = `it is not ready, and no worker answers the operator; ${advice}`;
   const termination = withoutBlame(podTermination(pod, 'unresponsive', 'Unreachable', message, nowMs));
-  return { termination, leftMs: timeLeft('silent group', nodeLossDetectionMs) };
+  const silenceMs = Math.max(nodeLossDetectionMs, 1000 * job.spec.communication.heartbeatTimeoutSeconds);
+  return { termination, leftMs: timeLeft('silent group', silenceMs) };
 }
 
 type PollAnswerOf = (pod: Pod) => PollAnswer | undefined;

@@ -2,17 +2,21 @@
  * Finds a node that is Ready but cannot run its worker, for example because it cannot pull the image or reach storage.
  * A cluster-wide outage has the same symptoms, so a node is blamed only if another node is unaffected.
  */
+import { isSharedService, serviceUnavailable } from '@hayate/crds/waiting.ts';
 import type { Pod } from '../../kube/core.ts';
+import { hasTrained } from '../conditions.ts';
+import { softAvoidedNodes } from '../failure/avoided-nodes.ts';
 import { compareNodes } from '../failure/probes.ts';
 import { isPullError } from '../kubernetes-messages.ts';
 import type { Observed } from '../observe.ts';
-import { attemptOf, hasRun, podTermination, stuckContainer, type Termination } from '../restart.ts';
+import { attemptOf, hasRun, podTermination, stuckContainer, type Termination, withoutBlame } from '../restart.ts';
 
 /**
  * A node is blamed once a container has been failing to start on it for this long. Within this time, the kubelet tries
  * three times to start the container.
  */
 const containerRetriesMs = 35_000;
+const probeSchedulingMs = 60_000;
 
 /**
  * Finds a node that cannot run its worker. If the node's problem lasts for another `leftMs` milliseconds, the caller
@@ -26,7 +30,7 @@ export function unfitNode(
   const unfit = (pod: Pod, { reason, message }: { reason: string; message: string }, worksOn: string | undefined) =>
     podTermination(pod, 'nodeUnfit', reason, `${message}; the same works on node ${worksOn}`, nowMs);
 
-  const { symptom, worksOn } = compareNodes(observed) ?? {};
+  const { symptom, worksOn, probes = [] } = compareNodes(observed) ?? {};
   const probed = members.find(({ spec }) => spec.nodeName === symptom?.node);
   if (symptom && probed && worksOn) return { termination: unfit(probed, symptom, worksOn), leftMs: 0 };
 
@@ -44,5 +48,12 @@ export function unfitNode(
     const leftMs = timeLeft(`unfit ${pod.metadata.name}`, containerRetriesMs);
     return { termination: unfit(pod, stuck, witness.spec.nodeName), leftMs };
   }
-  return undefined;
+
+  // If no probe can run, replace the worker instead, once per node. Its replacement prefers another node.
+  const cannotProbe = probes.some(({ pod }) => pod?.spec.nodeName === undefined);
+  const waitsForService = hasTrained(status) && isSharedService(status.waiting?.for);
+  if (!symptom || !probed || !cannotProbe || !waitsForService) return undefined;
+  if (softAvoidedNodes(status, nowMs)?.names.includes(symptom.node)) return undefined;
+  const termination = withoutBlame(podTermination(probed, 'podFailed', serviceUnavailable, symptom.message, nowMs));
+  return { termination, leftMs: timeLeft('no probe', probeSchedulingMs) };
 }

@@ -104,6 +104,18 @@ describe('ReportReader', () => {
     }
   });
 
+  for (const overdueCheckpointStep of [undefined, 1])
+    it(`asks ${overdueCheckpointStep ? 'all workers if a checkpoint is late' : 'only a rank 0 that trains'}`, async () => {
+      const requests = await serve(JSON.stringify({ ...report, overdueCheckpointStep }));
+      const clock = new ManualClock();
+      const polled = Promise.withResolvers<void>();
+      reader = new ReportReader({ clock, onReport: () => polled.resolve() });
+      reader.follow('n/vgg', { ...source, workers: [rank0, { ...rank0, pod: 'w1' }] });
+      clock.advance(0);
+      await polled.promise;
+      assert.equal(requests(), overdueCheckpointStep ? 2 : 1);
+    });
+
   it('keeps polling an unreachable worker', async () => {
     const clock = new ManualClock();
     await poll(clock, []);

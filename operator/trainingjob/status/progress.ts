@@ -37,7 +37,8 @@ const maxBytes = 64 * 1024;
 /**
  * Tracks the latest report of each job's rank 0. While rank 0 runs, its reports are polled with `GET /status`. After it
  * exits, its last report is read from the pod's termination message. A finished worker no longer responds, so the
- * latest report is kept until `forget` is called. If rank 0 is not training, other workers are polled too.
+ * latest report is kept until `forget` is called. If rank 0 is not training or a checkpoint is late, other workers
+ * are polled too.
  */
 export class ReportReader {
   readonly #options: ReportReaderOptions;
@@ -107,10 +108,10 @@ export class ReportReader {
     const first = await askWorker(rank0, source.uid);
     const report = first.report && parseReport(first.report, source);
     const isTraining = report !== undefined && !isOfStartup(report) && source.isStarting !== true;
-    const answers = [
-      first,
-      ...(isTraining ? [] : await Promise.all(others.map((each) => askWorker(each, source.uid)))),
-    ];
+    // Every rank of a sharded job writes to the storage, so any worker may be the cause of a late checkpoint.
+    const isWell = isTraining && report.overdueCheckpointStep === undefined;
+    const polled = isWell ? [] : others;
+    const answers = [first, ...(await Promise.all(polled.map((each) => askWorker(each, source.uid))))];
     if (this.#followed.get(key) !== followed) return;
     const delayMs = Math.min(maxPollMs, Math.max(minPollMs, this.#followed.size * pollMsPerJob));
     followed.cancel = this.#options.clock.after(delayMs, () => void this.#ask(key, followed, source));

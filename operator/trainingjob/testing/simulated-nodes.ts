@@ -32,8 +32,8 @@ const seconds = {
 
 /**
  * `off` has no goodbye. `apiCut` silences only the kubelet, and `podsCut` breaks only the pod network. Running workers
- * survive `runtimeDead`. With `noRegistry`, `noStorage` and `noHub`, only this node cannot reach that service. With
- * `noSandbox`, its network plugin fails for new pods.
+ * survive `runtimeDead`. With `noRegistry`, `noStorage`, `noHub` and `noDns`, only this node cannot reach that
+ * service. With `noSandbox`, its network plugin fails for new pods.
  */
 export const nodeFaults = [
   'off',
@@ -46,6 +46,7 @@ export const nodeFaults = [
   'noStorage',
   'noHub',
   'noSandbox',
+  'noDns',
 ] as const;
 export type NodeFault = (typeof nodeFaults)[number];
 export type Service = (typeof sharedServices)[number];
@@ -55,6 +56,7 @@ interface Site {
   names: string[];
   nodes: Store<Node>;
   faults: Map<string, { fault: NodeFault; sinceMs: number }>;
+  cordoned: Set<string>;
   /** The services that are down. */
   outages: Set<Service>;
   jobs: SimulatedNodes[];
@@ -89,6 +91,7 @@ export class SimulatedNodes extends SimulatedCluster {
   pullSeconds = 10;
   /** From the arrival of the last worker to the first step. */
   startSeconds = 20;
+  isSharded = false;
   /** One step takes a second, and none is lost. */
   step = 0;
   readonly #site: Site;
@@ -106,7 +109,7 @@ export class SimulatedNodes extends SimulatedCluster {
     super(specOf({ workers: { resourceName: gpu, ...workers }, training, checkpoint, ...spec }), name);
     if (typeof nodes === 'number') {
       const names = Array.from({ length: nodes }, (_, index) => `n${index}`);
-      this.#site = { names, nodes: new Store(), faults: new Map(), outages: new Set(), jobs: [] };
+      this.#site = { names, nodes: new Store(), faults: new Map(), cordoned: new Set(), outages: new Set(), jobs: [] };
     } else {
       this.#site = nodes.#site;
       this.nowMs = nodes.nowMs;
@@ -138,6 +141,10 @@ export class SimulatedNodes extends SimulatedCluster {
 
   breakNode(name: string, fault: NodeFault): void {
     this.#site.faults.set(name, { fault, sinceMs: this.nowMs });
+  }
+
+  cordon(name: string): void {
+    this.#site.cordoned.add(name);
   }
 
   healNode(name: string): void {
@@ -226,6 +233,7 @@ export class SimulatedNodes extends SimulatedCluster {
       const symptoms = {
         unreachable: this.#secondsOf(name, 'off', 'apiCut') >= seconds.untilUnknown,
         'not-ready': this.#secondsOf(name, 'runtimeDead') >= seconds.untilNotReady,
+        unschedulable: this.#site.cordoned.has(name),
         'disk-pressure': this.#secondsOf(name, 'diskFull') >= seconds.untilDiskPressure,
       };
       const keys = Object.entries(symptoms).flatMap(([key, holds]) => (holds ? `node.kubernetes.io/${key}` : []));
@@ -340,7 +348,9 @@ export class SimulatedNodes extends SimulatedCluster {
 
   #runProbe({ metadata: { name, creationTimestamp }, spec }: Pod): void {
     const url = spec.containers[0]?.env?.find((variable) => variable.name === probeVariable)?.value;
-    const passes = url === undefined || this.#reaches(spec.nodeName!, url.startsWith('s3:') ? 'Storage' : 'DataSource');
+    const services = { 's3:': 'Storage', 'https:': 'DataSource', 'dns:': 'DNS' } as const;
+    const service = url && services[new URL(url).protocol as keyof typeof services];
+    const passes = !service || this.#reaches(spec.nodeName!, service);
     const ageSeconds = (this.nowMs - Date.parse(creationTimestamp!)) / 1000;
     if (ageSeconds >= (passes ? seconds.probe : seconds.failingProbe))
       this.terminate(name, passes ? 0 : exitCodes.dataUnavailable);
@@ -399,18 +409,18 @@ export class SimulatedNodes extends SimulatedCluster {
         );
   }
 
-  #reaches(node: string, service: 'Storage' | 'DataSource'): boolean {
-    const fault = service === 'Storage' ? 'noStorage' : 'noHub';
+  #reaches(node: string, service: Exclude<Service, 'Registry'>): boolean {
+    const fault = ({ Storage: 'noStorage', DataSource: 'noHub', DNS: 'noDns' } as const)[service];
     return !this.outages.has(service) && this.#secondsOf(node, 'off', 'deleted', 'podsCut', fault) < 0;
   }
 
-  /** Only rank 0 uses the storage, and only the workers of a new group use DNS. */
+  /** Only rank 0 uses the storage unless the job is sharded, and only the workers of a new group use DNS. */
   #outageOf(process: Process, isNew: boolean): PollAnswer['outage'] {
-    if (process.index === 0 && !this.#reaches(process.node, 'Storage'))
+    if ((process.index === 0 || this.isSharded) && !this.#reaches(process.node, 'Storage'))
       return { service: 'Storage', message: 'ETIMEDOUT' };
     const usesDns =
       isNew && process.index > 0 && !process.config.replacement && process.attempt === process.config.job.attempt;
-    return usesDns && this.outages.has('DNS') ? { service: 'DNS', message: 'EAI_AGAIN' } : undefined;
+    return usesDns && !this.#reaches(process.node, 'DNS') ? { service: 'DNS', message: 'EAI_AGAIN' } : undefined;
   }
 
   #runGroup(leader: Process, members: readonly Process[]): void {

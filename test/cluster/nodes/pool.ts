@@ -12,7 +12,7 @@ const nodes = async (...args: string[]): Promise<void> => void (await run('nodes
 export class Pool implements AsyncDisposable {
   readonly name: string;
   readonly nodes: string[] = [];
-  /** The nodes that have ever been powered off or cut off. */
+  /** The nodes that have ever been powered off, broken or cut off. */
   readonly disturbed = new Set<string>();
 
   constructor(name: string) {
@@ -43,6 +43,7 @@ export class Pool implements AsyncDisposable {
   async block(port: number, names = this.nodes): Promise<AsyncDisposable> {
     const filter = async (command: string) =>
       void (await Promise.all(names.map((name) => nodes(command, name, String(port)))));
+    if (names !== this.nodes) for (const name of names) this.disturbed.add(name);
     await filter('block');
     return { [Symbol.asyncDispose]: () => filter('unblock') };
   }

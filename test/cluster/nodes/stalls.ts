@@ -238,6 +238,32 @@ export const stalls = {
       assert.ok(nodesOf(job).every((node) => !broken.includes(node)));
     },
   },
+  'no-dns': {
+    title: 'both nodes of a new group have no DNS; two spares',
+    async run(trial) {
+      const spec = { failurePolicy: { restartStrategy: 'Recreate' } };
+      const job = await trial.train(2, { replicas: 2, spec });
+      await trial.recoverFrom(async () => {
+        await trial.pool.block(trial.ports.DNS, nodesOf(job));
+        await trial.pool.signal(job.worker(1)!, 'SIGKILL');
+        await job.until('the new group', () => job.status.attempt === 2 && job.status.waiting?.for === 'Workers');
+        await trial.pool.add(2);
+      });
+      await trial.finish();
+      assertSaid(job, 'DNSUnreachable');
+    },
+  },
+  'no-storage-sharded': {
+    title: "only rank 1's node cannot write its shards to S3; a spare",
+    async run(trial) {
+      const spec = { memory: { sharding: 'Optimizer' } };
+      const job = await trial.train(3, { replicas: 2, parameters: { batchMs: 1500 }, spec });
+      const node = job.nodeOf(1);
+      await trial.recoverFrom(() => trial.pool.block(trial.ports.Storage, [node]));
+      assert.deepEqual((await job.untilSucceeded()).avoidedNodes?.names, [node]);
+      assertExcused(job, node);
+    },
+  },
   'no-storage': {
     title: "only rank 0's node cannot reach S3; a spare",
     async run(trial) {

@@ -123,6 +123,8 @@ export class S3Error extends Error {
   readonly code: string;
   readonly isTransient: boolean;
   readonly mayHaveExpired: boolean;
+  /** The HTTP status, if a server has answered. */
+  readonly status: number | undefined;
 
   /** @param hadCredentials whether an earlier request succeeded. If so, a credentials error is treated as transient. */
   constructor(cause: unknown, hadCredentials: boolean) {
@@ -140,6 +142,7 @@ export class S3Error extends Error {
     // A HEAD response has no body that names the error. An expired token then appears only as an unknown 400 error.
     this.mayHaveExpired = name === 'ExpiredToken' || (hadCredentials && status === 400 && name.startsWith('Unknown'));
     const isRefreshError = this.mayHaveExpired || (hadCredentials && name === 'CredentialsProviderError');
+    this.status = $metadata?.httpStatusCode;
     this.isTransient = isNetworkError || isServerError || isRefreshError;
     this.code = isMisconfigured ? 'NetworkSettings' : (errnoCodes[name] ?? errnoCodesByStatus[status] ?? errno ?? name);
   }
