@@ -102,6 +102,11 @@ export interface InitialAdapter {
   modulesToSave: string[];
   /** PEFT's `ensure_weight_tying`: whether the adapter's changes to the embedding also apply to a tied output head. */
   ensuresWeightTying: boolean;
+  /**
+   * The adapter's name for the text model of a multimodal model, if it is not `model.language_model`. All names and
+   * patterns above use this name.
+   */
+  textBackbone?: string | undefined;
 }
 
 /** The ids of the tokens whose rows are trained, in the embedding and in the output head. */

@@ -94,12 +94,17 @@ export function modelCard(pretrained: PretrainedInfo, history: History | undefin
     ['---', ...frontMatter, '---'].join('\n'),
     `# ${history?.job ?? 'Model'}`,
     `${kind} ${origin}, trained with Hayate${durationText(history)}.`,
+    ...(isAdapter ? [baseConfigNote] : []),
     ...resultSection(history),
     '## Data and settings',
     table(['setting', 'value'], Object.entries(recipe)),
   ];
   return `${sections.join('\n\n')}\n`;
 }
+
+const baseConfigNote =
+  "base_config.json has the base model's config during training. PEFT does not read that file. If the job has " +
+  'overridden settings or labels, pass it as `config` when you load the base model.';
 
 function pipelineTag(className: string): string {
   if (isCausal(className)) return 'text-generation';

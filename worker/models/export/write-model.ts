@@ -95,8 +95,7 @@ export async function writeModel(
   const replaces = (format: ModelFormat) => removesOtherFormats || formats.includes(format);
   const isStale = (name: string) =>
     (replaces('tfjs') && /^(model\.json|weights-[0-9a-f]{12}\.bin)$/.test(name)) ||
-    (!keepsBase && replaces('huggingface') && isReplaced(name)) ||
-    (!keepsBase && removesOtherFormats && copiedFiles.includes(name));
+    (!keepsBase && replaces('huggingface') && (isReplaced(name) || copiedFiles.includes(name)));
   const replaced = (await storage.list(folder).catch(fail)).filter((name) => written.has(name) || isStale(name));
   if (replaced.length > 0) beforeReplacing?.(replaced.toSorted());
   try {

@@ -128,7 +128,9 @@ export function adapterConfigOf(
 function limitsOf(adapter: InitialAdapter, modules: readonly string[]) {
   const { excludeModules, layers } = adapter;
   const targetModules = modules.map((module) => module.replace(/^.*\./, ''));
-  const unlimited = { ...adapter, targetModules, excludeModules: [], layers: [], modulesToSave: [] };
+  // An export always has the current names of the modules.
+  const renamed = { ...adapter, textBackbone: undefined };
+  const unlimited = { ...renamed, targetModules, excludeModules: [], layers: [], modulesToSave: [] };
   const keepsAll = (limit: Partial<InitialAdapter>) =>
     modules.every((module) => targetsModule({ ...unlimited, ...limit }, module));
   return {

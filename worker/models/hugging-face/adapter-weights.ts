@@ -5,7 +5,7 @@ import type { FileTensor, StreamedTensor } from '../files/source-tensor.ts';
 import { concatenated, partOf, roundedToNf4, transposed, withLowRankUpdate, withRows } from '../files/weight-edits.ts';
 import { architectures } from './architectures/architecture.ts';
 import { isWithin, sizeIn, targetsModule, targetsParameter } from './architectures/lora-targets.ts';
-import { multimodalModels, textBackbone } from './multimodal.ts';
+import { multimodalModels, parameterOfSavedKey, textBackbone } from './multimodal.ts';
 import { isCopied, isOfRouter } from './state-dict.ts';
 import type { TensorTable, UntiedFate } from './tensor-table.ts';
 
@@ -53,6 +53,15 @@ export function vocabularyOf(tensors: readonly FileTensor[]): number | undefined
   return undefined;
 }
 
+/**
+ * Returns an adapter's name for the text model of a multimodal model, if that is not the current name. The name is
+ * `model` if PEFT was given only the text model, and `language_model.model` before transformers 4.52.
+ */
+export function textBackboneOf(tensors: readonly FileTensor[]): string | undefined {
+  const otherName = /^(model|language_model\.model)\.(layers|embed_tokens|norm)\./;
+  return tensors.map(({ name }) => otherName.exec(parseAdapterKey(name).parameter)?.[1]).find(Boolean);
+}
+
 /** Strips `model.` and `vision_model.` from a module name, because only some versions of transformers include them. */
 export const nameInEveryVersion = (name: string) => name.replace(/^model\./, '').replace('.vision_model.', '.');
 
@@ -69,6 +78,8 @@ export class AdapterWeights {
   /** Converts the name of a parameter to its key in the base model's files. */
   readonly #savedKey: (parameter: string) => string;
   readonly #parts = new Map<string, FileTensor>();
+  /** The keys of the weights that the adapter's config selects for low-rank matrices. Undefined if unknown. */
+  readonly #adaptedKeys: ReadonlySet<string> | undefined;
   readonly #lacking: string[] = [];
   readonly #mismatches: string[] = [];
   /** Whether each expert has its own LoRA matrices, as in adapters saved with transformers 4. */
@@ -83,6 +94,7 @@ export class AdapterWeights {
     const { adapted = [], saved = [] } = info.adapterModules ?? {};
     const modulesToSave = [...source.lora.modulesToSave, ...saved];
     const adaptedModules = new Set(adapted);
+    this.#adaptedKeys = info.adapterModules && new Set(adapted.map((module) => this.#savedKey(`${module}.weight`)));
     for (const tensor of tensors) {
       const { parameter, part } = parseAdapterKey(tensor.name, modulesToSave);
       // If a module has LoRA matrices, PEFT loads the module's weight only from a key that contains `base_layer`. So
@@ -93,6 +105,7 @@ export class AdapterWeights {
       else this.#parts.set(`${isCopied(info, key) ? nameInEveryVersion(key) : key} ${part}`, tensor);
     }
     this.#requireModules(adapted, saved);
+    this.#requireTokenRows();
   }
 
   /** Returns the adapter's matrix A or B as the initial value of a LoRA weight, to continue training the adapter. */
@@ -126,7 +139,11 @@ export class AdapterWeights {
     // Embeddings and GPT-2's Conv1D are stored as [inputs, outputs].
     const isInputsFirst = mapping.layout !== 'transposed' && !isOfRouter(mapping);
     const keys = isOfRouter(mapping) ? [key, ...mapping.otherKeys!.flat()] : [key];
-    return this.#withUpdate(entry, keys, isInputsFirst) ?? entry;
+    // PEFT ignores matrices that the config does not select. Leave those without a fate, so that they are refused.
+    const isSelected = (each: string) =>
+      this.#adaptedKeys?.has(each) !== false || targetsParameter(this.#source.lora, parameterOfSavedKey(each));
+    const update = isOfRouter(mapping) || isSelected(key) ? this.#withUpdate(entry, keys, isInputsFirst) : undefined;
+    return update ?? entry;
   }
 
   /** Like {@link merged}, for a stack of experts, `[experts, outputs, inputs]`. */
@@ -192,8 +209,8 @@ export class AdapterWeights {
     const isMergeable = this.#hasExpertModules && unknown.every((name) => name.includes('.experts.'));
     const advice = isMergeable
       ? 'an adapter for each expert cannot be continued, so remove lora to merge it'
-      : "merge it with PEFT's merge_and_unload, and use the result";
-    return [`the adapter has weights that the model lacks: ${listNames(unknown)}; ${advice}`];
+      : "check that adapter_config.json selects them; otherwise merge it with PEFT's merge_and_unload";
+    return [`the adapter has weights that cannot be applied to the model: ${listNames(unknown)}; ${advice}`];
   }
 
   /** Records a problem for each module that the adapter's config selects but its weights file lacks. */
@@ -206,6 +223,16 @@ export class AdapterWeights {
     const savedKeys = this.#parts.keys().filter((key) => key.endsWith(' saved'));
     const savedModules = new Set(savedKeys.map((key) => moduleOfParameter(key.replace(/ .*/, ''))));
     this.#lacking.push(...saved.filter((module) => !savedModules.has(moduleOfParameter(keyOf(module)))));
+  }
+
+  #requireTokenRows(): void {
+    const { embedding, head } = this.#source.tokenIds;
+    const tables = [...this.#parts.keys()].filter((key) => key.endsWith(' tokenRows'));
+    const isOfHead = (key: string) => /\blm_head\./.test(key);
+    const lacksEmbedding = embedding.length > 0 && tables.every(isOfHead);
+    // A tied head may share the rows of the embedding, and then has no tensor of its own.
+    const lacksHead = head.length > 0 && head.join() !== embedding.join() && !tables.some(isOfHead);
+    if (lacksEmbedding || lacksHead) this.#lacking.push('the rows of trainable_token_indices');
   }
 
   #mergedByExpert({ keys, otherKeys = [] }: WeightMapping, stack: StreamedTensor): StreamedTensor {

@@ -13,12 +13,12 @@ import {
 import { listNames } from '../files/initial-weights.ts';
 import { adapterConfigOf } from './adapter-config.ts';
 import { probability, size } from './architectures/architecture.ts';
-import { isWithin, type LoraConfig, LoraTargets, loraConfig } from './architectures/lora-targets.ts';
+import { isWithin, type LoraConfig, LoraTargets, loraConfig, targetsParameter } from './architectures/lora-targets.ts';
 import { Modules } from './architectures/modules.ts';
 import { isCausal, type Json, modelError, type ParsedConfig, parseConfig } from './config.ts';
 import { type ModelTensors, withOrigins } from './match-tensors.ts';
 import { textBackbone } from './multimodal.ts';
-import { isOfExperts } from './state-dict.ts';
+import { isOfExperts, isOfRouter } from './state-dict.ts';
 
 export interface BuildOptions {
   /** Tokens per sample. Required for text models. */
@@ -219,6 +219,9 @@ function obstaclesToContinuing(mappings: readonly WeightMapping[], adapter: Init
   const untrainable = frozenKeys.filter((key) => isWithin(key, adapter.modulesToSave));
   const obstacles: string[] = [];
   if (untrainable.length > 0) obstacles.push(`has saved ${listNames(untrainable)} in full`);
+  const ofModules = mappings.filter((mapping) => !isOfExperts(mapping) && !isOfRouter(mapping));
+  const parameters = ofModules.flatMap(({ keys }) => keys).filter((key) => targetsParameter(adapter, key));
+  if (parameters.length > 0) obstacles.push(`has ${listNames(parameters)} in target_parameters`);
   if (lora.tiesHead && lora.adapted.modules.includes('lm_head'))
     obstacles.push('shares the low-rank matrices of the embedding with lm_head (ensure_weight_tying)');
   const advice = 'remove lora to merge it and train all weights';

@@ -83,6 +83,9 @@ export function parseConfig(name: string, json: Json): ParsedConfig {
       .filter((key) => !known.has(key) && !key.startsWith('_') && !architecture.unusedSettings?.test(key))
       .map((key) => `${key} in config.json is not supported; if it has no effect, set config: { ${key}: null }`),
   ];
+  // This is the only setting outside of text_config that changes which weights transformers loads.
+  if (text !== json && json['transformers_weights'])
+    problems.push('transformers_weights in config.json is not supported; rename that file to model.safetensors');
   if (problems.length > 0 || !shared.success) throw modelError(name, ...problems);
   const multimodal = multimodalModels.get(json['model_type']);
   return { name, architecture, multimodal, json, settings: { ...own.data, ...shared.data } };

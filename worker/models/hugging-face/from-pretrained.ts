@@ -10,7 +10,7 @@ import { copiedFiles, lineageOf, type PretrainedSource, type TrainableTokens } f
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import type { FileTensor } from '../files/source-tensor.ts';
 import { type AdapterConfig, parseAdapterConfig } from './adapter-config.ts';
-import { vocabularyOf } from './adapter-weights.ts';
+import { textBackboneOf, vocabularyOf } from './adapter-weights.ts';
 import { buildModel, type ModelBuilder } from './build-model.ts';
 import { type Json, modelError, type ParsedConfig, parseConfig, parseJson } from './config.ts';
 import { imageTransforms } from './image-processor.ts';
@@ -140,10 +140,14 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
     );
   };
   const isListed = listed !== undefined && (adapter === undefined || adapterTensors !== undefined);
+  // Resize the base model's tables only if something says that they were resized. Otherwise, a wrong vocab_size in
+  // config.json would cut or pad them without an error.
+  const hasResizedAdapter =
+    adapter !== undefined && (adapter.hasConfig || vocabularyOf(adapterTensors ?? []) !== undefined);
   const origin = {
-    source,
+    source: config.multimodal && adapterTensors ? withTextBackbone(source, adapterTensors) : source,
     weightsBytes: needsWeights || base.weightsBytes ? base.weightsBytes : undefined,
-    ...((adapter !== undefined || added !== undefined) && { growsEmbeddings: true }),
+    ...((hasResizedAdapter || config !== overridden) && { growsEmbeddings: true }),
     trainableTokens,
     tensors: isListed ? { base: listed.tensors, adapter: adapterTensors } : undefined,
   };
@@ -163,6 +167,13 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
       return buildModel(tf, config, { ...origin, files }, buildOptions);
     },
   };
+}
+
+function withTextBackbone(source: PretrainedSource, adapterTensors: readonly FileTensor[]): PretrainedSource {
+  const textBackbone = textBackboneOf(adapterTensors);
+  if (textBackbone === undefined) return source;
+  const adapter = source.adapter!;
+  return { ...source, adapter: { ...adapter, lora: { ...adapter.lora, textBackbone } } };
 }
 
 async function requireReadableFormat(repository: Repository, config: Json): Promise<void> {
@@ -221,7 +232,8 @@ interface ModelFiles {
   /** The repository that holds the full weights. For an adapter, this is the base model's repository. */
   base: Repository;
   source: PretrainedSource;
-  adapter?: AdapterConfig & { repository: Repository };
+  /** `hasConfig` is true if the adapter has the model's config too, as Hayate's exports do. */
+  adapter?: AdapterConfig & { repository: Repository; hasConfig: boolean };
   /** Undefined if config.json is missing. */
   json: Json | undefined;
   /** The paths of the files that are copied into an exported model. */
@@ -247,7 +259,7 @@ async function openFiles(name: string, revision: string | undefined): Promise<Mo
   return {
     base: base.base,
     source: { ...base.source, adapter: { ...source, lora: adapter.lora, tokenIds: adapter.tokenIds, baseFiles } },
-    adapter: { ...adapter, repository },
+    adapter: { ...adapter, repository, hasConfig: trainedWith !== undefined },
     json: trainedWith ?? base.json,
     paths: new Map([...[...base.paths].filter(([file]) => !isReplaced(file)), ...ownPaths]),
   };

@@ -316,7 +316,7 @@ describe('the tensors of a model, from its files to its export @integration', fu
       const folder = await adapterOf(fixture('gemma3-vision'), {
         'model.vision_tower.x.lora_A.weight': filled([1], 0),
       });
-      await assert.rejects(load(folder), /weights that the model lacks: \S+vision_tower\.x\.lora_A/);
+      await assert.rejects(load(folder), /weights that cannot be applied to the model: \S+vision_tower\.x\.lora_A/);
     });
   });
 });

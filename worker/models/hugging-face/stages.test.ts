@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { type ChildProcess, spawn } from 'node:child_process';
-import { cpSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
@@ -47,8 +47,7 @@ async function train(model: string, build: BuildOptions = {}, options: Pretraine
   const logits = (at: typeof state) => logitsOf(training, at, batch, opened);
   const before = engine === 'wasm' ? await logits(state) : undefined;
   const trained = { ...state, ...(await trainSingleRank(training, { state, steps: 2 })).finished.state };
-  const write = async (settings: WriteOptions = {}) => {
-    const folder = newFolder();
+  const write = async (settings: WriteOptions = {}, folder = newFolder()) => {
     await writeModel(folder, trainedModel(training.model, trained), ['huggingface'], defaultStorage, settings);
     return folder;
   };
@@ -61,6 +60,15 @@ const exactMerge = { merge: true, dtype: 'float32' } as const;
 function assertClose(actual: Float32Array, expected: ArrayLike<number>, what: string): void {
   const error = relativeError(actual, Float32Array.from(expected));
   assert.ok(error < 1e-4, `${what} differs by ${error}`);
+}
+
+/** Replaces a part of the names in the header of a safetensors file. */
+function renameTensors(file: string, from: string, to: string): void {
+  const bytes = readFileSync(file);
+  const headerBytes = Number(bytes.readBigUInt64LE());
+  const header = bytes.toString('latin1', 8, 8 + headerBytes).replaceAll(from, to);
+  bytes.write(header.padEnd(headerBytes), 8, 'latin1');
+  writeFileSync(file, bytes);
 }
 
 /** A fixture with a tokenizer that fills its 32 rows. */
@@ -272,9 +280,9 @@ describe('an adapter as the model @integration', function () {
     first = await train(fixture('qwen3'), { lora });
     adapter = await first.write();
   });
-  function withSettings(settings: object): string {
+  function withSettings(settings: object, original = adapter): string {
     const folder = newFolder();
-    cpSync(adapter, folder, { recursive: true });
+    cpSync(original, folder, { recursive: true });
     const json = { ...readJson(folder, 'adapter_config.json'), ...settings };
     writeFileSync(join(folder, 'adapter_config.json'), JSON.stringify(json));
     return folder;
@@ -311,6 +319,51 @@ describe('an adapter as the model @integration', function () {
     assertClose((await train(ofExperts, { lora: {} })).before, after, 'the continued adapter');
   });
 
+  it('applies the full names in its config if it was trained on the text model of a multimodal model alone', async () => {
+    const folder = await (await train(fixture('qwen3_5'), { lora: { rank: 2, targetModules: ['up_proj'] } })).write();
+    const namedAs = (backbone: string) => {
+      const copy = withSettings(
+        {
+          target_modules: `${backbone}.layers.\\d.mlp.up_proj`,
+          alpha_pattern: { [`${backbone}.layers.0.mlp.up_proj`]: 50 },
+        },
+        folder,
+      );
+      renameTensors(join(copy, 'adapter_model.safetensors'), 'model.language_model.', `${backbone}.`);
+      return copy;
+    };
+    const expected = (await train(namedAs('model.language_model'))).before;
+    assert.ok(relativeError(expected, (await train(folder)).before) > 1e-2, 'the pattern has no effect');
+    const continued = await train(namedAs('model'), { lora: {} });
+    assertClose(continued.before, expected, 'the continued adapter');
+    assertClose((await train(await continued.write())).before, continued.after, 'its export');
+  });
+
+  it('is not merged if its config selects fewer modules, or more token rows, than its file has', async () => {
+    await assert.rejects(
+      train(withSettings({ target_modules: ['q_proj'] })),
+      /cannot be applied to the model: .*up_proj/,
+    );
+    await assert.rejects(train(withSettings({ trainable_token_indices: [3] })), /lack the rows of trainable_token_ind/);
+  });
+
+  it('does not resize a base model whose config.json has a wrong vocab_size', async () => {
+    const base = newFolder();
+    cpSync(fixture('qwen3'), base, { recursive: true });
+    const folder = withSettings({ base_model_name_or_path: base });
+    rmSync(join(folder, 'base_config.json'));
+    writeFileSync(join(base, 'config.json'), JSON.stringify({ ...readJson(base, 'config.json'), vocab_size: 24 }));
+    await assert.rejects(train(folder), /embed_tokens\.weight \(\[24, 8\] here, \[32, 8\] in the file/);
+  });
+
+  it('leaves no chat template of an earlier model in the folder of its merged export', async () => {
+    const folder = newFolder();
+    mkdirSync(folder);
+    writeFileSync(join(folder, 'chat_template.jinja'), 'of another model');
+    await first.write(exactMerge, folder);
+    assert.ok(!existsSync(join(folder, 'chat_template.jinja')));
+  });
+
   it('is merged, but not continued, if it has trained the routers', async () => {
     const folder = await (await train(fixture('qwen3_moe'), { lora: {} })).write();
     const json = { ...readJson(folder, 'adapter_config.json'), modules_to_save: ['gate'] };
@@ -341,8 +394,12 @@ describe('an adapter as the model @integration', function () {
     [{ lora_bias: true, bias: 'all' }, /bias: "all".*lora_bias/],
     [{ rank_pattern: { '(': 4 } }, /rank_pattern.* is not supported/],
     [{ base_model_name_or_path: '/no/such' }, /a LoRA adapter for \/no\/such, which cannot be opened: .*ENOENT/],
-    [{ target_modules: ['q_proj'] }, /the adapter has weights that the model lacks: .*up_proj/],
+    [{ target_modules: ['q_proj'] }, /the adapter has weights that cannot be applied to the model: .*up_proj/],
     [{ target_modules: ['q_proj', 'up_proj', 'v_proj'] }, /lack .*v_proj\.lora_A/],
+    [
+      { target_parameters: ['v_proj.weight'] },
+      /has .*v_proj\.weight.* in target_parameters, which LoRA cannot continue/,
+    ],
     [{ r: 4 }, /q_proj\.lora_A\.weight \(\[4, 8\] here, \[2, 8\] in the file\)/],
   ] as const)
     it(`is refused with ${JSON.stringify(settings)}`, () =>

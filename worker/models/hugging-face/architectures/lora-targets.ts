@@ -2,6 +2,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { createContext, runInContext } from 'node:vm';
 import { z } from 'zod';
 import type { InitialAdapter } from '../../../program/pretrained.ts';
+import { textBackbone } from '../multimodal.ts';
 
 export const loraConfig = z.strictObject({
   /** PEFT's `r`. Default: 8. */
@@ -66,11 +67,17 @@ function firstMatch(patterns: readonly string[], name: string): number {
   return runInContext(search, Object.assign(sandbox, { patterns, name }), { timeout: 10_000 });
 }
 
-/** Whether the adapter targets `module`, like PEFT's `check_target_module_exists`. */
-export function targetsModule(adapter: InitialAdapter, module: string, kind: ModuleKind = 'linear'): boolean {
+/** Returns the name by which the adapter's config knows a module or a parameter. */
+function nameIn(adapter: InitialAdapter | undefined, name: string): string {
+  return name.replace(`${textBackbone}.`, `${adapter?.textBackbone ?? textBackbone}.`);
+}
+
+/** Whether the adapter targets the module `name`, like PEFT's `check_target_module_exists`. */
+export function targetsModule(adapter: InitialAdapter, name: string, kind: ModuleKind = 'linear'): boolean {
+  const module = nameIn(adapter, name);
   const { targetModules = [], excludeModules, modulesToSave, layers } = adapter;
   const isNamedBy = (names: string | string[]) =>
-    Array.isArray(names) ? names.some((name) => endsWith(module, name)) : firstMatch([names], module) === 0;
+    Array.isArray(names) ? names.some((each) => endsWith(module, each)) : firstMatch([names], module) === 0;
   if (kind === 'other' || isNamedBy(excludeModules) || isWithin(module, modulesToSave)) return false;
   if (targetModules === 'all-linear') return isTarget(module, kind, targetModules);
   const isLimited = layers.length > 0 && Array.isArray(targetModules) && !targetModules.includes(module);
@@ -78,8 +85,8 @@ export function targetsModule(adapter: InitialAdapter, module: string, kind: Mod
   return isNamedBy(targetModules) && (!isLimited || layers.includes(layer));
 }
 
-export const targetsParameter = ({ targetParameters }: InitialAdapter, parameter: string) =>
-  targetParameters.some((target) => endsWith(parameter, target));
+export const targetsParameter = (adapter: InitialAdapter, parameter: string) =>
+  adapter.targetParameters.some((target) => endsWith(nameIn(adapter, parameter), target));
 
 /**
  * Returns the adapter's rank and alpha for `name`, after applying PEFT's `rank_pattern` and `alpha_pattern`.
@@ -88,7 +95,7 @@ export const targetsParameter = ({ targetParameters }: InitialAdapter, parameter
 export function settingsIn(adapter: InitialAdapter, name?: string): LoraSize {
   const valueIn = (values: Readonly<Record<string, number>>) => {
     const patterns = Object.keys(values).map((pattern) => `(.*\\.)?(${pattern})`);
-    return name === undefined ? undefined : Object.values(values)[firstMatch(patterns, name)];
+    return name === undefined ? undefined : Object.values(values)[firstMatch(patterns, nameIn(adapter, name))];
   };
   return { rank: valueIn(adapter.rankPattern) ?? adapter.rank, alpha: valueIn(adapter.alphaPattern) ?? adapter.alpha };
 }
@@ -126,7 +133,7 @@ export class LoraTargets {
   }
 
   isToBeSaved(module: string): boolean {
-    return this.#modulesToSave.some((suffix) => endsWith(module, suffix));
+    return this.#modulesToSave.some((suffix) => endsWith(nameIn(this.#adapter, module), suffix));
   }
 
   /** Decides and records what LoRA does with a module. Call it for each module that has weights. */
