@@ -29,7 +29,7 @@ export const isSharedService = (subject: string | undefined) => sharedServices.s
 /** The failure reason that a worker reports if a remote data source, such as the Hugging Face Hub, is down. */
 export const serviceUnavailable = 'ServiceUnavailable';
 
-/** A worker reports at most this much of a URL that does not answer. A prefix still leads to the same server. */
+/** A worker truncates the URL of a failed request to this length. The truncated URL still names the same server. */
 export const maxUrlLength = 256;
 
 /**

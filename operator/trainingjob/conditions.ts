@@ -20,7 +20,7 @@ export function isFinished(status: TrainingJobStatus): boolean {
  * the image registry, may really be a misconfiguration.
  */
 export function hasTrained({ progress, recovery }: TrainingJobStatus): boolean {
-  // Only a group that was running has a recovery. It may have failed before the operator has read its first step.
+  // `recovery` is set only after all workers were ready. They may have failed before the operator read a step.
   return (progress?.step ?? 0) > 0 || recovery !== undefined;
 }
 

@@ -34,13 +34,15 @@ export function afterRejection(observed: Observed, planned: Plan, rejection: Api
   const message = [withAdvice(rejection.serverMessage), ...decodeProblems(rejection, job?.spec.workers)].join('; ');
   const pods = planned.actions.flatMap((action) => (action.kind === 'createPod' ? action.pod : []));
   if (job !== undefined && pods.some(isReservation)) return cancelGrowth(observed, job, planned, message);
-  if (pods.some(isProbe)) {
+  const isOutage = rejection.retryable || rejection.code >= 500;
+  if (pods.some(isProbe) && !isOutage) {
     const refusal = warning('ProbeRefused', `a broken node cannot be told from an outage: ${message}`);
     return { ...planned, events: [...planned.events, refusal] };
   }
-  const isOutage = rejection.retryable || rejection.code >= 500;
   const plan = isOutage ? withRequeue(planned, outageRetryMs) : planned;
   if (isOutage && rejection.code < 500 && observed.timeLeft('rejection', transientMs) > 0) return plan;
+  // A job never gives up its workers because a probe cannot be created.
+  if (pods.some(isProbe)) return plan;
   if (job === undefined || isTrue(plan.status, 'Running') || isFinished(plan.status)) return plan;
   const isQuota = rejection.code === 403 && isQuotaExceeded(rejection.message);
   const reason = isQuota ? 'QuotaExceeded' : 'Rejected';

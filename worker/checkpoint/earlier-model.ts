@@ -47,7 +47,7 @@ export async function finishedModel(
   if ((await listCheckpoints({ directory, jobUid: job.uid }, storage)).length > 0) return { location };
 
   const latest = await earlierJob(directory, { ...job, name }, storage, startedMs);
-  const howToWait = `A job with steps: 0 saves no model. To wait for any other, add { name: ${name} } to spec.dependsOn`;
+  const howToWait = `A job with steps: 0 saves no model. To wait for a job that trains, add { name: ${name} } to spec.dependsOn`;
   if (latest === undefined)
     return { kind: 'missing', problem: `${missingJobMessage(directory, { ...job, name })}. ${howToWait}` };
   const place = { directory, jobUid: latest.uid };

@@ -176,7 +176,10 @@ export interface PretrainedInfo {
   /** Undefined for random weights. */
   source: PretrainedSource | undefined;
   weightsBytes?: number | undefined;
-  /** Whether the stored embeddings may be resized to `vocab_size`. Set if there are added tokens or an adapter. */
+  /**
+   * Whether the stored embeddings may be resized to `vocab_size`. Set if tokens need new rows, or if an adapter or the
+   * user sets the size of the vocabulary.
+   */
   growsEmbeddings?: boolean;
   config: Readonly<Record<string, unknown>>;
   adapterConfig: Readonly<Record<string, unknown>> | undefined;

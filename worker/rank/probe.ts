@@ -2,7 +2,7 @@
  * The work of a probe pod, which tests whether its node reaches a service. The operator compares the results of
  * several nodes, in operator/trainingjob/failure/probes.ts.
  */
-import { NODATA, NOTFOUND, Resolver } from 'node:dns/promises';
+import { CONNREFUSED, Resolver, TIMEOUT } from 'node:dns/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { serviceUnavailable } from '@hayate/crds/waiting.ts';
 import { textOf } from '../errors/program-error.ts';
@@ -43,7 +43,8 @@ async function queryDns(url: string, timeoutMs: number): Promise<void> {
     await new Resolver({ timeout: timeoutMs, tries: 1 }).resolve4(new URL(url).hostname);
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException;
-    if (code !== NOTFOUND && code !== NODATA) throw error;
+    // Every other error is a response. A cluster's DNS server may refuse a name that lacks the cluster's domain.
+    if (code === TIMEOUT || code === CONNREFUSED) throw error;
   }
 }
 

@@ -17,7 +17,7 @@ interface Additions {
   container: Partial<Container>;
 }
 
-/** Builds a pod that admission control and the nodes accept like `worker`, with the image of `worker`. */
+/** Builds a pod with the image, tolerations and security settings of `worker`, so that it is admitted like `worker`. */
 export function auxiliaryPod(worker: Pod, { name, labels, spec, container }: Additions): Pod {
   const { namespace, ownerReferences } = worker.metadata;
   const { tolerations, priorityClassName, serviceAccountName, imagePullSecrets, securityContext } = worker.spec;

@@ -20,8 +20,9 @@ import { scheduledMs } from '../startup.ts';
 import { isMember } from '../status/status.ts';
 
 /**
- * Labels a new worker pod with a digest of its reserved node. A reservation repels the pods of other jobs, unless they
- * have reserved the same node. Without this exception, two jobs that resize on one node would block each other's pods.
+ * Labels a new worker pod with a digest of the name of its reserved node. A reservation repels the pods of other jobs,
+ * unless they have reserved the same node. Without this exception, two jobs that resize on one node would block each
+ * other's pods.
  */
 const successorLabel = 'hayate.dev/reserved';
 /**

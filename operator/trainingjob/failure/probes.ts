@@ -3,6 +3,7 @@
  * the same in turn: on a reference node, on the worker's node, and on the reference node again. The worker's node is at
  * fault if only the second probe fails. The job's own pods stay where they are in the meantime.
  */
+import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import { exitCodes } from '@hayate/crds/exit-codes.ts';
 import { hostnameLabel, type Pod } from '../../kube/core.ts';
 import { isFinished, isTrue } from '../conditions.ts';
@@ -20,13 +21,15 @@ import { lossOfNode } from './lost-nodes.ts';
 /** What a worker has failed to do on `node`. */
 interface Symptom extends ProbeTest {
   node: string;
+  /** Undefined if the worker has exited. */
+  pod?: string;
   reason: string;
   message: string;
   /** How long the symptom must last before the first probe. */
   patienceMs: number;
 }
 
-/** Most errors of the network pass by themselves in this time. */
+/** Most network errors end within this time, so the first probe waits this long. */
 const usualPatienceMs = 20_000;
 /** While a symptom lasts, the probes are repeated at this interval. containerd gives a stalled pull five minutes. */
 const roundMs = { Pull: 420_000, Request: 120_000, Sandbox: 120_000 };
@@ -35,23 +38,23 @@ const maxReferenceNodes = 3;
 /** A healthy node creates a sandbox within a few seconds. */
 const sandboxMs = 30_000;
 
-/** Returns the job's most telling symptom. Skips avoided nodes, where a pod is only because no other node had room. */
+/** Returns the symptom to probe. Skips avoided nodes: a pod runs on one only because no other node had room. */
 function symptomOf(observed: Observed): Symptom | undefined {
   const { job, status, pods, deleting } = observed;
   if (job === undefined || deleting || job.spec.suspend || isFinished(status)) return undefined;
   const symptoms = pods.filter(isActive).flatMap((pod) => symptomOfPod(observed, job, pod) ?? []);
   // A worker exits if a data source does not answer, so this symptom outlasts the worker's pod.
   const { attempt = 0, node, unavailableUrl: target, message = '' } = status.failures?.[0] ?? {};
-  const isRestartingForIt = !isTrue(status, 'Running') && (status.attempt ?? 0) <= attempt + 1;
-  if (node && target && isRestartingForIt)
+  const isRestartingAfterOutage = !isTrue(status, 'Running') && (status.attempt ?? 0) <= attempt + 1;
+  if (node && target && isRestartingAfterOutage)
     symptoms.push({ node, test: 'Request', target, reason: 'DataSourceUnreachable', message, patienceMs: 0 });
-  const open = symptoms.filter((each) => !status.avoidedNodes?.names.includes(each.node));
+  const onUnavoidedNodes = symptoms.filter((each) => !status.avoidedNodes?.names.includes(each.node));
   // A slow image pull looks like a missing sandbox, so any other symptom comes first.
-  return open.find(({ test }) => test !== 'Sandbox') ?? open[0];
+  return onUnavoidedNodes.find(({ test }) => test !== 'Sandbox') ?? onUnavoidedNodes[0];
 }
 
 function symptomOfPod({ status, pollAnswers }: Observed, { spec }: Job, pod: Pod): Symptom | undefined {
-  const usual = { node: pod.spec.nodeName!, patienceMs: usualPatienceMs };
+  const usual = { node: pod.spec.nodeName!, pod: pod.metadata.name, patienceMs: usualPatienceMs };
   const stuck = stuckContainer(pod);
   if (stuck && isPullError(stuck.reason))
     return { ...usual, ...stuck, test: 'Pull', target: stuck.image, patienceMs: 0 };
@@ -62,8 +65,8 @@ function symptomOfPod({ status, pollAnswers }: Observed, { spec }: Job, pod: Pod
   const request = { ...usual, test: 'Request', reason: `${service}Unreachable`, message } as const;
   const isTraining = isTrue(status, 'Running');
   if (service === 'DNS' && !isTraining) return { ...request, target: 'dns://kubernetes.default.svc' };
-  if (service !== 'Storage') return undefined;
-  // A job's only worker would take all unsaved steps with it, so give its node much longer to recover.
+  if (service !== 'Storage' || !isS3Url(spec.checkpoint.directory)) return undefined;
+  // Moving a job's only worker loses all unsaved steps, so give its node much longer to recover.
   const hasOnlyCopy = isTraining && spec.workers.replicas === 1;
   const patienceMs = hasOnlyCopy ? 1000 * spec.limits.startupSeconds : usualPatienceMs;
   return { ...request, target: spec.checkpoint.directory, patienceMs };
@@ -79,6 +82,7 @@ interface Comparison {
   recheckMs: number;
 }
 
+/** Returns the state of the probes for the job's symptom, or undefined if the job has no symptom. */
 export function compareNodes(observed: Observed): Comparison | undefined {
   const { identity, probes, timeLeft } = observed;
   const symptom = symptomOf(observed);
@@ -135,8 +139,9 @@ function hasPassed(probe: Pod | undefined, { test }: Symptom): boolean {
 /** Returns how long it is until a probe counts as failed. Infinite if nothing points to a failure. */
 function untilFailureMs(probe: Pod, { test }: Symptom, { timeLeft }: Observed): number {
   if (test === 'Pull') return isPullError(stuckContainer(probe)?.reason) ? 0 : Infinity;
-  if (lacksSandbox(probe) && stuckContainer(probe) === undefined)
-    return timeLeft(`sandbox of ${probe.metadata.name}`, sandboxMs);
+  // A kubelet also reports a missing sandbox after the pod has ended.
+  const isBeforeSandbox = lacksSandbox(probe) && !hasRun(probe) && stuckContainer(probe) === undefined;
+  if (isBeforeSandbox) return timeLeft(`sandbox of ${probe.metadata.name}`, sandboxMs);
   return workerStatus(probe)?.state?.terminated?.exitCode === exitCodes.dataUnavailable ? 0 : Infinity;
 }
 
@@ -152,7 +157,7 @@ export function runProbes(observed: Observed, plan: Plan): Plan {
 
   const due = comparison.probes.at(-1);
   const worker = observed.pods.find(isActive);
-  // Create a probe only on its own, so that its refusal is never mistaken for the refusal of another pod.
+  // Create no probe together with other pods, so that a refusal of the probe cannot be mistaken for theirs.
   const createsPods = plan.actions.some(({ kind }) => kind === 'createPod');
   if (due?.node && due.pod === undefined && worker && !createsPods)
     actions.push({ kind: 'createPod', pod: probePod(observed.job!, worker, due.name, due.node, comparison.symptom) });

@@ -226,6 +226,15 @@ describe('a node that cannot run a worker', () => {
     assert.deepEqual([cluster.workerNodes, cluster.status.phase], [['n1'], 'Running']);
   });
 
+  it('is not mistaken for a node whose worker waits for a volume', () => {
+    const cluster = new SimulatedNodes(4, fixed);
+    cluster.hasVolumes = false;
+    cluster.advance(600);
+    cluster.hasVolumes = true;
+    assertRecovers(cluster, 5);
+    assert.deepEqual([cluster.status.attempt, cluster.status.failures], [1, undefined]);
+  });
+
   it('is not left again and again if the job fits nowhere else', () => {
     const cluster = new SimulatedNodes(3, fixed);
     cluster.breakNode('n1', 'noRegistry');
@@ -259,6 +268,14 @@ describe('an outage of a shared service', () => {
 });
 
 describe('an outage of the registry', () => {
+  it('does not replace a worker that has no other node to go to', () => {
+    const cluster = training(1, { replicas: 1 });
+    cluster.outages.add('Registry');
+    cluster.kill('n0');
+    cluster.advance(600);
+    assert.partialDeepStrictEqual(cluster.status, { attempt: 2, waiting: { for: 'Registry' } });
+  });
+
   it('does not fail a job that was running, even if the operator has not read any of its steps', () => {
     const cluster = runningCluster();
     cluster.terminate('vgg-w1-a1', 137);

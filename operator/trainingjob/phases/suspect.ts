@@ -68,8 +68,8 @@ export function unresponsiveWorker(
 }
 
 /**
- * Finds that a group has stopped training although no worker reports why, as when all of its nodes have lost the pod
- * network. The kubelets still see that their workers are not ready.
+ * Detects a group that has stopped training while no worker answers the operator, as when all of its nodes have lost
+ * the pod network. The kubelets still report that the workers are not ready.
  */
 function silentGroup({ status, pollAnswers, nowMs, timeLeft }: Observed, job: Job, members: readonly Pod[]) {
   const isSilent = pollAnswers.length > 0 && pollAnswers.every((each) => each.isSilent);

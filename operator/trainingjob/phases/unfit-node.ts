@@ -16,6 +16,7 @@ import { attemptOf, hasRun, podTermination, stuckContainer, type Termination, wi
  * three times to start the container.
  */
 const containerRetriesMs = 35_000;
+/** How long a probe may be refused or unscheduled before the job replaces the worker instead. */
 const probeSchedulingMs = 60_000;
 
 /**
@@ -31,7 +32,8 @@ export function unfitNode(
     podTermination(pod, 'nodeUnfit', reason, `${message}; the same works on node ${worksOn}`, nowMs);
 
   const { symptom, worksOn, probes = [] } = compareNodes(observed) ?? {};
-  const probed = members.find(({ spec }) => spec.nodeName === symptom?.node);
+  const onNode = members.filter(({ spec }) => spec.nodeName === symptom?.node);
+  const probed = onNode.find(({ metadata }) => metadata.name === symptom?.pod) ?? onNode.at(-1);
   if (symptom && probed && worksOn) return { termination: unfit(probed, symptom, worksOn), leftMs: 0 };
 
   for (const pod of members) {
@@ -50,7 +52,9 @@ export function unfitNode(
   }
 
   // If no probe can run, replace the worker instead, once per node. Its replacement prefers another node.
-  const cannotProbe = probes.some(({ pod }) => pod?.spec.nodeName === undefined);
+  const knowsAllNodes = observed.nodes !== undefined || observed.job?.hasSharedVolume === true;
+  const hasNoOtherNode = knowsAllNodes && probes[0]?.node === undefined;
+  const cannotProbe = !hasNoOtherNode && probes.some(({ pod }) => pod?.spec.nodeName === undefined);
   const waitsForService = hasTrained(status) && isSharedService(status.waiting?.for);
   if (!symptom || !probed || !cannotProbe || !waitsForService) return undefined;
   if (softAvoidedNodes(status, nowMs)?.names.includes(symptom.node)) return undefined;

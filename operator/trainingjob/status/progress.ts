@@ -109,8 +109,8 @@ export class ReportReader {
     const report = first.report && parseReport(first.report, source);
     const isTraining = report !== undefined && !isOfStartup(report) && source.isStarting !== true;
     // Every rank of a sharded job writes to the storage, so any worker may be the cause of a late checkpoint.
-    const isWell = isTraining && report.overdueCheckpointStep === undefined;
-    const polled = isWell ? [] : others;
+    const isHealthy = isTraining && report.overdueCheckpointStep === undefined;
+    const polled = isHealthy ? [] : others;
     const answers = [first, ...(await Promise.all(polled.map((each) => askWorker(each, source.uid))))];
     if (this.#followed.get(key) !== followed) return;
     const delayMs = Math.min(maxPollMs, Math.max(minPollMs, this.#followed.size * pollMsPerJob));

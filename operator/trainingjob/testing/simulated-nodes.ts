@@ -92,6 +92,8 @@ export class SimulatedNodes extends SimulatedCluster {
   /** From the arrival of the last worker to the first step. */
   startSeconds = 20;
   isSharded = false;
+  /** False while no node can mount the workers' volumes. */
+  hasVolumes = true;
   /** One step takes a second, and none is lost. */
   step = 0;
   readonly #site: Site;
@@ -304,7 +306,8 @@ export class SimulatedNodes extends SimulatedCluster {
       else if (!pod.metadata.finalizers?.length) this.remove(name);
       return;
     }
-    if (hasEnded(pod)) return;
+    // A kubelet stops the sandbox of a pod that has ended, and reports that like a sandbox that it cannot create.
+    if (hasEnded(pod)) return this.#reportSandbox(pod, false);
     if (this.#secondsOf(nodeName, 'diskFull') >= seconds.untilDiskPressure) {
       if (process !== undefined) process.exitCode = 137;
       const conditions = [{ type: 'DisruptionTarget', status: 'True', reason: 'TerminationByKubelet' }];
@@ -338,12 +341,16 @@ export class SimulatedNodes extends SimulatedCluster {
     this.#setCondition(name, ready);
   }
 
-  #createSandbox({ metadata, spec, status }: Pod): boolean {
-    const isCreated = this.#secondsOf(spec.nodeName, 'noSandbox') < 0;
-    const condition = { type: 'PodReadyToStartContainers', status: isCreated ? 'True' : 'False' };
+  #createSandbox(pod: Pod): boolean {
+    const isCreated = this.#secondsOf(pod.spec.nodeName, 'noSandbox') < 0 && (isProbe(pod) || this.hasVolumes);
+    this.#reportSandbox(pod, isCreated);
+    return isCreated;
+  }
+
+  #reportSandbox({ metadata, status }: Pod, exists: boolean): void {
+    const condition = { type: 'PodReadyToStartContainers', status: exists ? 'True' : 'False' };
     if (!status?.conditions?.some((each) => isDeepStrictEqual(each, condition)))
       this.#setCondition(metadata.name, condition);
-    return isCreated;
   }
 
   #runProbe({ metadata: { name, creationTimestamp }, spec }: Pod): void {

@@ -17,6 +17,8 @@ export interface JobOptions {
   module: 'small.ts' | 'experts.ts';
   steps: number;
   imagePullPolicy?: 'Always';
+  /** The workers cannot start until a ConfigMap of this name exists. */
+  mountedConfigMap?: string;
   parameters: object;
   /** More fields of the job's spec and of its pods' spec. */
   spec?: object;
@@ -36,9 +38,11 @@ const timeoutMs = 480_000;
 
 function manifestOf(name: string, options: JobOptions, { bucketUrl, secretName }: Site) {
   const { pool, device = 'example.com/device', replicas, minReplicas, module, steps, parameters } = options;
+  const volumes = options.mountedConfigMap ? [{ name: 'extra', configMap: { name: options.mountedConfigMap } }] : [];
   const worker = {
     name: 'worker',
     imagePullPolicy: options.imagePullPolicy,
+    volumeMounts: volumes.map((volume) => ({ name: volume.name, mountPath: `/${volume.name}` })),
     envFrom: [{ secretRef: { name: secretName } }],
     env: [
       // XLA's rounding depends on its number of threads.
@@ -50,7 +54,7 @@ function manifestOf(name: string, options: JobOptions, { bucketUrl, secretName }
     ...(pool && { resources: { limits: { [device]: 1 } } }),
   };
   const nodeSelector = pool ? { pool } : { [hostnameLabel]: 'node' };
-  const template = { spec: { nodeSelector, containers: [worker], ...options.podSpec } };
+  const template = { spec: { nodeSelector, containers: [worker], volumes, ...options.podSpec } };
   const spec = {
     workers: { replicas, minReplicas, template },
     // Up to four workers divide the batch.

@@ -204,6 +204,19 @@ export const stalls = {
       assertSaid(await startOnBrokenNode(trial, 'withImage', trial.pool.breakNetworkPlugin), 'NoSandbox');
     },
   },
+  'late-volume': {
+    title: 'no node can mount a volume for 150 s; a spare',
+    async run(trial) {
+      const { name } = trial.pool;
+      await trial.pool.add(3);
+      const job = await trial.submit({ replicas: 2, mountedConfigMap: name });
+      await sleep(150_000);
+      assertSaid(job, 'PodReadyToStartContainers is False');
+      await apply({ apiVersion: 'v1', kind: 'ConfigMap', metadata: { name } });
+      assert.equal((await trial.finish()).attempt, 1);
+      assertBlamesNobody(job);
+    },
+  },
   'no-data-source': {
     title: 'the node of a replacement cannot reach a data source; elastic',
     async run(trial) {

@@ -103,8 +103,8 @@ export function modelCard(pretrained: PretrainedInfo, history: History | undefin
 }
 
 const baseConfigNote =
-  "base_config.json has the base model's config during training. PEFT does not read that file. If the job has " +
-  'overridden settings or labels, pass it as `config` when you load the base model.';
+  'base_config.json is the config that the base model had during training. PEFT does not read it. If the job ' +
+  'overrode settings or labels, pass that file as `config` when you load the base model.';
 
 function pipelineTag(className: string): string {
   if (isCausal(className)) return 'text-generation';

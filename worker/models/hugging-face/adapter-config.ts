@@ -128,7 +128,7 @@ export function adapterConfigOf(
 function limitsOf(adapter: InitialAdapter, modules: readonly string[]) {
   const { excludeModules, layers } = adapter;
   const targetModules = modules.map((module) => module.replace(/^.*\./, ''));
-  // An export always has the current names of the modules.
+  // An export uses the current module names, so test the limits against those names.
   const renamed = { ...adapter, textBackbone: undefined };
   const unlimited = { ...renamed, targetModules, excludeModules: [], layers: [], modulesToSave: [] };
   const keepsAll = (limit: Partial<InitialAdapter>) =>

@@ -140,10 +140,8 @@ export class AdapterWeights {
     const isInputsFirst = mapping.layout !== 'transposed' && !isOfRouter(mapping);
     const keys = isOfRouter(mapping) ? [key, ...mapping.otherKeys!.flat()] : [key];
     // PEFT ignores matrices that the config does not select. Leave those without a fate, so that they are refused.
-    const isSelected = (each: string) =>
-      this.#adaptedKeys?.has(each) !== false || targetsParameter(this.#source.lora, parameterOfSavedKey(each));
-    const update = isOfRouter(mapping) || isSelected(key) ? this.#withUpdate(entry, keys, isInputsFirst) : undefined;
-    return update ?? entry;
+    const isIgnored = !isOfRouter(mapping) && this.#parts.has(`${key} A`) && !this.#isSelected(key);
+    return isIgnored ? entry : (this.#withUpdate(entry, keys, isInputsFirst) ?? entry);
   }
 
   /** Like {@link merged}, for a stack of experts, `[experts, outputs, inputs]`. */
@@ -225,6 +223,16 @@ export class AdapterWeights {
     this.#lacking.push(...saved.filter((module) => !savedModules.has(moduleOfParameter(keyOf(module)))));
   }
 
+  /** Whether the adapter's config selects the weight `key` for low-rank matrices. */
+  #isSelected(key: string): boolean {
+    if (this.#adaptedKeys === undefined || this.#adaptedKeys.has(key)) return true;
+    // Some weights can be merged although Hayate never adapts them, such as a pooler or position embeddings.
+    const { lora } = this.#source;
+    const parameter = parameterOfSavedKey(key);
+    return targetsParameter(lora, parameter) || targetsModule(lora, moduleOfParameter(parameter));
+  }
+
+  /** Records a problem if the config lists trainable tokens, but the weights file lacks their rows. */
   #requireTokenRows(): void {
     const { embedding, head } = this.#source.tokenIds;
     const tables = [...this.#parts.keys()].filter((key) => key.endsWith(' tokenRows'));

@@ -15,6 +15,7 @@ import { buildModel, type ModelBuilder } from './build-model.ts';
 import { type Json, modelError, type ParsedConfig, parseConfig, parseJson } from './config.ts';
 import { imageTransforms } from './image-processor.ts';
 import { openModelFiles } from './model-source.ts';
+import { textConfig } from './multimodal.ts';
 import { ineffectiveOverrides, withOverrides } from './overrides.ts';
 import { unreadableFormat, unreadableFormatProblem } from './quantization-config.ts';
 import { maxBytesOf, type Repository } from './repository.ts';
@@ -140,14 +141,16 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
     );
   };
   const isListed = listed !== undefined && (adapter === undefined || adapterTensors !== undefined);
-  // Resize the base model's tables only if something says that they were resized. Otherwise, a wrong vocab_size in
-  // config.json would cut or pad them without an error.
-  const hasResizedAdapter =
-    adapter !== undefined && (adapter.hasConfig || vocabularyOf(adapterTensors ?? []) !== undefined);
+  // Resize the embeddings only if an adapter, added tokens or the user ask for it. Otherwise, a wrong vocab_size in
+  // config.json would truncate or pad them without an error.
+  const adapterStatesSize = adapter?.hasBaseConfig === true || vocabularyOf(adapterTensors ?? []) !== undefined;
+  const isSizeOverridden = textConfig(stated.json)['vocab_size'] !== textConfig(json!)['vocab_size'];
+  const isResizedByUser = (added ?? adapter) !== undefined && isSizeOverridden;
+  const tokensNeedRows = config !== overridden;
   const origin = {
     source: config.multimodal && adapterTensors ? withTextBackbone(source, adapterTensors) : source,
     weightsBytes: needsWeights || base.weightsBytes ? base.weightsBytes : undefined,
-    ...((hasResizedAdapter || config !== overridden) && { growsEmbeddings: true }),
+    ...((adapterStatesSize || isResizedByUser || tokensNeedRows) && { growsEmbeddings: true }),
     trainableTokens,
     tensors: isListed ? { base: listed.tensors, adapter: adapterTensors } : undefined,
   };
@@ -232,8 +235,8 @@ interface ModelFiles {
   /** The repository that holds the full weights. For an adapter, this is the base model's repository. */
   base: Repository;
   source: PretrainedSource;
-  /** `hasConfig` is true if the adapter has the model's config too, as Hayate's exports do. */
-  adapter?: AdapterConfig & { repository: Repository; hasConfig: boolean };
+  /** `hasBaseConfig` is true if the adapter has a base_config.json, as Hayate's exports do. */
+  adapter?: AdapterConfig & { repository: Repository; hasBaseConfig: boolean };
   /** Undefined if config.json is missing. */
   json: Json | undefined;
   /** The paths of the files that are copied into an exported model. */
@@ -259,7 +262,7 @@ async function openFiles(name: string, revision: string | undefined): Promise<Mo
   return {
     base: base.base,
     source: { ...base.source, adapter: { ...source, lora: adapter.lora, tokenIds: adapter.tokenIds, baseFiles } },
-    adapter: { ...adapter, repository, hasConfig: trainedWith !== undefined },
+    adapter: { ...adapter, repository, hasBaseConfig: trainedWith !== undefined },
     json: trainedWith ?? base.json,
     paths: new Map([...[...base.paths].filter(([file]) => !isReplaced(file)), ...ownPaths]),
   };

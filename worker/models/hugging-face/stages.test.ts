@@ -347,6 +347,14 @@ describe('an adapter as the model @integration', function () {
     await assert.rejects(train(withSettings({ trainable_token_indices: [3] })), /lack the rows of trainable_token_ind/);
   });
 
+  it('may have matrices for a module that Hayate itself never adapts', async () => {
+    const folder = await (await train(fixture('gpt2'), { lora: { rank: 2, targetModules: ['wte'] } })).write();
+    // The fixture has as many positions as tokens.
+    const ofPositions = withSettings({ target_modules: ['wpe'] }, folder);
+    renameTensors(join(ofPositions, 'adapter_model.safetensors'), '.wte.', '.wpe.');
+    assert.match((await train(ofPositions)).messages![0]!, /come from \S+gpt2 and the adapter of /);
+  });
+
   it('does not resize a base model whose config.json has a wrong vocab_size', async () => {
     const base = newFolder();
     cpSync(fixture('qwen3'), base, { recursive: true });

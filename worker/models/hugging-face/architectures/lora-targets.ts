@@ -169,7 +169,7 @@ export class LoraTargets {
       const problem = `PEFT cannot train single rows of a tied embedding together with all of ${head}`;
       this.refuse(`${problem}; in modulesToSave, name both ${embedding} and ${head}, or neither`);
     }
-    // PEFT would apply the embedding's trained rows to the head too, below the head's low-rank matrices.
+    // PEFT would also write the embedding's trained rows into the head, and then add the head's low-rank update.
     if (trainsTokens && ofEmbedding === 'frozen' && ofHead === 'adapted') {
       const problem = `single trained rows of a tied embedding cannot be combined with an adapter for ${head}`;
       this.refuse(`${problem}; do not target ${head}, or first merge the adapter with PEFT's merge_and_unload`);
