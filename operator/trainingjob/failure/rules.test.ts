@@ -454,7 +454,7 @@ function simulate(events: Event[], isElastic: boolean, spec: object): 'quickly' 
 }
 
 describe('jobs that compete under random faults of nodes and services', () => {
-  /** Returns the scenarios in which a job recovered only after its startup timeouts. */
+  /** Returns the scenarios in which a job recovered only after a startup timeout. */
   function slowRecoveries(parameters: { numRuns: number; seed?: number }): string[] {
     const strategy = fc.record({ restartStrategy: fc.constantFrom('ReplaceFailed', 'Recreate') });
     const events = fc.array(event, { minLength: 1, maxLength: 4 });
