@@ -68,6 +68,15 @@ const reasons: Reason[] = [
       return base.head !== 'untied' && trainsTokens && targets.flat().includes('lm_head');
     },
   },
+  {
+    name: 'adding rows to a table that has low-rank matrices',
+    message: /the added tokens need new rows, but the adapter has low-rank matrices/,
+    isTrue: ({ adapter, stages }, stage) => {
+      const targets = [adapter?.settings.target_modules, Object(stages[0].lora).targetModules].flat();
+      const adaptsTable = targets.some((name) => /^(embed_tokens|embeddings|wte|lm_head)$/.test(name));
+      return Boolean(stage?.addedTokens.length) && adaptsTable;
+    },
+  },
 ];
 
 function hasUnevenAttention({ base, adapter }: RoundTripCase): boolean {

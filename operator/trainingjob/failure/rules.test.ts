@@ -470,8 +470,8 @@ describe('jobs that compete under random faults of nodes and services', () => {
 
   it('keep them in 300 scenarios @long', function () {
     this.timeout(1_800_000);
-    // A few overlapping faults leave nothing to compare a node with. See "Known limits" in the failure model.
+    // With three overlapping faults, about 1 in 1,000 scenarios runs into a startup timeout before it recovers.
     const slow = slowRecoveries({ numRuns: 300 });
-    assert.ok(slow.length <= 6, slow.join('\n'));
+    assert.ok(slow.length <= 3, slow.join('\n'));
   });
 });

@@ -10,7 +10,7 @@ import { copiedFiles, lineageOf, type PretrainedSource, type TrainableTokens } f
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import type { FileTensor } from '../files/source-tensor.ts';
 import { type AdapterConfig, parseAdapterConfig } from './adapter-config.ts';
-import { textBackboneOf, vocabularyOf } from './adapter-weights.ts';
+import { parseAdapterKey, textBackboneOf, vocabularyOf } from './adapter-weights.ts';
 import { buildModel, type ModelBuilder } from './build-model.ts';
 import { type Json, modelError, type ParsedConfig, parseConfig, parseJson } from './config.ts';
 import { imageTransforms } from './image-processor.ts';
@@ -130,6 +130,8 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
   const paths = added?.paths ?? published;
   const trainableTokens = trainableTokensOf(overridden, adapter?.tokenIds, added?.ids);
   const config = withRowsFor(Object.values(trainableTokens).flat(), overridden);
+  const tokensNeedRows = config !== overridden;
+  if (tokensNeedRows) refuseAdaptedTables(name, adapterTensors ?? []);
   const own = hasTokenizer ? await pretrainedTokenizer(paths, config) : undefined;
   const { tokenizer, changedFiles } = (own && withChatTemplate(config, paths, own, template)) ?? {};
 
@@ -146,7 +148,6 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
   const adapterStatesSize = adapter?.hasBaseConfig === true || vocabularyOf(adapterTensors ?? []) !== undefined;
   const isSizeOverridden = textConfig(stated.json)['vocab_size'] !== textConfig(json!)['vocab_size'];
   const isResizedByUser = (added ?? adapter) !== undefined && isSizeOverridden;
-  const tokensNeedRows = config !== overridden;
   const origin = {
     source: config.multimodal && adapterTensors ? withTextBackbone(source, adapterTensors) : source,
     weightsBytes: needsWeights || base.weightsBytes ? base.weightsBytes : undefined,
@@ -170,6 +171,14 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
       return buildModel(tf, config, { ...origin, files }, buildOptions);
     },
   };
+}
+
+/** The low-rank matrices of an embedding or a head have one entry per token, so such a table cannot grow. */
+function refuseAdaptedTables(name: string, adapterTensors: readonly FileTensor[]): void {
+  const matrices = adapterTensors.filter((tensor) => ['A', 'B'].includes(parseAdapterKey(tensor.name).part));
+  if (vocabularyOf(matrices) === undefined) return;
+  const problem = 'the added tokens need new rows, but the adapter has low-rank matrices for the embedding or the head';
+  throw modelError(name, problem, 'merge the adapter first, and add the tokens to the result');
 }
 
 function withTextBackbone(source: PretrainedSource, adapterTensors: readonly FileTensor[]): PretrainedSource {
