@@ -50,7 +50,8 @@ HayateJobRestartingFrequently: |-
   - `evicted`, `podDeleted`: raise the job's priority, wait until the drain is over, or request the disk or memory that
     the message names.
   - `unschedulable`: the node that Kueue assigned has lost a GPU, or runs pods that Kueue does not know.
-  - `nodeUnfit`: the node cannot pull the image, create a sandbox or a container, or reach S3, DNS or a data source. See the message.
+  - `nodeUnfit`: the node cannot pull the image, create a sandbox or a container, or reach S3, DNS or a data source. See
+    the message.
   - `credentials`: the job's Secret was replaced. Check who can write Secrets in the namespace.
   - `networkFailed`: check the links and switch ports of the adapters or addresses in the message.
   - `allReduceTimeout`, `peerLost`: the network is slow or blocked, possibly by a NetworkPolicy. If a rank was silent,
