@@ -34,6 +34,6 @@ export const maxUrlLength = 256;
 
 /**
  * If this variable has a URL, a worker only tests whether the URL answers, and then exits. See
- * operator/trainingjob/failure/probes.ts.
+ * operator/trainingjob/phases/probes.ts.
  */
 export const probeVariable = 'HAYATE_PROBE';

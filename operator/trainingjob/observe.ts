@@ -67,7 +67,7 @@ export interface Observed {
   standby: Pod[];
   /** The pods that hold the job's nodes during a resize. See elastic/reservations.ts. */
   reservations: Pod[];
-  /** The pods that test a node. See failure/probes.ts. */
+  /** The pods that test a node. See phases/probes.ts. */
   probes: Pod[];
   /** Pods left behind by a deleted job of the same name. */
   orphans: Pod[];

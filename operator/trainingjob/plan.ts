@@ -9,7 +9,6 @@ import type { Job } from './desired/labels.ts';
 import { deleteStaleReservations, reserveNodes } from './elastic/reservations.ts';
 import { isShrinking, resizeIfDue } from './elastic/resize.ts';
 import { createStandbyPods, deleteStaleStandbyPods } from './elastic/standby.ts';
-import { runProbes } from './failure/probes.ts';
 import { obeyKueue, obeyKueueWhileIgnored } from './kueue/admission.ts';
 import { keepRank0Pod } from './kueue/finalizer.ts';
 import { offerOfQueue } from './kueue/partial-admission.ts';
@@ -23,6 +22,7 @@ import {
   suspend,
 } from './phases/between-attempts.ts';
 import { imageOf, planAttempt } from './phases/in-attempt.ts';
+import { runProbes } from './phases/probes.ts';
 import { joinGang } from './placement/membership.ts';
 import { yieldIfBlocking } from './placement/yielding.ts';
 import { afterRejection } from './rejection.ts';

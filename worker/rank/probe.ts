@@ -1,6 +1,6 @@
 /**
  * The work of a probe pod, which tests whether its node reaches a service. The operator compares the results of
- * several nodes, in operator/trainingjob/failure/probes.ts.
+ * several nodes, in operator/trainingjob/phases/probes.ts.
  */
 import { CONNREFUSED, Resolver, TIMEOUT } from 'node:dns/promises';
 import { setTimeout as sleep } from 'node:timers/promises';

@@ -53,7 +53,7 @@ export interface ProbeTest {
   target: string;
 }
 
-/** Builds a pod that runs a test on `node`, with the network of `worker`. See failure/probes.ts. */
+/** Builds a pod that runs a test on `node`, with the network of `worker`. See phases/probes.ts. */
 export function probePod(job: Job, worker: Pod, name: string, node: string, { test, target }: ProbeTest): Pod {
   const { hostNetwork, hostAliases, dnsPolicy, dnsConfig, runtimeClassName, tolerations = [] } = worker.spec;
   const network = { hostNetwork, hostAliases, dnsPolicy, dnsConfig, runtimeClassName };

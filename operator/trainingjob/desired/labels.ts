@@ -50,7 +50,7 @@ export function isReservation({ metadata }: Pod): boolean {
 }
 
 /**
- * Labels of the pods that test a node. See failure/probes.ts. A probe has the component of a worker, so that a
+ * Labels of the pods that test a node. See phases/probes.ts. A probe has the component of a worker, so that a
  * NetworkPolicy for workers also restricts the probe.
  */
 export const probeLabels = {

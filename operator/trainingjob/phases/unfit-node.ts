@@ -6,10 +6,10 @@ import { isSharedService, serviceUnavailable } from '@hayate/crds/waiting.ts';
 import type { Pod } from '../../kube/core.ts';
 import { hasTrained } from '../conditions.ts';
 import { softAvoidedNodes } from '../failure/avoided-nodes.ts';
-import { compareNodes } from '../failure/probes.ts';
 import { isPullError } from '../kubernetes-messages.ts';
 import type { Observed } from '../observe.ts';
 import { attemptOf, hasRun, podTermination, stuckContainer, type Termination, withoutBlame } from '../restart.ts';
+import { compareNodes } from './probes.ts';
 
 /**
  * A node is blamed once a container has been failing to start on it for this long. Within this time, the kubelet tries

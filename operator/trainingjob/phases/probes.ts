@@ -10,13 +10,13 @@ import { isFinished, isTrue } from '../conditions.ts';
 import { type Action, type Plan, withRequeue } from '../decision.ts';
 import { type ProbeTest, probePod } from '../desired/auxiliary-pods.ts';
 import { type Job, shortDigest } from '../desired/labels.ts';
+import { lossOfNode } from '../failure/lost-nodes.ts';
 import { hasVanished, isPullError } from '../kubernetes-messages.ts';
 import type { Observed } from '../observe.ts';
 import { capacityFor } from '../placement/competition.ts';
 import { isActive } from '../placement/membership.ts';
 import { hasRun, lacksSandbox, stuckContainer, workerStatus } from '../restart.ts';
 import { sandboxProblem } from '../startup.ts';
-import { lossOfNode } from './lost-nodes.ts';
 
 /** What a worker has failed to do on `node`. */
 interface Symptom extends ProbeTest {
