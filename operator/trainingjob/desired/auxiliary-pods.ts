@@ -70,7 +70,7 @@ export function probePod(job: Job, worker: Pod, name: string, node: string, { te
     restartPolicy: 'Never',
   } as Pod['spec'];
   if (test !== 'Request') {
-    // It does not matter whether the image has the command `true`. Even a failed start proves the pull and the sandbox.
+    // The image need not have the command `true`, because even a failed start proves the pull and the sandbox.
     const image = test === 'Pull' ? { image: target, imagePullPolicy: 'Always' } : { imagePullPolicy: 'Never' };
     return auxiliaryPod(worker, { name, labels: probeLabels, spec, container: { ...image, command: ['true'] } });
   }

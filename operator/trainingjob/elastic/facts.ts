@@ -9,7 +9,7 @@ import { lossOfNode, lossOfPodNode, nodeLossDetectionMs } from '../failure/lost-
 import { isOlder, waitsToGrow } from '../gang/waiting-jobs.ts';
 import { schedulingFailureOf } from '../kubernetes-messages.ts';
 import type { Observed, StoredJob } from '../observe.ts';
-import { capacityFor } from '../placement/competition.ts';
+import { capacityFor, withoutPinnedNode } from '../placement/competition.ts';
 import { isActive } from '../placement/membership.ts';
 import { strandedClaimOf } from '../placement/volumes.ts';
 import { attemptOf, indexOf } from '../restart.ts';
@@ -186,10 +186,9 @@ function hasUnclaimedRoom(observed: Observed): boolean {
 export function nodeCapacityOf({ pods, nodes }: Observed, tenants: readonly Pod[] = []): number | undefined {
   const worker = pods.find(isActive);
   if (worker === undefined || nodes === undefined) return undefined;
-  const { [hostnameLabel]: _pinned, ...nodeSelector } = worker.spec.nodeSelector ?? {};
   const up = nodes.list().filter(({ metadata }) => lossOfNode(nodes, metadata.name) === undefined);
   const byNode = Map.groupBy(tenants, ({ spec }) => spec.nodeName);
-  const spec = { ...worker.spec, nodeSelector };
+  const spec = withoutPinnedNode(worker.spec);
   return up.reduce((sum, node) => sum + capacityFor(spec, node, byNode.get(node.metadata.name)), 0);
 }
 

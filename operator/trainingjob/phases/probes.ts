@@ -1,11 +1,11 @@
 /**
- * Probe pods tell a broken node from an outage. If a worker cannot start or cannot reach a service, three probes try
- * the same in turn: on a reference node, on the worker's node, and on the reference node again. The worker's node is at
- * fault if only the second probe fails. The job's own pods stay where they are in the meantime.
+ * Probe pods tell a broken node from an outage. If a worker cannot start or cannot reach a service, three probes repeat
+ * that step in turn: on a reference node, on the worker's node, and on the reference node again. The worker's node is
+ * at fault if only the second probe fails. The job's own pods stay where they are in the meantime.
  */
 import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import { exitCodes } from '@hayate/crds/exit-codes.ts';
-import { hostnameLabel, type Pod } from '../../kube/core.ts';
+import type { Pod } from '../../kube/core.ts';
 import { isFinished, isTrue } from '../conditions.ts';
 import { type Action, type Plan, withRequeue } from '../decision.ts';
 import { type ProbeTest, probePod } from '../desired/auxiliary-pods.ts';
@@ -13,7 +13,7 @@ import { type Job, shortDigest } from '../desired/labels.ts';
 import { lossOfNode } from '../failure/lost-nodes.ts';
 import { hasVanished, isPullError } from '../kubernetes-messages.ts';
 import type { Observed } from '../observe.ts';
-import { capacityFor } from '../placement/competition.ts';
+import { capacityFor, withoutPinnedNode } from '../placement/competition.ts';
 import { isActive } from '../placement/membership.ts';
 import { hasRun, lacksSandbox, stuckContainer, workerStatus } from '../restart.ts';
 import { sandboxProblem } from '../startup.ts';
@@ -114,14 +114,16 @@ export function compareNodes(observed: Observed): Comparison | undefined {
 function referenceNodes({ pods, nodes }: Observed, symptom: Symptom): string[] {
   const workers = pods.filter(isActive);
   if (workers[0] === undefined) return [];
-  const { [hostnameLabel]: _pinned, ...nodeSelector } = workers[0].spec.nodeSelector ?? {};
-  const unpinned = { ...workers[0].spec, nodeSelector };
+  const unpinned = withoutPinnedNode(workers[0].spec);
+  const ownNodes = new Set(workers.map(({ spec }) => spec.nodeName));
   const isUsable = (name: string) => name !== symptom.node && lossOfNode(nodes, name) === undefined;
   const peers = [...new Set(workers.filter(hasRun).flatMap(({ spec }) => spec.nodeName ?? []))].filter(isUsable);
   const others = (nodes?.list() ?? [])
-    .filter((node) => capacityFor(unpinned, node) > 0)
+    .values()
+    .filter((node) => !ownNodes.has(node.metadata.name) && capacityFor(unpinned, node) > 0)
     .map(({ metadata }) => metadata.name)
-    .filter((name) => isUsable(name) && workers.every(({ spec }) => spec.nodeName !== name));
+    .filter(isUsable)
+    .take(maxReferenceNodes);
   return [...peers.slice(0, maxReferenceNodes - 1), ...others].slice(0, maxReferenceNodes);
 }
 

@@ -1,7 +1,7 @@
 import { withJobDefaults } from '@hayate/crds/job-defaults.ts';
 import { parseQuantity } from '@hayate/crds/quantity.ts';
 import { type TrainingJobStatus, trainingJobSpec } from '@hayate/crds/trainingjob.ts';
-import type { Node, Pod } from '../../kube/core.ts';
+import { hostnameLabel, type Node, type Pod } from '../../kube/core.ts';
 import { conditionOf } from '../conditions.ts';
 import { desiredPod } from '../desired/pod.ts';
 import { parseExceededQuota, parseSchedulingFailure } from '../kubernetes-messages.ts';
@@ -80,6 +80,12 @@ export function holdsNodesOf(other: StoredJob, held: readonly Pod[], { podsOf, n
 /** Whether two pods could run on the same node. Assumes that the node has the labels that the second pod selects. */
 function mayShareNodes(pod: PodSpec, { nodeSelector: labels = {} }: PodSpec): boolean {
   return selects(pod, (requirement) => !(requirement.key in labels) || holds(requirement, labels[requirement.key]));
+}
+
+/** Removes the node that Kueue has assigned to a pod, so that the result fits every node of the same kind. */
+export function withoutPinnedNode(pod: PodSpec): PodSpec {
+  const { [hostnameLabel]: _pinned, ...nodeSelector } = pod.nodeSelector ?? {};
+  return { ...pod, nodeSelector };
 }
 
 /** Returns how many copies of `pod` fit on `node`, assuming that only the `tenants` pods already run there. */

@@ -355,6 +355,16 @@ describe('an adapter as the model @integration', function () {
     assert.match((await train(ofPositions)).messages![0]!, /come from \S+gpt2 and the adapter of /);
   });
 
+  it('is refused if its multimodal base model names another file of weights', async () => {
+    const base = newFolder();
+    cpSync(fixture('gemma3-vision'), base, { recursive: true });
+    const folder = await (await train(base, { lora })).write();
+    rmSync(join(folder, 'base_config.json'));
+    const json = { ...readJson(base, 'config.json'), transformers_weights: 'ema.safetensors' };
+    writeFileSync(join(base, 'config.json'), JSON.stringify(json));
+    await assert.rejects(train(folder), /transformers_weights in config.json is not supported/);
+  });
+
   it('does not resize a base model whose config.json has a wrong vocab_size', async () => {
     const base = newFolder();
     cpSync(fixture('qwen3'), base, { recursive: true });
