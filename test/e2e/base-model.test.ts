@@ -117,19 +117,6 @@ describe('a LoRA job and its base model', function () {
       assert.deepEqual(exported[name], original[name]);
   });
 
-  it('resumes a checkpoint of 0.4 from its own frozen weights, without a download @e2e', async () => {
-    const hub = new HubServer(fixture('llama'));
-    using _ = { [Symbol.dispose]: () => hub.close() };
-    const job = { ...lora('test/llama'), steps: 4, env: { HF_ENDPOINT: await hub.listen(), HF_HOME: at('cache') } };
-    cpSync(path.join(import.meta.dirname, 'checkpoints-0.4'), at('checkpoints/uid-1'), { recursive: true });
-    const restart = { ...job, checkpoint: { acceptChangedProgram: true } };
-    assert.match(outputs((await complete(rig, { ...restart, attempt: 2, steps: 3 })).workers), /from step 2 to 3/);
-    assert.match(outputs((await complete(rig, { ...restart, attempt: 3 })).workers), /from step 3 to 4/);
-    assert.ok(!hub.downloads.includes('model.safetensors'));
-    await complete(rig, { ...job, ...undisturbed });
-    await assertSameAdapter(1e-5);
-  });
-
   it('continues in a surviving pod without another download, while the Hub is down @e2e @slow', async () => {
     const hub = new HubServer(fixture('llama'));
     using _ = { [Symbol.dispose]: () => hub.close() };

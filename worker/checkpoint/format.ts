@@ -1,7 +1,9 @@
 import { createHash } from 'node:crypto';
 import { z } from 'zod';
+import { textOf } from '../errors/program-error.ts';
 import type { ModelMetadata, SavedModel, TensorSpec } from '../graph/saved-model.ts';
 import { parseBoundedJson } from '../io/json.ts';
+import { StorageError } from '../io/storage/storage-error.ts';
 import type { PretrainedInfo } from '../program/pretrained.ts';
 import { earlyStopping } from '../program/validation/early-stopping.ts';
 import { type History, historySchema, roundHistory } from './history.ts';
@@ -15,15 +17,18 @@ import { blockBytes, byteChunks, totalBytes } from './state-buffer.ts';
  * a space-padded JSON header, and the contiguous tensor data. Python can read it with
  * safetensors.torch.load_file('step-100.safetensors'). The header's metadata has these keys:
  * - `sha256`: a digest of the length and the header.
+ * - `formatVersion`: see {@link formatVersion}.
  * - `hayate`: JSON with the non-tensor state that is needed to resume.
- * - `referenced`: the frozen weights that stay in the base model's files, if any. This key is separate because of
- *   Hayate 0.4, which does not know it. If the key were inside `hayate`, 0.4 would discard the checkpoint as corrupt.
- *   Instead, 0.4 reports that the checkpoint belongs to a different model.
  *
  * The main checkpoint file stores the replicated tensors and only lists the sharded tensors. Each shard has its own
  * file in the same format. That file stores one shard of each tensor, as a vector.
  */
 const headerPrefix = '{"__metadata__":{"sha256":"';
+/**
+ * The version of the format. Raise it if an earlier Hayate would misread the new checkpoints or take them for corrupt,
+ * for example because of a new key in `hayate`. {@link decodeLayout} must then convert the previous version.
+ */
+export const formatVersion = '1';
 const lengthBytes = 8;
 const digestEnd = lengthBytes + headerPrefix.length + 64;
 /** Bytes needed to identify a checkpoint and read its header length. */
@@ -54,6 +59,8 @@ const metadataSchema = z.strictObject({
   shards: z.array(shardFile).max(100_000).optional(),
   /** The frozen weights. Their data is stored only once per job, in a separate file. See frozen.ts. */
   frozen: z.array(z.strictObject({ name, shape, sha256: blockDigests })).max(100_000),
+  /** The frozen weights that are not stored, since they come from `identity.baseFiles`. */
+  referenced: z.array(z.strictObject({ name, shape })).max(100_000),
   model: z
     .strictObject({
       topology: z.record(z.string(), z.unknown()),
@@ -62,16 +69,11 @@ const metadataSchema = z.strictObject({
       pretrained: z.custom<PretrainedInfo>((value) => typeof value === 'object' && value !== null).optional(),
     })
     .optional(),
-  /**
-   * If the history is unreadable, for example because another version wrote it, it is dropped. The weights can then
-   * still be loaded.
-   */
+  /** If the history is unreadable, it is dropped. The weights can then still be loaded. */
   history: historySchema.optional().catch(undefined),
 });
 type Metadata = z.output<typeof metadataSchema>;
-type Header = { __metadata__: { hayate: string; referenced?: string } };
-
-const referencedSchema = z.array(z.strictObject({ name, shape })).max(100_000);
+type Header = { __metadata__: { formatVersion?: string; hayate: string } };
 
 const tensorSchema = z.strictObject({
   dtype: z.literal('F32'),
@@ -85,10 +87,9 @@ export interface TensorEntry extends TensorSpec {
   offset: number | undefined;
 }
 
-export interface Layout extends Omit<Metadata, 'state' | 'frozen'> {
+export interface Layout extends Omit<Metadata, 'state' | 'frozen' | 'referenced'> {
   tensors: readonly TensorEntry[];
   frozen: readonly (TensorSpec & { sha256: string })[];
-  /** The frozen weights that are not stored, since they come from `identity.baseFiles`. */
   referenced: readonly TensorSpec[];
   totalBytes: number;
 }
@@ -141,10 +142,11 @@ export function encodeCheckpoint(
       shape: [...shape],
       sha256: digests[tensors.length + at] ?? '',
     })),
+    referenced: referenced.map(({ name, shape }) => ({ name, shape: [...shape] })),
     ...(model && { model: { ...model, weights: [...model.weights] } }),
     ...(history && { history: roundHistory(history) }),
   };
-  const header = checkpointHeader(replicated(tensors), info, referenced);
+  const header = checkpointHeader(replicated(tensors), info);
   return [header, ...replicated(tensors).flatMap(({ data }) => byteChunks(data))];
 }
 
@@ -154,15 +156,11 @@ export function withFrozenDigests(header: Buffer, layout: Layout, digests: Reado
   const info = parse(metadata.hayate) as Metadata;
   const frozen = info.frozen.map((each) => ({ ...each, sha256: digests.get(each.name) ?? each.sha256 }));
   const stored = layout.tensors.filter(({ offset }) => offset !== undefined);
-  return checkpointHeader(stored, { ...info, frozen }, layout.referenced);
+  return checkpointHeader(stored, { ...info, frozen });
 }
 
-function checkpointHeader(tensors: readonly TensorSpec[], info: Metadata, referenced: Layout['referenced']): Buffer {
-  const header = safetensorsHeader(tensors, {
-    sha256: '0'.repeat(64),
-    hayate: JSON.stringify(info),
-    ...(referenced.length > 0 && { referenced: JSON.stringify(referenced, ['name', 'shape']) }),
-  });
+function checkpointHeader(tensors: readonly TensorSpec[], info: Metadata): Buffer {
+  const header = safetensorsHeader(tensors, { sha256: '0'.repeat(64), formatVersion, hayate: JSON.stringify(info) });
   header.write(headerDigest(header), lengthBytes + headerPrefix.length, 'latin1');
   return header;
 }
@@ -201,7 +199,11 @@ export function headBytes(prefix: Uint8Array): number {
   return lengthBytes + Number(header);
 }
 
-/** Decodes a checkpoint header. `bytes` is the whole file or a prefix of it. */
+/**
+ * Decodes a checkpoint header. `bytes` is the whole file or a prefix of it.
+ * @throws StorageError if the checkpoint has another format version. Such a checkpoint must not count as corrupt,
+ *   because the job would then start from step 0 and delete it.
+ */
 export function decodeLayout(bytes: Uint8Array): Decoded<Layout> {
   if (bytes.length < prefixBytes) return invalid(`truncated: it has only ${bytes.length} bytes`);
   const headerEnd = headBytes(bytes);
@@ -212,13 +214,23 @@ export function decodeLayout(bytes: Uint8Array): Decoded<Layout> {
   if (headerDigest(header) !== digest) return invalid('checksum mismatch in its header');
   try {
     const { __metadata__: metadata, ...tensors } = parse(header.toString('utf8', lengthBytes)) as Header;
+    if (metadata.formatVersion !== formatVersion) throw otherFormatError(metadata.formatVersion);
     const info = metadataSchema.parse(parse(metadata.hayate));
-    const referenced = referencedSchema.parse(parse(metadata.referenced ?? '[]'));
-    if (referenced.length > 0 && info.identity?.baseFiles === undefined) throw new RangeError('it names no files');
-    return { ok: true, value: { ...buildLayout(info, new Map(Object.entries(tensors)), headerEnd), referenced } };
-  } catch {
+    if (info.referenced.length > 0 && info.identity?.baseFiles === undefined) throw new RangeError('it names no files');
+    return { ok: true, value: buildLayout(info, new Map(Object.entries(tensors)), headerEnd) };
+  } catch (error) {
+    if (error instanceof StorageError) throw error;
     return invalid('its header does not describe a training state');
   }
+}
+
+function otherFormatError(found: string | undefined): StorageError {
+  const problem =
+    found === undefined
+      ? 'the checkpoint was written before Hayate 0.7, in a format that this version cannot read'
+      : `the checkpoint has format version ${textOf(found)}, but this version of Hayate reads only '${formatVersion}'`;
+  const advice = 'resume or export it with the version that wrote it; a new job can start from the exported model';
+  return new StorageError('otherFormat', `${problem}; ${advice}`);
 }
 
 /** Throws if the header is inconsistent. */

@@ -22,13 +22,6 @@ describe('planResume', () => {
     assert.deepEqual([refusal, warnings.map(({ reason }) => reason)], [undefined, ['SettingsChanged']]);
   });
 
-  it('refuses a checkpoint from before 0.4, whether or not a changed program is accepted', () => {
-    const now = job({}, { aspects: { validationRows: '' } });
-    for (const acceptsChangedProgram of [false, true])
-      assert.equal(planResume(job(), now, { step: 5 }, acceptsChangedProgram).refusal?.reason, 'CheckpointTooOld');
-    assert.equal(planResume(now, now, { step: 5 }, false).refusal, undefined);
-  });
-
   it('refuses other tokens only if they may be due to another encoding of text', () => {
     const resume = (before: Partial<JobIdentity>, dataFiles: string) => {
       const now = job({}, { aspects: { dataFiles }, encodingVersion: 2 });

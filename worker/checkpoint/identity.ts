@@ -198,14 +198,9 @@ export function planResume(
   const decay = continueDecay(before, now, state);
   const refused = changes.find(({ onResume }) => 'refuse' in onResume);
   const isEncodedAnew = now.encodingVersion !== undefined && now.encodingVersion !== before.encodingVersion;
-  // Checkpoints do not record Hayate's version. If `validationRows` is missing, the checkpoint is from before 0.4.
-  const isTooOld = 'validationRows' in now.aspects && !('validationRows' in before.aspects);
 
   let refusal: Resumption['refusal'];
-  if (isTooOld) {
-    const problem = `the checkpoint of step ${state.step} is from a version of Hayate before 0.4`;
-    refusal = { reason: 'CheckpointTooOld', problem, undo: 'the version that wrote it' };
-  } else if (files.length > 0 && !acceptsChangedProgram) {
+  if (files.length > 0 && !acceptsChangedProgram) {
     const problem = `the training program has changed since step ${state.step}: ${files.join(', ')}`;
     refusal = { reason: 'ProgramChanged', problem, undo: 'the old program or checkpoint.acceptChangedProgram: true' };
   } else if (refused !== undefined && 'refuse' in refused.onResume) {

@@ -30,7 +30,7 @@ export interface StoredTensor extends TensorSpec {
 
 export class CorruptError extends Error {}
 
-/** Reads the header of a checkpoint, and checks the length of the file. */
+/** Reads the header of a checkpoint, and checks the length of the file. Throws StorageError. */
 export async function readLayout(file: ReadableFile): Promise<Decoded<Layout>> {
   const prefix = await readBytes(file, 0, prefixBytes);
   const layout = decodeLayout(await readBytes(file, 0, Math.max(headBytes(prefix), prefix.length)));

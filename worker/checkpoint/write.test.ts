@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
+import { createHash } from 'node:crypto';
 import {
   existsSync,
   mkdirSync,
@@ -23,7 +24,7 @@ import { StorageError } from '../io/storage/storage-error.ts';
 import { errno, faultyDisk } from '../io/storage/testing/faulty-disk.ts';
 import { findBestModel, writeBest } from './best.ts';
 import { digestState } from './digest.ts';
-import { encodeCheckpoint } from './format.ts';
+import { encodeCheckpoint, safetensorsHeader } from './format.ts';
 import { beginAttempt, type CheckpointFile } from './job-directory.ts';
 import { readNewest } from './read.ts';
 import type { TrainingState } from './state.ts';
@@ -192,6 +193,19 @@ describe('checkpoint storage', () => {
     assert.equal(found.state, undefined);
     assert.match(found.newest?.mismatch ?? '', /kernel is \[2\] there and \[3, 5\] here/);
   });
+
+  for (const [name, version, message] of [
+    ['without a format version', {}, /before Hayate 0\.7.*with the version that wrote it/],
+    ['of a later format', { formatVersion: '99' }, /has format version '99'/],
+  ] as const)
+    it(`refuses a checkpoint ${name}, instead of skipping it as corrupt`, async () => {
+      await write(state(100));
+      const blank = '0'.repeat(64);
+      const header = safetensorsHeader([], { sha256: blank, ...version, hayate: '{"unknown":1}' });
+      header.write(createHash('sha256').update(header).digest('hex'), header.indexOf(blank));
+      writeFileSync(path.join(directory, 'job-a/1/step-200.safetensors'), header);
+      await assert.rejects(newest(), { code: 'otherFormat', message });
+    });
 
   const specialFiles: Record<string, (file: string) => void | Promise<void>> = {
     'a pipe': (file) => void execFileSync('mkfifo', [file]),

@@ -66,7 +66,7 @@ export interface WeightMapping {
   quantized?: readonly number[];
 }
 
-/** Returns `origin`, or infers it. The field is missing in Hayate 0.5 checkpoints, and if only config.json was read. */
+/** Returns `origin`, or infers it. The field is missing if only config.json was read. */
 export function originOf({ origin, role, isMerged }: WeightMapping): Origin {
   if (origin !== undefined) return origin;
   if (isMerged) return 'adapter';

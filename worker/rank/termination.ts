@@ -42,6 +42,7 @@ const storageTerminations: Readonly<Record<StorageErrorCode, { class: FailureCla
   noSpace: { class: 'noSpace', code: 'diskFull' },
   unusable: { class: 'configuration', code: 'volumeUnusable' },
   fenced: { class: 'fenced', code: 'fenced' },
+  otherFormat: { class: 'configuration', code: 'checkpointFormatUnsupported' },
 };
 
 /** Converts any error to a termination. An unexpected error gets the class `unknown`, and its stack as the message. */

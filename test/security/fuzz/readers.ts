@@ -5,7 +5,7 @@ import { pathToFileURL } from 'node:url';
 import { crc32, gzipSync } from 'node:zlib';
 import type * as fc from 'fast-check';
 import * as api from '../../../worker/api.ts';
-import { encodeCheckpoint, safetensorsHeader } from '../../../worker/checkpoint/format.ts';
+import { encodeCheckpoint, formatVersion, safetensorsHeader } from '../../../worker/checkpoint/format.ts';
 import { buildTraining } from '../../../worker/compile/build.ts';
 import { libvips } from '../../../worker/data/image/libraries.ts';
 import { createScope, withScope } from '../../../worker/data/scope.ts';
@@ -64,7 +64,8 @@ function safetensors(header: Buffer, values: Uint8Array): Buffer {
 
 /** @param info the JSON of the checkpoint's metadata */
 function checkpoint(info: Buffer): Buffer {
-  const header = safetensorsHeader([{ name: 'w', shape: [2] }], { sha256: '0'.repeat(64), hayate: String(info) });
+  const metadata = { sha256: '0'.repeat(64), formatVersion, hayate: String(info) };
+  const header = safetensorsHeader([{ name: 'w', shape: [2] }], metadata);
   header.write(createHash('sha256').update(header).digest('hex'), header.indexOf('0'.repeat(64)));
   return Buffer.concat([header, Buffer.alloc(8)]);
 }

@@ -10,8 +10,9 @@ export function codeOf(error: unknown): string | undefined {
  * - `noSpace`: the job's attempt cannot start until disk space is freed
  * - `unusable`: the job has never been able to write to the directory; the volume or the manifest must be fixed
  * - `fenced`: a later attempt of the job has taken over the directory, so this attempt must not write
+ * - `otherFormat`: a checkpoint is intact, but has a format version that this version of Hayate cannot read
  */
-export type StorageErrorCode = 'full' | 'failed' | 'noSpace' | 'unusable' | 'fenced';
+export type StorageErrorCode = 'full' | 'failed' | 'noSpace' | 'unusable' | 'fenced' | 'otherFormat';
 
 export class StorageError extends Error {
   override readonly name = 'StorageError';

@@ -166,20 +166,6 @@ describe('a merged export', function () {
     await write(false);
   });
 
-  it("is not needed for a changed embedding in a checkpoint of 0.5, which an adapter has under PEFT's key", async () => {
-    const model = await untrained(fixture('gemma3-vision'));
-    const pretrained = model.layers.pretrained!;
-    const weights = pretrained.weights.map((weight) => {
-      const { adapterKeys: _, ...mapping } = weight;
-      return mapping.keys[0]!.includes('embed_tokens') ? { ...mapping, origin: 'adapter' as const } : weight;
-    });
-    const layers = { ...model.layers, pretrained: { ...pretrained, weights } };
-    await writeModel(join(folder, 'merged'), { ...model, layers }, ['huggingface'], defaultStorage);
-    assert.ok(
-      read('adapter_model.safetensors').includes('"base_model.model.model.language_model.embed_tokens.weight"'),
-    );
-  });
-
   it('of a multimodal model reports the download of its base model', async () => {
     const [hub, before] = [new HubServer(fixture('mistral3')), process.env];
     process.env = { ...before, HF_ENDPOINT: await hub.listen(), HF_HUB_CACHE: join(folder, 'hub') };

@@ -2,7 +2,6 @@ import { statSync } from 'node:fs';
 import { isAbsolute } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { namesOf } from '../../checkpoint/frozen.ts';
-import { roundToHalves, widenBfloat16 } from '../../engine/host-kernels.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import type { SavedModel } from '../../graph/saved-model.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
@@ -24,7 +23,7 @@ import {
 import { listNames } from '../files/initial-weights.ts';
 import type { ModelFile, TrainedModel } from '../files/layers-format.ts';
 import { isFloatType, withoutFile } from '../files/read-weights.ts';
-import { type FileTensor, loadTensor, type ModelTensor } from '../files/source-tensor.ts';
+import { type FileTensor, type ModelTensor } from '../files/source-tensor.ts';
 import {
   buffered,
   type LowRank,
@@ -38,7 +37,7 @@ import { exportedAdapterConfig } from '../hugging-face/adapter-config.ts';
 import { moduleOfParameter, parseAdapterKey, peftPrefix } from '../hugging-face/adapter-weights.ts';
 import { baseOpener } from '../hugging-face/base-model.ts';
 import { dtypeOf, matchTensors } from '../hugging-face/match-tensors.ts';
-import { parameterOfSavedKey, textConfig } from '../hugging-face/multimodal.ts';
+import { textConfig } from '../hugging-face/multimodal.ts';
 import { withOverrides } from '../hugging-face/overrides.ts';
 import { withoutQuantization } from '../hugging-face/quantization-config.ts';
 import { type DownloadProgress, maxBytesOf } from '../hugging-face/repository.ts';
@@ -136,8 +135,8 @@ function jsonFile(name: string, value: unknown): ModelFile {
 }
 
 /**
- * Returns the main dtype of the base model's weights. Checkpoints from Hayate 0.5 do not record this dtype, so in that
- * case it is read from the model's config.json.
+ * Returns the main dtype of the base model's weights. A model that was built from a config has no weight files, so its
+ * dtype is read from the config.
  */
 function baseDtypeOf({ dtypes: listed, config }: PretrainedInfo): Dtype | undefined {
   const text = textConfig(config);
@@ -178,8 +177,7 @@ async function adapterFiles(model: TrainedModel, pretrained: PretrainedInfo, opt
   const keyInAdapter = peftKeys(weights);
   const entries: ModelTensor[] = [];
   for (const mapping of weights.filter((each) => each.role !== 'backbone' || origin(each) !== 'base')) {
-    // A checkpoint of Hayate 0.5 has no adapterKeys for frozen weights.
-    const parameters = mapping.adapterKeys ?? mapping.keys.map(parameterOfSavedKey);
+    const parameters = mapping.adapterKeys ?? mapping.keys;
     const keys = mapping.role === 'adapter' ? parameters : parameters.map(keyInAdapter);
     const stored = tensors.get(mapping.name)!;
     entries.push(...(await toStateDict({ ...mapping, keys }, stored)));
@@ -243,7 +241,7 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
   for (const mapping of weights.filter(({ name, role }) => role !== 'adapter' && !packed?.has(name))) {
     const stored = model.tensors.get(mapping.name)!;
     const isTrained = origin(mapping) !== 'base' || mapping.quantized !== undefined || isOfEarlierJob;
-    const exportDtype = keepsDtypes ? await unusualDtypeOf(pretrained, stored, isTrained) : undefined;
+    const exportDtype = keepsDtypes ? pretrained.dtypes?.others[stored.name] : undefined;
     const entries = withAdapters(mapping, await toStateDict(mapping, stored), adapters, model);
     stateDict.push(...entries.map((entry) => ({ isTrained, exportDtype, ...entry })));
   }
@@ -277,19 +275,6 @@ function packedExperts(info: PretrainedInfo, base: readonly FileTensor[], unchan
   const packed = files.tensors.filter(({ quantized }) => quantized?.format === 'mxfp4');
   if (packed.length === 0 || !packed.every(({ name }) => names.has(name))) return undefined;
   return new Map(packed.map(({ name, quantized }) => [names.get(name)!, [quantized!.codes, quantized!.scales]]));
-}
-
-/** Returns a weight's dtype in the base model's files. Returns undefined if that is the base model's main dtype. */
-async function unusualDtypeOf(info: PretrainedInfo, weight: ModelTensor, isTrained: boolean) {
-  if (info.dtypes !== undefined) return info.dtypes.others[weight.name];
-  // Checkpoints from Hayate 0.5 record no dtypes, so guess: a 1-D weight was float32 if rounding it to the main dtype
-  // would change its values.
-  const dtype = baseDtypeOf(info)!;
-  if (isTrained || weight.shape.length > 1 || dtype === 'float32') return undefined;
-  const values = await loadTensor(weight);
-  const halves = roundToHalves(values, dtype);
-  const rounded = dtype === 'bfloat16' ? widenBfloat16(halves) : new Float16Array(halves.buffer);
-  return values.every((value, at) => Object.is(value, rounded[at])) ? undefined : 'float32';
 }
 
 /**

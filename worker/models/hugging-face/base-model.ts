@@ -157,8 +157,7 @@ interface Opening {
 /**
  * Finds the base model's files and verifies their digests. Throws StorageError. It never throws
  * UnusableCheckpointError, because falling back to an older checkpoint would not help.
- * @param expected the digests in the checkpoint. Undefined if Hayate 0.5 wrote the checkpoint during a full
- *   fine-tuning, because such checkpoints have no digests.
+ * @param expected the digests in the checkpoint. Undefined if the model is exported from memory, without a checkpoint.
  */
 async function openVerified(
   location: ModelLocation,
