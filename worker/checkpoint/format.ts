@@ -3,7 +3,6 @@ import { z } from 'zod';
 import { textOf } from '../errors/program-error.ts';
 import type { ModelMetadata, SavedModel, TensorSpec } from '../graph/saved-model.ts';
 import { parseBoundedJson } from '../io/json.ts';
-import { StorageError } from '../io/storage/storage-error.ts';
 import type { PretrainedInfo } from '../program/pretrained.ts';
 import { earlyStopping } from '../program/validation/early-stopping.ts';
 import { type History, historySchema, roundHistory } from './history.ts';
@@ -95,6 +94,13 @@ export interface Layout extends Omit<Metadata, 'state' | 'frozen' | 'referenced'
 }
 
 export type Decoded<T> = { ok: true; value: T } | { ok: false; reason: string };
+
+/** An intact checkpoint whose format version this version of Hayate cannot read. */
+interface OtherFormat {
+  ok: false;
+  reason: string;
+  isOtherFormat: true;
+}
 
 interface CheckpointExtras {
   identity?: JobIdentity | undefined;
@@ -199,12 +205,8 @@ export function headBytes(prefix: Uint8Array): number {
   return lengthBytes + Number(header);
 }
 
-/**
- * Decodes a checkpoint header. `bytes` is the whole file or a prefix of it.
- * @throws StorageError if the checkpoint has another format version. Such a checkpoint must not count as corrupt,
- *   because the job would then start from step 0 and delete it.
- */
-export function decodeLayout(bytes: Uint8Array): Decoded<Layout> {
+/** Decodes a checkpoint header. `bytes` is the whole file or a prefix of it. */
+export function decodeLayout(bytes: Uint8Array): Decoded<Layout> | OtherFormat {
   if (bytes.length < prefixBytes) return invalid(`truncated: it has only ${bytes.length} bytes`);
   const headerEnd = headBytes(bytes);
   if (headerEnd < prefixBytes) return invalid('not a checkpoint');
@@ -214,23 +216,22 @@ export function decodeLayout(bytes: Uint8Array): Decoded<Layout> {
   if (headerDigest(header) !== digest) return invalid('checksum mismatch in its header');
   try {
     const { __metadata__: metadata, ...tensors } = parse(header.toString('utf8', lengthBytes)) as Header;
-    if (metadata.formatVersion !== formatVersion) throw otherFormatError(metadata.formatVersion);
+    if (metadata.formatVersion !== formatVersion) return otherFormat(metadata.formatVersion);
     const info = metadataSchema.parse(parse(metadata.hayate));
     if (info.referenced.length > 0 && info.identity?.baseFiles === undefined) throw new RangeError('it names no files');
     return { ok: true, value: buildLayout(info, new Map(Object.entries(tensors)), headerEnd) };
-  } catch (error) {
-    if (error instanceof StorageError) throw error;
+  } catch {
     return invalid('its header does not describe a training state');
   }
 }
 
-function otherFormatError(found: string | undefined): StorageError {
+function otherFormat(found: string | undefined): OtherFormat {
   const problem =
     found === undefined
       ? 'the checkpoint was written before Hayate 0.7, in a format that this version cannot read'
       : `the checkpoint has format version ${textOf(found)}, but this version of Hayate reads only '${formatVersion}'`;
   const advice = 'resume or export it with the version that wrote it; a new job can start from the exported model';
-  return new StorageError('otherFormat', `${problem}; ${advice}`);
+  return { ok: false, reason: `${problem}; ${advice}`, isOtherFormat: true };
 }
 
 /** Throws if the header is inconsistent. */

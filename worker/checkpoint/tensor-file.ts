@@ -3,6 +3,7 @@ import { elementsOf } from '../engine/tensor.ts';
 import type { StateTensor, TensorSpec } from '../graph/saved-model.ts';
 import { joinLocation } from '../io/storage/location.ts';
 import type { FileAccess } from '../io/storage/storage.ts';
+import { StorageError } from '../io/storage/storage-error.ts';
 import { digestTensors } from './digest.ts';
 import { openFile, type ReadableFile, readBytes } from './file.ts';
 import { type Decoded, decodeLayout, headBytes, type Layout, prefixBytes, shardDigest } from './format.ts';
@@ -34,6 +35,8 @@ export class CorruptError extends Error {}
 export async function readLayout(file: ReadableFile): Promise<Decoded<Layout>> {
   const prefix = await readBytes(file, 0, prefixBytes);
   const layout = decodeLayout(await readBytes(file, 0, Math.max(headBytes(prefix), prefix.length)));
+  // Another format must not count as corrupt, because the job would then start from step 0 and delete the checkpoint.
+  if ('isOtherFormat' in layout) throw new StorageError('otherFormat', layout.reason);
   if (!layout.ok || file.bytes === layout.value.totalBytes) return layout;
   const cut = layout.value.tensors.find((tensor) => (tensor.offset ?? -Infinity) + totalBytes([tensor]) > file.bytes);
   return { ok: false, reason: cut ? `truncated in tensor ${cut.name}` : 'longer than its header says' };

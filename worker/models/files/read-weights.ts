@@ -194,6 +194,7 @@ async function openSafetensors(files: ModelFiles, location: string, openBase?: O
   const file = await files.open(location);
   const { header, tensors } = await parseSafetensors(file, basename(location));
   const checkpoint = decodeLayout(header);
+  if ('isOtherFormat' in checkpoint) throw new Error(checkpoint.reason);
   // Skip integer tensors. In a PyTorch state dict they are counters and indices, and not weights.
   if (!checkpoint.ok) return tensors.filter(({ dtype }) => isFloatType(dtype));
   if (isHttp(location) && (checkpoint.value.frozen.length > 0 || checkpoint.value.shards))
