@@ -119,7 +119,7 @@ export function splitterOf(
   const heldOut = validationSplit < 1 ? Math.ceil(total * validationSplit) : validationSplit;
   if (heldOut >= total && total > 0) {
     const problem = `validation would take ${heldOut} of the ${total} distinct rows or images of data`;
-    throw new ProgramError('badBatch', `${problem}; add data, lower validationSplit, or set validationData`);
+    throw new ProgramError('badData', `${problem}; add data, lower validationSplit, or set validationData`);
   }
   return (index) => splitOf(index, (validationSplit < 1 ? 1 : total) / validationSplit);
 }

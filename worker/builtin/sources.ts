@@ -53,7 +53,7 @@ export function locationOf({ path, subset, split }: Source): string {
   if ((subset ?? split) !== undefined) return onHub;
   if (!hubName.test(path) || textExtensions.test(path) || existsSync(path)) return path;
   const advice = `for the dataset on the Hub, write { path: ${path}, split: train } or ${onHub}`;
-  throw new ProgramError('badBatch', `there is no folder ${path}; ${advice}, and for a folder its absolute path`);
+  throw new ProgramError('readFailed', `there is no folder ${path}; ${advice}, and for a folder its absolute path`);
 }
 
 /**
@@ -91,14 +91,14 @@ export function mixture(
   name: string,
   parts: readonly { dataset: IndexedDataset; weight: number | undefined }[],
 ): IndexedDataset {
-  if (parts.length === 0) throw new ProgramError('badBatch', `${name} has no trained row; raise validationSplit`);
+  if (parts.length === 0) throw new ProgramError('badData', `${name} has no trained row; raise validationSplit`);
   if (parts.length === 1) return parts[0]!.dataset;
   const weights = parts.map(({ dataset, weight }) => weight ?? dataset.numSamples);
   const scale = Math.max(...parts.map(({ dataset }, at) => dataset.numSamples / weights[at]!));
   const counts = weights.map((weight) => Math.round(weight * scale));
   const numSamples = counts.reduce((sum, count) => sum + count);
   if (numSamples > maxSamples)
-    throw new ProgramError('badBatch', `${name} has more than ${maxSamples} samples; choose less unequal weights`);
+    throw new ProgramError('badOption', `${name} has more than ${maxSamples} samples; choose less unequal weights`);
   if (parts[0]!.weight !== undefined) {
     const shares = counts.map((count, at) => {
       const passes = Number((count / parts[at]!.dataset.numSamples).toFixed(2));

@@ -51,7 +51,7 @@ const data = textData<Parameters>({
       // -1 might stand for the missing class, so report an error.
       if (label === noLabel && labelled.length === classes.length) return -1;
       const problem = `column ${parameters.labelColumn} of the ${options.name} has ${textOf(label)}, and not ${textOf(values)}`;
-      throw new ProgramError('badBatch', `${problem}; correct it, or list all classes in classes`);
+      throw new ProgramError('badData', `${problem}; correct it, or list all classes in classes`);
     });
     const isDoubtful = parameters.classes === undefined && names.includes(noLabel) && areIndices(labelled);
     const warning = isDoubtful ? '-1 is trained as a class; set classes, without it if it means no label' : undefined;
@@ -94,7 +94,7 @@ async function classesOf(parameters: Parameters, labels: readonly string[]): Pro
   const found = labelled.length > 2 && areIndices(labelled) ? labelled : labels;
   if (found.length < 2) {
     const problem = `column ${parameters.labelColumn} of ${parameters.data.map(({ path }) => path).join(', ')} has only ${textOf(found)}`;
-    throw new ProgramError('badBatch', `${problem}; set labelColumn to a column with at least 2 classes`);
+    throw new ProgramError('badData', `${problem}; set labelColumn to a column with at least 2 classes`);
   }
   const known = pretrainedLabels((await openEncoder(parameters)).config) ?? [];
   const isAll = (values: string[]) => values.length === found.length && found.every((value) => values.includes(value));

@@ -1,5 +1,6 @@
 import type { Warning } from '@hayate/crds/warnings.ts';
 import { z } from 'zod';
+import type { FailureReason } from '../errors/termination.ts';
 import type { Counters } from './state.ts';
 
 /*
@@ -22,7 +23,7 @@ interface Rule {
   /** The setting that users must check or restore if the value differs. */
   setting: string;
   /** What a resumed job does if the value has changed: fail (`refuse`) or warn (`warn`). The string is the reason. */
-  onResume: { refuse: string } | { warn: 'SettingsChanged' | 'DatasetChanged' };
+  onResume: { refuse: FailureReason } | { warn: 'SettingsChanged' | 'DatasetChanged' };
   /** Set if a change makes earlier validation results incomparable, so that the best result is reset. */
   resetsBest?: true;
   isPerRank?: true;
@@ -169,7 +170,7 @@ export interface Resumption {
    * Set if the job must not resume. `undo` tells the user what to change back, such as "the old program". It completes
    * the advice "To resume, delete the job and apply it again with ...".
    */
-  refusal?: { reason: string; problem: string; undo: string };
+  refusal?: { reason: FailureReason; problem: string; undo: string };
   warnings: Warning[];
   /** Set if the best validation result must be reset. The text says what has changed. */
   bestReset?: string;

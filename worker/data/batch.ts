@@ -41,7 +41,7 @@ function notBatches(part: string, dataset: unknown): ProgramError {
   const { x, xs = x } = (dataset ?? {}) as { x?: unknown; xs?: unknown };
   const advice = xs === undefined ? '' : '; if this is the entire dataset, return { numSamples, x, y }';
   return new ProgramError(
-    'badBatch',
+    'badData',
     `${part} must return an iterable of batches, such as a generator (function*) or an array, not ${describeValue(dataset)}${advice}`,
   );
 }

@@ -17,10 +17,10 @@ export function checkMetadata(metadata: unknown = {}): void {
   if (issue !== undefined) {
     const name = ['metadata', ...issue.path.map(String)].join('.');
     const advice = 'use only plain objects, lists, strings, finite numbers, booleans and null';
-    throw new ProgramError('badBatch', `${name} of data cannot be saved as JSON; ${advice}`);
+    throw new ProgramError('badData', `${name} of data cannot be saved as JSON; ${advice}`);
   }
   if (Buffer.byteLength(JSON.stringify(metadata)) > maxMetadataBytes)
-    throw new ProgramError('badBatch', `metadata of data exceeds ${maxMetadataBytes >> 20} MiB; keep it in a file`);
+    throw new ProgramError('badData', `metadata of data exceeds ${maxMetadataBytes >> 20} MiB; keep it in a file`);
 }
 
 /** Throws {@link ProgramError} if the validation data encodes a label or feature differently from the training data. */
@@ -29,10 +29,10 @@ export function checkSameEncoding(training: DatasetInfo, { classes = [], metadat
   const actual = metadata?.['csv'];
   if (expected !== undefined && actual !== undefined && !isDeepStrictEqual(expected, actual)) {
     const advice = 'write csvDataset(file, training.metadata.csv), or split one dataset with randomSplit';
-    throw new ProgramError('badBatch', `validation.data has other scaling or categories than data; ${advice}`);
+    throw new ProgramError('badData', `validation.data has other scaling or categories than data; ${advice}`);
   }
   const label = classes.findIndex((name, at) => name !== training.classes?.[at]);
   if (training.classes === undefined || label < 0) return;
   const problem = `label ${label} is ${classes[label]} in validation.data, but ${training.classes[label] ?? 'unused'} in data`;
-  throw new ProgramError('badBatch', `${problem}; give both the same classes`);
+  throw new ProgramError('badData', `${problem}; give both the same classes`);
 }

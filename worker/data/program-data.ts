@@ -257,7 +257,7 @@ export class ProgramData implements DataSource {
       const next = await withScope(this.#scope, () => batches.next());
       if (next.done === true) {
         const problem = `data of the training program ended before step ${step + 1}; it must yield batches indefinitely`;
-        throw new ProgramError('badBatch', problem);
+        throw new ProgramError('badData', problem);
       }
       yield { samples: batchSize, feeds: feedsOf(specs, next.value, `the batch of step ${step + 1}`) };
     }
@@ -332,7 +332,7 @@ export class ProgramData implements DataSource {
 function skipLimitOf({ maxSkippedSamples: given = 0 }: TrainingProgram, parameters: unknown): number {
   const limit = typeof given === 'number' ? given : callProgram('maxSkippedSamples', () => given(parameters));
   if (Number.isInteger(limit) && limit >= 0) return limit;
-  throw new ProgramError('badBatch', `maxSkippedSamples must return an integer of at least 0, not ${textOf(limit)}`);
+  throw new ProgramError('badOption', `maxSkippedSamples must return an integer of at least 0, not ${textOf(limit)}`);
 }
 
 const isIndexed = (data: Dataset): data is IndexedDataset => isMapStyle(data) && 'getItem' in data;

@@ -57,4 +57,4 @@ function countsOf(lengths: readonly number[], numSamples: number): number[] {
   );
 }
 
-const invalid = (problem: string) => new ProgramError('badBatch', `randomSplit ${problem}`);
+const invalid = (problem: string) => new ProgramError('badOption', `randomSplit ${problem}`);

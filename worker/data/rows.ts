@@ -81,7 +81,7 @@ export async function* repeated(
       if (before + samples >= first) yield row;
       samples += 1;
     }
-    if (samples === 0) throw new ProgramError('badBatch', 'the dataset that data returned has no elements');
+    if (samples === 0) throw new ProgramError('badData', 'the dataset that data returned has no elements');
     before += samples;
     const unread = Math.max(0, Math.floor((first - before) / samples));
     epoch += unread;

@@ -14,7 +14,7 @@ export class SampleError extends ProgramError {
   constructor(file: string, position: string, cause: unknown) {
     const message = cause instanceof Error ? cause.message : cause;
     const reason = typeof message === 'string' ? message : textOf(message);
-    super('badBatch', `cannot read ${file} (${position}): ${reason.trim().split('\n', 1)[0]}`, { cause });
+    super('badData', `cannot read ${file} (${position}): ${reason.trim().split('\n', 1)[0]}`, { cause });
     this.file = file;
     this.position = position;
   }
@@ -42,7 +42,7 @@ export class SkipBudget {
     if (this.#skipped.has(key)) return;
     if (this.#skipped.size >= this.#maxSamples) {
       const advice = `repair or remove it, or raise the program's maxSkippedSamples, which is ${this.#maxSamples}`;
-      throw new ProgramError('badBatch', `${message}; ${advice}`);
+      throw new ProgramError('badData', `${message}; ${advice}`);
     }
     this.#skipped.add(key);
     this.#warn(`skipped ${this.#skipped.size} of at most ${this.#maxSamples} samples: ${message}`);

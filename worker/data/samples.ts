@@ -25,7 +25,7 @@ export function isMapStyle(dataset: Dataset): dataset is ArrayDataset | IndexedD
 export function datasetSize(data: Dataset): number | undefined {
   const { numSamples: size } = data as Partial<ArrayDataset>;
   if (size === undefined || (Number.isInteger(size) && size > 0)) return size;
-  throw new ProgramError('badBatch', `data declares ${textOf(size)} samples; that must be a positive integer`);
+  throw new ProgramError('badData', `data declares ${textOf(size)} samples; that must be a positive integer`);
 }
 
 type Shard = Pick<DataContext<unknown>, 'rank' | 'worldSize' | 'batchSize'>;
@@ -92,7 +92,7 @@ export function rejectUnknownKeys(
 ): void {
   const others = Object.keys(batch).filter((name) => !known.includes(name));
   if (others.length === 0) return;
-  throw new ProgramError('badBatch', `${what} has ${others.join(', ')}; it can have ${known.join(', ')}`);
+  throw new ProgramError('badData', `${what} has ${others.join(', ')}; it can have ${known.join(', ')}`);
 }
 
 const maxReplacements = 100;
@@ -137,7 +137,7 @@ export async function loadSample(
     }
   }
   throw new ProgramError(
-    'badBatch',
+    'badData',
     `sample ${index} and ${maxReplacements} random others are corrupt; check the dataset`,
   );
 }
@@ -217,7 +217,7 @@ export function checkMapStyle(source: DataPart, data: ArrayDataset | IndexedData
   }
   if (Number.isInteger(numSamples) && numSamples > 0 && problems.length === 0) return;
   throw new ProgramError(
-    'badBatch',
+    'badData',
     `${source} declares ${numSamples} samples, but ${problems.join(', ') || 'that is not a positive integer'}`,
   );
 }

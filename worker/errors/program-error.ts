@@ -10,8 +10,18 @@ export type ProgramErrorCode =
   /** The program's `data` or `validation.data` function threw. Both do I/O, so the error may be transient. */
   | 'dataThrew'
   | 'badOptimizer'
-  | 'badBatch'
+  | DataErrorCode
   | 'badWeights';
+
+/**
+ * The faults of data that a retry cannot repair.
+ * - `badOption`: an option of a dataset or a transform is invalid.
+ * - `readFailed`: a file is missing, or its server refuses the request.
+ * - `badData`: the content of a dataset is unusable, for example because it is empty or lacks a column.
+ * - `badBatch`: a batch or a sample does not fit the model.
+ */
+export const dataErrorCodes = ['badOption', 'readFailed', 'badData', 'badBatch'] as const;
+type DataErrorCode = (typeof dataErrorCodes)[number];
 
 /** An error in the training program. The message describes the problem and the fix. */
 export class ProgramError extends Error {

@@ -56,7 +56,7 @@ export async function checkInputs(
     const batches = opened.validationData(feedSpecs(graph), { ...context, batchSize });
     const { done } = await batches.next();
     await batches.return();
-    if (done) throw new ProgramError('badBatch', 'validation.data has no samples; return some, or remove validation');
+    if (done) throw new ProgramError('badData', 'validation.data has no samples; return some, or remove validation');
     summaries = opened.summaries;
   });
   // Allow non-finite data if steps may be skipped, or if the loss is custom. A custom loss may mask NaN labels.

@@ -14,7 +14,7 @@ import { type Engine, type EngineSettings } from '../engine/engine.ts';
 import { isInstalled } from '../engine/install/xla/paths.ts';
 import { openEngine } from '../engine/open.ts';
 import { EngineError } from '../errors/engine-error.ts';
-import { ProgramError } from '../errors/program-error.ts';
+import { dataErrorCodes, ProgramError } from '../errors/program-error.ts';
 import { failureOf } from '../program/classify.ts';
 import type { DataContext, TrainingProgram } from '../program/define.ts';
 import { programDirectory } from '../program/directory.ts';
@@ -67,7 +67,7 @@ export async function openData(run: DryRun, { program, context }: LocalJob): Pro
   const progress = (done: DataProgress) =>
     run.onActivity(typeof done === 'number' ? `tokenizing the data, ${done} rows` : 'reading the data');
   const data = await ProgramData.open(program, context, { progress }).catch(async (error: unknown) => {
-    if (error instanceof ProgramError && error.code === 'badBatch')
+    if (error instanceof ProgramError && dataErrorCodes.some((code) => code === error.code))
       await unavailableReason(() => Promise.reject(error));
     return undefined;
   });

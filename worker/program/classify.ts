@@ -1,4 +1,3 @@
-import { serviceUnavailable } from '@hayate/crds/waiting.ts';
 import { type EngineSettings } from '../engine/engine.ts';
 import { AllReduceError, allReduceClasses } from '../errors/all-reduce-error.ts';
 import { DataError } from '../errors/data-error.ts';
@@ -7,7 +6,7 @@ import { EngineError, type EngineErrorCode, outOfMemoryAdvice } from '../errors/
 import { GraphError } from '../errors/graph-error.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
 import { ConfigurationError, ProgramError, textOf } from '../errors/program-error.ts';
-import type { ComputeFailure } from '../errors/termination.ts';
+import { type ComputeFailure, type FailureReason, reasonOf } from '../errors/termination.ts';
 import { withLocation } from './error-location.ts';
 
 type Class = ComputeFailure['class'];
@@ -25,10 +24,15 @@ const engineClasses: Readonly<Record<EngineErrorCode, Class>> = {
  * @param module path of the program's module, if any
  */
 export function failureOf(error: unknown, step: number | undefined, module?: string): ComputeFailure {
-  const failure = (cause: Class, code: string, message: string, blamedRank?: number): ComputeFailure => ({
+  const failure = (
+    cause: Class,
+    code: Uncapitalize<FailureReason>,
+    message: string,
+    blamedRank?: number,
+  ): ComputeFailure => ({
     kind: 'failed',
     class: cause,
-    reason: `${code.charAt(0).toUpperCase()}${code.slice(1)}`,
+    reason: reasonOf(code),
     message,
     step,
     blamedRank,
@@ -37,7 +41,7 @@ export function failureOf(error: unknown, step: number | undefined, module?: str
   if (error instanceof DataUnavailableError) {
     const { message, blamedRank, unavailableUrl } = error;
     if (unavailableUrl === undefined) return failure('dataUnavailable', 'dataUnavailable', message, blamedRank);
-    return { ...failure('dataUnavailable', serviceUnavailable, message, blamedRank), unavailableUrl };
+    return { ...failure('dataUnavailable', 'serviceUnavailable', message, blamedRank), unavailableUrl };
   }
   // If `fromPretrained` cannot reach the Hub, its error gets wrapped in another error. Classify the original error.
   if ((error instanceof ProgramError || error instanceof GraphError) && error.cause instanceof DataUnavailableError)

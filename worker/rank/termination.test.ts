@@ -60,7 +60,7 @@ describe('StartupPlanTracker', () => {
   it('ignores the JavaScript heap and the memory of a peer', () => {
     const tracker = new StartupPlanTracker('gpu');
     tracker.reserved({ peakBytes: 100, poolBytes: 200 });
-    const heap = { ...outOfMemory, reason: 'HeapOutOfMemory' };
+    const heap = { ...outOfMemory, reason: 'HeapOutOfMemory' } as const;
     const peer = terminationOf(new MembershipError('peerLost', 'rank 1 failed first (outOfMemory)', 1));
     for (const termination of [heap, peer]) assert.equal(tracker.attachTo(termination), termination);
   });

@@ -1,10 +1,10 @@
-import { exitCodes, type FailureClass, linkDown } from '@hayate/crds/exit-codes.ts';
+import { exitCodes, type FailureClass } from '@hayate/crds/exit-codes.ts';
 import { maxUrlLength } from '@hayate/crds/waiting.ts';
 import type { TerminationMessage, WorkerReport } from '@hayate/crds/worker-config.ts';
 import { AllReduceError, allReduceClasses } from '../errors/all-reduce-error.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
 import { PortInUseError } from '../errors/port-in-use.ts';
-import type { Termination } from '../errors/termination.ts';
+import { type FailureReason, reasonOf, type Termination } from '../errors/termination.ts';
 import { StorageError, type StorageErrorCode } from '../io/storage/storage-error.ts';
 import { MembershipError } from '../membership/member.ts';
 
@@ -36,7 +36,9 @@ export function afterGroupFailure(rootCause: Termination, rank: number, received
     : rootCause;
 }
 
-const storageTerminations: Readonly<Record<StorageErrorCode, { class: FailureClass; code: string }>> = {
+const storageTerminations: Readonly<
+  Record<StorageErrorCode, { class: FailureClass; code: Uncapitalize<FailureReason> }>
+> = {
   full: { class: 'storage', code: 'diskFull' },
   failed: { class: 'storage', code: 'storage' },
   noSpace: { class: 'noSpace', code: 'diskFull' },
@@ -52,7 +54,7 @@ export function terminationOf(error: unknown): Termination {
   if (error instanceof MembershipError) {
     const { code, blamedRank, rootClass } = error;
     // The reason `linkDown` tells the operator to avoid this worker's node.
-    const reason = code === 'networkFailed' && blamedRank !== undefined ? linkDown : code;
+    const reason = code === 'networkFailed' && blamedRank !== undefined ? 'linkDown' : code;
     return { ...named(code, reason, error), ...(rootClass && { rootClass }) };
   }
   if (error instanceof AllReduceError) return named(allReduceClasses[error.code], error.code, error);
@@ -123,7 +125,11 @@ const maxTerminationBytes = 4096;
 export const finished: Termination = { class: 'done', reason: 'Finished', message: 'finished all steps' };
 
 /** Encodes the termination message, truncating its text to fit 4 KiB. `last` is rank 0's last report. */
-export function terminationText(termination: Termination, rank: number, last?: WorkerReport): string {
+export function terminationText(
+  termination: Omit<Termination, 'reason'> & { reason: string },
+  rank: number,
+  last?: WorkerReport,
+): string {
   // Drop details from a long report, since many metrics or long weight names can exceed the size limit.
   const isLong = Buffer.byteLength(JSON.stringify(last ?? {})) > maxTerminationBytes / 2;
   const warnings = last?.warnings
@@ -161,9 +167,8 @@ function abbreviated(text: string, maxBytes: number): string {
 
 function named(
   cause: FailureClass,
-  code: string,
+  code: Uncapitalize<FailureReason>,
   error: { message: string; blamedRank?: number | undefined },
 ): Termination {
-  const reason = `${code.charAt(0).toUpperCase()}${code.slice(1)}`;
-  return { class: cause, reason, message: error.message, blamedRank: error.blamedRank };
+  return { class: cause, reason: reasonOf(code), message: error.message, blamedRank: error.blamedRank };
 }

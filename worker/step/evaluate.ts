@@ -56,7 +56,7 @@ export class Evaluator {
   async begin(): Promise<void> {
     this.#begun = await this.#read();
     if (this.#options.context.rank > 0 || this.#begun.next.done !== true) return;
-    throw new ProgramError('badBatch', 'validation.data has no samples; return some, or remove validation');
+    throw new ProgramError('badData', 'validation.data has no samples; return some, or remove validation');
   }
 
   /**

@@ -105,7 +105,7 @@ export async function csvDataset(files: DataFiles, columns: CsvOptions | CsvEnco
 
 function checkOptions(given: CsvOptions): void {
   const problems = optionProblems(schema, given, 'csvDataset');
-  if (problems.length > 0) throw new ProgramError('badBatch', problems.join('; '));
+  if (problems.length > 0) throw new ProgramError('badOption', problems.join('; '));
   const all = [...(given.numeric ?? []), ...(given.categorical ?? []), given.target];
   if (all.length === 1) throw invalid('needs features; name their columns in numeric or categorical');
   const repeated = all.find((name, at) => all.indexOf(name) < at);
@@ -137,4 +137,4 @@ function fit(
   return { features, target: { name: target, categories: listed(target).categories.filter((name) => name !== '') } };
 }
 
-const invalid = (problem: string) => new ProgramError('badBatch', `csvDataset ${problem}`);
+const invalid = (problem: string) => new ProgramError('badData', `csvDataset ${problem}`);

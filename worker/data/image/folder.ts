@@ -48,7 +48,7 @@ export function imageFolder(folder: string | URL, options: ImageFolderOptions = 
   const { transforms = [], cacheBytes = 0 } = options;
   checkTransforms(transforms);
   if (!(Number.isFinite(cacheBytes) && cacheBytes >= 0))
-    throw new ProgramError('badBatch', `cacheBytes must be a number of bytes, not ${textOf(cacheBytes)}`);
+    throw new ProgramError('badOption', `cacheBytes must be a number of bytes, not ${textOf(cacheBytes)}`);
   const root = folder instanceof URL ? fileURLToPath(folder) : folder;
   const { classes, listing } = scan(root, options.classes);
   const numSamples = listing.labels.length;
@@ -76,7 +76,7 @@ export function imageFolder(folder: string | URL, options: ImageFolderOptions = 
       return { x: toPixels(image, transforms), y: Int32Array.of(label) };
     } catch (error) {
       if (error instanceof ProgramError) throw error;
-      if (error instanceof OutsideFolderError) throw new ProgramError('badBatch', error.message);
+      if (error instanceof OutsideFolderError) throw new ProgramError('readFailed', error.message);
       throw asUnavailable(file, error) ?? new SampleError(file, `sample ${index}`, error);
     }
   };
@@ -93,12 +93,13 @@ function describeListing(root: string, listing: Listing) {
 
 function scan(root: string, given: readonly string[] | undefined): { classes: readonly string[]; listing: Listing } {
   const scope = dataScope();
-  const invalid = (problem: string, cause?: unknown) => new ProgramError('badBatch', `${root} ${problem}`, { cause });
+  const invalid = (problem: string) => new ProgramError('badData', `${root} ${problem}`);
   const readOnce = <T>(key: unknown, read: () => T) => {
     try {
       return sharedAcrossThreads(JSON.stringify(['imageFolder', root, key]), read);
     } catch (error) {
-      throw asUnavailable(root, error) ?? invalid(`cannot be read: ${String(error)}${adviceOnPath(error)}`, error);
+      const problem = `${root} cannot be read: ${String(error)}${adviceOnPath(error)}`;
+      throw asUnavailable(root, error) ?? new ProgramError('readFailed', problem, { cause: error });
     }
   };
   const found = readOnce('subdirectories', () => subdirectories(root));

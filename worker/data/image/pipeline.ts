@@ -26,12 +26,12 @@ export async function decodeImage(
 }
 
 function missingRandom(): never {
-  throw new ProgramError('badBatch', 'a random transform needs the random generator of its sample; pass it on');
+  throw new ProgramError('badOption', 'a random transform needs the random generator of its sample; pass it on');
 }
 
 /** Throws {@link ProgramError} if the transforms cannot be composed. */
 export function checkTransforms(transforms: readonly Transform[]): void {
-  const invalid = (problem: string) => new ProgramError('badBatch', problem);
+  const invalid = (problem: string) => new ProgramError('badOption', problem);
   if (!transforms?.every?.((each) => typeof each?.kind === 'string'))
     throw invalid('transforms must be a list such as [transforms.resize(256), transforms.centerCrop(224)]');
   const channels = transforms.some(({ kind }) => kind === 'grayscale') ? 1 : 3;

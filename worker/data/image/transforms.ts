@@ -55,5 +55,5 @@ function sizeOf(name: string, size: number | Pair): Pair {
 }
 
 function check(isValid: boolean, name: string, expected: string, actual: unknown): void {
-  if (!isValid) throw new ProgramError('badBatch', `transforms.${name} needs ${expected}, not ${textOf(actual)}`);
+  if (!isValid) throw new ProgramError('badOption', `transforms.${name} needs ${expected}, not ${textOf(actual)}`);
 }

@@ -47,13 +47,13 @@ export function openFile(file: string | URL, { headers }: FileOptions = {}, fold
   if (/^hf:/i.test(String(file))) return openDatasetFile(String(file), dataScope().host.env, dataScope().warn);
   if (isRemote(file)) {
     const url = URL.parse(String(file));
-    if (url === null) throw new ProgramError('badBatch', `${redactUrls(String(file))} is not a valid URL`);
+    if (url === null) throw new ProgramError('badOption', `${redactUrls(String(file))} is not a valid URL`);
     return new HttpFile(url, { headers, warn: dataScope().warn });
   }
   const name = locationOf(file);
   const unreadable = (cause: unknown) =>
     asUnavailable(name, cause) ??
-    new ProgramError('badBatch', `cannot read ${name}: ${textOf(cause)}${adviceOnPath(cause)}`, { cause });
+    new ProgramError('readFailed', `cannot read ${name}: ${textOf(cause)}${adviceOnPath(cause)}`, { cause });
   let target: string | undefined;
   const size = async () => {
     try {
@@ -84,7 +84,7 @@ export function openFile(file: string | URL, { headers }: FileOptions = {}, fold
 /** @param extensions if a path is a directory, only the files that match this pattern are opened */
 export async function openFiles(files: DataFiles, extensions: RegExp, options: FileOptions): Promise<DataFile[]> {
   const patterns = [files].flat().map(locationOf);
-  if (patterns.length === 0) throw new ProgramError('badBatch', 'the list of data files is empty');
+  if (patterns.length === 0) throw new ProgramError('badOption', 'the list of data files is empty');
   const locations = await sharedAcrossThreads(JSON.stringify(['files', patterns, extensions.source]), async () => {
     const { host, warn } = dataScope();
     const onHub = datasetResolver(host.env, pinRevision, warn);
@@ -98,7 +98,7 @@ export async function openFiles(files: DataFiles, extensions: RegExp, options: F
   const origins = [...new Set(opened.flatMap(({ name }) => originOf(name) ?? []))];
   if (origins.length > 1 && Object.keys(options.headers ?? {}).length > 0) {
     const problem = `the headers may hold credentials, but the data files are on ${origins[0]} and ${origins[1]}`;
-    throw new ProgramError('badBatch', `${problem}; use one server, or presigned URLs without headers`);
+    throw new ProgramError('badOption', `${problem}; use one server, or presigned URLs without headers`);
   }
   return opened;
 }
@@ -132,7 +132,7 @@ function expandRanges(pattern: string): string[] {
   const length = Number(to) - Number(from) + 1;
   const suffixes = expandRanges(after);
   if (length < 1 || length * suffixes.length > maxFiles)
-    throw new ProgramError('badBatch', `the range {${from}..${to}} must name from 1 to ${maxFiles} files`);
+    throw new ProgramError('badOption', `the range {${from}..${to}} must name from 1 to ${maxFiles} files`);
   const numbers = Array.from({ length }, (_, at) => String(Number(from) + at).padStart(from.length, '0'));
   return numbers.flatMap((number) => suffixes.map((suffix) => `${before}${number}${suffix}`));
 }
@@ -148,9 +148,9 @@ function matches(pattern: string, extensions: RegExp): Match[] {
     statSync(folder);
   } catch (cause) {
     // Attach `cause`, so that `hayate validate` can recognize a missing folder, which may exist only on the workers.
-    throw new ProgramError('badBatch', problem, { cause });
+    throw new ProgramError('readFailed', problem, { cause });
   }
-  throw new ProgramError('badBatch', problem);
+  throw new ProgramError('readFailed', problem);
 }
 
 function filesBelow(directory: string, extensions: RegExp): string[] {
@@ -187,5 +187,5 @@ export async function mapFiles<T>(files: readonly DataFile[], read: (file: DataF
 
 export function emptyDataset(files: readonly DataFile[]): ProgramError {
   const others = files.length > 1 ? ` or the ${files.length - 1} other files` : '';
-  return new ProgramError('badBatch', `the dataset is empty: there are no samples in ${files[0]?.name}${others}`);
+  return new ProgramError('badData', `the dataset is empty: there are no samples in ${files[0]?.name}${others}`);
 }

@@ -26,7 +26,7 @@ export async function readFooter(file: DataFile, selected?: readonly string[]): 
     const missing = [...new Set(columns).difference(new Set(allColumns))];
     if (missing.length > 0) {
       const problem = `${file.name} has no column ${missing.join(', ')}`;
-      throw new ProgramError('badBatch', `${problem}; it has ${allColumns.join(', ')}`);
+      throw new ProgramError('badData', `${problem}; it has ${allColumns.join(', ')}`);
     }
     if (metadata.row_groups.reduce((sum, { num_rows }) => sum + num_rows, 0n) !== metadata.num_rows)
       throw new Error('the row counts are inconsistent');
@@ -78,7 +78,7 @@ export function* rowGroups(file: DataFile, footer: Footer | undefined): Generato
     const decodedBytes = sizeBytes + bytesPerValue * (total(group, 'num_values') + numSamples);
     if (decodedBytes > maxRowGroupBytes) {
       const problem = `${file.name} has a row group that decodes to more than ${maxRowGroupBytes / MiB} MiB`;
-      throw new ProgramError('badBatch', `${problem}; select fewer columns, or write it with a smaller row_group_size`);
+      throw new ProgramError('badData', `${problem}; select fewer columns, or write it with a smaller row_group_size`);
     }
     const read = async (): Promise<LoadedBlock> => {
       const ranges: RowGroupTask['ranges'] = [];

@@ -45,6 +45,6 @@ export class S3File {
       throw new DataUnavailableError(message, { cause, unavailableUrl: this.name });
     // Report an S3 error as `dataThrew`, so that the job restarts. If the credentials have expired, the restarted
     // worker reads the new credentials.
-    throw new ProgramError(cause instanceof S3Error ? 'dataThrew' : 'badBatch', message, { cause });
+    throw new ProgramError(cause instanceof S3Error ? 'dataThrew' : 'readFailed', message, { cause });
   };
 }

@@ -16,7 +16,7 @@ export type MapFunction<T> = (sample: T, random: () => number) => Batch | Promis
 
 export function checkMap(caller: string, options: { map?: unknown } | undefined): void {
   if (typeof options?.map !== 'function')
-    throw new ProgramError('badBatch', `${caller} needs the option map: (sample) => ({ x, y })`);
+    throw new ProgramError('badOption', `${caller} needs the option map: (sample) => ({ x, y })`);
 }
 
 export interface ShardedBatch {

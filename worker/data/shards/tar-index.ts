@@ -70,7 +70,7 @@ async function readIndex(file: DataFile, shards: readonly DataFile[]): Promise<S
   const describes = (shard: DataFile, at: number) =>
     baseName(shard) === index?.[at]?.name && hasPlausibleBlocks(index[at]);
   if (index?.length === shards.length && shards.every(describes)) return index;
-  throw new ProgramError('badBatch', `${file.name} is not an index of these shards; delete it or choose another path`);
+  throw new ProgramError('badData', `${file.name} is not an index of these shards; delete it or choose another path`);
 }
 
 /** Whether a shard's blocks are in order and plausibly sized. A forged index could otherwise cause huge allocations. */
@@ -83,7 +83,7 @@ function hasPlausibleBlocks({ blocks, sizeBytes }: ShardIndex): boolean {
 
 async function scan(file: DataFile): Promise<ShardIndex> {
   if (/\.(t?gz|zst|xz|bz2)$/.test(file.name))
-    throw new ProgramError('badBatch', `${file.name} is compressed and cannot be read in ranges; decompress it`);
+    throw new ProgramError('badData', `${file.name} is compressed and cannot be read in ranges; decompress it`);
   const sizeBytes = await file.size();
   const blockBytes = Math.min(maxBlockBytes, sizeBytes / minBlocksPerShard);
   const index: ShardIndex = {

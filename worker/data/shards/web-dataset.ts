@@ -87,7 +87,7 @@ function* blocksOf(file: DataFile, { blocks, sizeBytes }: ShardIndex): Generator
   for (const [start, end, numSamples] of blocks) {
     const read = async (): Promise<LoadedBlock> => {
       if ((await file.size()) !== sizeBytes)
-        throw new ProgramError('badBatch', `${file.name} has changed since it was indexed; delete the index`);
+        throw new ProgramError('badData', `${file.name} has changed since it was indexed; delete the index`);
       const bytes = await readRange(file, start, end);
       const samples = await Array.fromAsync(tarSamples([Buffer.from(bytes.buffer)]));
       if (samples.length !== numSamples) throw new Error(`bytes ${start} to ${end} do not match the index`);

@@ -97,7 +97,7 @@ export class ChatTemplate {
       this.#render = compileJinja(withoutGenerationTags(source));
     } catch (cause) {
       const problem = `the chat template is invalid: ${(cause as Error).message}`;
-      throw new ProgramError('badBatch', `${problem}; set chatTemplate to another one`, { cause });
+      throw new ProgramError('badData', `${problem}; set chatTemplate to another one`, { cause });
     }
     this.#tokenizer = tokenizer;
     this.#tokens = tokens;
@@ -304,7 +304,7 @@ export class ChatTemplate {
     const [eos = ''] = stops;
     if (eos !== '' && this.#tokenizer.encode(eos, { addSpecialTokens: false }).length > 1)
       throw new ProgramError(
-        'badBatch',
+        'badData',
         `no token ends the assistant's turns; add ${eos} to the tokenizer's special tokens`,
       );
     return { prompt, completion: completion + eos, suffix: '' };
@@ -317,7 +317,7 @@ export class ChatTemplate {
     const parts = this.render([user, assistant, user, assistant], variables).split(sentinel);
     if (parts.length !== 3) {
       const problem = "the chat template does not write the text of each of the assistant's messages exactly once";
-      throw new ProgramError('badBatch', `${problem}; set chatTemplate to another one`);
+      throw new ProgramError('badData', `${problem}; set chatTemplate to another one`);
     }
     const tokenizer = this.#tokenizer;
     const endIdOf = (text: string) =>

@@ -254,7 +254,7 @@ async function loadIntoMemory(request: CorpusRequest): Promise<Corpus> {
     count += moreTokens.length;
     if (count > maxTokensInMemory)
       throw new ProgramError(
-        'badBatch',
+        'badData',
         `the text exceeds ${maxTokensInMemory} tokens; use the result of loadTokenizer`,
       );
     tokens.push(moreTokens);
@@ -324,7 +324,7 @@ async function tokenize(
     if (!labels.has(label)) labels.set(label, labels.size);
     if (labels.size <= maxClasses) return labels.get(label)!;
     const problem = `column ${columns.labels!.column} has more than ${maxClasses} distinct values`;
-    throw new ProgramError('badBatch', `${problem}; set labelColumn to the column of the classes`);
+    throw new ProgramError('badData', `${problem}; set labelColumn to the column of the classes`);
   };
 
   const flush = async (keep: number) => {
@@ -338,7 +338,7 @@ async function tokenize(
     while (pending.length > keep) {
       const { rows, format: ofRows, result } = pending.shift()!;
       const response = await result;
-      if ('problem' in response) throw new ProgramError('badBatch', response.problem);
+      if ('problem' in response) throw new ProgramError('badData', response.problem);
       const index: number[] = [];
       const encoded = response.rows.flatMap((each, at) => {
         const { after, file, position, value } = rows[at]!;
@@ -384,7 +384,7 @@ async function tokenize(
         try {
           if (isFirst) detected = detectFormat(row.value, columns);
         } catch (error) {
-          if (error instanceof ProgramError) throw new ProgramError('badBatch', `${row.file}: ${error.message}`);
+          if (error instanceof ProgramError) throw new ProgramError(error.code, `${row.file}: ${error.message}`);
           skipLater(new SampleError(row.file, row.position, error));
           continue;
         }
@@ -460,7 +460,7 @@ function indexEntries({ sequences, rejected }: EncodedRow, row: number, format: 
 
 function missingColumn([standard, name]: [string, string], { file, value }: Row): ProgramError {
   const advice = isObject(value) ? `set it to one of ${textOf(Object.keys(value))}` : 'remove it, as the file has none';
-  return new ProgramError('badBatch', `columns.${standard} is ${name}, but ${file} has no such column; ${advice}`);
+  return new ProgramError('badData', `columns.${standard} is ${name}, but ${file} has no such column; ${advice}`);
 }
 
 /** The tokens from `start` to `end` (exclusive). */

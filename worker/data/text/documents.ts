@@ -152,7 +152,7 @@ export function detectFormat(row: unknown, options: RowFormat): TextFormat {
   const found = formatWith(cells.isMapped) ?? formatWith(cells.has) ?? formatWith(cells.exists);
   if (found !== undefined) return found;
   if (cells.has('chosen') && cells.has('rejected'))
-    throw new ProgramError('badBatch', 'the rows are preference pairs; use the program dpo');
+    throw new ProgramError('badData', 'the rows are preference pairs; use the program dpo');
   const expected = 'messages, prompt and completion, instruction and output, or text';
   // Suggest the `columns` option only if the caller supports it. Built-in programs do, but `textDataset` does not.
   const advice = 'columns' in options ? '; to use other names, set data: { path, columns: { prompt: NAME, … } }' : '';

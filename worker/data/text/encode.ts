@@ -115,7 +115,7 @@ export class Encoder {
     const { chatTemplate, assistantOnlyLoss } = this.#settings;
     if (chatTemplate === undefined) {
       const advice = "use the model's Instruct variant, or set chatTemplate";
-      throw new ProgramError('badBatch', `the data has chats, but the model has no chat template; ${advice}`);
+      throw new ProgramError('badData', `the data has chats, but the model has no chat template; ${advice}`);
     }
     this.#template ??= new ChatTemplate(chatTemplate, this.#tokenizer, this.#settings);
     return this.#template.sequences(chat, !assistantOnlyLoss).map((sequence) => this.#tokenize(sequence));

@@ -42,7 +42,7 @@ export async function* readRows(file: DataFile, options: RowOptions): AsyncGener
   const [extension, format, gzip, parquet] = textExtensions.exec(name) ?? [];
   if (extension === undefined)
     throw new ProgramError(
-      'badBatch',
+      'badData',
       `the format of ${name} is unknown; name it .txt, .jsonl, .json, .csv or .parquet`,
     );
   if (parquet !== undefined) return yield* parquetRows(file, options);

@@ -139,7 +139,7 @@ export function classifiedSamples(corpus: Corpus, options: SampleOptions, classe
   });
   const unlabelled = included.length - rows.length;
   if (rows.length === 0 && unlabelled > 0)
-    throw new ProgramError('badBatch', `all rows of the ${options.name} have the label -1; use rows with a class`);
+    throw new ProgramError('badData', `all rows of the ${options.name} have the label -1; use rows with a class`);
   const counts = { kept: 0, cut: 0, dropped: 0, longest: 0, positions: 0 };
   for (const row of rows) {
     counts[lengthOf(row) > sequenceLength ? 'cut' : 'kept']++;
@@ -238,7 +238,7 @@ function report(
       reason = `all its rows are marked as not trained; ${isHeldOut ? 'raise validationSplit' : 'remove the marks or the source'}`;
     if (numRows === 0) reason = 'all its rows are held out; add rows, or set validationSplit to 0';
     if (corpus.numRows === 0) reason = `it has only ${corrupt}; repair it. The first: ${corpus.skipped[0]?.message}`;
-    throw new ProgramError('badBatch', `the dataset is empty: nothing is left of ${name}, because ${reason}`);
+    throw new ProgramError('badData', `the dataset is empty: nothing is left of ${name}, because ${reason}`);
   }
   const split = isSplit ? ` in ${units}, as the chat template writes earlier turns differently` : '';
   const fates = [

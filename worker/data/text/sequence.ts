@@ -40,5 +40,5 @@ export function packedCount(numTokens: number, sequenceLength: number): number {
 
 export function checkCount(option: string, value: number): void {
   if (!(Number.isInteger(value) && value > 0))
-    throw new ProgramError('badBatch', `${option} must be a positive integer, not ${textOf(value)}`);
+    throw new ProgramError('badOption', `${option} must be a positive integer, not ${textOf(value)}`);
 }

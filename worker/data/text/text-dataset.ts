@@ -63,7 +63,7 @@ export async function textDataset<Options extends TextDatasetOptions>(
   options: Options,
 ): Promise<Options extends { packing: 'best-fit' } ? PackedDataset : SequenceDataset> {
   if (!isLocation(options?.tokenizer) && typeof options?.tokenizer?.encode !== 'function')
-    throw new ProgramError('badBatch', 'textDataset needs the option tokenizer: the path or URL of a tokenizer.json');
+    throw new ProgramError('badOption', 'textDataset needs the option tokenizer: the path or URL of a tokenizer.json');
   rejectUnknownKeys('the second argument of textDataset', options, optionNames);
   const {
     sequenceLength,
@@ -81,7 +81,7 @@ export async function textDataset<Options extends TextDatasetOptions>(
   const isText = corpus.formats.join() === 'text';
   const packing = givenPacking ?? isText;
   if (packing === true && !isText)
-    throw new ProgramError('badBatch', "prompts and chats cannot be concatenated; set packing to 'best-fit' or false");
+    throw new ProgramError('badOption', "prompts and chats cannot be concatenated; set packing to 'best-fit' or false");
   const padId = padToken === undefined ? 0 : tokenizer.tokenToId(padToken);
   const joinedSamples = packing === 'best-fit' ? packedSamples : concatenatedSamples;
   const samplesOf = packing ? joinedSamples : paddedSamples;
@@ -90,7 +90,7 @@ export async function textDataset<Options extends TextDatasetOptions>(
 
 function checkChoice(option: string, value: unknown, choices: readonly unknown[]): void {
   if (value !== undefined && !choices.includes(value))
-    throw new ProgramError('badBatch', `${option} must be one of ${choices.join(', ')}, not ${textOf(value)}`);
+    throw new ProgramError('badOption', `${option} must be one of ${choices.join(', ')}, not ${textOf(value)}`);
 }
 
 const isLocation = (value: unknown) => typeof value === 'string' || value instanceof URL;

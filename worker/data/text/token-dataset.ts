@@ -36,7 +36,7 @@ export async function tokenDataset(dataFiles: DataFiles, options: TokenDatasetOp
   const Tokens = { uint8: Uint8Array, uint16: Uint16Array, uint32: Uint32Array }[options?.dtype];
   if (Tokens === undefined)
     throw new ProgramError(
-      'badBatch',
+      'badOption',
       `tokenDataset needs the dtype uint8, uint16 or uint32, not ${textOf(options?.dtype)}`,
     );
   rejectUnknownKeys('the second argument of tokenDataset', options, ['sequenceLength', 'dtype', 'headers']);
@@ -52,7 +52,7 @@ export async function tokenDataset(dataFiles: DataFiles, options: TokenDatasetOp
   if (layout.numSamples === 0) throw emptyDataset(files);
   if (layout.numSamples > maxSamples) {
     const problem = `${files[0]!.name} and the other token files have more than ${maxSamples} samples`;
-    throw new ProgramError('badBatch', `${problem}; use fewer files, or a larger sequenceLength`);
+    throw new ProgramError('badData', `${problem}; use fewer files, or a larger sequenceLength`);
   }
   const getItem = async (index: number) => {
     const { block, offset } = layout.locate(index);
@@ -70,7 +70,7 @@ export async function tokenDataset(dataFiles: DataFiles, options: TokenDatasetOp
 
 async function countTokens(file: DataFile, tokenBytes: number): Promise<number> {
   if (/\.np[yz]$/.test(file.name))
-    throw new ProgramError('badBatch', `${file.name} has a NumPy header; write raw token ids with array.tofile`);
+    throw new ProgramError('badData', `${file.name} has a NumPy header; write raw token ids with array.tofile`);
   const sizeBytes = await file.size();
   const count = Math.floor(sizeBytes / tokenBytes);
   if (sizeBytes % tokenBytes !== 0)

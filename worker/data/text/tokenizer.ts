@@ -87,7 +87,7 @@ export const sourceOf = ({ encode }: { encode: object }): TokenizerSource | unde
 const invalid = (name: string, cause: unknown) =>
   cause instanceof ProgramError
     ? cause
-    : new ProgramError('badBatch', `${name} is not a valid tokenizer.json: ${textOf(cause)}`, { cause });
+    : new ProgramError('badData', `${name} is not a valid tokenizer.json: ${textOf(cause)}`, { cause });
 
 /** @param config the tokenizer settings of a pretrained model. If they are given, the result has `specialTokens`. */
 export async function openTokenizer(
@@ -190,7 +190,7 @@ export async function parseTokenizer(
     decode: ([...ids]) => (ids.length === 0 ? '' : tokenizer.decode(ids)),
     tokenToId: (token) => {
       const id = vocabulary.get(token);
-      if (id === undefined) throw new ProgramError('badBatch', `${name} has no token ${textOf(token)}`);
+      if (id === undefined) throw new ProgramError('badData', `${name} has no token ${textOf(token)}`);
       return id;
     },
   };

@@ -36,7 +36,7 @@ const datasetInfo = z.object({
 
 const kinds = {
   model: { urlPrefix: '', errorCode: 'badWeights' },
-  dataset: { urlPrefix: 'datasets/', errorCode: 'badBatch' },
+  dataset: { urlPrefix: 'datasets/', errorCode: 'readFailed' },
 } as const;
 
 /**
@@ -89,7 +89,7 @@ export class HubClient {
       return { commit: sha, names: siblings.map(({ rfilename }) => rfilename) };
     } catch (cause) {
       if (cause instanceof ProgramError || cause instanceof DataUnavailableError) throw cause;
-      throw new ProgramError('badBatch', `${file.name} is not a response of the Hub; check HF_ENDPOINT`, { cause });
+      throw new ProgramError('readFailed', `${file.name} is not a response of the Hub; check HF_ENDPOINT`, { cause });
     }
   }
 
@@ -250,7 +250,7 @@ export class HubClient {
 
   #denied(problem: string): ProgramError {
     const advice = this.#headers.authorization === undefined ? 'set HF_TOKEN' : 'check that HF_TOKEN may read it';
-    return new ProgramError('badWeights', `${this.#name} ${problem}, and ${advice}`);
+    return new ProgramError(kinds[this.#kind].errorCode, `${this.#name} ${problem}, and ${advice}`);
   }
 }
 

@@ -13,7 +13,7 @@ function parseLocation(location: string) {
   const [, repository, revision = 'main', path = ''] = pattern.exec(location) ?? [];
   if (repository === undefined || path.split('/').some((part) => /^\.{0,2}$/.test(part))) {
     const advice = 'write hf://datasets/OWNER/NAME[@REVISION]/FILE, where FILE may be a glob';
-    throw new ProgramError('badBatch', `${location} is not a file of a dataset; ${advice}`);
+    throw new ProgramError('badOption', `${location} is not a file of a dataset; ${advice}`);
   }
   return { repository, revision, path };
 }
@@ -48,7 +48,7 @@ export function datasetResolver(env: Env, pin: PinRevision, warn: Warn) {
     if (found.length > 0) return found.map((name) => `hf://datasets/${repository}@${commit}/${name}`);
     const examples = names.filter((name) => !/^\.|\.md$/.test(name)).slice(0, 3);
     throw new ProgramError(
-      'badBatch',
+      'readFailed',
       `no data files match ${location}; the dataset has ${examples.join(', ') || 'none'}`,
     );
   };

@@ -183,7 +183,7 @@ export class HttpFile {
   }
 
   #invalid(problem: string): ProgramError {
-    return new ProgramError('badBatch', `cannot read ${this.name}: ${problem}`);
+    return new ProgramError('readFailed', `cannot read ${this.name}: ${problem}`);
   }
 }
 
@@ -191,7 +191,7 @@ export class HttpFile {
 export class HttpStatusError extends ProgramError {
   readonly status: number;
   constructor(file: string, status: number) {
-    super('badBatch', `cannot read ${file}: HTTP ${status}; check the URL and headers`);
+    super('readFailed', `cannot read ${file}: HTTP ${status}; check the URL and headers`);
     this.status = status;
   }
 }

@@ -44,7 +44,7 @@ export function diagnose(evidence: NetworkFacts): Diagnosis {
   if (missing !== undefined) return { ...healthy, failure: missing };
   if (name === 'unknown') {
     const message = `communication.requireRdma is set, but NCCL did not log its network on rank ${rank}; use the NCCL of the worker image, or unset communication.requireRdma`;
-    return requireRdma ? { ...healthy, failure: misconfigured('RdmaUnavailable', message) } : healthy;
+    return requireRdma ? { ...healthy, failure: rdmaUnavailable(message) } : healthy;
   }
   if (name !== 'Socket') {
     if (!host.hasDevice || host.memlockBytes >= minMemlockBytes) return healthy;
@@ -54,7 +54,7 @@ export function diagnose(evidence: NetworkFacts): Diagnosis {
   const fallback = `rank ${rank} uses TCP sockets between ${nodes} nodes`;
   if (requireRdma) {
     const message = `${fallback}, but communication.requireRdma is set: ${likelyCause(evidence)}`;
-    return { ...healthy, failure: misconfigured('RdmaUnavailable', message) };
+    return { ...healthy, failure: rdmaUnavailable(message) };
   }
   if (!host.hasDevice) return healthy;
   const message = `${fallback} although its pod has an RDMA device, which makes the all-reduce several times slower: ${likelyCause(evidence)}`;
@@ -95,7 +95,7 @@ function localCause(evidence: NetworkFacts): Termination | undefined {
     return { class: 'engineMissing', reason: 'MemlockTooLow', message };
   }
   if (settings['NCCL_NET'] === 'IB' && lastMatch(evidence, /(Failed to initialize any NET|network IB not found)/))
-    return misconfigured('RdmaUnavailable', `rank ${rank} cannot use NCCL_NET=IB: ${likelyCause(evidence)}`);
+    return rdmaUnavailable(`rank ${rank} cannot use NCCL_NET=IB: ${likelyCause(evidence)}`);
   if (nodesOf(evidence) === 1) return undefined;
   // If this rank fell back to sockets, it cannot connect to ranks that use RDMA. So the fallback may be the cause.
   const usesSockets = lastMatch(evidence, /Using network (.+)/) === 'Socket';
@@ -147,8 +147,8 @@ function nodesOf(evidence: NetworkFacts): number {
   return Number(lastMatch(evidence, /nNodes (\d+)/) ?? evidence.workers);
 }
 
-function misconfigured(reason: string, message: string): Termination {
-  return { class: 'configuration', reason, message };
+function rdmaUnavailable(message: string): Termination {
+  return { class: 'configuration', reason: 'RdmaUnavailable', message };
 }
 
 function lastMatch({ log }: NetworkFacts, pattern: RegExp): string | undefined {

@@ -6,7 +6,7 @@ describe('mayRejoin', () => {
   it('waits only after a retryable failure of another pod, or if invited', () => {
     const config = { rejoin: true, rank: 2, processesPerWorker: 2 };
     const after = (change: Partial<Termination>, isInvited = false) =>
-      mayRejoin(config, { class: 'peerLost', reason: '', message: '', blamedRank: 1, ...change }, isInvited);
+      mayRejoin(config, { class: 'peerLost', reason: 'Unexpected', message: '', blamedRank: 1, ...change }, isInvited);
     assert.ok(after({}) && after({ rootClass: 'outOfMemory' }) && after({ class: 'fenced' }, true));
     const exits = [
       { blamedRank: 3 },

@@ -10,6 +10,7 @@ import { parseOptional, readOptional } from '@hayate/crds/optional-input.ts';
 import { requestTelemetry } from '@hayate/crds/telemetry-request.ts';
 import { type TerminationMessage, terminationMessage, workerReport } from '@hayate/crds/worker-config.ts';
 import { Registry } from 'prom-client';
+import type { FailureReason } from '../../errors/termination.ts';
 import type { Context } from '../context.ts';
 import { type Environment, processVariable, telemetryAddress } from '../environment.ts';
 import { serveTelemetry } from '../telemetry/http.ts';
@@ -228,7 +229,7 @@ function exitCodeOf({ code, signal }: ProcessExit): number {
 
 /** Describes the exit of a rank that left no termination message. */
 export function describeSilentExit({ rank, code, signal, isLeftover }: ProcessExit): {
-  reason: string;
+  reason: FailureReason;
   message: string;
 } {
   if (isLeftover) return { reason: 'Killed', message: `rank ${rank} did not exit with the others and was killed` };

@@ -15,6 +15,7 @@ import { type CheckpointRequirements, type CheckpointSearch, readNewest } from '
 import { type RunResult, readResult } from '../../checkpoint/result.ts';
 import type { Counters, TrainingState } from '../../checkpoint/state.ts';
 import { updatesAfter } from '../../compile/optimizer/update-schedule.ts';
+import type { FailureReason } from '../../errors/termination.ts';
 import type { PinRevision } from '../../io/hub/revisions.ts';
 import { isS3, joinLocation, resolveLocation } from '../../io/storage/location.ts';
 import { storageError } from '../../io/storage/storage-error.ts';
@@ -142,7 +143,7 @@ export const resumeAdvice = (job: string, undo: string) =>
 
 /** Builds the error for a refused resume. The error is permanent, so its message explains how a new job can resume. */
 export function refusal(
-  { reason, problem, undo }: { reason: string; problem: string; undo: string },
+  { reason, problem, undo }: { reason: FailureReason; problem: string; undo: string },
   job: string,
   alternative?: string,
 ): WorkerError {
@@ -230,7 +231,7 @@ async function findInEarlierJob(
   throw configurationError({ reason: 'NothingToResume', message: `${why}; ${advice}` });
 }
 
-function configurationError(problem: { reason: string; message: string }): WorkerError {
+function configurationError(problem: { reason: FailureReason; message: string }): WorkerError {
   return new WorkerError({ class: 'configuration', ...problem, blamedRank: 0 });
 }
 
