@@ -48,11 +48,8 @@ export async function httpGet(
   let own: Headers | undefined = { ...headers, ...(hasUserinfo && { authorization: basicAuthorization(url) }) };
   if (known !== undefined) own = undefined;
   let forbidden = known?.forbidden ?? [];
-  for (
-    let [current, redirects] = [known?.url ?? url, known === undefined ? 0 : 1];
-    redirects <= maxRedirects;
-    redirects++
-  ) {
+  let current = known?.url ?? url;
+  for (let redirects = known === undefined ? 0 : 1; redirects <= maxRedirects; redirects++) {
     const refuse = () => new RequestError(`it redirects to ${current.origin}, which is internal to the worker's host`);
     if (isInRanges(hostOf(current), forbidden)) throw refuse();
     const { response, address } = await send(current, own ?? (range === undefined ? {} : { range }), signal);

@@ -5,7 +5,9 @@ import { definedBy, lifetimes } from './lifetimes.ts';
 import { RefCounts } from './ref-counts.ts';
 
 /*
- * Static memory planning for a training step.
+ * Memory recycling: the static memory plan of a training step. On a GPU, this plan frees the tensors between segments,
+ * and XLA reuses the memory within each segment. If the plan exceeds the budget, compile/budget adds activation
+ * checkpointing, micro-batches or sharding.
  *
  * The graph is known ahead of time, so the last use of every value is known too. Freeing values at that point needs
  * less memory than keeping all activations for a garbage collector or a tape.

@@ -78,7 +78,8 @@ export class AttemptRunner {
       try {
         await this.#tearDown(build, unwind, resources, signal);
         saveSnapshot = retained.saveSnapshot;
-        [build, resources] = [new EarlyBuild(this.#context, this.#executables), new AsyncDisposableStack()];
+        build = new EarlyBuild(this.#context, this.#executables);
+        resources = new AsyncDisposableStack();
         await this.#awaitNext(retained, signal);
       } catch (error) {
         const why = timeout.aborted || stopping.aborted ? 'no replacement arrived' : (error as Error).message;

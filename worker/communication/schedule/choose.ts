@@ -10,6 +10,7 @@ export interface Choice {
   reason: string;
 }
 
+/** Selects the algorithm that all-reduces a bucket of `bytes` fastest on CPUs. On GPUs, NCCL selects it. */
 export function chooseCollective(
   bytes: number,
   ranks: RanksAndChunks,

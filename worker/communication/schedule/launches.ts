@@ -2,7 +2,7 @@ import { type AllReducePlan, type Bucket, bucketBytes, type LinkConstants } from
 import { allReduceSeconds } from './cost.ts';
 
 /*
- * Plans the order in which NCCL all-reduces are launched.
+ * Scheduled all-reduce on GPUs: plans the order in which NCCL all-reduces are launched.
  *
  * NCCL cannot preempt a collective, and all ranks must launch collectives in the same order. So interruptions are
  * planned in advance. If a more urgent gradient bucket is expected to become ready during a bucket's all-reduce, that

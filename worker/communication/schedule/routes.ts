@@ -54,7 +54,8 @@ export function planRoutes(
       return { by: 'computeThread' };
     }
     const isLocal = level === 'withinPod' && localChannels > 0;
-    const [first, usable] = isLocal ? [0, localChannels] : [localChannels, channels - localChannels];
+    const first = isLocal ? 0 : localChannels;
+    const usable = isLocal ? localChannels : channels - localChannels;
     const parallel = Math.min(usable, Math.ceil(bytes / minParallelSliceBytes));
     // An unsharded bucket is sliced so that urgent buckets can interrupt it. A sharded bucket is never interrupted, so
     // it needs at most one slice per channel.

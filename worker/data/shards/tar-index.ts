@@ -106,8 +106,10 @@ async function scan(file: DataFile): Promise<ShardIndex> {
       const last = index.blocks.at(-1);
       if (end - start > maxSampleBytes)
         index.corrupt.push({ position: `${key} at byte ${start}`, reason: `it exceeds ${maxSampleBytes >> 20} MiB` });
-      else if (last !== undefined && end - last[0] <= blockBytes) [last[1], last[2]] = [end, last[2] + 1];
-      else index.blocks.push([start, end, 1]);
+      else if (last !== undefined && end - last[0] <= blockBytes) {
+        last[1] = end;
+        last[2] += 1;
+      } else index.blocks.push([start, end, 1]);
     }
   } catch (error) {
     if (error instanceof ProgramError) throw error;

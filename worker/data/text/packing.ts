@@ -159,8 +159,14 @@ export function planPairs(
     counts[sum(used) < sum(whole) ? 'cut' : 'kept']++;
     counts.positions += sum(used);
     counts.maxDocuments = Math.max(counts.maxDocuments, fitting.flat().length);
-    for (const { start, length } of fitting.flat()) [starts[pieces], lengths[pieces++]] = [start, length];
-    [chosenLengths[samples], sampleEnds[samples++]] = [used[0]!, pieces];
+    for (const { start, length } of fitting.flat()) {
+      starts[pieces] = start;
+      lengths[pieces] = length;
+      pieces++;
+    }
+    chosenLengths[samples] = used[0]!;
+    sampleEnds[samples] = pieces;
+    samples++;
   }
   return { ...counts, starts, lengths, sampleEnds: sampleEnds.subarray(0, samples), chosenLengths };
 }

@@ -172,7 +172,8 @@ class RowBuffer {
 
   take(): Uint8Array | undefined {
     const bytes = this.length > maxRowBytes ? undefined : Buffer.concat(this.#parts);
-    [this.#parts, this.length] = [[], 0];
+    this.#parts = [];
+    this.length = 0;
     return bytes;
   }
 }
@@ -228,11 +229,15 @@ async function* elements(chunks: Chunks): AsyncGenerator<RawRow> {
         isEscaped = !isEscaped && character === '\\';
       } else if (character <= ' ') continue;
       else if (hasEnded) throw new Error('text follows the end of the array');
-      else if (depth === 0) [depth, start] = [Number(character === '['), at + 1];
-      else if (depth === 1 && (character === ',' || character === ']')) {
+      else if (depth === 0) {
+        depth = Number(character === '[');
+        start = at + 1;
+      } else if (depth === 1 && (character === ',' || character === ']')) {
         buffer.add(chunk.subarray(start, at));
         yield { line: firstLine || line, bytes: buffer.take() };
-        [start, firstLine, hasEnded] = [at + 1, 0, character === ']'];
+        start = at + 1;
+        firstLine = 0;
+        hasEnded = character === ']';
       } else {
         firstLine ||= line;
         if (character === '"') isInString = true;

@@ -133,7 +133,8 @@ export class MultiHeadAttention extends ConfiguredLayer<MultiHeadAttentionOption
       const normalized = (this.norms.get(which)?.(tensor) ?? tensor) as tf.Tensor4D;
       return rotary && !cache ? rotate(normalized, rotary) : normalized;
     };
-    const [explicitMask, positions] = packed ? [undefined, others[0]] : [others.find(({ rank }) => rank === 2)];
+    const explicitMask = packed ? undefined : others.find(({ rank }) => rank === 2);
+    const positions = packed ? others[0] : undefined;
     const kerasMask = kerasMaskOf(context);
     if (packed && kerasMask) throw new TypeError(`${this.name}: packed attention takes no mask; remove maskZero`);
     const projected = this.adapt('q', x, q, training);
