@@ -6,7 +6,6 @@ const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => 
   allreduce: () => import('./allreduce/allreduce.ts'),
   chat: () => import('./chat/main.ts'),
   checkpoint: () => import('./checkpoint/main.ts'),
-  'cpu-time': () => import('./cpu-time.ts'),
   data: () => import('./data/main.ts'),
   'device-memory': () => import('./device-memory/main.ts'),
   experts: () => import('./experts/main.ts'),

@@ -5,6 +5,7 @@ import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { env } from 'node:process';
 import { Command, InvalidArgumentError } from '@commander-js/extra-typings';
+import { version } from '@hayate/crds/version.ts';
 import { installProblem } from '../../../worker/engine/testing/native-setup.ts';
 import { visibleGpus } from '../../../worker/inspect/gpus.ts';
 import { thisMachine } from '../../bench/document.ts';
@@ -62,6 +63,7 @@ const diffOf = () => git('diff', commit, '--', `:!${resultsDirectory}`);
 const diff = diffOf();
 const fresh: Report = {
   commit,
+  version,
   hasUncommittedChanges: git('status', '--porcelain', '--', `:!${resultsDirectory}`) !== '',
   ...(diff !== '' && { diffHash: createHash('sha256').update(diff).digest('hex') }),
   isDryRun,

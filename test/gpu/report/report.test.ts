@@ -14,6 +14,7 @@ import { taskOf } from './tasks.ts';
 const h200 = { name: 'NVIDIA H200', memoryMiB: 143_771 };
 const reportOf = (changes: Partial<Report> = {}): Report => ({
   commit: 'a'.repeat(40),
+  version: '1.1.0',
   hasUncommittedChanges: false,
   isDryRun: false,
   startedAt: '2027-01-01T00:00:00Z',
@@ -171,20 +172,17 @@ describe('the docs of gpu-report', () => {
     .join('')}`;
   const row = (...reports: Report[]) => /^\| all-reduce .*/m.exec(withStatus(page, reports))![0];
   const passed = { collectives: { status: 'passed' }, 'all-reduce': { status: 'passed' } } as const;
-  const later = { commit: 'b'.repeat(40), startedAt: '2027-02-01T00:00:00Z' };
+  const later = { version: '1.2.3', startedAt: '2027-02-01T00:00:00Z' };
 
-  it('give the newest commit at which a feature ran, and whether it failed', () => {
+  it('give the newest version at which a feature ran, and whether it failed', () => {
     const old = reportOf({ items: passed });
-    assert.equal(row(old), '| all-reduce | aaaaaaaa | never |');
+    assert.equal(row(old), '| all-reduce | 1.1 | never |');
     assert.equal(row(reportOf({ ...later, items: { collectives: { status: 'skipped' } } }), old), row(old));
     assert.equal(
       row(old, reportOf({ ...later, items: { collectives: { status: 'timed out' } } })),
-      '| all-reduce | **failed** at bbbbbbbb | never |',
+      '| all-reduce | **failed** with 1.2 | never |',
     );
-    assert.equal(
-      row(old, reportOf({ ...later, gpus: [h200, h200], items: passed })),
-      '| all-reduce | bbbbbbbb | bbbbbbbb |',
-    );
+    assert.equal(row(old, reportOf({ ...later, gpus: [h200, h200], items: passed })), '| all-reduce | 1.2 | 1.2 |');
   });
 
   const figures = [
@@ -200,7 +198,7 @@ describe('the docs of gpu-report', () => {
       reportOf({ ...later, items: measured }),
       reportOf({ gpus: [h200, h200], items: measured }),
     );
-    assert.deepEqual(text.match(/.* at commit .*/g), ['H200 at commit bbbbbbbb:', '2 × H200 at commit aaaaaaaa:']);
+    assert.deepEqual(text.match(/.*with Hayate.*/g), ['H200, with Hayate 1.2:', '2 × H200, with Hayate 1.1:']);
     assert.match(text, /\| Hayate \| 250 \| 2.00 GiB \|\n\| FSDP2 \| out of memory \|/);
   });
 

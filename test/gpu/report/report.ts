@@ -25,6 +25,8 @@ export type Outcome = z.output<typeof outcome>;
 
 const report = z.object({
   commit: z.string().regex(/^[0-9a-f]{40}$/),
+  /** The version in package.json at that commit. */
+  version: z.string(),
   hasUncommittedChanges: z.boolean(),
   /** A hash of the uncommitted changes to tracked files. */
   diffHash: z.string().optional(),

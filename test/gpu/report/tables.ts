@@ -26,15 +26,17 @@ export const features: Readonly<Record<string, { one: readonly string[]; several
   'naming the node of a cut link, and resuming': { one: ['cut-link'] },
 };
 
+const minorOf = (version: string) => version.split('.', 2).join('.');
+
 const newestFirst = (reports: readonly Report[]) =>
   reports.filter(isEvidence).toSorted((a, b) => b.startedAt.localeCompare(a.startedAt));
 
 /** The newest report decides in which one of the items failed, or all passed. */
 function statusOf(names: readonly string[], reports: readonly Report[]): string {
-  for (const { items, commit } of names.length === 0 ? [] : reports) {
+  for (const { items, version } of names.length === 0 ? [] : reports) {
     const statuses = names.map((name) => items[name]?.status);
-    if (statuses.includes('failed') || statuses.includes('timed out')) return `**failed** at ${commit.slice(0, 8)}`;
-    if (statuses.every((status) => status === 'passed')) return commit.slice(0, 8);
+    if (statuses.includes('failed') || statuses.includes('timed out')) return `**failed** with ${minorOf(version)}`;
+    if (statuses.every((status) => status === 'passed')) return minorOf(version);
   }
   return 'never';
 }
@@ -217,8 +219,8 @@ function tableOf({ items, header, rows }: Table, reports: readonly Report[]): st
     const lines = [header, header.map((_, at) => (at === 0 ? '-' : '-:')), ...body].map(
       (row) => `| ${row.join(' | ')} |`,
     );
-    const torch = report.python['torch'] ? `, with PyTorch ${report.python['torch']}` : '';
-    return `${hardwareOf(report)} at commit ${report.commit.slice(0, 8)}${torch}:\n\n${lines.join('\n')}`;
+    const torch = report.python['torch'] ? ` and PyTorch ${report.python['torch']}` : '';
+    return `${hardwareOf(report)}, with Hayate ${minorOf(report.version)}${torch}:\n\n${lines.join('\n')}`;
   });
   return parts.join('\n\n') || 'It has no results on GPUs yet.';
 }
