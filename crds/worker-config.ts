@@ -192,9 +192,8 @@ export type Network = z.output<typeof network>;
 const transfer = z.object({
   bytes: z.int(),
   totalBytes: z.number(),
-  kind: z.enum(['checkpoint', 'broadcast', 'export']).optional(),
-  /** Set while the weights are hashed. This is not a value of `kind`, because operator 0.5 rejects unknown kinds. */
-  isVerifying: z.boolean().optional(),
+  /** Unset for the download of pretrained weights. */
+  kind: z.enum(['verification', 'checkpoint', 'broadcast', 'export']).optional(),
   remainingSeconds: z.int().optional(),
 });
 export type Transfer = z.output<typeof transfer>;
@@ -315,8 +314,9 @@ export function describeSlowest({
   return `rank ${slowestRank} is the slowest (${name})`;
 }
 
-export function describeTransfer({ kind, isVerifying }: Transfer): string {
-  if (kind === undefined) return `${isVerifying ? 'verifying' : 'downloading'} the weights`;
+export function describeTransfer({ kind }: Transfer): string {
+  if (kind === undefined) return 'downloading the weights';
+  if (kind === 'verification') return 'verifying the weights';
   if (kind === 'export') return 'exporting the model';
   return kind === 'checkpoint' ? 'reading the checkpoint' : 'sending the state to the other ranks';
 }

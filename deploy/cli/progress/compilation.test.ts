@@ -58,7 +58,11 @@ describe('the progress of a job that compiles', () => {
     const timeLeft = timeLeftEstimator(() => nowMs);
     const textAt = (seconds: number, mib: number, isVerifying: boolean) => {
       nowMs = 1000 * seconds;
-      const transfer = { bytes: mib << 20, totalBytes: 100 << 20, isVerifying };
+      const transfer = {
+        bytes: mib << 20,
+        totalBytes: 100 << 20,
+        kind: isVerifying ? ('verification' as const) : undefined,
+      };
       const download = { ...transfer, ...timeLeft(describeTransfer(transfer), mib, 100) };
       return plainProgress({ ...starting, report: { ...report, download } });
     };

@@ -98,7 +98,7 @@ async function digestFiles(files: readonly OpenedFile[], onProgress: OnProgress)
   let bytes = 0;
   const onRead = (count: number) => {
     bytes += count;
-    if (totalBytes > smallStateBytes) onProgress?.({ bytes, totalBytes, isVerifying: true });
+    if (totalBytes > smallStateBytes) onProgress?.({ bytes, totalBytes, kind: 'verification' });
   };
   await drainConcurrently(unknown, Math.max(minConcurrentFiles, poolFor(totalBytes).threads), async (queue) => {
     for (const file of queue) {
