@@ -1,6 +1,5 @@
 import { z } from 'zod';
 import { withRules } from './cel-rule.ts';
-import { maxUrlLength } from './waiting.ts';
 
 const matchers = ['onExitCodes', 'onReasons', 'onPodConditions'] as const;
 /** Keep this limit small. The API server's cost estimate for the CEL rule of {@link rules} grows with maxItems⁴. */
@@ -109,13 +108,12 @@ export const failure = z.object({
     .string()
     .max(253)
     .optional()
-    .describe('Set instead of node if the workers on all nodes were affected alike. New pods prefer other nodes.'),
+    .describe('Set instead of node if no worker on another node has done better. New pods prefer other nodes.'),
   container: z.string().max(63).optional(),
   exitCode: z.int32().optional(),
   reason: z.string().max(256),
   message: z.string().max(1024),
   logTail: z.string().max(2048).optional().describe('Last output of a container that exited without a report.'),
-  unavailableUrl: z.string().max(maxUrlLength).optional().describe('The URL of a data source that did not answer.'),
   step: z.int().optional(),
   time: z.iso.datetime(),
 });

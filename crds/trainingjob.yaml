@@ -833,6 +833,7 @@ spec:
                         - Storage
                         - Registry
                         - DataSource
+                        - Credentials
                         - APIServer
                         - Job
                         - User
@@ -1440,7 +1441,7 @@ spec:
                         maxLength: 253
                       suspectedNode:
                         type: string
-                        description: Set instead of node if the workers on all nodes were affected alike. New pods prefer other nodes.
+                        description: Set instead of node if no worker on another node has done better. New pods prefer other nodes.
                         maxLength: 253
                       container:
                         type: string
@@ -1460,10 +1461,6 @@ spec:
                         type: string
                         description: Last output of a container that exited without a report.
                         maxLength: 2048
-                      unavailableUrl:
-                        type: string
-                        description: The URL of a data source that did not answer.
-                        maxLength: 256
                       step:
                         type: integer
                         format: int64

@@ -2,13 +2,14 @@ import { z } from 'zod';
 
 /** Services that all workers share. If a shared service is down, no node is at fault, and a restart does not help. */
 export const sharedServices = ['DNS', 'Storage', 'Registry', 'DataSource'] as const;
-/** What a job may wait for without a timeout: capacity, a shared service, other jobs or the user. */
+/** What a job may wait for without a timeout: capacity, a shared service, credentials, other jobs or the user. */
 export const unboundedWaits = [
   'Node',
   'Volume',
   'Quota',
   'Queue',
   ...sharedServices,
+  'Credentials',
   'APIServer',
   'Job',
   'User',
@@ -29,11 +30,5 @@ export const isSharedService = (subject: string | undefined) => sharedServices.s
 /** The failure reason that a worker reports if a remote data source, such as the Hugging Face Hub, is down. */
 export const serviceUnavailable = 'ServiceUnavailable';
 
-/** A worker truncates the URL of a failed request to this length. The truncated URL still names the same server. */
-export const maxUrlLength = 256;
-
-/**
- * If this variable has a URL, a worker only tests whether the URL answers, and then exits. See
- * operator/trainingjob/phases/probes.ts.
- */
-export const probeVariable = 'HAYATE_PROBE';
+/** The failure reason that a worker reports if S3 refuses its credentials. Only a new pod reads a corrected Secret. */
+export const credentialsRefused = 'CredentialsRefused';

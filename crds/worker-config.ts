@@ -21,6 +21,9 @@ export const labels = {
   workerIndex: 'hayate.dev/worker-index',
 } as const;
 
+/** Used in the name of the job's checkpoint directory. */
+const jobUid = z.string().regex(/^\w[\w.-]{0,252}$/);
+
 /**
  * Configuration that the operator passes to a worker, as JSON in {@link configVariable}. `peers` holds the `host:port`
  * of every worker's control service: either a list, or a pattern with `{worker}` as the index placeholder. The pattern
@@ -29,8 +32,7 @@ export const labels = {
 export const workerConfig = z.strictObject({
   version: z.string().optional(),
   job: z.strictObject({
-    /** Used in the name of the job's checkpoint directory. */
-    uid: z.string().regex(/^\w[\w.-]{0,252}$/),
+    uid: jobUid,
     namespace: z.string().min(1),
     name: z.string().min(1),
     attempt: z.int().min(1),
@@ -55,6 +57,8 @@ export const workerConfig = z.strictObject({
   replacement: replacement.optional(),
   /** The last step and last checkpoint of earlier attempts, from the job status. Used to detect lost progress. */
   reached: z.strictObject({ step: z.int(), checkpointStep: z.int() }).optional(),
+  /** The jobs of spec.dependsOn that this job has waited for. Other jobs may have taken their names since. */
+  dependencies: z.array(z.strictObject({ name: z.string(), uid: jobUid })).optional(),
   /** The pod's terminationGracePeriodSeconds, if the template sets it. */
   gracePeriodSeconds: z.int().optional(),
   /** The pod's resources. If unset, the planner assumes enough host memory and shared storage. */
@@ -263,6 +267,8 @@ export const workerReport = z.object({
   reachability: reachedPeers.optional(),
   /** Set while the worker retries requests to DNS or storage that get no response. Any worker may report this field. */
   outage: z.object({ service: z.enum(['DNS', 'Storage']), message: z.string() }).optional(),
+  /** Whether S3 answered the worker's latest test request. A worker sends these only while its job is not healthy. */
+  reachesStorage: z.boolean().optional(),
   /** Lower bound on the mean step time. See `communication.limits` in {@link finalReport}. */
   stepLowerBoundSeconds: z.number().optional(),
   /** Peak memory. `deviceBytes` is reported by the GPU allocator. */
@@ -356,7 +362,6 @@ export const terminationMessage = z.object({
   message: z.string(),
   blamedRank: z.int().optional(),
   startupPlan: startupPlan.optional(),
-  unavailableUrl: z.string().optional(),
   report: workerReport.optional(),
 });
 export type TerminationMessage = z.output<typeof terminationMessage>;

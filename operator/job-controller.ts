@@ -31,7 +31,7 @@ import type { PlanSettings } from './trainingjob/decision.ts';
 import { affectedByDependency } from './trainingjob/dependencies.ts';
 import { managedBy } from './trainingjob/desired/labels.ts';
 import { jobResource } from './trainingjob/execute.ts';
-import { lossOfNode } from './trainingjob/failure/lost-nodes.ts';
+import { lossOfNode, pressures } from './trainingjob/failure/lost-nodes.ts';
 import { type GangSchedulerName, podGroupSchedulers } from './trainingjob/gang/pod-groups.ts';
 import { shortageIndex, waitsToGrow } from './trainingjob/gang/waiting-jobs.ts';
 import type { StoredJob } from './trainingjob/observe.ts';
@@ -244,10 +244,14 @@ function trimVolume({ metadata: { name, uid = '', resourceVersion = '' }, spec }
 
 /** Keeps only the fields that scheduling and health checks need. A node's image list alone can take tens of kB. */
 function trimNode({ metadata: { name, uid = '', resourceVersion = '', labels = {} }, spec, status }: Node): Node {
-  const ready = status?.conditions?.find(({ type }) => type === 'Ready');
-  const conditions = ready && [
-    { type: 'Ready', status: ready.status, message: ready.message, lastTransitionTime: ready.lastTransitionTime },
-  ];
+  const conditions = status?.conditions
+    ?.filter(({ type }) => type === 'Ready' || type in pressures)
+    .map(({ type, status: value, message, lastTransitionTime }) => ({
+      type,
+      status: value,
+      message,
+      lastTransitionTime,
+    }));
   const facts = { allocatable: status?.allocatable, conditions };
   return { metadata: { name, uid, resourceVersion, labels }, spec, status: facts };
 }

@@ -10,7 +10,6 @@ import { Counter, Gauge, type Registry } from 'prom-client';
 import type { Clock } from './kube/clock.ts';
 import { hasEnded, type Pod } from './kube/core.ts';
 import { keyOf } from './kube/object.ts';
-import { isProbe, isReservation } from './trainingjob/desired/labels.ts';
 import { type JobSnapshot, jobMetrics } from './trainingjob/metrics.ts';
 import type { Caches, StoredJob } from './trainingjob/observe.ts';
 import { scheduledMs } from './trainingjob/startup.ts';
@@ -106,8 +105,7 @@ function observer(
 
 /** GPUs allocated to pods that are scheduled and have not terminated. */
 function allocatedGpus(pods: readonly Pod[], workers: Workers): number {
-  const requesting = pods.filter((pod) => !isReservation(pod) && !isProbe(pod));
-  const holding = requesting.filter((pod) => scheduledMs(pod) !== undefined && !hasEnded(pod));
+  const holding = pods.filter((pod) => scheduledMs(pod) !== undefined && !hasEnded(pod));
   // The operator cannot read ResourceClaims. It counts the processes instead, because each process uses one GPU.
   if (claimsGpus(workers)) return holding.length * workers.processesPerWorker;
   const resourceName = acceleratorOf(workers);

@@ -3,7 +3,6 @@ import { availableParallelism } from 'node:os';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { standbyVariable } from '@hayate/crds/elastic.ts';
 import { Redactor } from '@hayate/crds/redact.ts';
-import { probeVariable } from '@hayate/crds/waiting.ts';
 import { parseWorkerConfig } from '@hayate/crds/worker-config.ts';
 import pino from 'pino';
 import { sizeLibuvPool } from './data/loader/sizing.ts';
@@ -17,7 +16,6 @@ import { AttemptRunner } from './rank/attempt-runner.ts';
 import { readEnvironment } from './rank/environment.ts';
 import { prepareFabric } from './rank/fabric/fabric.ts';
 import { Outages } from './rank/outages.ts';
-import { probe } from './rank/probe.ts';
 import { launchRanks } from './rank/processes/launcher.ts';
 import { bindToNumaNode } from './rank/processes/numa.ts';
 import { exitCode, finished, terminationOf, terminationText } from './rank/termination.ts';
@@ -67,10 +65,7 @@ if (environment.parentOnStdin) {
   process.stdin.on('error', orphaned).on('close', orphaned).on('end', orphaned).resume();
 }
 
-const probedUrl = process.env[probeVariable];
-if (probedUrl !== undefined) {
-  terminate(await probe(probedUrl));
-} else if (process.env[standbyVariable] !== undefined) {
+if (process.env[standbyVariable] !== undefined) {
   log.info('this pod reserves a place for a worker, until the job grows');
   await sleep(2 ** 31 - 1, undefined, { signal: stopping.signal }).catch(() => {});
   terminate();
@@ -127,8 +122,7 @@ function terminate(termination: Termination = finished): never {
   if (termination !== finished) log.error(termination.message);
   // Redact secrets first. `terminationText` shortens the message, and half of a secret would not be recognized.
   const message = redactor.text(termination.message);
-  const unavailableUrl = termination.unavailableUrl && redactor.text(termination.unavailableUrl);
-  const text = terminationText({ ...termination, message, unavailableUrl }, rank, redactor.value(attempts?.lastReport));
+  const text = terminationText({ ...termination, message }, rank, redactor.value(attempts?.lastReport));
   exit(text, termination === finished ? 0 : exitCode(termination));
 }
 

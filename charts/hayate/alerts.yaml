@@ -29,14 +29,18 @@ groups:
 
       - alert: HayateCheckpointOverdue
         expr: |
-          max by (namespace, job_name) (hayate_job_checkpoint_overdue) == 1
+          (
+            max by (namespace, job_name) (hayate_job_step) - max by (namespace, job_name) (hayate_job_checkpoint_step)
+              or max by (namespace, job_name) (hayate_job_step)
+          )
+            and on (namespace, job_name) hayate_job_checkpoint_overdue == 1
             unless on (namespace, job_name) hayate_job_phase{phase=~"Succeeded|Failed|Suspended"} == 1
         for: 2m
         labels:
           severity: warning
         annotations:
           summary: "Training job {{ $labels.namespace }}/{{ $labels.job_name }} is not saving checkpoints."
-          description: "A restart loses all steps since the last checkpoint that was written."
+          description: '{{ $value | printf "%.0f" }} steps are not saved, and are lost if the workers that hold them stop.'
 
       - alert: HayateJobRestartingFrequently
         # Compare with 2.5, because increase() extrapolates, and may report three restarts as 2.99.

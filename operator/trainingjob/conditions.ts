@@ -3,6 +3,9 @@ import type { Condition, ConditionType, Phase, TrainingJobStatus } from '@hayate
 import type { EventContent } from '../kube/events.ts';
 import type { ConditionReason } from './reasons.ts';
 
+/** The status of a stored job, without validation. Use it only for jobs other than the one that is being reconciled. */
+export const statusOf = ({ status }: { status?: unknown }) => (status ?? {}) as TrainingJobStatus;
+
 export function conditionOf(status: TrainingJobStatus, type: ConditionType): Condition | undefined {
   return status.conditions?.find((condition) => condition.type === type);
 }
@@ -26,6 +29,11 @@ export function hasTrained({ progress, recovery }: TrainingJobStatus): boolean {
 
 export function isBetweenAttempts(status: TrainingJobStatus): boolean {
   return (status.attempt ?? 0) === 0 || isTrue(status, 'Suspended') || status.restarts?.nextTime !== undefined;
+}
+
+/** Whether an elastic job has ended an attempt to change its size, and does not train again yet. */
+export function isResizing(status: TrainingJobStatus): boolean {
+  return status.phase === 'Restarting' && conditionOf(status, 'Restarting')?.reason === 'Resized';
 }
 
 /**

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { configVariable } from '@hayate/crds/worker-config.ts';
 import * as fc from 'fast-check';
 import { conditionOf } from './conditions.ts';
 import { jobMetrics } from './metrics.ts';
@@ -112,6 +113,20 @@ describe('a job with dependsOn', () => {
     cluster.edit({ suspend: false });
     cluster.reconcile();
     assert.equal(cluster.status.phase, 'Starting');
+  });
+
+  it('tells its workers which jobs it has waited for, even if other jobs have taken their names since', () => {
+    const cluster = waitingFor(['a', 'b'], { suspend: true });
+    put(cluster, 'a', ['Succeeded']);
+    put(cluster, 'b', ['Succeeded'], { spec: { managedBy: 'example.com/other' } });
+    put(cluster, 'a', ['Running'], { metadata: { uid: 'a-2' } });
+    cluster.edit({ suspend: false });
+    cluster.reconcile();
+    assert.equal(cluster.podNames.length, 2);
+    for (const { spec } of cluster.pods.list()) {
+      const { value } = spec.containers[0]!.env!.find(({ name }) => name === configVariable)!;
+      assert.deepEqual(JSON.parse(value!).dependencies, [{ name: 'a', uid: 'a-1' }]);
+    }
   });
 
   it('reports an invalid spec at once, and not only after the wait', () => {

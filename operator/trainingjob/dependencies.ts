@@ -5,7 +5,7 @@ import { isManagedExternally } from '@hayate/crds/managed-by.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { keyOf } from '../kube/object.ts';
 import type { Cache, Change } from '../kube/store.ts';
-import { accepted, conditionOf, isFinished, isTrue, normal, warning } from './conditions.ts';
+import { accepted, conditionOf, isFinished, isTrue, normal, statusOf, warning } from './conditions.ts';
 import type { Plan } from './decision.ts';
 import type { Job } from './desired/labels.ts';
 import type { Observed, StoredJob } from './observe.ts';
@@ -62,7 +62,10 @@ function observeDependency(observed: Observed, name: string): Dependency {
     const recorded = observed.status.succeededDependencies?.find((each) => each.name === name);
     return recorded === undefined ? { name, state: 'Missing' } : { ...recorded, state: 'Succeeded' };
   }
-  if (isTrue(statusOf(stored), 'Succeeded')) return { name, state: 'Succeeded', uid: stored.metadata.uid ?? '' };
+  // The workers find a dependency's result by its UID. Another controller, such as MultiKueue, runs a copy of the job
+  // under another UID, so that result must be found by name.
+  const uid = isManagedExternally(stored.spec) ? '' : (stored.metadata.uid ?? '');
+  if (isTrue(statusOf(stored), 'Succeeded')) return { name, state: 'Succeeded', uid };
   return { name, state: isTrue(statusOf(stored), 'Failed') ? 'Failed' : 'Unfinished' };
 }
 
@@ -134,5 +137,3 @@ function existingJob({ jobs, identity }: Observed, name: string): StoredJob | un
   const stored = jobs.get(`${identity.namespace}/${name}`);
   return stored?.metadata.deletionTimestamp ? undefined : stored;
 }
-
-const statusOf = ({ status }: StoredJob) => (status ?? {}) as TrainingJobStatus;

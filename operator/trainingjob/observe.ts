@@ -22,7 +22,7 @@ import { controllerOf, type KubeObject, keyOf } from '../kube/object.ts';
 import type { OptionalCache } from '../kube/optional-api.ts';
 import type { Cache } from '../kube/store.ts';
 import type { TimeLeft } from './delays.ts';
-import { isProbe, isReservation, isStandby, type Job } from './desired/labels.ts';
+import { isStandby, type Job } from './desired/labels.ts';
 import { networkPolicyName } from './desired/network-policy.ts';
 import { atCurrentSize } from './desired/size.ts';
 import { withNodeLoss } from './failure/lost-nodes.ts';
@@ -65,10 +65,6 @@ export interface Observed {
   pods: Pod[];
   /** Idle pods that request the resources of missing workers, so that the job can grow. See elastic/standby.ts. */
   standby: Pod[];
-  /** The pods that hold the job's nodes during a resize. See elastic/reservations.ts. */
-  reservations: Pod[];
-  /** The pods that test a node. See phases/probes.ts. */
-  probes: Pod[];
   /** Pods left behind by a deleted job of the same name. */
   orphans: Pod[];
   otherPods: () => Pod[];
@@ -143,26 +139,27 @@ export function observe(
     .filter(isOwned)
     .map((pod) => withNodeLoss(pod, nodes, written.data ?? {}, pollAnswers))
     .sort((a, b) => (a.metadata.name < b.metadata.name ? -1 : 1));
-  const pods = owned.filter((pod) => !isStandby(pod) && !isReservation(pod) && !isProbe(pod));
+  const pods = owned.filter((pod) => !isStandby(pod));
   const service = caches.services.get(key);
   const policy = caches.networkPolicies.get(`${namespace}/${networkPolicyName(identity)}`);
   const manifest = { apiVersion, kind: resource.kind, metadata: { name, namespace }, spec: stored.spec };
   const checked = validateTrainingJob(manifest);
   const status = readStatus(written.data, pods);
   const spec = checked.ok ? withJobDefaults(checked.job.spec, status.defaults) : undefined;
+  const dependencies = status.succeededDependencies?.filter((dependency) => dependency.uid !== '');
   const own = report?.job.uid === uid ? report : undefined;
   return {
     stored,
     identity,
     deleting: deletionTimestamp !== undefined,
-    job: spec && withLoweredBudget(atCurrentSize({ ...identity, labels, annotations, spec }, status), status),
+    job:
+      spec &&
+      withLoweredBudget(atCurrentSize({ ...identity, labels, annotations, spec, dependencies }, status), status),
     problems: checked.ok ? [] : checked.problems.map((problem) => problem.message),
     status,
     written: written.data ?? (stored.status as object),
     pods,
     standby: owned.filter(isStandby),
-    reservations: owned.filter(isReservation),
-    probes: owned.filter(isProbe),
     orphans: caches.pods.indexed(key).filter((pod) => !isOwned(pod)),
     otherPods: () => caches.pods.list().filter((pod) => !isOwned(pod)),
     jobs: caches.jobs,

@@ -6,9 +6,8 @@ import { type Plan, type PlanSettings, withRequeue } from './decision.ts';
 import { awaitsDependencies, planDependencies, withTtlDeferred } from './dependencies.ts';
 import { sharedStorageProblem } from './desired/checkpoint-volume.ts';
 import type { Job } from './desired/labels.ts';
-import { deleteStaleReservations, reserveNodes } from './elastic/reservations.ts';
 import { isShrinking, resizeIfDue } from './elastic/resize.ts';
-import { createStandbyPods, deleteStaleStandbyPods } from './elastic/standby.ts';
+import { awaitHandover, createStandbyPods, deleteStaleStandbyPods } from './elastic/standby.ts';
 import { obeyKueue, obeyKueueWhileIgnored } from './kueue/admission.ts';
 import { keepRank0Pod } from './kueue/finalizer.ts';
 import { offerOfQueue } from './kueue/partial-admission.ts';
@@ -22,7 +21,6 @@ import {
   suspend,
 } from './phases/between-attempts.ts';
 import { imageOf, planAttempt } from './phases/in-attempt.ts';
-import { runProbes } from './phases/probes.ts';
 import { joinGang } from './placement/membership.ts';
 import { yieldIfBlocking } from './placement/yielding.ts';
 import { afterRejection } from './rejection.ts';
@@ -75,11 +73,11 @@ const stages: Readonly<Record<string, Stage>> = {
     amend: (plan, { observed, job, settings: { kueue, workerImage } }) =>
       kueue ? obeyKueue(observed, job, plan, kueue, workerImage) : plan,
   },
-  reservations: { amend: (plan, { observed }) => reserveNodes(observed, plan) },
+  handover: { states: ['BetweenAttempts'], amend: (plan, { observed }) => awaitHandover(observed, plan) },
 };
 
 /** These stages run after {@link stages}. Unlike `stages`, they run even if the job is invalid or being deleted. */
-const cleanupStages = [keepRank0Pod, deleteStaleStandbyPods, deleteStaleReservations, deleteOrphans, runProbes];
+const cleanupStages = [keepRank0Pod, deleteStaleStandbyPods, deleteOrphans];
 
 /** These stages run after the plan's actions were executed, and change only the status and the events. */
 const outcomeStages = [yieldUnlessShrinking, reportLostNodes, reportWorkerWarnings, reportWait, countGoodput];

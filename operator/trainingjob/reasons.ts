@@ -46,6 +46,7 @@ export const conditionReasons = [
   'PodsRefused',
   'Unschedulable',
   'NodeUnfit',
+  'Stuck',
   'AvoidedNodesNeeded',
   // Worker failures
   'Configuration',

@@ -5,7 +5,7 @@ import type { Pod } from '../kube/core.ts';
 import { isTrue } from './conditions.ts';
 import type { Job } from './desired/labels.ts';
 import type { Observed } from './observe.ts';
-import { attemptOf, type CauseClass, indexOf, isCausedByOutage, type Termination, workerState } from './restart.ts';
+import { attemptOf, type CauseClass, indexOf, isCausedByService, type Termination, workerState } from './restart.ts';
 import { hasCurrentConfig } from './spec-change.ts';
 
 /*
@@ -47,7 +47,7 @@ export function recoveryAfter(observed: Observed, job: Job, cause: Termination):
   const earlierFailures = isTrue(status, 'Running') ? 0 : (status.recovery?.consecutiveFailures ?? Infinity);
   // Do not count failures caused by a service outage or a faulty node toward `maxConsecutiveFailures`. No surviving pod
   // is at fault, and recreating all pods would lose the in-memory snapshot of the training state.
-  const failures = earlierFailures + (isCausedByOutage(cause) || cause.class === 'nodeUnfit' ? 0 : 1);
+  const failures = earlierFailures + (isCausedByService(cause) || cause.class === 'nodeUnfit' ? 0 : 1);
   const isLinkDown = cause.reason === linkDown;
   if (failures > maxConsecutiveFailures || (groupCauses.has(cause.class) && !isLinkDown)) return undefined;
   // If a node seems unreachable, replace all of its pods now. Otherwise only one of its pods would be replaced, because

@@ -3,8 +3,6 @@ import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import type { ApiError } from '../kube/errors.ts';
 import { accepted, isFinished, isTrue, warning } from './conditions.ts';
 import { type Plan, withRequeue } from './decision.ts';
-import { isProbe, isReservation } from './desired/labels.ts';
-import { cancelGrowth } from './elastic/resize.ts';
 import { isQuotaExceeded, namesPod, withAdvice } from './kubernetes-messages.ts';
 import type { Observed } from './observe.ts';
 import { firstRankOf } from './restart.ts';
@@ -33,16 +31,9 @@ export function afterRejection(observed: Observed, planned: Plan, rejection: Api
   const { job, status, nowMs } = observed;
   const message = [withAdvice(rejection.serverMessage), ...decodeProblems(rejection, job?.spec.workers)].join('; ');
   const pods = planned.actions.flatMap((action) => (action.kind === 'createPod' ? action.pod : []));
-  if (job !== undefined && pods.some(isReservation)) return cancelGrowth(observed, job, planned, message);
   const isOutage = rejection.retryable || rejection.code >= 500;
-  if (pods.some(isProbe) && !isOutage) {
-    const refusal = warning('ProbeRefused', `a broken node cannot be told from an outage: ${message}`);
-    return { ...planned, events: [...planned.events, refusal] };
-  }
   const plan = isOutage ? withRequeue(planned, outageRetryMs) : planned;
   if (isOutage && rejection.code < 500 && observed.timeLeft('rejection', transientMs) > 0) return plan;
-  // A job never gives up its workers because a probe cannot be created.
-  if (pods.some(isProbe)) return plan;
   if (job === undefined || isTrue(plan.status, 'Running') || isFinished(plan.status)) return plan;
   const isQuota = rejection.code === 403 && isQuotaExceeded(rejection.message);
   const reason = isQuota ? 'QuotaExceeded' : 'Rejected';

@@ -4,7 +4,7 @@ import * as fc from 'fast-check';
 import { backoffMs, delaySeconds } from './failure/backoff.ts';
 import { decideRestart } from './failure/policy.ts';
 import { rootCause, type Termination } from './restart.ts';
-import { SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
+import { runningCluster, SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
 
 const termination = (rank: number, kind: Termination['class'], timeMs = 0): Termination => ({
   class: kind,
@@ -17,10 +17,7 @@ const termination = (rank: number, kind: Termination['class'], timeMs = 0): Term
 const policy = trainingJobSpec.parse(specOf()).failurePolicy;
 
 describe('rootCause', () => {
-  const rankOf = (terminations: [Termination, ...Termination[]]) => {
-    const cause = rootCause(terminations, 0, 0);
-    return cause.kind === 'known' ? cause.termination.rank : cause;
-  };
+  const rankOf = (terminations: [Termination, ...Termination[]]) => rootCause(terminations).rank;
 
   it('selects the earliest finish time, regardless of observation order', () => {
     assert.equal(
@@ -39,9 +36,18 @@ describe('rootCause', () => {
   });
 
   it('waits for the root cause if only lost peers are known and workers are still running', () => {
-    assert.deepEqual(rootCause([termination(0, 'peerLost')], 1, 2000), { kind: 'wait', delayMs: 2000 });
-    assert.equal(rootCause([termination(0, 'peerLost')], 1, 0).kind, 'known');
-    assert.equal(rootCause([termination(0, 'peerLost')], 0, 2000).kind, 'known');
+    const cluster = runningCluster();
+    cluster.terminate('vgg-w0-a1', 10);
+    cluster.reconcile();
+    assert.deepEqual([cluster.status.failures, cluster.requested.requeueAfterMs], [undefined, 3000]);
+    cluster.nowMs += 3000;
+    cluster.reconcile();
+    assert.equal(cluster.status.failures?.[0]?.class, 'peerLost');
+
+    const ended = runningCluster();
+    for (const name of ended.podNames) ended.terminate(name, 10);
+    ended.reconcile();
+    assert.equal(ended.status.failures?.[0]?.class, 'peerLost');
   });
 
   it('does not depend on input order', () => {
@@ -58,8 +64,8 @@ describe('rootCause', () => {
         const terminations = list.map(([kind, time], rank) => termination(rank, kind, time * 1000));
         const shuffled = terminations.map((e) => ({ e, at: order.next().value as number })).sort((a, b) => a.at - b.at);
         assert.deepEqual(
-          rootCause(shuffled.map(({ e }) => e) as [Termination, ...Termination[]], 0, 0),
-          rootCause(terminations as [Termination, ...Termination[]], 0, 0),
+          rootCause(shuffled.map(({ e }) => e) as [Termination, ...Termination[]]),
+          rootCause(terminations as [Termination, ...Termination[]]),
         );
       }),
     );
@@ -69,7 +75,11 @@ describe('rootCause', () => {
 describe('decideRestart', () => {
   it('fails immediately on a permanent failure', () => {
     for (const kind of ['configuration', 'program', 'nonFinite', 'engineMissing'] as const) {
-      assert.equal(decideRestart(termination(0, kind), 1, [], 0, policy).kind, 'fail', kind);
+      assert.equal(
+        decideRestart(termination(0, kind), { attempt: 1, history: [], restarts: 0, policy }).kind,
+        'fail',
+        kind,
+      );
     }
   });
 
@@ -84,8 +94,16 @@ describe('decideRestart', () => {
       'unknown',
     ] as const;
     for (const kind of passing) {
-      assert.equal(decideRestart(termination(0, kind), 1, [], 9, policy).kind, 'restart', kind);
-      assert.equal(decideRestart(termination(0, kind), 1, [], 10, policy).kind, 'fail', kind);
+      assert.equal(
+        decideRestart(termination(0, kind), { attempt: 1, history: [], restarts: 9, policy }).kind,
+        'restart',
+        kind,
+      );
+      assert.equal(
+        decideRestart(termination(0, kind), { attempt: 1, history: [], restarts: 10, policy }).kind,
+        'fail',
+        kind,
+      );
     }
   });
 
@@ -93,7 +111,7 @@ describe('decideRestart', () => {
     let failures: ReturnType<typeof decideRestart>['failures'] = [];
     const long = { ...termination(0, 'killed'), message: 'x'.repeat(5000) };
     for (let attempt = 1; attempt <= 12; attempt++)
-      failures = decideRestart(long, attempt, failures, 0, policy).failures;
+      failures = decideRestart(long, { attempt, history: failures, restarts: 0, policy }).failures;
     assert.equal(failures.length, 10);
     assert.equal(failures[0]?.attempt, 12);
     assert.equal(failures[0]?.message.length, 1024);
@@ -180,10 +198,10 @@ describe('workerState', () => {
 describe('an error thrown by data', () => {
   /** The decision after each `[attempt, step]` has failed. Without a step, `data` threw before training. */
   const decisions = (...failed: [number, number?][]) => {
-    let history: Parameters<typeof decideRestart>[2] = [];
+    let history: ReturnType<typeof decideRestart>['failures'] = [];
     return failed.map(([attempt, step], restarts) => {
       const cause = { ...termination(0, 'dataFailed'), ...(step !== undefined && { step }) };
-      const { kind, failures } = decideRestart(cause, attempt, history, restarts, policy);
+      const { kind, failures } = decideRestart(cause, { attempt, history, restarts, policy });
       history = failures;
       return kind;
     });

@@ -1,7 +1,7 @@
 import { causeDistances, type FailureClass, failureClass, failureMessages } from '@hayate/crds/exit-codes.ts';
 import { defaultWorkerName } from '@hayate/crds/pod-template.ts';
 import type { Failure } from '@hayate/crds/trainingjob.ts';
-import { serviceUnavailable } from '@hayate/crds/waiting.ts';
+import { credentialsRefused, serviceUnavailable } from '@hayate/crds/waiting.ts';
 import {
   configVariable,
   labels,
@@ -31,6 +31,7 @@ export type CauseClass =
   | 'unresponsive'
   | 'unschedulable'
   | 'nodeUnfit'
+  | 'stuck'
   | 'startupTimeout';
 
 export interface Termination {
@@ -48,8 +49,13 @@ export interface Termination {
   message: string;
   step?: number;
   startupPlan?: StartupPlan;
-  unavailableUrl?: string;
   timeMs: number;
+}
+
+/** If its cause lasts for another `leftMs`, the attempt ends with `termination`. */
+export interface PendingFailure {
+  termination: Termination;
+  leftMs: number;
 }
 
 /** State of a pod's worker container. Sidecars are ignored. */
@@ -112,12 +118,7 @@ export function hasRun(pod: Pod): boolean {
   return (state?.running ?? state?.terminated ?? lastState?.terminated) !== undefined;
 }
 
-/** Whether the kubelet reports that it has not yet set up the pod's volumes, sandbox and network. */
-export function lacksSandbox({ status }: Pod): boolean {
-  return status?.conditions?.some((each) => each.type === sandboxCondition && each.status === 'False') === true;
-}
-
-export const sandboxCondition = 'PodReadyToStartContainers';
+export const areApart = (a: Pod, b: Pod) => a.spec.nodeName !== b.spec.nodeName;
 
 /** Parses the worker's termination message. Returns undefined if it is missing or invalid. */
 export function terminationMessageOf(pod: Pod): TerminationMessage | undefined {
@@ -203,7 +204,6 @@ function terminationOf(pod: Pod, terminated: Terminated, nowMs: number): Termina
       : reported?.message || excerpt || failureMessages[kind],
     ...(reported?.step === undefined ? {} : { step: reported.step }),
     ...(reported?.startupPlan && { startupPlan: reported.startupPlan }),
-    ...(reported?.unavailableUrl && { unavailableUrl: reported.unavailableUrl }),
     timeMs: Number.isNaN(finishedMs) ? nowMs : finishedMs,
   };
 }
@@ -225,6 +225,12 @@ export function podTermination(
  */
 export function withoutBlame({ node, ...termination }: Termination): Termination {
   return { ...termination, suspectedNode: node };
+}
+
+/** Blames the node of a failure, because the same has worked for `witness` on another node. */
+export function unfitNode(termination: Termination, witness: Pod): Termination {
+  const message = `${termination.message}; the same works on node ${witness.spec.nodeName}`;
+  return { ...termination, class: 'nodeUnfit', message };
 }
 
 function podDetails({ metadata, spec, status }: Pod) {
@@ -317,14 +323,20 @@ const stuckReasons: ReadonlySet<string> = new Set([
 ]);
 
 /** The first container (worker, init container or sidecar) that cannot start without user intervention. */
-export function stuckContainer({ spec, status }: Pod): { image: string; reason: string; message: string } | undefined {
-  for (const { name, state } of [...(status?.initContainerStatuses ?? []), ...(status?.containerStatuses ?? [])]) {
-    const { reason = '', message = '' } = state?.waiting ?? {};
-    if (!stuckReasons.has(reason)) continue;
-    const container = [...(spec.initContainers ?? []), ...spec.containers].find((one) => one.name === name);
-    return { image: container?.image ?? '', reason, message };
-  }
-  return undefined;
+export function stuckContainer(pod: Pod) {
+  return waitingContainers(pod).find(({ reason }) => stuckReasons.has(reason));
+}
+
+/** The containers that the kubelet has not started. The message of an init container names that container. */
+function waitingContainers({ spec, status }: Pod) {
+  return [...(status?.initContainerStatuses ?? []), ...(status?.containerStatuses ?? [])].flatMap(({ name, state }) => {
+    if (state?.waiting === undefined) return [];
+    const { reason = '', message = '' } = state.waiting;
+    const init = spec.initContainers?.find((container) => container.name === name);
+    const { image = '' } = init ?? spec.containers.find((container) => container.name === name) ?? {};
+    const subject = init ? `init container ${name}: ` : '';
+    return { image, subject, reason, message: `${subject}${message}` };
+  });
 }
 
 function waitingProblem(pod: Pod, stuck: ReturnType<typeof stuckContainer>): string | undefined {
@@ -342,13 +354,13 @@ function waitingProblem(pod: Pod, stuck: ReturnType<typeof stuckContainer>): str
   if (!isPullError(stuck.reason)) return explained(stuck);
   // A kubelet alternates between ErrImagePull and ImagePullBackOff while it retries. Use one message for both reasons,
   // so that the job's status does not keep changing.
-  return `ImagePullBackOff: check that the image ${stuck.image} exists and that the nodes may pull it (imagePullSecrets)`;
+  return `ImagePullBackOff: ${stuck.subject}check that the image ${stuck.image} exists and that the nodes may pull it (imagePullSecrets)`;
 }
 
-function otherWaitingProblem({ status }: Pod): string | undefined {
-  const waiting = [...(status?.initContainerStatuses ?? []), ...(status?.containerStatuses ?? [])]
-    .flatMap(({ state }) => state?.waiting ?? [])
-    .find(({ reason = '' }) => !['', 'ContainerCreating', 'PodInitializing'].includes(reason));
+function otherWaitingProblem(pod: Pod): string | undefined {
+  const waiting = waitingContainers(pod).find(
+    ({ reason }) => !['', 'ContainerCreating', 'PodInitializing'].includes(reason),
+  );
   return waiting && explained(waiting);
 }
 
@@ -369,6 +381,7 @@ const distances: Readonly<Record<CauseClass, number>> = {
   unresponsive: 1,
   unschedulable: 1,
   nodeUnfit: 1,
+  stuck: 1,
   podFailed: 0,
   podRejected: 0,
   evicted: 0,
@@ -380,32 +393,27 @@ export function isOwnFailure({ class: kind, exitCode }: Termination): boolean {
   return exitCode !== undefined && distances[kind] === 0 && kind !== 'evicted';
 }
 
-/** Whether a worker has failed only because a shared service was down. */
-export function isCausedByOutage({ reason }: Pick<Failure, 'reason'>): boolean {
-  return reason === serviceUnavailable;
+/** Whether a worker was moved or has exited because it could not start or reach a service, which may be down. */
+export function mayBeOutage({ class: kind, reason }: Pick<Failure, 'class' | 'reason'>): boolean {
+  return kind === 'stuck' || reason === serviceUnavailable;
+}
+
+/** Whether a worker has failed only because of a service or its credentials. The job waits for those to be repaired. */
+export function isCausedByService(failure: Pick<Failure, 'class' | 'reason'>): boolean {
+  return mayBeOutage(failure) || failure.reason === credentialsRefused;
 }
 
 /** If the workers have reported only lost peers, the operator waits this long for the root cause to appear. */
 export const causeGraceMs = 3000;
 
-export type RootCause = { kind: 'known'; termination: Termination } | { kind: 'wait'; delayMs: number };
-
 /**
  * Selects the termination that is the root cause. Terminations are compared by failure class (see
- * {@link causeDistances}), then by finish time, then by rank. If every termination is due to a lost peer, the actual
- * cause may be in a worker that is still running. In that case, the result asks the caller to wait `leftMs`.
- * @param others the number of workers that are still running
+ * {@link causeDistances}), then by finish time, then by rank.
  */
-export function rootCause(
-  terminations: readonly [Termination, ...Termination[]],
-  others: number,
-  leftMs: number,
-): RootCause {
-  const [termination] = terminations.toSorted(
+export function rootCause(terminations: readonly [Termination, ...Termination[]]): Termination {
+  return terminations.toSorted(
     (a, b) => distances[a.class] - distances[b.class] || a.timeMs - b.timeMs || a.rank - b.rank,
-  ) as [Termination, ...Termination[]];
-  const shouldWait = termination.class === 'peerLost' && others > 0 && leftMs > 0;
-  return shouldWait ? { kind: 'wait', delayMs: leftMs } : { kind: 'known', termination };
+  )[0]!;
 }
 
 /**

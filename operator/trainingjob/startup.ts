@@ -10,13 +10,14 @@ import { hashToUnit } from './failure/backoff.ts';
 import { isPullError, schedulingFailureOf } from './kubernetes-messages.ts';
 import type { Observed } from './observe.ts';
 import {
+  areApart,
+  attemptOf,
   hasRun,
   isUp,
-  lacksSandbox,
   podTermination,
-  sandboxCondition,
   stuckContainer,
   type Termination,
+  unfitNode,
   type WorkerState,
   withoutBlame,
 } from './restart.ts';
@@ -26,9 +27,16 @@ export interface Member {
   state: WorkerState;
 }
 
+/** The caller should check the attempt again after `leftMs`, which may be infinite. */
+export interface Starting {
+  kind: 'waiting';
+  wait: Wait;
+  condition: DesiredCondition;
+  leftMs: number;
+}
+
 export type Startup =
-  /** The caller should check the attempt again after `leftMs`, which may be infinite. */
-  | { kind: 'waiting'; wait: Wait; condition: DesiredCondition; leftMs: number }
+  | Starting
   /** Only some workers were scheduled within the timeout. */
   | { kind: 'partiallyScheduled'; message: string }
   | { kind: 'timedOut'; termination: Termination };
@@ -105,7 +113,7 @@ function findObstacle(observed: Observed, members: readonly Member[]): { obstacl
   const ordered = members.toSorted((a, b) => Number(isScheduled(a.pod)) - Number(isScheduled(b.pod)));
   for (const { pod, state } of ordered) {
     if (state.kind !== 'waiting') continue;
-    const problem = state.problem ?? sandboxProblem(pod);
+    const problem = state.problem ?? kubeletProblem(pod);
     if (problem === undefined) continue;
     const subject = waitCauseOf(pod, status);
     const isUsual = subject === 'Queue' || state.problem === undefined;
@@ -204,7 +212,7 @@ function startupTimeout(observed: Observed, job: Job, members: readonly Member[]
   const waiting = members.filter(({ state }) => state.kind === 'waiting');
   const stuck = waiting.find(({ pod }) => stuckContainer(pod) !== undefined);
   const { pod, state } = (stuck ?? waiting[0] ?? members.find((member) => !isUp(member.state)) ?? members[0]) as Member;
-  const problem = state.kind === 'waiting' ? state.problem : (outage ?? advice);
+  const problem = state.kind === 'waiting' ? (state.problem ?? kubeletProblem(pod)) : (outage ?? advice);
   const { startupSeconds } = job.spec.limits;
   const late = `not ready within limits.startupSeconds (${startupSeconds} s)`;
   const slowest = describeSlowest(observed.preparation);
@@ -213,11 +221,19 @@ function startupTimeout(observed: Observed, job: Job, members: readonly Member[]
   if (stuck !== undefined && !hasTrained(status) && startupSeconds >= minImagePullSeconds)
     return podTermination(pod, 'configuration', 'ContainerCannotStart', message, nowMs);
   const termination = podTermination(pod, 'startupTimeout', 'StartupTimeout', message, nowMs);
-  // If a worker on another node is further along in its startup, this pod's node may be at fault. Otherwise the delay
-  // is probably not specific to the node.
-  const isAhead = (other: Member) => (state.kind === 'waiting' ? hasRun(other.pod) : isUp(other.state));
-  const isCompared = members.some((other) => other.pod.spec.nodeName !== pod.spec.nodeName && isAhead(other));
-  return isCompared ? termination : withoutBlame(termination);
+  if (state.kind !== 'waiting') {
+    // If a worker on another node is ready, this pod's node may be at fault. Otherwise all nodes were held up alike.
+    const isCompared = members.some((other) => areApart(pod, other.pod) && isUp(other.state));
+    return isCompared ? termination : withoutBlame(termination);
+  }
+  // The pull, the sandbox, a volume or an init container hangs. A pod compares with this one only if it had to do all
+  // of that too, and at the same time. For example, rank 0 may be alone in mounting the checkpoint volume.
+  const volumeCount = ({ spec }: Pod) => spec.volumes?.length ?? 0;
+  const isComparable = (other: Pod) => attemptOf(other) === attemptOf(pod) && volumeCount(other) >= volumeCount(pod);
+  const witness = members.find((other) => areApart(pod, other.pod) && hasRun(other.pod) && isComparable(other.pod));
+  const isAvoided = status.avoidedNodes?.names.includes(pod.spec.nodeName!);
+  if (witness !== undefined && stuck === undefined && !isAvoided) return unfitNode(termination, witness.pod);
+  return withoutBlame(hasTrained(status) && stuck === undefined ? { ...termination, class: 'stuck' } : termination);
 }
 
 /**
@@ -230,10 +246,18 @@ export function rescheduleDelayMs({ uid, spec: { limits, failurePolicy } }: Job,
 }
 
 /**
- * Describes a pod that has no sandbox yet. The message refers the user to `kubectl describe`. The kubelet reports the
- * cause only in an event, and the operator has no permission to read events.
+ * Describes a pod that waits for an init container or has no sandbox yet. The kubelet reports the cause of the latter
+ * only in an event, and the operator has no permission to read events.
  */
-export function sandboxProblem(pod: Pod): string | undefined {
-  const advice = `kubectl describe pod ${pod.metadata.name} shows why`;
-  return lacksSandbox(pod) ? `the kubelet has not started it (${sandboxCondition} is False); ${advice}` : undefined;
+function kubeletProblem({ metadata: { name }, spec, status }: Pod): string | undefined {
+  const isSidecar = (container: string) => spec.initContainers?.find((each) => each.name === container)?.restartPolicy;
+  const init = status?.initContainerStatuses?.find(
+    (each) => each.state?.running && !(isSidecar(each.name) && each.started),
+  );
+  if (init) return `init container ${init.name} holds it up; kubectl logs ${name} -c ${init.name} shows why`;
+  const type = 'PodReadyToStartContainers';
+  const lacksSandbox = status?.conditions?.some((each) => each.type === type && each.status === 'False');
+  return lacksSandbox
+    ? `the kubelet has not started it (${type} is False); kubectl describe pod ${name} shows why`
+    : undefined;
 }

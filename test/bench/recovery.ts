@@ -58,7 +58,8 @@ async function measureFaults(site: Site, only: string[] | undefined, concurrency
   const { runScenarios } = await import('../cluster/nodes/trial.ts');
   const { scenarios } = await import('../cluster/nodes/scenarios.ts');
   const { stalls } = await import('../cluster/nodes/stalls.ts');
-  const all: Record<string, Scenario> = { ...stalls, ...scenarios };
+  const { tenants } = await import('../cluster/nodes/tenants.ts');
+  const all: Record<string, Scenario> = { ...stalls, ...tenants, ...scenarios };
   const unknown = only?.find((name) => !(name in all));
   if (unknown !== undefined) throw new RangeError(`unknown scenario ${unknown}: ${Object.keys(all).join(', ')}`);
   const chosen = Object.entries(all).filter(([name]) => only?.includes(name) ?? true);

@@ -63,6 +63,16 @@ export default { ...small, optimizer: () => ({ kind: 'sgd', learningRate }) };`,
     assert.equal(rig.reports(1)[0]?.weightsDigest, undisturbed);
   });
 
+  it('resumes from the very job that it has waited for, or fails if that result is gone', async () => {
+    await run({ jobUid: 'awaited', steps: 5 });
+    await run({ jobUid: 'later', steps: 10 });
+    const after = (uid: string) => ({ checkpoint: { resumeFrom: 'job' }, dependencies: [{ name: 'job', uid }] });
+    const { output } = await run({ jobUid: 'next', jobName: 'next', ...after('awaited') });
+    assert.match(output, /resuming from the checkpoint of step 5 of job job/);
+    const { message } = await run({ jobUid: 'last', jobName: 'last', ...after('removed') }, 2);
+    assert.match(message, /the result of job job \(UID removed\), which this job has waited for, is gone/);
+  });
+
   it('fails instead of starting from scratch if resumeFrom has no usable checkpoint', async () => {
     const nobody = await run({ checkpoint: { resumeFrom: 'nobody' } }, 2);
     assert.match(nobody.message, /no earlier job nobody of namespace default has a checkpoint in \S+\/checkpoints;/);

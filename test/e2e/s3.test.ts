@@ -11,6 +11,7 @@ import { S3File } from '../../worker/data/shards/s3-file.ts';
 import { DataUnavailableError } from '../../worker/errors/data-unavailable.ts';
 import { S3Storage } from '../../worker/io/storage/s3.ts';
 import { type S3Server, startS3Server } from '../../worker/io/storage/testing/s3-server.ts';
+import { failureOf } from '../../worker/program/classify.ts';
 import { mnistJob } from './local-cluster.ts';
 import { type WorkerGroupOptions, type WorkerProcess, WorkerRig } from './worker-group.ts';
 
@@ -136,6 +137,8 @@ describe('a job in S3 @e2e', function () {
     const credentials = { accessKeyId: 'test', secretAccessKey: 'rotated' };
     const denied = new S3Storage({ timeoutMs: () => 60_000 }, { ...server.config, credentials });
     await assert.rejects(new S3File(`${directory}/a.bin`, denied).size(), { code: 'dataThrew' });
+    const refusal = await new S3File(`${directory}/a.bin`, denied).size().catch((error: unknown) => error);
+    assert.partialDeepStrictEqual(failureOf(refusal, 3), { class: 'dataFailed', reason: 'CredentialsRefused' });
     server.proxy.fail('reset');
     await assert.rejects(new S3File(`${directory}/a.bin`, impatient).size(), DataUnavailableError);
   });
@@ -155,6 +158,12 @@ describe('a job in S3 @e2e', function () {
     await beginAttempt({ ...first, attempt: 2 }, {}, storage);
     assert.deepEqual((await server.contents()).uploads, []);
     await assert.rejects(throwIfFenced(first, later, storage), { code: 'fenced' });
+  });
+
+  it('reports refused credentials as such once it has started before', async () => {
+    const worker = start({ attempt: 2, env: { ...server.env, AWS_SECRET_ACCESS_KEY: 'wrong' } });
+    await outputOf(worker, 17);
+    assert.equal((await worker.ended).termination?.reason, 'CredentialsRefused');
   });
 
   it('fails permanently if the bucket does not exist', async () => {

@@ -54,6 +54,7 @@ export interface WorkerGroupOptions {
   rejoin?: boolean;
   seed?: number;
   reached?: WorkerConfig['reached'];
+  dependencies?: WorkerConfig['dependencies'];
   jobName?: string;
   device?: WorkerConfig['device'];
   precision?: WorkerConfig['training']['precision'];
@@ -285,6 +286,7 @@ export class WorkerRig {
       startupSeconds,
       rejoin: setting.rejoin,
       reached: setting.reached,
+      dependencies: setting.dependencies,
     };
   }
 

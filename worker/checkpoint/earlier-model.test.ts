@@ -50,6 +50,22 @@ describe('the model of an earlier job', () => {
     assert.deepEqual(await find(), { location });
   });
 
+  it('is that of the very job that was awaited, until a later job of the same name replaces it', async () => {
+    const job = { name: 'dpo', namespace: 'team', uid: 'own' };
+    const request = { directory, job, dependencies: [{ name: 'sft', uid: 'a' }], exportsModel: true };
+    const findAwaited = () => finishedModel('sft', request, defaultStorage);
+    startJob('a', 1);
+    finishJob('a');
+    for (const file of ['models/team/sft/config.json', 'a/2/result.json']) utimesSync(join(directory, file), 2, 2);
+    startJob('b', 3);
+    assert.deepEqual(await findAwaited(), { location });
+    write('models/team/sft/config.json', {});
+    await assertRefused(findAwaited(), /job sft \(UID a\).* is gone: a later job of that name has replaced it/);
+    finishJob('b');
+    rmSync(join(directory, 'a'), { recursive: true });
+    await assertRefused(findAwaited(), /the result of job sft \(UID a\), which this job has waited for, is gone/);
+  });
+
   it('is refused if the export failed', async () => {
     startJob('a', 1);
     write('a/1/result.json', { final: {} });

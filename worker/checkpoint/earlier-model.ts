@@ -1,8 +1,16 @@
+import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { joinLocation } from '../io/storage/location.ts';
 import type { Storage } from '../io/storage/storage.ts';
 import { modifiedMs } from './file.ts';
-import { attemptDirectory, jobDirectory, jobFileName, listAttempts, listCheckpoints } from './job-directory.ts';
-import { earlierJob, type JobFile, missingJobMessage } from './jobs.ts';
+import {
+  attemptDirectory,
+  jobDirectory,
+  jobFileName,
+  listAttempts,
+  listCheckpoints,
+  resultName,
+} from './job-directory.ts';
+import { awaitedUid, earlierJob, goneResultMessage, type JobFile, missingJobMessage } from './jobs.ts';
 import { readFinalReport } from './result.ts';
 
 /** The name in `job:NAME`, or undefined if `source` is a path or URL. */
@@ -15,7 +23,7 @@ export function modelDirectory(directory: string, { namespace, name }: Pick<JobF
   return joinLocation(directory, 'models', namespace, name);
 }
 
-export interface EarlierModelRequest {
+export interface EarlierModelRequest extends Pick<WorkerConfig, 'dependencies'> {
   /** The job's checkpoint.directory. */
   directory: string;
   job: JobFile;
@@ -26,15 +34,17 @@ export interface EarlierModelRequest {
 export type EarlierModel = { location: string } | { problem: string; kind: 'invalid' | 'missing' };
 
 /**
- * Finds the model that the latest job named `name` has exported. Returns a problem if that job has not finished. Until
- * then, its model folder may be empty, incomplete, or left over from an older job with the same name.
+ * Finds the model that job `name` has exported. That is the job that this one has waited for, or else the latest job of
+ * that name. Returns a problem if that job has not finished. Until then, its model folder may be empty, incomplete, or
+ * left over from an older job with the same name.
  * @throws StorageError
  */
 export async function finishedModel(
   name: string,
-  { directory, job, exportsModel }: EarlierModelRequest,
+  request: EarlierModelRequest,
   storage: Storage,
 ): Promise<EarlierModel> {
+  const { directory, job, exportsModel } = request;
   if (!/^[a-z0-9][a-z0-9.-]*$/.test(name)) {
     const problem = `it must name a job of namespace ${job.namespace}`;
     return { kind: 'invalid', problem: `${problem}; for a job of another namespace, give the folder of its model` };
@@ -48,24 +58,46 @@ export async function finishedModel(
 
   const latest = await earlierJob(directory, { ...job, name }, storage, startedMs);
   const howToWait = `A job with steps: 0 saves no model. To wait for a job that trains, add { name: ${name} } to spec.dependsOn`;
-  if (latest === undefined)
+  const awaited = awaitedUid(request, name);
+  const uid = awaited ?? latest?.uid;
+  if (uid === undefined)
     return { kind: 'missing', problem: `${missingJobMessage(directory, { ...job, name })}. ${howToWait}` };
-  const place = { directory, jobUid: latest.uid };
-  const reports = await Array.fromAsync(await listAttempts(place, storage), (attempt) =>
-    readFinalReport(attemptDirectory({ ...place, attempt }), storage),
-  );
-  const report = reports.find((each) => each !== undefined);
-  if (report?.model !== undefined) return { location };
-  if (report !== undefined) {
+  const result = await resultOf(directory, uid, storage);
+  if (result?.hasModel === false) {
     const advice = `run hayate export ${name}, and name its output instead`;
     return { kind: 'missing', problem: `job ${name} has finished, but could not export its model; ${advice}` };
   }
+  if (result !== undefined) {
+    const isReplaced = uid !== latest?.uid && (await hasChangedSince(location, result.finishedMs, storage));
+    if (!isReplaced) return { location };
+    const problem = `the model of job ${name} (UID ${uid}), which this job has waited for, is gone: a later job of that name has replaced it`;
+    return { kind: 'missing', problem: `${problem}; to start from the new model, delete this job and apply it again` };
+  }
+  if (awaited !== undefined) return { kind: 'missing', problem: goneResultMessage(directory, { name, uid }) };
   const hasOlderModel = (await storage.list(location)).length > 0;
   const alternative = hasOlderModel ? `, or name ${location} for the model of an older job of that name` : '';
   return {
     kind: 'missing',
     problem: `job ${name} has not finished: it is still running, or has failed. ${howToWait}${alternative}`,
   };
+}
+
+/** Returns undefined if the job has not finished. A job writes its result after it has exported its model. */
+async function resultOf(directory: string, jobUid: string, storage: Storage) {
+  for (const attempt of await listAttempts({ directory, jobUid }, storage)) {
+    const attemptPath = attemptDirectory({ directory, jobUid, attempt });
+    const report = await readFinalReport(attemptPath, storage);
+    if (report === undefined) continue;
+    const finishedMs = (await modifiedMs(joinLocation(attemptPath, resultName), storage)) ?? 0;
+    return { hasModel: report.model !== undefined, finishedMs };
+  }
+  return undefined;
+}
+
+async function hasChangedSince(folder: string, sinceMs: number, storage: Storage): Promise<boolean> {
+  const files = await storage.list(folder);
+  const timesMs = await Promise.all(files.map((file) => modifiedMs(joinLocation(folder, file), storage)));
+  return timesMs.some((timeMs = 0) => timeMs > sinceMs);
 }
 
 /** When a job's latest attempt started. This is job.json's modification time, as each attempt rewrites that file. */

@@ -47,11 +47,27 @@ export function isNamedBy({ name, uid }: JobFile, resumeFrom: string): boolean {
   return [name, uid].includes(basename(resumeFrom));
 }
 
+/**
+ * Returns the UID of the job named `name` that this job has waited for through spec.dependsOn. Undefined if the job has
+ * not waited for that name, which then stands for the latest job that had it.
+ */
+export function awaitedUid({ dependencies }: Pick<WorkerConfig, 'dependencies'>, name: string): string | undefined {
+  return dependencies?.find((dependency) => dependency.name === name)?.uid;
+}
+
 export function missingJobMessage(directory: string, { namespace, name }: Pick<JobFile, 'namespace' | 'name'>): string {
-  const why = isS3(directory)
+  return `no earlier job ${name} of namespace ${namespace} has a checkpoint in ${directory}; ${storageAdvice(directory)}`;
+}
+
+export function goneResultMessage(directory: string, { name, uid }: Pick<JobFile, 'name' | 'uid'>): string {
+  const gone = `the result of job ${name} (UID ${uid}), which this job has waited for, is gone from ${directory}`;
+  return `${gone}, or was never there; ${storageAdvice(directory)}`;
+}
+
+function storageAdvice(directory: string): string {
+  return isS3(directory)
     ? 'both jobs need the same checkpoint.directory'
     : 'in a cluster both jobs need the same volume in checkpoint.volumeClaimName';
-  return `no earlier job ${name} of namespace ${namespace} has a checkpoint in ${directory}; ${why}`;
 }
 
 /**

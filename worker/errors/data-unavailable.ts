@@ -6,22 +6,15 @@ import { ProgramError } from './program-error.ts';
  */
 export class DataUnavailableError extends ProgramError {
   readonly blamedRank: number | undefined;
-  /**
-   * If a remote service does not answer, the URL of the failed request, without credentials. The job then retries for
-   * as long as the outage lasts.
-   */
-  readonly unavailableUrl: string | undefined;
+  /** Whether a remote service does not answer. The job then retries for as long as the outage lasts. */
+  readonly isOutage: boolean;
   constructor(
     message: string,
-    {
-      cause,
-      blamedRank,
-      unavailableUrl,
-    }: { cause?: unknown; blamedRank?: number; unavailableUrl?: string | undefined },
+    { cause, blamedRank, isOutage = false }: { cause?: unknown; blamedRank?: number; isOutage?: boolean },
   ) {
     super('dataThrew', message, { cause });
     this.blamedRank = blamedRank;
-    this.unavailableUrl = unavailableUrl;
+    this.isOutage = isOutage;
   }
 }
 

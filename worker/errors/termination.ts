@@ -37,6 +37,7 @@ export const failureReasons = [
   'InvalidCredentials',
   // Checkpoints
   'DiskFull',
+  'CredentialsRefused',
   'VolumeUnusable',
   'StorageNotShared',
   'NothingToResume',
@@ -83,8 +84,6 @@ export interface Termination {
   /** If this worker lost a peer: the failure class that the peer reported, if any. */
   rootClass?: FailureClass | undefined;
   startupPlan?: StartupPlan | undefined;
-  /** If a data source does not answer: the URL of the failed request, which the operator then probes. */
-  unavailableUrl?: string | undefined;
 }
 
 export interface ComputeFailure extends Termination {

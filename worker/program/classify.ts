@@ -7,6 +7,7 @@ import { GraphError } from '../errors/graph-error.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
 import { ConfigurationError, ProgramError, textOf } from '../errors/program-error.ts';
 import { type ComputeFailure, type FailureReason, reasonOf } from '../errors/termination.ts';
+import { hasRefusedCredentials } from '../io/storage/storage-error.ts';
 import { withLocation } from './error-location.ts';
 
 type Class = ComputeFailure['class'];
@@ -39,9 +40,8 @@ export function failureOf(error: unknown, step: number | undefined, module?: str
   });
   if (error instanceof DataError) return { ...error.failure, step };
   if (error instanceof DataUnavailableError) {
-    const { message, blamedRank, unavailableUrl } = error;
-    if (unavailableUrl === undefined) return failure('dataUnavailable', 'dataUnavailable', message, blamedRank);
-    return { ...failure('dataUnavailable', 'serviceUnavailable', message, blamedRank), unavailableUrl };
+    const { message, blamedRank, isOutage } = error;
+    return failure('dataUnavailable', isOutage ? 'serviceUnavailable' : 'dataUnavailable', message, blamedRank);
   }
   // If `fromPretrained` cannot reach the Hub, its error gets wrapped in another error. Classify the original error.
   if ((error instanceof ProgramError || error instanceof GraphError) && error.cause instanceof DataUnavailableError)
@@ -50,7 +50,9 @@ export function failureOf(error: unknown, step: number | undefined, module?: str
   if (error instanceof ProgramError || error instanceof GraphError) {
     const cause = error.code === 'dataThrew' ? 'dataFailed' : 'program';
     const isOfWeights = error.cause instanceof ProgramError && error.cause.code === 'badWeights';
-    return failure(cause, isOfWeights ? 'badWeights' : error.code, withLocation(error.message, error, module));
+    const message = withLocation(error.message, error, module);
+    if (cause === 'dataFailed' && hasRefusedCredentials(error)) return failure(cause, 'credentialsRefused', message);
+    return failure(cause, isOfWeights ? 'badWeights' : error.code, message);
   }
   if (error instanceof NonFiniteError) return { ...failure('nonFinite', error.code, error.message), step: error.step };
   if (error instanceof AllReduceError) {

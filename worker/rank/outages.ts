@@ -6,12 +6,18 @@ type Outage = NonNullable<WorkerReport['outage']>;
 const outageValidMs = 60_000;
 /** How long `isPolled` stays true after a poll. The operator polls every 5 to 15 s. */
 const pollValidMs = 60_000;
+/** The time between two tries of the storage. The first try waits as long, so that a quick start needs none. */
+const tryIntervalMs = 10_000;
+/** The outcome of a try is reported for this long, which covers the next try and one poll. */
+const tryValidMs = 30_000;
 
 /** Tracks outages of the shared services that a rank needs, such as storage, and reports them to the operator. */
 export class Outages {
   readonly #clock: () => number;
   readonly #failures = new Map<Outage['service'], { message: string; atMs: number }>();
   #polledMs = -Infinity;
+  #nextTryMs = 0;
+  #lastTry: { reachesStorage: boolean; atMs: number } | undefined;
 
   /** @param clock monotonic milliseconds */
   constructor(clock: () => number) {
@@ -29,11 +35,30 @@ export class Outages {
     return this.#clock() - this.#polledMs < pollValidMs;
   }
 
-  /** Answers the operator's poll. */
-  report(): Pick<WorkerReport, 'outage'> {
+  /** Whether a recent request to `service` has failed, and none has succeeded since. */
+  has(service: Outage['service']): boolean {
+    return this.#clock() - (this.#failures.get(service)?.atMs ?? -Infinity) < outageValidMs;
+  }
+
+  /**
+   * Answers the operator's poll. The operator compares `reachesStorage` of several workers, to find out whether the
+   * storage is down or only one node cannot reach it.
+   * @param tryStorage resolves with whether the storage answers. It runs in the background while the polls pass it.
+   */
+  report(tryStorage?: () => Promise<boolean>): Pick<WorkerReport, 'outage' | 'reachesStorage'> {
     const nowMs = this.#clock();
+    if (tryStorage === undefined || !this.isPolled) {
+      this.#nextTryMs = nowMs + tryIntervalMs;
+    } else if (nowMs >= this.#nextTryMs) {
+      this.#nextTryMs = nowMs + tryIntervalMs;
+      void tryStorage().then((reachesStorage) => (this.#lastTry = { reachesStorage, atMs: this.#clock() }));
+    }
     this.#polledMs = nowMs;
-    const [service, failure] = [...this.#failures].find(([, { atMs }]) => nowMs - atMs < outageValidMs) ?? [];
-    return service && failure ? { outage: { service, message: failure.message } } : {};
+    const [service, failure] = [...this.#failures].find(([each]) => this.has(each)) ?? [];
+    const tried = this.#lastTry;
+    return {
+      ...(service && failure && { outage: { service, message: failure.message } }),
+      ...(tried && nowMs - tried.atMs < tryValidMs && { reachesStorage: tried.reachesStorage }),
+    };
   }
 }

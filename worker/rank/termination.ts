@@ -1,11 +1,10 @@
 import { exitCodes, type FailureClass } from '@hayate/crds/exit-codes.ts';
-import { maxUrlLength } from '@hayate/crds/waiting.ts';
 import type { TerminationMessage, WorkerReport } from '@hayate/crds/worker-config.ts';
 import { AllReduceError, allReduceClasses } from '../errors/all-reduce-error.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
 import { PortInUseError } from '../errors/port-in-use.ts';
 import { type FailureReason, reasonOf, type Termination } from '../errors/termination.ts';
-import { StorageError, type StorageErrorCode } from '../io/storage/storage-error.ts';
+import { hasRefusedCredentials, StorageError, type StorageErrorCode } from '../io/storage/storage-error.ts';
 import { MembershipError } from '../membership/member.ts';
 
 export class WorkerError extends Error {
@@ -61,7 +60,7 @@ export function terminationOf(error: unknown): Termination {
   if (error instanceof PortInUseError) return named('configuration', 'portInUse', error);
   if (error instanceof StorageError) {
     const { class: cause, code } = storageTerminations[error.code];
-    return named(cause, code, error);
+    return named(cause, cause === 'storage' && hasRefusedCredentials(error) ? 'credentialsRefused' : code, error);
   }
   const message = error instanceof Error ? (error.stack ?? error.message) : String(error);
   return { class: 'unknown', reason: 'Unexpected', message };
@@ -139,7 +138,7 @@ export function terminationText(
     last && isLong
       ? { ...last, validation: undefined, best: undefined, initialWeights: undefined, data: undefined, warnings }
       : last;
-  const { class: cause, reason, step, blamedRank, startupPlan, unavailableUrl } = termination;
+  const { class: cause, reason, step, blamedRank, startupPlan } = termination;
   const text = (message: string) =>
     JSON.stringify({
       class: cause,
@@ -149,7 +148,6 @@ export function terminationText(
       message,
       ...(blamedRank === undefined ? {} : { blamedRank }),
       ...(startupPlan === undefined ? {} : { startupPlan }),
-      ...(unavailableUrl && { unavailableUrl: unavailableUrl.slice(0, maxUrlLength) }),
       ...(report === undefined ? {} : { report }),
     } satisfies TerminationMessage);
   let message = termination.message;

@@ -828,6 +828,7 @@ versions:
                       - Storage
                       - Registry
                       - DataSource
+                      - Credentials
                       - APIServer
                       - Job
                       - User
@@ -1435,7 +1436,7 @@ versions:
                       maxLength: 253
                     suspectedNode:
                       type: string
-                      description: Set instead of node if the workers on all nodes were affected alike. New pods prefer other nodes.
+                      description: Set instead of node if no worker on another node has done better. New pods prefer other nodes.
                       maxLength: 253
                     container:
                       type: string
@@ -1455,10 +1456,6 @@ versions:
                       type: string
                       description: Last output of a container that exited without a report.
                       maxLength: 2048
-                    unavailableUrl:
-                      type: string
-                      description: The URL of a data source that did not answer.
-                      maxLength: 256
                     step:
                       type: integer
                       format: int64

@@ -24,10 +24,11 @@ HayateJobStalled: |-
   ```
 HayateCheckpointOverdue: |-
   **Meaning.** A checkpoint has failed, or takes longer than a quarter of `checkpoint.timeoutSeconds` plus 0.6 s per
-  million parameters. A restart would lose the steps since `status.checkpoint.step`.
+  million parameters. The alert and the condition `CheckpointOverdue` say how many steps a restart could lose.
 
   **Mitigation.** Do not delete the pods: no step is lost if the storage recovers within `checkpoint.timeoutSeconds`, or
-  at any time for S3 if that is unset. If it is only slow, raise that timeout. The log of worker 0 has the error:
+  at any time for S3 if that is unset. A job on one node is moved to a free node after `limits.startupSeconds`, and loses
+  those steps, so raise that limit if S3 is down. If the storage is only slow, raise the timeout. The log of worker 0 has the error:
 
   - `no response`: check the volume's server and mount, or the S3 endpoint.
   - `is unavailable`: check the S3 service, and any NetworkPolicy that restricts egress.
@@ -50,8 +51,8 @@ HayateJobRestartingFrequently: |-
   - `evicted`, `podDeleted`: raise the job's priority, wait until the drain is over, or request the disk or memory that
     the message names.
   - `unschedulable`: the node that Kueue assigned has lost a GPU, or runs pods that Kueue does not know.
-  - `nodeUnfit`: the node cannot pull the image, create a sandbox or a container, or reach S3, DNS or a data source. See
-    the message.
+  - `nodeUnfit`: the node cannot start a pod or reach S3, but another can. See the message.
+  - `stuck`: a worker could not start or reach a service, and was moved. Check the service, and then `suspectedNode`.
   - `credentials`: the job's Secret was replaced. Check who can write Secrets in the namespace.
   - `networkFailed`: check the links and switch ports of the adapters or addresses in the message.
   - `allReduceTimeout`, `peerLost`: the network is slow or blocked, possibly by a NetworkPolicy. If a rank was silent,

@@ -140,7 +140,9 @@ export function observeJob(before: JobState, job: TrainingJob): Observation {
     }
   }
   const raised = status.conditions?.filter(({ type, status }) => warningTypes.has(type) && status === 'True');
-  events.push(...newWarnings(state, raised));
+  // The number of unsaved steps grows with each update, and would repeat its warning.
+  const lasting = raised?.map((each) => ({ ...each, message: each.message.replace(/\. Unsaved steps: \d+$/, '') }));
+  events.push(...newWarnings(state, lasting));
   if (state.phase === 'Starting' && state.ready !== before.ready) {
     events.push({ event: 'ready', job: state.name, ready: state.ready, workers: state.workers });
   }

@@ -1,8 +1,7 @@
-import { hash } from 'node:crypto';
 import type { OwnerReference } from '@hayate/crds/object-meta.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { apiVersion, resource } from '@hayate/crds/trainingjob.ts';
-import { labels } from '@hayate/crds/worker-config.ts';
+import { labels, type WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { Pod } from '../../kube/core.ts';
 
 /** A validated job: its identity and its spec with defaults applied. */
@@ -18,6 +17,8 @@ export interface Job {
   maxReplicas?: number;
   /** A smaller memory budget for the retry of a job that ran out of memory. Ignored if `spec.memory.budget` is set. */
   loweredBudget?: string;
+  /** The jobs of `spec.dependsOn` that this job has waited for. */
+  dependencies?: WorkerConfig['dependencies'];
   /** True on a local cluster, where all pods share a directory and so need no checkpoint volume. */
   hasSharedVolume?: boolean | undefined;
 }
@@ -40,33 +41,6 @@ export function labelsOf(
 /** Whether a pod is a standby pod, which idles to reserve a node for a missing worker. See elastic/standby.ts. */
 export function isStandby({ metadata }: Pod): boolean {
   return metadata.labels?.['app.kubernetes.io/component'] === 'standby';
-}
-
-/** Labels of the pods that hold a job's nodes during a resize. See elastic/reservations.ts. */
-export const reservationLabels = { 'app.kubernetes.io/component': 'reservation', [managedBy.label]: managedBy.value };
-
-export function isReservation({ metadata }: Pod): boolean {
-  return metadata.labels?.['app.kubernetes.io/component'] === 'reservation';
-}
-
-/**
- * Labels of the pods that test a node. See phases/probes.ts. A probe has the component of a worker, so that a
- * NetworkPolicy for workers also restricts the probe.
- */
-export const probeLabels = {
-  'app.kubernetes.io/name': 'hayate',
-  'app.kubernetes.io/component': 'worker',
-  'hayate.dev/probe': 'true',
-  [managedBy.label]: managedBy.value,
-};
-
-export function isProbe({ metadata }: Pod): boolean {
-  return metadata.labels?.['hayate.dev/probe'] !== undefined;
-}
-
-/** Stands for `text` in a name or a label value, which allow only a few characters. */
-export function shortDigest(text: string): string {
-  return hash('sha256', text).slice(0, 10);
 }
 
 export function selectorOf(job: Pick<Job, 'name'>): string {

@@ -135,6 +135,7 @@ function configOf(job: Job, index: number, attempt: number, forRank0: ForRank0, 
     communication,
     memory: { ...memory, budget: memory.budget ?? job.loweredBudget },
     checkpoint,
+    dependencies: job.dependencies,
     pod: { ...podResourcesOf(job.spec), ...(job.hasSharedVolume && { hasSharedStorage: true }) },
     gracePeriodSeconds: typeof grace === 'number' ? grace : undefined,
     // Twice the limit: a worker may wait once for the last pod to be scheduled, and once more for that pod to start.

@@ -4,7 +4,9 @@ import type { Failure, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { hasEnded, hostnameLabel, type Pod } from '../../kube/core.ts';
 import { conditionOf, isBetweenAttempts, isTrue } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
+import { podName } from '../desired/pod.ts';
 import { usableSizes } from '../desired/size.ts';
+import { movesSinceTraining, suspectedNodeOf } from '../failure/avoided-nodes.ts';
 import { lossOfNode, lossOfPodNode, nodeLossDetectionMs } from '../failure/lost-nodes.ts';
 import { isOlder, waitsToGrow } from '../gang/waiting-jobs.ts';
 import { schedulingFailureOf } from '../kubernetes-messages.ts';
@@ -105,10 +107,25 @@ function placedWorkers(observed: Observed, size: number): number | undefined {
   if (hasEphemeralCheckpoints(status) && members.some(isSurvivingRank0)) return undefined;
 
   const pending = members.filter((pod) => scheduledMs(pod) === undefined);
-  const placed = members.filter((pod) => !pending.includes(pod) && !isLost(pod)).length;
-  const lacksNode = members.length < size || pending.length > 0;
+  const stuck = members.filter((pod) => hasReturnedInVain(observed, pod));
+  const placed = members.filter((pod) => !pending.includes(pod) && !stuck.includes(pod) && !isLost(pod)).length;
+  const lacksNode = members.length < size || pending.length > 0 || stuck.length > 0;
   const isShort = lacksNode && pending.every((pod) => isReasonToShrink(pod, observed));
   return isShort ? placed : undefined;
+}
+
+/**
+ * Whether a pod is back on the only node on which a worker has been stuck for `limits.startupSeconds`. No other node
+ * has room then, so a smaller size is the job's one way to leave this node.
+ */
+function hasReturnedInVain({ job, status }: Observed, pod: Pod): boolean {
+  const moves = movesSinceTraining(status);
+  const [latest] = moves;
+  if (latest?.attempt !== attemptOf(pod) - 1 || latest.pod !== podName(job!, indexOf(pod), latest.attempt))
+    return false;
+  const idleMs = Date.parse(latest.time) - Date.parse(conditionOf(status, 'Running')!.lastTransitionTime);
+  const isAlwaysHere = moves.every((move) => suspectedNodeOf(move) === pod.spec.nodeName);
+  return isAlwaysHere && idleMs >= 1000 * job!.spec.limits.startupSeconds;
 }
 
 /** Whether the job can drop its unschedulable pods by shrinking, instead of reusing a node where it has failed. */

@@ -5,7 +5,6 @@ import { hasEnded, type Node } from '../../kube/core.ts';
 import { ApiError } from '../../kube/errors.ts';
 import { Store } from '../../kube/store.ts';
 import { conditionOf } from '../conditions.ts';
-import { isReservation } from '../desired/labels.ts';
 import { SimulatedCluster, specOf } from '../testing/simulated-cluster.ts';
 import { SimulatedKueue } from '../testing/simulated-kueue.ts';
 
@@ -45,7 +44,7 @@ class Pool extends SimulatedCluster {
   }
 
   #place(name: string): void {
-    const used = this.pods.list().flatMap((pod) => (hasEnded(pod) || isReservation(pod) ? [] : pod.spec.nodeName));
+    const used = this.pods.list().flatMap((pod) => (hasEnded(pod) ? [] : pod.spec.nodeName));
     const node = this.#nodes.list().find(({ metadata }) => !used.includes(metadata.name));
     if (node === undefined) return this.schedule(name, { reason: 'Unschedulable', message: `Insufficient ${gpu}` });
     this.pod(name).spec.nodeName = node.metadata.name;
@@ -126,27 +125,12 @@ describe('an elastic job', () => {
     const pool = new Pool(4);
     let quota = 3;
     const refusal = new ApiError(403, 'Forbidden', 'exceeded quota');
-    pool.admitPod = (pod) => (isReservation(pod) || pool.podNames.length < quota ? undefined : refusal);
+    pool.admitPod = () => (pool.podNames.length < quota ? undefined : refusal);
     pool.advance(200);
     assert.deepEqual([pool.sizes, pool.status.phase], [[3], 'Running']);
     quota = 4;
     pool.advance(200);
     assert.deepEqual([pool.sizes, pool.status.phase], [[3, 4], 'Running']);
-  });
-
-  it('keeps training at its size, and says why, if its nodes cannot be reserved', () => {
-    const pool = new Pool(3);
-    pool.advance(200);
-    const { attempt } = pool.status;
-    pool.admitPod = (pod) => (isReservation(pod) ? new ApiError(403, 'Forbidden', 'too many pods') : undefined);
-    pool.setNode(3, true);
-    pool.advance(140);
-    assert.partialDeepStrictEqual(pool.status, { phase: 'Running', attempt });
-    assert.match(pool.status.elastic!.resizes[0]!.message, /its nodes cannot be reserved: too many pods/);
-    assert.ok(pool.events.includes('ReservationRefused'));
-    pool.admitPod = () => undefined;
-    pool.advance(400);
-    assert.deepEqual([pool.status.workers?.summary, pool.pods.list().length], ['4/4', 4]);
   });
 
   it('keeps its admission while another Workload waits for the quota', () => {

@@ -19,6 +19,7 @@ import {
 } from '../conditions.ts';
 import { type Plan, withRequeue } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
+import { movesSinceTraining, suspectedNodeOf } from '../failure/avoided-nodes.ts';
 import type { Observed } from '../observe.ts';
 import { restartUncounted, waitForNextAttempt } from '../status/end-attempt.ts';
 import { decideSize, minPatienceMs, type SizeChange } from './decide.ts';
@@ -153,31 +154,6 @@ function resize(observed: Observed, job: Job, { state, to }: SizeChange): Plan {
   return { actions: [], status: { ...ended, restarts, elastic }, events, wait };
 }
 
-/**
- * Amends a planned resize after the API server has refused the placeholder pods that reserve the job's nodes.
- *
- * - If the job was about to grow, the resize is cancelled and recorded with an unchanged size.
- * - If the job uses Kueue, it grows anyway. Kueue's webhook may refuse every placeholder pod, so cancelling could keep
- *   the job from ever growing.
- * - Any other resize proceeds, since the job cannot train at its current size.
- */
-export function cancelGrowth(observed: Observed, job: Job, planned: Plan, refusal: string): Plan {
-  const { status, nowMs } = observed;
-  if (isBetweenAttempts(status)) return planned;
-  const cause = `its nodes cannot be reserved: ${refusal}`;
-  const events = [warning('ReservationRefused', cause)];
-  const { replicas } = job.spec.workers;
-  const isGrowth = isTrue(status, 'Running') && planned.status.failures?.[0]?.attempt !== status.attempt;
-  if (!isGrowth || usesKueue(status)) return { ...planned, events: [...planned.events, ...events] };
-  const resizes = resizesWith(status, { time: timestamp(nowMs), from: replicas, to: replicas, message: cause });
-  return {
-    actions: [],
-    status: { ...status, elastic: { ...status.elastic, replicas, resizes } },
-    events,
-    wait: 'Nothing',
-  };
-}
-
 const stepsLostWarning =
   'training starts again from step 0, because the checkpoints were in the pod of rank 0 (set checkpoint.volumeClaimName)';
 
@@ -187,8 +163,11 @@ function causeOf(state: SizeChange['state'], status: TrainingJobStatus): string 
       return describeExclusion(status.elastic!.excluded![0]!);
     case 'Admitted':
       return 'that is what Kueue has admitted';
-    case 'Short':
-      return `the other workers cannot be placed (${conditionOf(status, 'Running')?.message})`;
+    case 'Short': {
+      const [move] = movesSinceTraining(status);
+      const stuck = move ? `; a worker was stuck on node ${suspectedNodeOf(move)}: ${move.message}` : '';
+      return `the other workers cannot be placed (${conditionOf(status, 'Running')?.message})${stuck}`;
+    }
     case 'Spare':
       return isTrue(status, 'Admitted')
         ? 'nodes were added, so the job asks Kueue for its full size, and may get less'
@@ -203,7 +182,9 @@ function causeOf(state: SizeChange['state'], status: TrainingJobStatus): string 
 function resizesWith(status: TrainingJobStatus, entry: Resize): Resize[] {
   const resizes = status.elastic?.resizes ?? [];
   const [latest, ...earlier] = resizes;
-  const isCorrection = latest !== undefined && latest.to > latest.from && !hasTrainedSince(status, latest.time);
+  const isUntriedGrowth = latest !== undefined && latest.to > latest.from && !hasTrainedSince(status, latest.time);
+  // A growth that has cost nodes keeps its entry, since that entry delays the next growth.
+  const isCorrection = isUntriedGrowth && entry.to >= latest.from;
   const from = isCorrection ? latest.from : entry.from;
   const added = { ...entry, from, message: entry.message.slice(0, maxMessageLength) };
   return [added, ...(isCorrection ? earlier : resizes)].slice(0, maxElasticEntries);

@@ -1,18 +1,21 @@
 /**
  * An elastic job below its full size has an idle standby pod for each missing worker. A standby pod requests a worker's
- * resources, so an autoscaler adds a node for it. When the pod is scheduled, the job can grow.
+ * resources, so an autoscaler adds a node for it. When the pod is scheduled, the job can grow. While another job
+ * resizes, pending standby pods are held back, because they would take the nodes that this job frees for a moment.
  */
 import { standbyVariable } from '@hayate/crds/elastic.ts';
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import { configVariable, labels } from '@hayate/crds/worker-config.ts';
 import { type Container, hasEnded, type Pod } from '../../kube/core.ts';
-import { isFinished, normal } from '../conditions.ts';
+import { isFinished, isResizing, normal, statusOf } from '../conditions.ts';
 import { type Action, type Plan, withRequeue } from '../decision.ts';
 import { type Job, labelsOf } from '../desired/labels.ts';
 import { desiredPod } from '../desired/pod.ts';
 import { nodesToAvoid, withAvoidedNodes } from '../failure/avoided-nodes.ts';
 import { lossOfPodNode } from '../failure/lost-nodes.ts';
 import type { Observed } from '../observe.ts';
+import { mayTakeNodeOf } from '../placement/competition.ts';
+import { isActive } from '../placement/membership.ts';
 import { removePods } from '../removal.ts';
 import { attemptOf } from '../restart.ts';
 import { canGrow, hasNewNodes, isFinishing, usesKueue } from './facts.ts';
@@ -22,6 +25,10 @@ const avoidedAnnotation = 'hayate.dev/avoided-nodes';
 const retryMs = 60_000;
 /** How long a job runs without standby pods after `releaseStandbyPods`. The pause ends early if nodes are added. */
 const pauseMs = 3_600_000;
+/** How long a job that resizes keeps its nodes, so that other jobs can withdraw their pending pods first. */
+const handoverMs = 30_000;
+/** Standby pods are held back for at most this long after a job that resizes has begun to create its new pods. */
+const placementMs = 60_000;
 
 export function createStandbyPods(observed: Observed, job: Job, plan: Plan, image: string): Plan {
   if (!wantsStandbyPods(observed, job) || !canGrow(observed.status) || !canGrow(plan.status)) return plan;
@@ -31,7 +38,7 @@ export function createStandbyPods(observed: Observed, job: Job, plan: Plan, imag
     standbyPod(observed, job, replicas + at, image),
   );
   const creations = pods.flatMap((pod): Action[] =>
-    existing.has(pod.metadata.name) ? [] : [{ kind: 'createPod', pod }],
+    existing.has(pod.metadata.name) || isHeldBack(observed, pod) ? [] : [{ kind: 'createPod', pod }],
   );
   return { ...plan, actions: [...plan.actions, ...creations] };
 }
@@ -49,7 +56,8 @@ export function deleteStaleStandbyPods(observed: Observed, plan: Plan): Plan {
     attemptOf(pod) !== status.attempt ||
     pod.metadata.deletionTimestamp !== undefined ||
     pod.metadata.annotations?.[avoidedAnnotation] !== avoided ||
-    lossOfPodNode(pod, nodes) !== undefined;
+    lossOfPodNode(pod, nodes) !== undefined ||
+    (pod.spec.nodeName === undefined && isHeldBack(observed, pod));
   const retryLeftMs = (pod: Pod) => timeLeft(`retry ${pod.metadata.uid}`, retryMs);
   const failed = standby.filter((pod) => hasEnded(pod) && !isStale(pod));
   const removal = removePods(observed, job, [
@@ -58,6 +66,37 @@ export function deleteStaleStandbyPods(observed: Observed, plan: Plan): Plan {
   ]);
   const delaysMs = [...failed.map(retryLeftMs), removal.requeueAfterMs ?? 0].filter((ms) => ms > 0);
   return delaysMs.reduce(withRequeue, { ...plan, actions: [...removal.actions, ...plan.actions] });
+}
+
+function isHeldBack({ jobs, identity, nowMs }: Observed, pod: Pod): boolean {
+  return jobs.list().some((other) => {
+    const status = statusOf(other);
+    if (other.metadata.uid === identity.uid || !isResizing(status)) return false;
+    const isPlacing = status.waiting?.for === 'Node' && nowMs - Date.parse(status.attemptStartTime!) < placementMs;
+    return (status.restarts?.nextTime !== undefined || isPlacing) && mayTakeNodeOf(other, pod);
+  });
+}
+
+/**
+ * Keeps the scheduled pods of a job that resizes until no other elastic job has a pending pod that it is about to
+ * withdraw. Those are its standby pods, and the replacements that it drops if it shrinks too, as after a shared fault.
+ */
+export function awaitHandover(observed: Observed, plan: Plan): Plan {
+  if (!isResizing(observed.status)) return plan;
+  const { pods, stored, jobs, otherPods, timeLeft } = observed;
+  const isElastic = ({ metadata }: Pod) => {
+    const owner = jobs.get(`${metadata.namespace}/${metadata.labels?.[labels.job]}`);
+    return (owner?.spec as Partial<Job['spec']> | undefined)?.workers?.minReplicas !== undefined;
+  };
+  const isRival = (pod: Pod) =>
+    isActive(pod) && pod.spec.nodeName === undefined && isElastic(pod) && mayTakeNodeOf(stored, pod);
+  if (!otherPods().some(isRival) || timeLeft('handover', handoverMs) <= 0) return plan;
+  const kept = new Set(pods.filter(({ spec }) => spec.nodeName !== undefined).map(({ metadata }) => metadata.name));
+  const actions = plan.actions.filter((action) => action.kind !== 'deletePod' || !kept.has(action.name));
+  if (actions.length === plan.actions.length) return plan;
+  // The deletion of another job's pod does not wake this job, so the wait is short and repeats.
+  const wait = { for: 'Pod', message: 'other elastic jobs are withdrawing their pending pods', leftMs: 500 } as const;
+  return { ...plan, actions, wait };
 }
 
 /**

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { completeRestart, runningCluster, type SimulatedCluster } from '../testing/simulated-cluster.ts';
+import { completeRestart, runningCluster, SimulatedCluster, specOf } from '../testing/simulated-cluster.ts';
 
 /** Fails worker 0 on `nodes[0]` and starts the next attempt. */
 function failOn(cluster: SimulatedCluster, exitCode: number, nodes = ['bad', 'good'], reason = 'Error'): void {
@@ -26,6 +26,8 @@ describe('a failing node', () => {
       assert.equal(cluster.status.failures?.[0]?.node, 'bad');
       assert.deepEqual(affinityOf(cluster), required([{ matchFields }]));
       cluster.nowMs += 3_600_000;
+      for (const name of cluster.podNames) cluster.run(name);
+      cluster.reconcile();
       failOn(cluster, 137, ['good', 'good']);
       assert.deepEqual([cluster.status.avoidedNodes, affinityOf(cluster)], [undefined, undefined]);
     }
@@ -106,5 +108,49 @@ describe('a failing node', () => {
       for (const nodes of attempts) failOn(cluster, 15, nodes.split(' '));
       assert.deepEqual([cluster.condition('Failed'), cluster.status.attempt], ['True EngineMissing', attempts.length]);
     }
+  });
+});
+
+describe('a container that crashes at startup', () => {
+  function start(replicas: number): SimulatedCluster {
+    const cluster = new SimulatedCluster(specOf({ workers: { replicas } }));
+    cluster.reconcile();
+    return cluster;
+  }
+  function place(cluster: SimulatedCluster, ...nodes: string[]): string[] {
+    for (const [index, name] of cluster.podNames.entries()) cluster.pod(name).spec.nodeName = nodes[index]!;
+    return cluster.podNames;
+  }
+  const crash = (cluster: SimulatedCluster, name: string) => cluster.terminate(name, 128, { reason: 'StartError' });
+
+  it('gets no node avoided if it does so on every node tried', () => {
+    for (const nodes of [['a'], ['a', 'b']]) {
+      const cluster = start(nodes.length);
+      while (cluster.status.phase !== 'Failed') {
+        // The first crash is seen before the others.
+        for (const name of place(cluster, ...nodes)) {
+          crash(cluster, name);
+          cluster.reconcile();
+        }
+        completeRestart(cluster);
+        assert.equal(cluster.status.avoidedNodes, undefined);
+      }
+      assert.equal(cluster.condition('Failed'), 'True MaxRestartsReached');
+    }
+  });
+
+  it('gets its node avoided if a worker starts on another, until it crashes alike where none does better', () => {
+    const cluster = start(2);
+    for (let attempt = 1; attempt <= 2; attempt++) {
+      const [first = '', second = ''] = place(cluster, 'bad', 'good');
+      crash(cluster, first);
+      cluster.reconcile();
+      cluster.run(second, false);
+      completeRestart(cluster);
+    }
+    assert.deepEqual(cluster.status.avoidedNodes?.names, ['bad']);
+    for (const name of place(cluster, 'good', 'other')) crash(cluster, name);
+    completeRestart(cluster);
+    assert.equal(cluster.status.avoidedNodes, undefined);
   });
 });

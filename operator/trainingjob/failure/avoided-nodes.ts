@@ -4,7 +4,7 @@ import type { Pod } from '../../kube/core.ts';
 import { conditionOf } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
 import { schedulingFailureOf } from '../kubernetes-messages.ts';
-import type { CauseClass, Termination } from '../restart.ts';
+import { type CauseClass, mayBeOutage, type Termination } from '../restart.ts';
 
 type AvoidedNodes = TrainingJobStatus['avoidedNodes'];
 
@@ -18,23 +18,25 @@ export const avoidedNodesNeeded = 'AvoidedNodesNeeded';
  * is suspect. Storage and data failures do not count, because workers differ in how they use storage and data. Such a
  * failure can therefore hit a single worker on a healthy node.
  */
-function countsAgainstNode({ class: kind, reason, node }: Failure): boolean {
-  // Running out of memory is not the node's fault, so the node is not avoided. Instead, the job retries with settings
-  // that use less memory, or with more workers.
-  return node !== undefined && nodeAttributableCauses.has(kind) && reason !== 'OOMKilled';
+function countsAgainstNode(failure: Failure): boolean {
+  const isHang = failure.class === 'unresponsive' || failure.class === 'startupTimeout';
+  return failure.node !== undefined && (isHang || isCrash(failure));
 }
 
-const nodeAttributableCauses: ReadonlySet<string> = new Set<CauseClass>([
-  'killed',
-  'unknown',
-  'podFailed',
-  'unresponsive',
-  'startupTimeout',
-]);
+/**
+ * Whether a container has failed without a known cause. Running out of memory is not the node's fault, so it is no
+ * crash. Instead, the job retries with settings that use less memory, or with more workers.
+ */
+export function isCrash({ class: kind, reason }: Pick<Failure, 'class' | 'reason'>): boolean {
+  return ['killed', 'unknown', 'podFailed'].includes(kind) && reason !== 'OOMKilled' && reason !== admissionError;
+}
+
+/** The kubelet's reason for rejecting a pod whose devices it cannot allocate. */
+const admissionError = 'UnexpectedAdmissionError';
 
 function isDeviceFault({ class: kind, reason }: Failure): boolean {
   const isDeviceClass = kind === 'deviceFailed' || kind === 'engineMissing' || kind === 'unschedulable';
-  return isDeviceClass || kind === 'nodeUnfit' || reason === 'UnexpectedAdmissionError' || reason === linkDown;
+  return isDeviceClass || kind === 'nodeUnfit' || reason === admissionError || reason === linkDown;
 }
 
 function recentFailures({ failures = [] }: TrainingJobStatus, nowMs: number): Failure[] {
@@ -46,11 +48,18 @@ export function nodesToAvoid({ spec }: Job, status: TrainingJobStatus, nowMs: nu
   // With `nodeName`, pods bypass the scheduler. Avoid no node then, or the kubelet would reject the pods.
   if (spec.workers.template.spec?.['nodeName']) return undefined;
   const recent = recentFailures(status, nowMs);
-  const suspects = recent.filter(countsAgainstNode);
+  // If a container has also crashed alike on another node, where no worker did better, the job's spec is at fault.
+  const isOfSpec = (a: Failure) =>
+    recent.some((b) => b.suspectedNode !== undefined && b.suspectedNode !== a.node && isSameCrash(a, b));
+  const suspects = recent.filter((failure) => countsAgainstNode(failure) && !isOfSpec(failure));
   const repeated = suspects.filter((a) => suspects.some((b) => a !== b && a.node === b.node));
   const names = new Set([...recent.filter(isDeviceFault), ...repeated].flatMap(({ node }) => node ?? []));
   if (names.size === 0) return undefined;
   return { names: [...names].sort(), required: conditionOf(status, 'Restarting')?.reason !== avoidedNodesNeeded };
+}
+
+function isSameCrash(a: Failure, b: Failure): boolean {
+  return isCrash(a) && a.container === b.container && a.exitCode === b.exitCode && a.reason === b.reason;
 }
 
 const inconclusiveCauses: ReadonlySet<string> = new Set<CauseClass>([
@@ -60,15 +69,26 @@ const inconclusiveCauses: ReadonlySet<string> = new Set<CauseClass>([
   'dataUnavailable',
 ]);
 
+/** The node of a failure that may not be the node's fault. */
+export function suspectedNodeOf({ class: kind, node, suspectedNode }: Failure): string | undefined {
+  return suspectedNode ?? (inconclusiveCauses.has(kind) ? node : undefined);
+}
+
 /**
- * Returns the nodes with a recent failure that may not be the node's fault. New pods prefer other nodes but may still
- * use these nodes, so the job never waits or shrinks to avoid them.
+ * Makes a pod prefer the nodes that are not suspected, so that the next attempt has something to compare. The pod may
+ * still use a suspected node. The latest one is its last choice, because a long outage makes all nodes suspected.
  */
-export function softAvoidedNodes(status: TrainingJobStatus, nowMs: number): AvoidedNodes {
-  const doubtfulNode = ({ class: kind, node, suspectedNode }: Failure) =>
-    suspectedNode ?? (inconclusiveCauses.has(kind) ? node : undefined);
-  const names = [...new Set(recentFailures(status, nowMs).flatMap((failure) => doubtfulNode(failure) ?? []))];
-  return names.length === 0 ? undefined : { names, required: false };
+export function awayFromSuspects(pod: Pod, status: TrainingJobStatus, nowMs: number): Pod {
+  const names = [...new Set(recentFailures(status, nowMs).flatMap((failure) => suspectedNodeOf(failure) ?? []))];
+  if (names.length === 0) return pod;
+  const steered = withAvoidedNodes(pod, { names, required: false });
+  return names.length === 1 ? steered : withAvoidedNodes(steered, { names: names.slice(0, 1), required: false });
+}
+
+/** The failures that have moved a worker since the job last trained, newest first. */
+export function movesSinceTraining(status: TrainingJobStatus): Failure[] {
+  const stoppedMs = Date.parse(conditionOf(status, 'Running')?.lastTransitionTime ?? '');
+  return (status.failures ?? []).filter((failure) => mayBeOutage(failure) && Date.parse(failure.time) >= stoppedMs);
 }
 
 /**
@@ -131,7 +151,7 @@ export function withAvoidedNodes(pod: Pod, avoided: AvoidedNodes): Pod {
   return withNodeAffinity(pod, { requiredDuringSchedulingIgnoredDuringExecution: { nodeSelectorTerms } });
 }
 
-export function withPreference(pod: Pod, matchFields: { key: string; operator: string; values: string[] }[]): Pod {
+function withPreference(pod: Pod, matchFields: { key: string; operator: string; values: string[] }[]): Pod {
   const others = pod.spec.affinity?.nodeAffinity?.preferredDuringSchedulingIgnoredDuringExecution ?? [];
   const terms = [...others, { weight: 100, preference: { matchFields } }];
   return withNodeAffinity(pod, { preferredDuringSchedulingIgnoredDuringExecution: terms });

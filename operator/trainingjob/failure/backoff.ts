@@ -1,6 +1,7 @@
 import type { Failure, TrainingJobSpec, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import { credentialsRefused } from '@hayate/crds/waiting.ts';
 import type { Job } from '../desired/labels.ts';
-import { isCausedByOutage } from '../restart.ts';
+import { mayBeOutage } from '../restart.ts';
 import { isCausedByLostNode } from './lost-nodes.ts';
 
 const maxJitter = 0.2;
@@ -9,6 +10,8 @@ const maxJitter = 0.2;
  * recorded twice: the replacement pod can be scheduled onto the node that has just failed.
  */
 const maxFreeLosses = 2;
+/** The first backoff after refused credentials. It is long, because a person must correct them. */
+const refusalSeconds = 60;
 
 /** {@link delaySeconds} in ms, with jitter. The jitter is deterministic, so an operator restart does not change it. */
 export function backoffMs({ uid, spec }: Pick<Job, 'uid' | 'spec'>, newestFirst: readonly Failure[]): number {
@@ -36,9 +39,9 @@ export function delaySeconds(
       continue;
     }
     // After an outage of a shared service, wait only `initialSeconds`. During a longer wait, other pods could take the
-    // job's nodes.
-    if (isCausedByOutage(failure)) {
-      seconds = backoff.initialSeconds;
+    // job's nodes. A stuck worker has already waited for its timeout.
+    if (mayBeOutage(failure)) {
+      seconds = failure.class === 'stuck' ? 0 : backoff.initialSeconds;
       continue;
     }
     const timeMs = Date.parse(failure.time);
@@ -46,7 +49,8 @@ export function delaySeconds(
     streak = ranSeconds >= backoff.resetAfterSeconds ? 1 : streak + 1;
     // After a data error, delay even the first retry. It is the only retry, and the data source needs time to recover.
     const isImmediate = streak === 1 && failure.class !== 'dataFailed';
-    const exponential = backoff.initialSeconds * backoff.factor ** Math.max(0, streak - 2);
+    const firstSeconds = Math.max(backoff.initialSeconds, failure.reason === credentialsRefused ? refusalSeconds : 0);
+    const exponential = firstSeconds * backoff.factor ** Math.max(0, streak - 2);
     seconds = isImmediate ? 0 : Math.min(backoff.maxSeconds, exponential);
     previousMs = timeMs;
   }

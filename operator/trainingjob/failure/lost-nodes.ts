@@ -4,7 +4,7 @@ import { hasEnded, type Node, type Pod } from '../../kube/core.ts';
 import type { Cache } from '../../kube/store.ts';
 import { isBetweenAttempts, isTrue } from '../conditions.ts';
 import { isStandby } from '../desired/labels.ts';
-import { hasFailedAdmission, hasVanished, isShuttingDown, withoutAge } from '../kubernetes-messages.ts';
+import { hasFailedAdmission, hasVanished, isShuttingDown, withAdvice, withoutAge } from '../kubernetes-messages.ts';
 import { attemptOf, indexOf, isDisruption } from '../restart.ts';
 import { hasAnswered, type PollAnswer, seemsToTrain } from './poll-answers.ts';
 
@@ -73,6 +73,33 @@ export function lossOfPodNode({ spec, status }: Pod, nodes: Cache<Node> | undefi
 export function hasSilentKubelet(pod: Pod, nodes: Cache<Node> | undefined): boolean {
   const node = nodes?.get(`/${pod.spec.nodeName}`);
   return lossOfPodNode(pod, nodes) !== undefined && !(node && isShuttingDown(readinessOf(node)?.message));
+}
+
+/** The Node conditions under which a kubelet kills pods, and the resources that it is then short of. */
+export const pressures: Readonly<Record<string, string>> = { DiskPressure: 'ephemeral-storage', PIDPressure: 'pids' };
+/** A kubelet reports pressure with its next update of the Node, which it sends every 10 s. */
+export const pressureReportMs = 20_000;
+
+/**
+ * If a worker was killed on a node that was under pressure at `timeMs`, describes that as an eviction. A kubelet
+ * without disk space or PIDs may be unable to record the eviction in the pod.
+ */
+export function pressureOfNode(
+  nodes: Cache<Node> | undefined,
+  { class: kind, reason, node, suspectedNode }: Pick<Failure, 'class' | 'reason' | 'node' | 'suspectedNode'>,
+  timeMs: number,
+): { reason: string; message: string } | undefined {
+  if ((kind !== 'killed' && kind !== 'terminated') || reason === 'OOMKilled') return undefined;
+  const name = node ?? suspectedNode;
+  const pressure = nodes
+    ?.get(`/${name}`)
+    ?.status?.conditions?.find(({ type, status }) => type in pressures && status === 'True');
+  if (pressure === undefined || Date.parse(pressure.lastTransitionTime ?? '') > timeMs + pressureReportMs)
+    return undefined;
+  return {
+    reason: pressure.type,
+    message: withAdvice(`node ${name} was low on resource: ${pressures[pressure.type]}`),
+  };
 }
 
 export function isCausedByLostNode({ class: kind, reason }: Failure): boolean {

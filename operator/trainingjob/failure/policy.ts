@@ -2,11 +2,10 @@ import { permanentClasses } from '@hayate/crds/exit-codes.ts';
 import type { FailureRule } from '@hayate/crds/failure-policy.ts';
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { Failure, TrainingJobSpec, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
-import { maxUrlLength } from '@hayate/crds/waiting.ts';
 import { conditionOf } from '../conditions.ts';
 import { isNodePressure } from '../kubernetes-messages.ts';
 import type { ConditionReason } from '../reasons.ts';
-import { type CauseClass, capitalised, isCausedByOutage, type Termination } from '../restart.ts';
+import { type CauseClass, capitalised, isCausedByService, type Termination } from '../restart.ts';
 
 const permanentCauses: ReadonlySet<CauseClass> = new Set<CauseClass>([
   ...permanentClasses,
@@ -34,60 +33,59 @@ export type RestartDecision =
 
 const historyLength = 10;
 
-/**
- * Decides whether the job restarts or fails after a failed attempt. Also returns the updated history, newest first.
- * @param isNodeSuspect true if the node may be at fault, so that even a permanent failure is retried
- * @param savedMs time of the last checkpoint that outlives the pods
- * @param isMemoryRetry true if the next attempt plans to use less memory. Memory retries have a separate limit.
- */
-export function decideRestart(
-  termination: Termination,
-  attempt: number,
-  history: readonly Failure[],
-  restarts: number,
-  policy: TrainingJobSpec['failurePolicy'],
-  isNodeSuspect = false,
-  savedMs = 0,
-  isMemoryRetry = false,
-): RestartDecision {
-  const failures = [recordOf(termination, attempt), ...history].slice(0, historyLength);
+/** What decides on a restart, apart from the failure itself. */
+interface RestartFacts {
+  attempt: number;
+  /** The earlier failures, newest first. */
+  history: readonly Failure[];
+  /** The restarts that have counted toward `maxRestarts` so far. */
+  restarts: number;
+  policy: TrainingJobSpec['failurePolicy'];
+  /** True if the node may be at fault, so that even a permanent failure is retried. */
+  isNodeSuspect?: boolean;
+  /** The time of the last checkpoint that outlives the pods. */
+  savedMs?: number;
+  /** True if the next attempt plans to use less memory. Memory retries have a separate limit. */
+  isMemoryRetry?: boolean;
+}
+
+/** Decides whether the job restarts or fails after a failed attempt. Also returns the updated history, newest first. */
+export function decideRestart(termination: Termination, facts: RestartFacts): RestartDecision {
+  const { rules = [], maxRestarts } = facts.policy;
+  const failures = [recordOf(termination, facts.attempt), ...facts.history].slice(0, historyLength);
   const reason = capitalised(termination.class);
   const message = describe(termination);
-  const { rules = [] } = policy;
+  const fail = (why: ConditionReason, note = ''): RestartDecision => ({
+    kind: 'fail',
+    failures,
+    reason: why,
+    message: `${message}${note}`,
+  });
+
   const index = rules.findIndex((rule) => matches(rule, termination));
   const action = rules[index]?.action;
-  if (action === 'FailJob') {
-    return {
-      kind: 'fail',
-      failures,
-      reason: 'FailurePolicy',
-      message: `${message}; failurePolicy.rules[${index}] fails the job`,
-    };
+  if (action === 'FailJob') return fail('FailurePolicy', `; failurePolicy.rules[${index}] fails the job`);
+  if (action === undefined) {
+    if (permanentCauses.has(termination.class) && !facts.isNodeSuspect) return fail(reason);
+    if (isRecurringDataError(failures)) return fail(reason, '; the previous attempt failed in the same step');
   }
-  const isPermanent = permanentCauses.has(termination.class) && !isNodeSuspect;
-  if (action === undefined && isPermanent) return { kind: 'fail', failures, reason, message };
-  if (action === undefined && isRecurringDataError(failures)) {
-    return { kind: 'fail', failures, reason, message: `${message}; the previous attempt failed in the same step` };
-  }
-  // A first shortage of disk or memory does not count toward `maxRestarts`, because another pod may have caused it. The
-  // shortage counts only if it recurs before the next checkpoint.
-  const isOwnShortage =
-    isShortage(termination) && history.some((failure) => isShortage(failure) && Date.parse(failure.time) >= savedMs);
-  const isExcused =
-    isMemoryRetry || isCausedByOutage(termination) || (uncountedCauses.has(termination.class) && !isOwnShortage);
-  const counted = action === undefined ? !isExcused : action === 'Restart';
-  if (counted && restarts >= policy.maxRestarts) {
-    const used =
-      policy.maxRestarts === 0
-        ? 'failurePolicy.maxRestarts is 0'
-        : `failurePolicy.maxRestarts (${policy.maxRestarts}) is reached`;
-    return { kind: 'fail', failures, reason: 'MaxRestartsReached', message: `${message}; ${used}` };
-  }
-  return { kind: 'restart', counted, failures, reason, message };
+  const counted = action === undefined ? !isExcused(termination, facts) : action === 'Restart';
+  if (!counted || facts.restarts < maxRestarts) return { kind: 'restart', counted, failures, reason, message };
+  const limit = maxRestarts === 0 ? 'is 0' : `(${maxRestarts}) is reached`;
+  return fail('MaxRestartsReached', `; failurePolicy.maxRestarts ${limit}`);
+}
+
+/** Whether a failure that no rule matches is free of charge, and so does not count toward `maxRestarts`. */
+function isExcused(termination: Termination, { history, savedMs = 0, isMemoryRetry }: RestartFacts): boolean {
+  if (isMemoryRetry || isCausedByService(termination)) return true;
+  // A first shortage of disk or memory does not count, because another pod may have caused it. The shortage counts only
+  // if it recurs before the next checkpoint.
+  const hasRecurred = history.some((failure) => isShortage(failure) && Date.parse(failure.time) >= savedMs);
+  return uncountedCauses.has(termination.class) && !(isShortage(termination) && hasRecurred);
 }
 
 /** Whether the failure is a full volume, or an eviction by the kubelet under node pressure. */
-function isShortage({ class: kind, message }: Pick<Failure, 'class' | 'message'>): boolean {
+export function isShortage({ class: kind, message }: Pick<Failure, 'class' | 'message'>): boolean {
   return kind === 'noSpace' || (kind === 'evicted' && isNodePressure(message));
 }
 
@@ -105,13 +103,15 @@ export function matches(
 /** Whether the program's `data` function failed at the same step in two consecutive attempts. */
 function isRecurringDataError([last, previous]: readonly Failure[]): boolean {
   if (last?.class !== 'dataFailed' || previous?.class !== 'dataFailed') return false;
+  if (isCausedByService(last) || isCausedByService(previous)) return false;
   return previous.attempt === last.attempt - 1 && previous.step === last.step;
 }
 
 function describe(termination: Termination): string {
   if (termination.class === 'podRejected')
     return `the API server rejected a pod: ${termination.message}`.slice(0, 1024);
-  const node = termination.node === undefined ? '' : ` on node ${termination.node}`;
+  const nodeName = termination.node ?? termination.suspectedNode;
+  const node = nodeName === undefined ? '' : ` on node ${nodeName}`;
   const code = termination.exitCode === undefined ? '' : ` (exit code ${termination.exitCode})`;
   return `${termination.pod} (rank ${termination.rank}) failed first${node}${code}: ${termination.reason}: ${termination.message}`.slice(
     0,
@@ -132,7 +132,6 @@ function recordOf(termination: Termination, attempt: number): Failure {
     reason: termination.reason.slice(0, 256),
     message: termination.message.slice(0, 1024),
     ...(termination.logTail === undefined ? {} : { logTail: termination.logTail }),
-    ...(termination.unavailableUrl && { unavailableUrl: termination.unavailableUrl.slice(0, maxUrlLength) }),
     ...(termination.step === undefined ? {} : { step: termination.step }),
     time: timestamp(termination.timeMs),
   };

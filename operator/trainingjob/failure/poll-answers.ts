@@ -1,7 +1,7 @@
 import type { WorkerReport } from '@hayate/crds/worker-config.ts';
 
 /** A worker's answer to the operator's poll: which peers and services the worker can reach. */
-export interface PollAnswer extends Pick<WorkerReport, 'lostPeer' | 'reachability' | 'outage'> {
+export interface PollAnswer extends Pick<WorkerReport, 'lostPeer' | 'reachability' | 'outage' | 'reachesStorage'> {
   pod: string;
   /** True if the worker has missed two polls in a row. */
   isSilent?: boolean | undefined;

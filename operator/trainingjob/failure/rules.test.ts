@@ -4,10 +4,10 @@ import { exitCodes } from '@hayate/crds/exit-codes.ts';
 import { boundedWaits, sharedServices } from '@hayate/crds/waiting.ts';
 import * as fc from 'fast-check';
 import type { Pod } from '../../kube/core.ts';
-import { ApiError } from '../../kube/errors.ts';
-import { isProbe, isReservation } from '../desired/labels.ts';
-import { completeRestart, runningCluster } from '../testing/simulated-cluster.ts';
-import { type NodeFault, nodeFaults, repels, type Service, SimulatedNodes } from '../testing/simulated-nodes.ts';
+import { conditionOf, isResizing } from '../conditions.ts';
+import { isStandby } from '../desired/labels.ts';
+import { completeRestart, runningCluster, SimulatedCluster, specOf } from '../testing/simulated-cluster.ts';
+import { type NodeFault, nodeFaults, type Service, SimulatedNodes } from '../testing/simulated-nodes.ts';
 
 const fixed = { replicas: 3 };
 const elastic = { replicas: 3, minReplicas: 1 };
@@ -88,6 +88,62 @@ describe('every wait has a name and a bound', () => {
     });
   }
 
+  for (const kind of ['storage', 'dataFailed'] as const) {
+    const refuse = (cluster: SimulatedCluster) => {
+      const message = JSON.stringify({ class: kind, reason: 'CredentialsRefused', rank: 1, message: 'HTTP 403' });
+      cluster.terminate(cluster.podNames[1]!, exitCodes[kind], { message });
+      cluster.reconcile();
+    };
+
+    it(`for credentials that are refused as ${kind}, which costs a job that has trained no restart`, () => {
+      const cluster = runningCluster({ failurePolicy: { maxRestarts: 0 } });
+      cluster.evict('vgg-w1-a1', 'EvictionByEvictionAPI');
+      completeRestart(cluster);
+      for (const seconds of [60, 120, 240, 300]) {
+        refuse(cluster);
+        assert.equal(cluster.status.waiting?.for, 'Credentials');
+        assert.match(cluster.status.waiting.message, /HTTP 403/);
+        const delayMs = Date.parse(cluster.status.restarts!.nextTime!) - cluster.nowMs;
+        assert.ok(delayMs >= 800 * seconds && delayMs <= 1000 * seconds, `${delayMs} ms`);
+        completeRestart(cluster);
+      }
+      assert.deepEqual([cluster.podNames, cluster.status.restarts?.counted], [['vgg-w0-a1', 'vgg-w1-a6'], 0]);
+    });
+
+    it(`for credentials that are refused as ${kind} and have never worked`, () => {
+      const cluster = new SimulatedCluster(specOf({ failurePolicy: { maxRestarts: 0 } }));
+      cluster.reconcile();
+      refuse(cluster);
+      assert.equal(cluster.condition('Failed'), 'True MaxRestartsReached');
+    });
+  }
+
+  it('for an init container that hangs, cannot be pulled, or is a sidecar that does not start', () => {
+    const initContainers = [
+      { name: 'proxy', image: 'proxy:1', restartPolicy: 'Always' },
+      { name: 'check', image: 'check:1' },
+    ];
+    const proxy = { name: 'proxy', started: true, state: { running: {} } };
+    for (const [initContainerStatuses, message] of [
+      [
+        [proxy, { name: 'check', state: { running: {} } }],
+        /init container check holds it up; kubectl logs vgg-w0-a1 -c check/,
+      ],
+      [[proxy, { name: 'check', state: { waiting: { reason: 'ErrImagePull' } } }], /init container check: .* check:1/],
+      [[{ ...proxy, started: false }], /init container proxy holds it up/],
+    ] as const) {
+      const cluster = new SimulatedCluster(
+        specOf({ workers: { replicas: 1, template: { spec: { initContainers } } } }),
+      );
+      cluster.reconcile();
+      cluster.schedule('vgg-w0-a1');
+      cluster.change('vgg-w0-a1', { initContainerStatuses: [...initContainerStatuses] });
+      cluster.nowMs += 10_000;
+      cluster.reconcile();
+      assert.match(cluster.status.waiting!.message, message);
+    }
+  });
+
   it('for workers that give up on a rank 0 whose storage has never answered', () => {
     const cluster = new SimulatedNodes(3, fixed, { failurePolicy: { maxRestarts: 0 } });
     cluster.outages.add('Storage');
@@ -100,7 +156,7 @@ describe('every wait has a name and a bound', () => {
 });
 
 describe('a node that cannot run a worker', () => {
-  for (const fault of ['runtimeDead', 'diskFull', 'noRegistry'] as const) {
+  for (const fault of ['runtimeDead', 'diskFull', 'diskGone', 'noRegistry'] as const) {
     it(`is left after ${fault} as soon as one that is off, for a spare or a smaller size`, () => {
       for (const [nodes, workers, limitSeconds] of [
         [4, fixed, 60],
@@ -123,28 +179,27 @@ describe('a node that cannot run a worker', () => {
     assert.match(JSON.stringify(cluster.status.conditions), /node n1 is not ready \(container runtime is down\)/);
   });
 
-  for (const [fault, limitSeconds] of [
-    ['noRegistry', 30],
-    ['noSandbox', 75],
-    ['noHub', 120],
-  ] as const) {
-    it(`is left after ${fault} by a replacement, for a spare, and the survivors stay`, () => {
+  // A missing sandbox looks like a slow pull, so it is left to the startup timeout.
+  const limitsSeconds = { noRegistry: 65, noStorage: 80, noHub: 80, noSandbox: 905 };
+
+  for (const fault of ['noRegistry', 'noSandbox', 'noHub'] as const) {
+    it(`is left after ${fault} by a replacement, for a spare, without blame, and the survivors stay`, () => {
       const cluster = training(4, fixed);
       cluster.breakNode('n1', fault);
       cluster.kill('n1');
-      assertRecovers(cluster, limitSeconds);
+      assertRecovers(cluster, limitsSeconds[fault]);
       assert.deepEqual(cluster.podNames, ['vgg-w0-a1', 'vgg-w1-a3', 'vgg-w2-a1']);
       assert.deepEqual([cluster.workerNodes, cluster.status.restarts?.counted], [['n0', 'n2', 'n3'], 1]);
+      assert.equal(cluster.status.avoidedNodes, undefined);
     });
 
     it(`is left after ${fault} by a replacement that has no other node to try, for a smaller size`, () => {
-      const cluster = training(3, elastic);
+      const cluster = training(3, elastic, { limits: { startupSeconds: 200 } });
       cluster.breakNode('n1', fault);
       cluster.kill('n1');
-      assertRecovers(cluster, limitSeconds + 30);
-      assert.deepEqual([cluster.workerNodes, cluster.status.avoidedNodes?.names], [['n0', 'n2'], ['n1']]);
-      assert.match(cluster.status.failures![0]!.message, /the same works on node n0$/);
-      assert.deepEqual(cluster.pods.list().filter(isProbe), []);
+      assertRecovers(cluster, 200 + 90);
+      assert.deepEqual([cluster.workerNodes, cluster.status.avoidedNodes], [['n0', 'n2'], undefined]);
+      assert.match(cluster.status.elastic!.resizes[0]!.message, /a worker was stuck on node n1/);
     });
   }
 
@@ -153,6 +208,7 @@ describe('a node that cannot run a worker', () => {
     cluster.breakNode('n0', 'noStorage');
     cluster.advance(100);
     assert.partialDeepStrictEqual(cluster.status, { phase: 'Running', avoidedNodes: { names: ['n0'] } });
+    assert.match(cluster.status.failures![0]!.message, /ETIMEDOUT; the same works on node n1$/);
   });
 
   for (const fault of ['noRegistry', 'noStorage', 'noSandbox', 'noHub'] as const) {
@@ -160,18 +216,43 @@ describe('a node that cannot run a worker', () => {
       const cluster = training(2, { replicas: 1 });
       cluster.breakNode('n0', fault);
       cluster.kill('n0');
-      assertRecovers(cluster, 100);
+      assertRecovers(cluster, limitsSeconds[fault]);
       assert.deepEqual([cluster.workerNodes, cluster.status.restarts?.counted], [['n1'], 1]);
     });
 
     it(`is left after ${fault} by a new job whose other node has the same fault`, () => {
-      const cluster = new SimulatedNodes(4, { replicas: 2 });
+      const cluster = new SimulatedNodes(4, { replicas: 2 }, { limits: { startupSeconds: 130 } });
       for (const node of ['n0', 'n1']) cluster.breakNode(node, fault);
       assertRecovers(cluster, 300);
       // Only rank 0 needs the storage.
       assert.ok(!cluster.workerNodes.includes('n0'));
     });
   }
+
+  it('is blamed at the startup timeout if only its pod has no sandbox, which costs no restart', () => {
+    const cluster = new SimulatedNodes(4, fixed, { failurePolicy: { maxRestarts: 0 } });
+    cluster.breakNode('n1', 'noSandbox');
+    assertRecovers(cluster, limitsSeconds.noSandbox);
+    assert.deepEqual(cluster.status.avoidedNodes?.names, ['n1']);
+  });
+
+  it('is not mistaken for a node that pulls slowly', () => {
+    const cluster = training(4, fixed);
+    cluster.pullSeconds = 800;
+    cluster.kill('n1');
+    cluster.advance(850);
+    assert.partialDeepStrictEqual(cluster.status, { phase: 'Running', attempt: 2 });
+  });
+
+  it('costs no restart if it kills a worker before it reports its disk pressure', () => {
+    for (const maxRestarts of [0, 1]) {
+      const cluster = training(2, { replicas: 1 }, { failurePolicy: { maxRestarts } });
+      cluster.breakNode('n0', 'diskGone');
+      cluster.advance(100);
+      assert.partialDeepStrictEqual(cluster.status, { phase: 'Running', restarts: { counted: 0 } });
+      assert.partialDeepStrictEqual(cluster.status.failures!.at(-1), { class: 'evicted', reason: 'DiskPressure' });
+    }
+  });
 
   it('is left if all nodes of the job have lost the pod network', () => {
     const cluster = training(4, { replicas: 2 });
@@ -190,22 +271,11 @@ describe('a node that cannot run a worker', () => {
     assert.deepEqual(cluster.workerNodes, ['n2', 'n3']);
   });
 
-  it('is left without blame if the namespace refuses probes, and the job says so', () => {
-    const cluster = training(4, fixed);
-    cluster.admitPod = (pod) => (isProbe(pod) ? new ApiError(403, 'Forbidden', 'minimum cpu is 100m') : undefined);
-    cluster.breakNode('n1', 'noRegistry');
-    cluster.kill('n1');
-    assertRecovers(cluster, 90);
-    assert.deepEqual(cluster.podNames, ['vgg-w0-a1', 'vgg-w1-a3', 'vgg-w2-a1']);
-    assert.deepEqual([cluster.status.avoidedNodes, cluster.status.restarts?.counted], [undefined, 1]);
-    assert.ok(cluster.events.includes('ProbeRefused'));
-  });
-
   it('is left if a new group starts, and only this node has no DNS', () => {
     const cluster = new SimulatedNodes(4, fixed);
     cluster.breakNode('n1', 'noDns');
-    assertRecovers(cluster, 75);
-    assert.deepEqual(cluster.status.avoidedNodes?.names, ['n1']);
+    assertRecovers(cluster, 80);
+    assert.partialDeepStrictEqual(cluster.status.failures, [{ class: 'stuck', suspectedNode: 'n1' }]);
   });
 
   it('is left if it cannot write its shards, also if someone has cordoned it', () => {
@@ -224,6 +294,18 @@ describe('a node that cannot run a worker', () => {
     assert.equal(cluster.status.attempt, 1);
     cluster.advance(100);
     assert.deepEqual([cluster.workerNodes, cluster.status.phase], [['n1'], 'Running']);
+  });
+
+  it('keeps the only survivor that has a snapshot for limits.startupSeconds, although it alone has no storage', () => {
+    const cluster = training(3, { replicas: 2 });
+    cluster.kill('n1');
+    cluster.advance(5);
+    cluster.startSeconds = Infinity;
+    cluster.breakNode('n0', 'noStorage');
+    cluster.advance(900);
+    assert.ok(cluster.podNames.includes('vgg-w0-a1'));
+    cluster.advance(100);
+    assert.deepEqual(cluster.status.avoidedNodes?.names, ['n0']);
   });
 
   it('is not mistaken for a node whose worker waits for a volume', () => {
@@ -249,22 +331,66 @@ describe('an outage of a shared service', () => {
     it(`of ${service} is named, and costs neither a node, a survivor nor a restart`, () => {
       // Only a new group uses DNS.
       const restartStrategy = service === 'DNS' ? 'Recreate' : 'ReplaceFailed';
-      const cluster = training(3, elastic, { failurePolicy: { restartStrategy, maxRestarts: 1 } });
-      cluster.outages.add(service);
-      cluster.kill('n0');
-      const waits = new Set<string | undefined>();
-      for (let second = 0; second < 1200; second++) {
-        cluster.advance(1);
-        waits.add(cluster.status.waiting?.for);
+      // An elastic job without a spare node gives up a stuck worker after limits.startupSeconds.
+      for (const [nodes, workers, seconds] of [
+        [3, elastic, 880],
+        [3, fixed, 1200],
+        [5, elastic, 1200],
+      ] as const) {
+        const cluster = training(nodes, workers, { failurePolicy: { restartStrategy, maxRestarts: 1 } });
+        cluster.outages.add(service);
+        cluster.kill('n0');
+        const waits = new Set<string | undefined>();
+        for (let second = 0; second < seconds; second++) {
+          cluster.advance(1);
+          waits.add(cluster.status.waiting?.for);
+        }
+        assert.ok(waits.has(service), [...waits].join());
+        cluster.outages.clear();
+        assertRecovers(cluster, 15);
+        const { avoidedNodes, restarts } = cluster.status;
+        assert.deepEqual([avoidedNodes, sizesOf(cluster), restarts?.counted], [undefined, [], 1]);
+        assert.equal(cluster.podNames.includes('vgg-w2-a1'), service !== 'DNS');
       }
-      assert.ok(waits.has(service), [...waits].join());
-      cluster.outages.clear();
-      assertRecovers(cluster, 15);
-      const { avoidedNodes, restarts } = cluster.status;
-      assert.deepEqual([avoidedNodes, sizesOf(cluster), restarts?.counted], [undefined, [], 1]);
-      assert.equal(cluster.podNames.includes('vgg-w2-a1'), service !== 'DNS');
     });
   }
+
+  it('makes the status say how many steps are at stake', () => {
+    const cluster = runningCluster();
+    const checkpoint = { step: 10, path: 's3://models/vgg/step-10', time: new Date(cluster.nowMs).toISOString() };
+    const report = { job: { uid: 'job-1', attempt: 1 }, totalSteps: 1000, engine: 'xla', checkpoint };
+    cluster.report = { ...report, step: 490, overdueCheckpointStep: 20 };
+    cluster.reconcile();
+    assert.match(conditionOf(cluster.status, 'CheckpointOverdue')!.message, /Unsaved steps: 480$/);
+  });
+
+  it('moves no worker that trains', () => {
+    const cluster = training(5, fixed);
+    cluster.outages.add('Storage');
+    cluster.advance(2000);
+    assert.partialDeepStrictEqual(cluster.status, { phase: 'Running', attempt: 1 });
+  });
+
+  it('moves a stuck worker to another node each time, and doubles its timeout', () => {
+    const cluster = training(4, fixed);
+    cluster.outages.add('Registry');
+    cluster.kill('n1');
+    cluster.advance(1000);
+    const failures = cluster.status.failures!.toReversed();
+    const minutesOf = (at: number) => (Date.parse(failures[at]!.time) - Date.parse(failures[at - 1]!.time)) / 60_000;
+    assert.deepEqual([1, 2, 3, 4].map(minutesOf).map(Math.round), [1, 2, 4, 8]);
+    assert.deepEqual(
+      failures.map(({ suspectedNode }) => suspectedNode),
+      [undefined, 'n1', 'n3', 'n1', 'n3'],
+    );
+  });
+
+  it('does not delay the failure of a job that has never trained by more than one move', () => {
+    const cluster = new SimulatedNodes(6, fixed);
+    cluster.outages.add('Registry');
+    cluster.advance(60 + 900 + 10);
+    assert.deepEqual([cluster.condition('Failed'), cluster.status.attempt], ['True Configuration', 2]);
+  });
 });
 
 describe('an outage of the registry', () => {
@@ -294,10 +420,8 @@ describe('jobs that compete', () => {
       const jobs = [first, training(first, pair, spec)];
       for (const node of ['n1', 'n3']) first.breakNode(node, 'off');
       first.advance(200);
-      assert.deepEqual(
-        jobs.map((job) => job.workerNodes),
-        [['n0'], ['n2']],
-      );
+      // Jobs that shrink at the same time may swap their nodes.
+      assert.deepEqual(jobs.map((job) => job.workerNodes).sort(), [['n0'], ['n2']]);
       const steps = jobs.map(({ step }) => step);
       first.healNode('n1');
       first.advance(600);
@@ -305,40 +429,34 @@ describe('jobs that compete', () => {
         (job, at) => `${sizesOf(job).join()} ${job.step === steps[at]! + 600 ? 'kept training' : 'paused'}`,
       );
       assert.deepEqual(outcomes.sort(), ['1 kept training', '1,2 paused']);
-      assert.ok(jobs.every((job) => job.status.phase === 'Running' && !job.pods.list().some(isReservation)));
+      assert.ok(jobs.every((job) => job.status.phase === 'Running'));
     });
   }
 
-  it('do not swap their nodes if they grow at the same moment', () => {
+  it('both grow if they get a node at the same moment', () => {
     const first = training(4, pair);
     const jobs = [first, training(first, pair)];
     for (const node of ['n1', 'n2']) first.breakNode(node, 'off');
     first.advance(200);
     for (const node of ['n1', 'n2']) first.healNode(node);
-    const successors = new Map<string, Pod>();
-    const reservations = new Map<string, Pod>();
-    for (let second = 0; second < 200; second++) {
-      first.advance(1);
-      for (const pod of jobs[0]!.pods.list().filter(isReservation)) reservations.set(pod.metadata.name, pod);
-      for (const pod of jobs[1]!.pods.list()) successors.set(pod.metadata.name, pod);
-    }
+    first.advance(200);
     assert.deepEqual(jobs.map(sizesOf), [
       [1, 2],
       [1, 2],
     ]);
-    assert.equal(reservations.size, 2);
-    for (const reservation of reservations.values())
-      for (const pod of successors.values()) assert.ok(repels(reservation, pod), pod.metadata.name);
   });
 
-  it('keep no DaemonSet from a reserved node', () => {
-    const job = training(3, elastic);
-    job.breakNode('n0', 'off');
-    const reservation = () => job.pods.list().find(isReservation);
-    for (let second = 0; second < 100 && reservation() === undefined; second++) job.advance(1);
-    const repelsPodWith = (labels: Record<string, string>) =>
-      repels(reservation()!, { metadata: { name: 'other', labels }, spec: { containers: [] } });
-    assert.deepEqual([repelsPodWith({}), repelsPodWith({ 'pod-template-generation': '1' })], [true, false]);
+  it('hold back their standby pods while another job shrinks, and then create them again', () => {
+    const first = training(5, pair);
+    const second = training(first, elastic);
+    first.breakNode('n1', 'off');
+    first.advance(200);
+    assert.ok(first.pods.list().some(isStandby));
+    first.breakNode('n2', 'off');
+    first.advance(200);
+    assert.deepEqual([first.workerNodes, second.workerNodes], [['n0'], ['n3', 'n4']]);
+    assert.deepEqual([sizesOf(first), sizesOf(second)], [[1], [2]]);
+    assert.ok(first.pods.list().some(isStandby));
   });
 
   it('do not grow during an outage of the storage', () => {
@@ -351,20 +469,25 @@ describe('jobs that compete', () => {
     assert.deepEqual([sizesOf(job), job.status.phase], [[1], 'Running']);
   });
 
-  it('do not get the nodes of a job that shrinks or grows, although their pods are pending', () => {
+  it('continue on what they get if another pod takes a node in a resize, and wait longer before they grow again', () => {
     const job = training(3, elastic);
     job.breakNode('n0', 'off');
-    job.advance(45);
-    const rival = new SimulatedNodes(job, { replicas: 1 });
-    job.advance(100);
-    assert.deepEqual([job.workerNodes, rival.workerNodes], [['n1', 'n2'], []]);
-    // The standby pod must be the first in line for the node.
-    rival.edit({ suspend: true });
-    job.advance(5);
-    rival.edit({ suspend: false });
-    job.healNode('n0');
     job.advance(200);
-    assert.deepEqual([job.workerNodes, rival.workerNodes], [['n0', 'n1', 'n2'], []]);
+    const rival = new SimulatedNodes(job, { replicas: 1 });
+    const secondsUntilGrowth = () => {
+      const { attempt } = job.status;
+      let seconds = 0;
+      for (; job.status.attempt === attempt && seconds < 1000; seconds++) job.advance(1);
+      return seconds;
+    };
+    job.healNode('n0');
+    const firstSeconds = secondsUntilGrowth();
+    job.advance(100);
+    assert.deepEqual([job.workerNodes.length, job.status.phase, rival.status.phase], [2, 'Running', 'Running']);
+    rival.edit({ suspend: true });
+    assert.ok(secondsUntilGrowth() >= firstSeconds + 55);
+    job.advance(100);
+    assert.deepEqual([job.workerNodes.length, job.status.restarts?.counted], [3, 0]);
   });
 });
 
@@ -386,36 +509,56 @@ type Event = typeof event extends fc.Arbitrary<infer T> ? T : never;
 /** The longest bound of a wait: the default of `limits.startupSeconds`, and a second for the reconcile. */
 const maxWaitMs = 901_000;
 
+/** The jobs may use only the pool `spot`. A free node of another pool would be the scheduler's first choice. */
+const template = { spec: { nodeSelector: { pool: 'spot' } } };
+
+/** The operator creates only workers and standby pods. They go through the scheduler, and repel no other pod. */
+function checkNewPod({ metadata, spec }: Pod): undefined {
+  assert.match(metadata.labels?.['app.kubernetes.io/component'] ?? '', /^(worker|standby)$/);
+  assert.deepEqual(
+    [spec.nodeName, spec.affinity?.podAntiAffinity, spec.tolerations],
+    [undefined, undefined, undefined],
+  );
+}
+
+/** Returns a function that checks the rules for the second that has passed since its last call. */
+function ruleChecker(jobs: readonly SimulatedNodes[], faultyNodes: ReadonlySet<string>): () => void {
+  /** The nodes that each job had before its current resize. */
+  const formerNodes = new Map<SimulatedNodes, string[]>();
+  return () => {
+    for (const job of jobs) {
+      const { waiting, avoidedNodes } = job.status;
+      // Rule 1. Each reconcile of a simulated cluster checks that the wait has a name.
+      if (boundedWaits.some((each) => each === waiting?.for))
+        assert.ok(job.nowMs - Date.parse(waiting!.since) <= maxWaitMs, JSON.stringify(job.status));
+      // Rule 3: only a fault of a node costs a node or a worker.
+      for (const name of avoidedNodes?.names ?? []) assert.ok(faultyNodes.has(name), `${name} is healthy`);
+      if (faultyNodes.size === 0) assert.deepEqual(sizesOf(job), []);
+      assert.ok(job.pods.list().every(({ spec }) => spec.nodeName !== 'foreign'));
+      // Rule 4: until the new pods of a resize have their nodes, no standby pod of another job takes an old one.
+      const isPlacing = isResizing(job.status) && (job.status.restarts?.nextTime || waiting?.for === 'Node');
+      if (!isPlacing) formerNodes.set(job, job.workerNodes);
+      const standby = jobs.flatMap((other) => (other === job ? [] : other.pods.list().filter(isStandby)));
+      for (const { spec } of standby) assert.ok(!formerNodes.get(job)?.includes(spec.nodeName!), 'a node was taken');
+    }
+  };
+}
+
 /** Two jobs of two workers each. The second is elastic, and so is the first unless there are spare nodes. */
-function simulate(events: Event[], isElastic: boolean, spec: object): 'quickly' | 'late' {
-  const failurePolicy = { maxRestarts: 20, backoff: { maxSeconds: 20 }, ...spec };
-  const site = new SimulatedNodes(isElastic ? 4 : 7, isElastic ? pair : { replicas: 2 }, { failurePolicy });
-  const jobs = [site, new SimulatedNodes(site, pair, { failurePolicy })];
+function simulate(events: Event[], hasSpares: boolean, strategy: object): void {
+  const spec = { failurePolicy: { maxRestarts: 20, backoff: { maxSeconds: 20 }, ...strategy } };
+  const site = new SimulatedNodes(hasSpares ? 7 : 4, { ...(hasSpares ? { replicas: 2 } : pair), template }, spec);
+  const jobs = [site, new SimulatedNodes(site, { ...pair, template }, spec)];
+  site.addForeignNode('foreign');
+  for (const job of jobs) job.admitPod = checkNewPod;
   const broken = new Map<string, NodeFault>();
-  const everBroken = new Set<string>();
-  const killedOn = new Set<string>();
-  const beforeGrowth = new Map<SimulatedNodes, string[]>();
-  const advance = (seconds: number) => {
-    for (let second = 0; second < seconds; second++) {
-      const before = jobs.map((job) => ({ size: job.status.elastic?.replicas, nodes: job.workerNodes }));
+  /** The nodes that were ever broken, or on which a worker was killed. */
+  const faultyNodes = new Set<string>();
+  const checkRules = ruleChecker(jobs, faultyNodes);
+  const advance = (seconds: number, isDone = () => false) => {
+    for (let second = 0; second < seconds && !isDone(); second++) {
       site.advance(1);
-      for (const [at, job] of jobs.entries()) {
-        const { waiting, avoidedNodes, elastic: size, phase } = job.status;
-        // Rule 1. Each reconcile of a simulated cluster checks that the wait has a name.
-        if (boundedWaits.some((each) => each === waiting?.for))
-          assert.ok(job.nowMs - Date.parse(waiting!.since) <= maxWaitMs);
-        // Rule 3: only a fault of a node costs a node or a worker.
-        for (const name of avoidedNodes?.names ?? [])
-          assert.ok(everBroken.has(name) || killedOn.has(name), `${name} is healthy`);
-        if (everBroken.size + killedOn.size === 0) assert.deepEqual(sizesOf(job), []);
-        // Rule 4: a job that grows is back on its healthy nodes once its new pods have been tried.
-        if ((size?.replicas ?? 0) > (before[at]!.size ?? Infinity)) beforeGrowth.set(job, before[at]!.nodes);
-        if (phase !== 'Running' && waiting?.for !== 'Workers') continue;
-        const former = beforeGrowth.get(job) ?? [];
-        for (const node of former)
-          assert.ok(job.workerNodes.includes(node) || broken.has(node), `${node} was given up`);
-        beforeGrowth.delete(job);
-      }
+      checkRules();
     }
   };
   for (const { delaySeconds, kind, node, restartsOperator } of events) {
@@ -423,55 +566,55 @@ function simulate(events: Event[], isElastic: boolean, spec: object): 'quickly' 
     if (restartsOperator) for (const job of jobs) job.restartOperator();
     const service = sharedServices.find((each) => each === kind);
     const fault = nodeFaults.find((each) => each === kind);
-    // Another fault may free the nodes of a job that has just grown.
-    beforeGrowth.clear();
-    if (kind === 'kill') killedOn.add(node);
+    if (kind === 'kill') faultyNodes.add(node);
     if (service !== undefined) site.outages.add(service);
     else if (kind === 'kill') for (const job of jobs) job.kill(node);
     else if (kind === 'heal')
       for (const [name, each] of broken) if (each === 'off' && broken.delete(name)) site.healNode(name);
     if (fault === undefined || broken.has(node) || broken.size === 2) continue;
     broken.set(node, fault);
-    everBroken.add(node);
+    faultyNodes.add(node);
     site.breakNode(node, fault);
   }
-  advance(site.outages.size > 0 ? 400 : 0);
+  const outageSeconds = site.outages.size > 0 ? 400 : 0;
+  advance(outageSeconds);
   site.outages.clear();
 
   // Rule 2: once the services are back, each job that has a healthy node for its minimum trains.
-  advance(100 + 200 * everBroken.size);
-  const steps = jobs.map(({ step }) => step);
-  advance(100);
-  const isStalled = (job: SimulatedNodes, at: number) => {
-    const taken = jobs[1 - at]!.pods.list().map(({ spec }) => spec.nodeName);
-    const usable = isElastic ? nodes.filter((node) => !broken.has(node) && !taken.includes(node)).length : Infinity;
-    return job.step === steps[at] && usable > 0;
+  const hasHealthyNode = (at: number) => {
+    const taken = jobs[1 - at]!.pods.list().map((pod) => pod.spec.nodeName);
+    return hasSpares || nodes.some((node) => !broken.has(node) && !taken.includes(node));
   };
-  if (!jobs.some(isStalled)) return 'quickly';
-  advance((2 * maxWaitMs) / 1000 + 200);
+  // By then, every fault has had its effect.
+  advance(100);
+  const steps = jobs.map(({ step }) => step);
+  const isStalled = (job: SimulatedNodes, at: number) => job.step < steps[at]! + 30 && hasHealthyNode(at);
+  // An outage has doubled the timeout of a stuck worker, at most to the length of that outage.
+  const limitSeconds = [...broken.values()].reduce((sum, fault) => sum + costSeconds(fault, hasSpares), outageSeconds);
+  advance(limitSeconds + 60, () => !jobs.some(isStalled));
   for (const [at, job] of jobs.entries()) assert.ok(!isStalled(job, at), `no progress: ${JSON.stringify(job.status)}`);
-  return 'late';
+}
+
+/** The most that a broken node may cost, as the failure model states it. */
+function costSeconds(fault: NodeFault, hasSpares: boolean): number {
+  const hasNoComparison = fault === 'noRegistry' || fault === 'noHub' || fault === 'noDns';
+  const needsTimeout = fault === 'noSandbox' || (!hasSpares && (hasNoComparison || fault === 'noStorage'));
+  return 240 + (needsTimeout ? maxWaitMs / 1000 : 0);
 }
 
 describe('jobs that compete under random faults of nodes and services', () => {
-  /** Returns the scenarios in which a job recovered only after a startup timeout. */
-  function slowRecoveries(parameters: { numRuns: number; seed?: number }): string[] {
-    const strategy = fc.record({ restartStrategy: fc.constantFrom('ReplaceFailed', 'Recreate') });
-    const events = fc.array(event, { minLength: 1, maxLength: 4 });
-    const slow: string[] = [];
-    const property = fc.property(events, fc.boolean(), strategy, (...scenario) => {
-      if (simulate(...scenario) === 'late') slow.push(JSON.stringify(scenario));
-    });
-    fc.assert(property, { ...parameters, endOnFailure: true });
-    return slow;
-  }
+  const strategy = fc.record({ restartStrategy: fc.constantFrom('ReplaceFailed', 'Recreate') });
+  const property = fc.property(fc.array(event, { minLength: 1, maxLength: 4 }), fc.boolean(), strategy, simulate);
 
-  it('keep the four rules', () => assert.deepEqual(slowRecoveries({ numRuns: 5, seed: 1 }), []));
+  it('keep them if one job resizes while the other has a pending standby pod', () => {
+    const loss = (node: string) => ({ delaySeconds: 90, kind: 'off', node, restartsOperator: false }) as const;
+    simulate([loss('n1'), loss('n3')], false, {});
+  });
+
+  it('keep the four rules', () => fc.assert(property, { numRuns: 8, seed: 1, endOnFailure: true }));
 
   it('keep them in 300 scenarios @long', function () {
     this.timeout(1_800_000);
-    // With three overlapping faults, about 1 in 1,000 scenarios runs into a startup timeout before it recovers.
-    const slow = slowRecoveries({ numRuns: 300 });
-    assert.ok(slow.length <= 3, slow.join('\n'));
+    fc.assert(property, { numRuns: 300, endOnFailure: true });
   });
 });

@@ -111,7 +111,9 @@ export function hasSucceededWhileStopping({ status, pods, succeededAttempt = -1,
 function failByRule(observed: Observed, { spec }: Job): Plan | undefined {
   const { attempt = 0, failures = [] } = observed.status;
   const decision = survivorFailures(observed)
-    .map((termination) => decideRestart(termination, attempt, failures, 0, spec.failurePolicy))
+    .map((termination) =>
+      decideRestart(termination, { attempt, history: failures, restarts: 0, policy: spec.failurePolicy }),
+    )
     .find(({ reason }) => reason === 'FailurePolicy');
   if (decision === undefined) return undefined;
   const status = { ...observed.status, failures: decision.failures };

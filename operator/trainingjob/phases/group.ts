@@ -6,7 +6,7 @@ import { podName } from '../desired/pod.ts';
 import { schedulingFailureOf, volumeAdvice, withoutPreemption } from '../kubernetes-messages.ts';
 import type { Observed } from '../observe.ts';
 import { strandedClaimOf } from '../placement/volumes.ts';
-import { indexOf, type Termination, type WorkerState, workerState } from '../restart.ts';
+import { attemptOf, indexOf, type Termination, type WorkerState, workerState } from '../restart.ts';
 import type { Member } from '../startup.ts';
 import { describeMissingNodes } from '../status/lost-nodes.ts';
 import { isMember, removedAfterTraining } from '../status/status.ts';
@@ -39,6 +39,10 @@ export function groupOf(observed: Observed, job: Job): Group {
   });
   const failed = members.flatMap(({ state }) => (state.kind === 'failed' ? [state.termination] : []));
   return { members, missing, wasComplete, terminations: [...failed, ...lost] };
+}
+
+export function survivorsOf({ status }: Observed, { members }: Group): Member[] {
+  return members.filter(({ pod }) => attemptOf(pod) !== status.attempt);
 }
 
 /** If the worker is waiting, adds a cause that its pod does not report, such as a lost node or a volume in use. */

@@ -1,202 +1,128 @@
 import { deviceOf } from '@hayate/crds/accelerator.ts';
 import { publishedPort } from '@hayate/crds/host-ports.ts';
-import { podAttemptOf, type Replacement } from '@hayate/crds/recovery.ts';
+import type { Replacement } from '@hayate/crds/recovery.ts';
+import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { isSharedService } from '@hayate/crds/waiting.ts';
 import { portsOf } from '@hayate/crds/worker-ports.ts';
 import type { Pod } from '../../kube/core.ts';
+import type { EventContent } from '../../kube/events.ts';
 import { mergeDiff } from '../../kube/merge-diff.ts';
 import { maxActionsPerReconcile } from '../batches.ts';
-import { accepted, conditionOf, type DesiredCondition, isFinished, isTrue, normal, warning } from '../conditions.ts';
-import type { Action, Plan, PlanSettings, ReportSource } from '../decision.ts';
+import { accepted, conditionOf, type DesiredCondition, isTrue, normal, warning } from '../conditions.ts';
+import { type Action, type Plan, type PlanSettings, type ReportSource, withRequeue } from '../decision.ts';
 import { checkpointsPersistent, withCheckpointVolume } from '../desired/checkpoint-volume.ts';
 import { withCredentials } from '../desired/credentials.ts';
 import type { Job } from '../desired/labels.ts';
 import { desiredNetworkPolicy } from '../desired/network-policy.ts';
 import { desiredPod } from '../desired/pod.ts';
 import { desiredService, serviceRepair } from '../desired/service.ts';
-import { canShrinkInstead } from '../elastic/facts.ts';
-import { onReservedNode } from '../elastic/reservations.ts';
-import { capacityWaitMs, needsAvoidedNodes, softAvoidedNodes, withAvoidedNodes } from '../failure/avoided-nodes.ts';
-import { lossOfPodNode, nodeLossDetectionMs } from '../failure/lost-nodes.ts';
+import { awayFromSuspects, withAvoidedNodes } from '../failure/avoided-nodes.ts';
+import { lossOfPodNode } from '../failure/lost-nodes.ts';
 import { withRecoveredBudget } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
-import { isRecovering, replacedIn } from '../recovery.ts';
+import { replacedIn } from '../recovery.ts';
 import { isAwaited, removePods, waitForEnd } from '../removal.ts';
-import {
-  attemptOf,
-  causeGraceMs,
-  indexOf,
-  isOwnFailure,
-  isUp,
-  podTermination,
-  rootCause,
-  type Termination,
-} from '../restart.ts';
-import { hasCurrentConfig, specChangeEvents } from '../spec-change.ts';
-import { checkStartup, compilationOf, type Member, preparationOf } from '../startup.ts';
-import {
-  abandonRecovery,
-  allowAvoidedNodes,
-  endAttempt,
-  releaseNodes,
-  rescale,
-  restartForCredentials,
-  succeed,
-} from '../status/end-attempt.ts';
+import { attemptOf, indexOf, isUp } from '../restart.ts';
+import { specChangeEvents } from '../spec-change.ts';
+import { checkStartup, compilationOf, type Member, preparationOf, type Starting } from '../startup.ts';
+import { rescale, restartForCredentials } from '../status/end-attempt.ts';
 import { completeStatus, countWorkers, isMember, stragglerEvents } from '../status/status.ts';
-import { type Group, groupOf } from './group.ts';
-import { controlAddressOf, kubeletDelayMs, unresponsiveWorker } from './suspect.ts';
-import { unfitNode } from './unfit-node.ts';
+import { endingsOf } from './endings.ts';
+import { type Group, groupOf, survivorsOf } from './group.ts';
+import { controlAddressOf } from './suspect.ts';
 
-/**
- * Decides the next actions for a job whose attempt is under way. At the start of the attempt, missing pods are created.
- * Once all pods have existed at the same time, a missing pod counts as a lost worker and ends the attempt.
- */
+/** Plans for a job whose attempt is under way. The attempt ends if one of its endings is due, and else continues. */
 export function planAttempt(observed: Observed, job: Job, settings: PlanSettings): Plan {
-  const { status, pods } = observed;
-  const attempt = status.attempt ?? 0;
+  const { status } = observed;
   const size = job.spec.workers.replicas;
   if (status.workers !== undefined && status.workers.desired !== size) return rescale(observed, job);
 
   const group = groupOf(observed, job);
-  const { members, missing, wasComplete, terminations } = group;
-  const delaysMs: number[] = [];
-  const successMs = untilSuccessMs(observed, group);
-  const isExiting = successMs !== undefined;
-  if (isExiting && successMs <= 0) return succeed(observed, job);
-  if (isExiting) delaysMs.push(successMs);
-  const [termination, ...more] = isExiting ? [] : terminations;
-  if (termination !== undefined) {
-    const others = members.filter(({ state: { kind } }) => kind === 'running' || kind === 'waiting').length;
-    const first = rootCause([termination, ...more], others, observed.timeLeft('first cause', causeGraceMs));
-    if (first.kind === 'known') return endAfterFailure(observed, job, group, first.termination);
-    delaysMs.push(first.delayMs);
-  }
+  const allReady = group.members.length === size && group.members.every(readinessAmong(group.members, observed));
+  const startup = isTrue(status, 'Running') || allReady ? undefined : checkStartup(observed, job, group.members);
+  const endings = endingsOf(observed, job, group, startup);
+  const due = endings.find(({ leftMs }) => leftMs <= 0);
+  if (due !== undefined) return due.plan();
 
-  const memberPods = members.map(({ pod }) => pod);
-  const unresponsive = isExiting ? undefined : unresponsiveWorker(observed, job, memberPods);
-  if (unresponsive && unresponsive.leftMs <= 0) return endAfterFailure(observed, job, group, unresponsive.termination);
-  const unfit = isExiting ? undefined : unfitNode(observed, memberPods);
-  if (unfit && unfit.leftMs <= 0) return endAttempt(observed, job, unfit.termination);
-  const problem = rejoinProblem(observed, job, group);
-  if (problem && problem.leftMs <= 0) return abandonRecovery(observed, job, problem.message);
-  delaysMs.push(...[unresponsive, unfit, problem].flatMap((pending) => pending?.leftMs ?? []));
+  const starting = startup?.kind === 'waiting' ? startup : undefined;
+  const hasSilentWorker = endings.some(({ cause }) => cause === 'unresponsive');
+  const plan = continueAttempt(observed, job, settings, { group, starting, hasSilentWorker });
+  const delaysMs = [starting?.leftMs ?? Infinity, ...endings.map(({ leftMs }) => leftMs)];
+  return delaysMs.filter(Number.isFinite).reduce(withRequeue, plan);
+}
 
-  if (needsAvoidedNodes(status.avoidedNodes, memberPods) && !canShrinkInstead(observed, job, memberPods)) {
-    const waitMs = capacityWaitMs(status, memberPods, observed.nowMs);
-    if (waitMs === 0) return allowAvoidedNodes(observed, job, status.avoidedNodes!.names);
-    delaysMs.push(waitMs);
-  }
+interface Attempt {
+  group: Group;
+  /** Undefined once the attempt trains. */
+  starting: Starting | undefined;
+  hasSilentWorker: boolean;
+}
 
-  const seemsUp = readinessAmong(members, observed);
-  const allReady = members.length === size && members.every(seemsUp);
-  const isRunning = isTrue(status, 'Running') || allReady;
-  const startup = isRunning ? undefined : checkStartup(observed, job, members);
-  if (startup?.kind === 'timedOut') return endAttempt(observed, job, startup.termination);
-  if (startup?.kind === 'partiallyScheduled') return releaseNodes(observed, job, startup.message);
-  if (startup && startup.leftMs < Infinity) delaysMs.push(startup.leftMs);
-
-  const stale = pods.filter((pod) => !isMember(pod, status, size));
-  const removal = removePods(observed, job, stale);
-  if (removal.requeueAfterMs !== undefined) delaysMs.push(removal.requeueAfterMs);
+/**
+ * Deletes the pods of earlier attempts, and creates the missing pods. Once all pods have existed at the same time, a
+ * missing pod is not created again. It counts as a lost worker, which ends the attempt.
+ */
+function continueAttempt(observed: Observed, job: Job, settings: PlanSettings, attempt: Attempt): Plan {
+  const { status } = observed;
+  const { group, starting } = attempt;
+  const stale = observed.pods.filter((pod) => !isMember(pod, status, job.spec.workers.replicas));
+  const { overdue, ...removal } = removePods(observed, job, stale);
   const blocker = stale.find((pod) => isAwaited(observed, pod, status.recovery !== undefined));
-  const mayCreate = blocker === undefined && !wasComplete && terminations.length === 0;
-  const create: Action[] = [];
-  for (const index of mayCreate ? missing.slice(0, maxActionsPerReconcile) : []) {
-    if (status.credentials === undefined) return restartForCredentials(observed, job);
-    const replacement = replacementOf(observed, job, group, index);
-    const pod = withAvoidedNodes(podOf(job, status, index, attempt, settings, replacement), status.avoidedNodes);
-    const steered = onReservedNode(withAvoidedNodes(pod, softAvoidedNodes(status, observed.nowMs)), observed);
-    create.push({ kind: 'createPod', pod: withCredentials(steered, status.credentials) });
-  }
+  const mayCreate = blocker === undefined && !group.wasComplete && group.terminations.length === 0;
+  const indices = mayCreate ? group.missing.slice(0, maxActionsPerReconcile) : [];
+  if (indices.length > 0 && status.credentials === undefined) return restartForCredentials(observed, job);
 
-  const conditions =
-    startup === undefined
-      ? runningConditions(observed, members)
-      : [accepted, withOverdue(startup.condition, removal.overdue)];
-  const compilation = compilationOf(observed);
-  const preparation = preparationOf(observed, !isSharedService(startup?.wait.for));
-  const isRejoining = status.recovery !== undefined && !isRunning;
-  // While a worker is unresponsive, do not update the worker counts in the status. The other workers become unready one
-  // after another, and each change of the counts would cause a status write.
-  const counted = unresponsive && status.workers ? status.workers : countWorkers(observed, job);
-  const workers = isRejoining ? { ...counted, ready: 0, summary: `0/${size}` } : counted;
-  const next = completeStatus(
-    observed,
-    { ...status, ...(compilation && { compilation }), ...(preparation && { preparation }), workers },
-    [...conditions, ...volumeCondition(job, members, settings)],
-  );
-  const began = isRunning && !isTrue(status, 'Running');
-  const weights = conditionOf(next, 'InitialWeightsMatched');
-  const isNewMismatch = weights?.status === 'False' && conditionOf(status, 'InitialWeightsMatched')?.status !== 'False';
-  const source = reportSource(job, attempt, members, (zero) => isRejoining || !seemsUp(zero));
-  const isBlocked = blocker !== undefined && missing.length > 0;
+  const newPods = indices.map((index) => workerPod(observed, job, settings, group, index));
+  const creations = newPods.map((pod): Action => ({ kind: 'createPod', pod }));
+  const next = statusOf(observed, job, settings, attempt, overdue);
+  const source = reportSource(observed, job, attempt);
+  const isBlocked = blocker !== undefined && group.missing.length > 0;
   return {
-    wait: isBlocked ? waitForEnd(observed, blocker) : (startup?.wait ?? 'Nothing'),
-    actions: [...removal.actions, ...serviceActions(observed, job), ...networkPolicyActions(observed, job), ...create],
-    status: withRecoveredBudget(next, job.spec.failurePolicy.backoff.resetAfterSeconds, observed.nowMs),
-    events: [
-      ...(began ? [normal('Running', `attempt ${attempt}: all workers are ready`)] : []),
-      ...(isNewMismatch ? [warning('InitialWeightsMismatch', weights.message)] : []),
-      ...specChangeEvents(observed, job, members[0]?.pod),
-      ...stragglerEvents(status, next),
+    ...removal,
+    actions: [
+      ...removal.actions,
+      ...serviceActions(observed, job),
+      ...networkPolicyActions(observed, job),
+      ...creations,
     ],
-    ...(delaysMs.length > 0 && { requeueAfterMs: Math.min(...delaysMs) }),
+    status: withRecoveredBudget(next, job.spec.failurePolicy.backoff.resetAfterSeconds, observed.nowMs),
+    events: [...transitionEvents(status, next), ...specChangeEvents(observed, job, group.members[0]?.pod)],
+    wait: isBlocked ? waitForEnd(observed, blocker) : (starting?.wait ?? 'Nothing'),
     ...(source !== undefined && { reportSource: source }),
   };
 }
 
-/**
- * Ends the attempt after a worker's failure. If the worker went silent or was terminated, the real cause may be a lost
- * node, and a lost node does not count against the job. So before it fails the whole job, this function waits to see
- * whether Kubernetes reports a lost node.
- */
-function endAfterFailure(observed: Observed, job: Job, { members }: Group, cause: Termination): Plan {
-  const { status, nodes, nowMs } = observed;
-  const plan = endAttempt(observed, job, cause);
-  const running = members.filter(({ state }) => state.kind === 'running').map(({ pod }) => pod);
-  const isSilence = (cause.class === 'unresponsive' || cause.class === 'peerLost') && running.length > 0;
-  const isNotice = cause.class === 'terminated' && conditionOf(plan.status, 'Failed')?.reason === 'MaxRestartsReached';
-  if (nodes === undefined || !(isSilence || isNotice)) return plan;
-  // Check the nodes directly, because the operator may not have polled the workers since a node was lost.
-  for (const pod of running.filter(({ metadata }) => cause.class === 'peerLost' || metadata.name === cause.pod)) {
-    const loss = lossOfPodNode(pod, nodes);
-    if (loss) return endAttempt(observed, job, podTermination(pod, 'evicted', loss.reason, loss.message, nowMs));
-  }
-  const leftMs = observed.timeLeft('node verdict', nodeLossDetectionMs + (isNotice ? shutdownNoticeMs : 0));
-  if (!isFinished(plan.status) || leftMs <= 0) return plan;
-  const message = `attempt ${status.attempt}: ${cause.message}; the job fails unless Kubernetes reports a lost node`;
-  const reason = isNotice ? 'Terminated' : 'Unresponsive';
-  const waiting = { type: 'Running', status: isTrue(status, 'Running'), reason, message } as const;
-  const wait = { for: 'Workers', message, leftMs } as const;
-  return { actions: [], status: completeStatus(observed, status, [waiting]), events: [], wait };
+function statusOf(
+  observed: Observed,
+  job: Job,
+  settings: PlanSettings,
+  { group: { members }, starting, hasSilentWorker }: Attempt,
+  overdue: DesiredCondition | undefined,
+): TrainingJobStatus {
+  const { status } = observed;
+  const conditions = starting
+    ? [accepted, withOverdue(starting.condition, overdue)]
+    : runningConditions(observed, members);
+  const compilation = compilationOf(observed);
+  const preparation = preparationOf(observed, !isSharedService(starting?.wait.for));
+  // While a worker is unresponsive, do not update the worker counts in the status. The other workers become unready one
+  // after another, and each change of the counts would cause a status write.
+  const counted = hasSilentWorker && status.workers ? status.workers : countWorkers(observed, job);
+  const isRejoining = status.recovery !== undefined && starting !== undefined;
+  const workers = isRejoining ? { ...counted, ready: 0, summary: `0/${job.spec.workers.replicas}` } : counted;
+  const next = { ...status, ...(compilation && { compilation }), ...(preparation && { preparation }), workers };
+  return completeStatus(observed, next, [...conditions, ...volumeCondition(job, members, settings)]);
 }
 
-/** How long a spot VM keeps running after its termination notice: 2 minutes on AWS, 30 s on Azure and Google Cloud. */
-const shutdownNoticeMs = 120_000;
-
-/**
- * How long workers get to exit after rank 0 has succeeded. The wait needs a limit, because a worker that missed rank
- * 0's last message never exits.
- */
-const exitMs = 60_000;
-
-/**
- * Returns how long to wait before marking the job as succeeded. Rank 0 exits with 0 only after all ranks have finished
- * and the result is stored. The job then waits only for the workers that can still report an exit code.
- * @returns undefined if rank 0 has not succeeded, or if a worker has failed with an error of its own
- */
-function untilSuccessMs(observed: Observed, { members, terminations }: Group): number | undefined {
-  const { succeededAttempt, status, nodes } = observed;
-  const hasRank0Succeeded =
-    succeededAttempt === podAttemptOf(status, 0) ||
-    members.some(({ pod, state }) => indexOf(pod) === 0 && state.kind === 'succeeded');
-  if (!hasRank0Succeeded || terminations.some(isOwnFailure)) return undefined;
-  // If pods are being replaced, succeed at once. A replacement pod would find no running workers to join.
-  if (isRecovering(status)) return 0;
-  const mayExit = ({ pod, state }: Member) =>
-    (state.kind === 'running' || state.kind === 'waiting') && lossOfPodNode(pod, nodes) === undefined;
-  return members.some(mayExit) ? observed.timeLeft('exit', exitMs) : 0;
+function transitionEvents(before: TrainingJobStatus, after: TrainingJobStatus): EventContent[] {
+  const began = isTrue(after, 'Running') && !isTrue(before, 'Running');
+  const weights = conditionOf(after, 'InitialWeightsMatched');
+  const isNewMismatch = weights?.status === 'False' && conditionOf(before, 'InitialWeightsMatched')?.status !== 'False';
+  return [
+    ...(began ? [normal('Running', `attempt ${after.attempt}: all workers are ready`)] : []),
+    ...(isNewMismatch ? [warning('InitialWeightsMismatch', weights.message)] : []),
+    ...stragglerEvents(before, after),
+  ];
 }
 
 /** Returns a readiness test. A running worker on an unreachable node counts as ready if any other worker is ready. */
@@ -214,18 +140,15 @@ function withOverdue(starting: DesiredCondition, overdue: DesiredCondition | und
   return overdue === undefined ? starting : { ...overdue, message: `${starting.message}; ${overdue.message}` };
 }
 
-function podOf(
-  job: Job,
-  { progress, checkpoint }: Observed['status'],
-  index: number,
-  attempt: number,
-  settings: PlanSettings,
-  replacement?: Replacement,
-): Pod {
+function workerPod(observed: Observed, job: Job, settings: PlanSettings, group: Group, index: number): Pod {
+  const { status, nowMs } = observed;
+  const { progress, checkpoint, attempt = 0 } = status;
   const reached = progress && { step: progress.step, checkpointStep: checkpoint?.step ?? 0 };
+  const replacement = replacementOf(observed, job, group, index);
   const pod = desiredPod(job, index, attempt, imageOf(job, settings), { reached }, replacement);
-  const hasVolume = settings.hasSharedVolume === true;
-  return hasVolume ? pod : withCheckpointVolume(pod, index, job.spec.checkpoint);
+  const mounted = settings.hasSharedVolume === true ? pod : withCheckpointVolume(pod, index, job.spec.checkpoint);
+  const steered = awayFromSuspects(withAvoidedNodes(mounted, status.avoidedNodes), status, nowMs);
+  return withCredentials(steered, status.credentials!);
 }
 
 export function imageOf(job: Job, { workerImage, gpuWorkerImage }: PlanSettings): string {
@@ -264,12 +187,9 @@ function volumeCondition(
 /** The most workers to poll. Five are enough to identify one faulty node, even if a second node does not answer. */
 const maxPolledWorkers = 5;
 
-function reportSource(
-  { uid, spec: jobSpec }: Job,
-  attempt: number,
-  members: readonly Member[],
-  isStarting: (zero: Member) => boolean,
-): ReportSource | undefined {
+function reportSource(observed: Observed, job: Job, { group, starting }: Attempt): ReportSource | undefined {
+  const { attempt = 0, recovery } = observed.status;
+  const { members } = group;
   const running = members.filter(({ pod, state }) => state.kind === 'running' && pod.status?.podIP !== undefined);
   const zero = running.find(({ pod }) => indexOf(pod) === 0);
   if (zero === undefined) return undefined;
@@ -283,13 +203,15 @@ function reportSource(
     0,
     maxPolledWorkers,
   );
-  const { metrics } = portsOf(jobSpec);
+  const { metrics } = portsOf(job.spec);
   const workers = witnesses.map((pod) => ({
     pod: pod.metadata.name,
     address: pod.status!.podIP!,
     port: publishedPort(pod, metrics),
   }));
-  return { uid, attempt, workers, ...(isStarting(zero) && { isStarting: true }) };
+  const isRejoining = recovery !== undefined && starting !== undefined;
+  const isStarting = isRejoining || !readinessAmong(members, observed)(zero);
+  return { uid: job.uid, attempt, workers, ...(isStarting && { isStarting }) };
 }
 
 function serviceActions(observed: Observed, job: Job): Action[] {
@@ -305,10 +227,6 @@ function networkPolicyActions({ networkPolicy }: Observed, job: Job): Action[] {
   return spec === undefined ? [] : [{ kind: 'patchNetworkPolicy', name: policy.metadata.name, patch: { spec } }];
 }
 
-function survivorsOf({ status }: Observed, { members }: Group) {
-  return members.filter(({ pod }) => attemptOf(pod) !== status.attempt);
-}
-
 /** Tells the replacement pod of worker `index` how to reach the surviving workers. Undefined outside a recovery. */
 function replacementOf(observed: Observed, job: Job, group: Group, index: number): Replacement | undefined {
   const { recovery, attempt = 0 } = observed.status;
@@ -322,20 +240,4 @@ function replacementOf(observed: Observed, job: Job, group: Group, index: number
     survivors: (isFirst ? survivors : survivors.slice(0, 1)).map(addressOf),
     ...(rank0 && { rank0: addressOf(rank0) }),
   };
-}
-
-/**
- * Returns a problem that keeps the surviving workers from joining the replacement pods, if there is one. If the problem
- * lasts for another `leftMs`, the recovery is abandoned.
- */
-function rejoinProblem(observed: Observed, job: Job, group: Group): { message: string; leftMs: number } | undefined {
-  const { status, timeLeft } = observed;
-  const survivors = isRecovering(status) ? survivorsOf(observed, group) : [];
-  const pod = survivors[0]?.pod;
-  if (pod === undefined) return undefined;
-  if (!pod.spec.volumes?.some(({ secret }) => secret?.secretName === status.credentials?.secretName))
-    return { message: 'the Secret of the running workers was deleted', leftMs: 0 };
-  if (group.missing.length > 0 && !hasCurrentConfig(pod, job)) return { message: 'the spec has changed', leftMs: 0 };
-  if (!survivors.some(({ state }) => state.kind === 'succeeded')) return undefined;
-  return { message: 'other workers have already finished', leftMs: timeLeft('finished survivor', kubeletDelayMs) };
 }

@@ -14,8 +14,8 @@ import {
   attemptOf,
   hasStarted,
   indexOf,
+  type PendingFailure,
   podTermination,
-  type Termination,
   withoutBlame,
   workerStatus,
 } from '../restart.ts';
@@ -39,11 +39,7 @@ export function controlAddressOf(pod: Pod, job: Job): string {
 }
 
 /** Finds an unreachable worker. Returns how long to wait for the worker, and the failure to record after that. */
-export function unresponsiveWorker(
-  observed: Observed,
-  job: Job,
-  members: readonly Pod[],
-): { termination: Termination; leftMs: number } | undefined {
+export function unresponsiveWorker(observed: Observed, job: Job, members: readonly Pod[]): PendingFailure | undefined {
   const { nowMs, timeLeft } = observed;
   const pollAnswerOf = (pod: Pod) => observed.pollAnswers.find((each) => each.pod === pod.metadata.name);
   const losses = lossesOfPeers(observed, job, members, pollAnswerOf);

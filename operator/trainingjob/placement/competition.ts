@@ -77,6 +77,12 @@ export function holdsNodesOf(other: StoredJob, held: readonly Pod[], { podsOf, n
   return nodes.list().some((node) => (missing -= capacityFor(unpinned, node)) <= 0);
 }
 
+/** Whether `pod` could be scheduled on a node of the job `other`, as far as their node selectors tell. */
+export function mayTakeNodeOf(other: StoredJob, pod: Pod): boolean {
+  const demand = demandOf(other);
+  return demand !== undefined && mayShareNodes(pod.spec, demand.pod);
+}
+
 /** Whether two pods could run on the same node. Assumes that the node has the labels that the second pod selects. */
 function mayShareNodes(pod: PodSpec, { nodeSelector: labels = {} }: PodSpec): boolean {
   return selects(pod, (requirement) => !(requirement.key in labels) || holds(requirement, labels[requirement.key]));

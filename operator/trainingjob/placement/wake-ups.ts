@@ -2,6 +2,7 @@ import type { Pod } from '../../kube/core.ts';
 import { keyOf } from '../../kube/object.ts';
 import type { KeyedQueue } from '../../kube/queue.ts';
 import type { Reflector } from '../../kube/reflector.ts';
+import { isResizing, isTrue, statusOf } from '../conditions.ts';
 import { hasPods, isBackingOff, isOlder, shortageIndex, waitingJobs } from '../gang/waiting-jobs.ts';
 import type { StoredJob } from '../observe.ts';
 import { isActive } from './membership.ts';
@@ -35,6 +36,11 @@ export function wakeWaitingJobs(jobs: Reflector<StoredJob>, pods: Reflector<Pod>
     if (after !== undefined) requeueJobsThatMayYield(jobs, queue);
     // A job has stopped waiting for quota, so some quota may be left for the next job.
     else if (before !== 'Nodes') retryQuota(change.object.metadata.namespace);
+  });
+  // A job that resizes waits until the other elastic jobs have withdrawn their pending standby pods.
+  jobs.onChange((change) => {
+    if (change.kind !== 'update' || isResizing(statusOf(change.before)) || !isResizing(statusOf(change.object))) return;
+    for (const job of jobs.store.list()) if (isTrue(statusOf(job), 'ReducedSize')) queue.add(keyOf(job));
   });
   pods.onChange(({ kind, object: pod }) => {
     if (kind === 'delete' || !isActive(pod)) retryQuota(pod.metadata.namespace);

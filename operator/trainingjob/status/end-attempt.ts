@@ -1,14 +1,14 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { Failure, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
-import { isSharedService, serviceUnavailable } from '@hayate/crds/waiting.ts';
+import { credentialsRefused, isSharedService, serviceUnavailable } from '@hayate/crds/waiting.ts';
 import { accepted, conditionOf, hasTrained, isTrue, normal, warning } from '../conditions.ts';
 import type { Plan, Wait } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { avoidedNodesNeeded, isNodeSuspect } from '../failure/avoided-nodes.ts';
 import { backoffMs, yieldBackoffMs } from '../failure/backoff.ts';
-import { lossOfNode, nodeLossDetectionMs } from '../failure/lost-nodes.ts';
+import { lossOfNode, nodeLossDetectionMs, pressureOfNode } from '../failure/lost-nodes.ts';
 import { decideMemoryRetry, loweredBudgetCondition } from '../failure/memory-retries.ts';
-import { decideRestart, matches } from '../failure/policy.ts';
+import { decideRestart, isShortage, matches } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
 import type { ConditionReason } from '../reasons.ts';
 import { isRecovering, keepRunningPods, recoveryAfter, replacedIn } from '../recovery.ts';
@@ -32,16 +32,15 @@ export function endAttempt(observed: Observed, job: Job, cause: Termination): Pl
   if (hasSurvivorGivenUp) return abandonRecovery(observed, job, `${termination.pod}: ${termination.message}`);
   const { counted, recovered = 0, uncounted = 0 } = { counted: 0, ...status.restarts };
   const memory = decideMemoryRetry(termination, job, status);
-  const decision = decideRestart(
-    memory.termination,
+  const decision = decideRestart(memory.termination, {
     attempt,
-    status.failures ?? [],
-    counted - recovered,
-    job.spec.failurePolicy,
-    isNodeSuspect(termination, status, observed.pods),
-    status.checkpoint && isTrue(status, 'CheckpointsPersistent') ? Date.parse(status.checkpoint.time) : 0,
-    memory.isRetry,
-  );
+    history: status.failures ?? [],
+    restarts: counted - recovered,
+    policy: job.spec.failurePolicy,
+    isNodeSuspect: isNodeSuspect(termination, status, observed.pods),
+    savedMs: status.checkpoint && isTrue(status, 'CheckpointsPersistent') ? Date.parse(status.checkpoint.time) : 0,
+    isMemoryRetry: memory.isRetry,
+  });
   const { reason, failures } = decision;
   const isRetryCancelled = memory.isRetry && decision.kind === 'fail';
   const memoryRetries = isRetryCancelled ? undefined : memory.retries;
@@ -68,12 +67,13 @@ export function endAttempt(observed: Observed, job: Job, cause: Termination): Pl
 }
 
 /**
- * Turns a service outage into an ordinary failure, which counts toward the restart limit. Used for a job that has never
- * completed a step, because the apparent outage may then be a misconfiguration. If a worker lost its peers while the
- * job waited for a service such as DNS, that service's error is added to the message.
+ * Turns a service outage or refused credentials into an ordinary failure, which counts toward the restart limit. Used
+ * for a job that has never completed a step, because the cause may then be a misconfiguration. If a worker lost its
+ * peers while the job waited for a service such as DNS, that service's error is added to the message.
  */
 function asCountedFailure(cause: Termination, { waiting }: TrainingJobStatus): Termination {
-  if (cause.reason === serviceUnavailable) return { ...cause, reason: cause.class };
+  if (cause.reason === serviceUnavailable || cause.reason === credentialsRefused)
+    return { ...cause, reason: cause.class };
   const hasWaitedInVain = cause.class === 'peerLost' && isSharedService(waiting?.for);
   return hasWaitedInVain ? { ...cause, message: `${cause.message}; ${waiting?.message}` } : cause;
 }
@@ -81,6 +81,7 @@ function asCountedFailure(cause: Termination, { waiting }: TrainingJobStatus): T
 export function waitForNextAttempt(status: TrainingJobStatus, leftMs: number): Wait {
   const message = conditionOf(status, 'Restarting')?.message ?? 'the job is about to start';
   const failure = status.failures?.find(({ attempt }) => attempt === status.attempt);
+  if (failure?.reason === credentialsRefused) return { for: 'Credentials', message };
   return failure?.class === 'dataUnavailable' && failure.reason === serviceUnavailable
     ? { for: 'DataSource', message }
     : { for: 'NextAttempt', message, leftMs };
@@ -89,10 +90,15 @@ export function waitForNextAttempt(status: TrainingJobStatus, leftMs: number): W
 /**
  * Workers notice a dead node long before Kubernetes does, so a node loss is first recorded as a worker's failure. Once
  * Kubernetes reports the loss, this function reclassifies that failure as an eviction, and stops counting its restart.
+ * The same holds for a worker that was killed before its node reported pressure.
  */
 export function withLostNodesExcused({ status, pods, nodes, nowMs }: Observed, job: Job): TrainingJobStatus {
   const { failures = [], restarts, conditions = [] } = status;
-  const lossBehind = ({ class: kind, node, attempt, time }: Failure) => {
+  const lossBehind = (failure: Failure) => {
+    const { class: kind, node, attempt, time } = failure;
+    // A shortage that recurs may be the job's own fault, so only the first is excused.
+    const pressure = pressureOfNode(nodes, failure, Date.parse(time));
+    if (pressure !== undefined && !failures.some(isShortage)) return pressure;
     // Also accept a node loss from shortly before the failure was recorded, even if the node is back by now.
     const sinceMs = Date.parse(time) - nodeLossDetectionMs / 2;
     if (kind === 'unresponsive' || kind === 'terminated') return lossOfNode(nodes, node, sinceMs);

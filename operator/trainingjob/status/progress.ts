@@ -37,7 +37,7 @@ const maxBytes = 64 * 1024;
 /**
  * Tracks the latest report of each job's rank 0. While rank 0 runs, its reports are polled with `GET /status`. After it
  * exits, its last report is read from the pod's termination message. A finished worker no longer responds, so the
- * latest report is kept until `forget` is called. If rank 0 is not training or a checkpoint is late, other workers
+ * latest report is kept until `forget` is called. If rank 0 is not training or has trouble saving, other workers
  * are polled too.
  */
 export class ReportReader {
@@ -109,7 +109,7 @@ export class ReportReader {
     const report = first.report && parseReport(first.report, source);
     const isTraining = report !== undefined && !isOfStartup(report) && source.isStarting !== true;
     // Every rank of a sharded job writes to the storage, so any worker may be the cause of a late checkpoint.
-    const isHealthy = isTraining && report.overdueCheckpointStep === undefined;
+    const isHealthy = isTraining && report.overdueCheckpointStep === undefined && report.outage?.service !== 'Storage';
     const polled = isHealthy ? [] : others;
     const answers = [first, ...(await Promise.all(polled.map((each) => askWorker(each, source.uid))))];
     if (this.#followed.get(key) !== followed) return;
@@ -147,8 +147,8 @@ async function askWorker({ pod, address, port }: Worker, uid: string): Promise<A
  * previous answer is kept until it misses a second poll.
  */
 function pollAnswerOf({ pod, hasAnswered, report }: Answer, { poll, missed }: Followed): PollAnswer {
-  const { lostPeer, reachability, outage } = report ?? {};
-  if (hasAnswered) return { pod, attempt: report?.job.attempt, lostPeer, reachability, outage };
+  const { lostPeer, reachability, outage, reachesStorage } = report ?? {};
+  if (hasAnswered) return { pod, attempt: report?.job.attempt, lostPeer, reachability, outage, reachesStorage };
   if (missed?.has(pod)) return { pod, isSilent: true };
   return poll?.pollAnswers.find((previous) => previous.pod === pod) ?? { pod };
 }

@@ -39,7 +39,6 @@ export function completeStatus(
     ...weightsCondition(observed),
     ...stragglerCondition(observed, desired),
     ...dataCondition(observed),
-    ...overdueCondition(observed),
     ...workerWarningConditions(observed),
     ...loweredBudgetCondition(observed.job, status),
   ];
@@ -49,7 +48,8 @@ export function completeStatus(
     delete next.compilation;
     delete next.preparation;
   }
-  return withProgress(next, observed);
+  const current = withProgress(next, observed);
+  return withConditions(current, identity.generation, nowMs, overdueCondition(observed, current));
 }
 
 /** The InitialWeightsMatched condition. Resuming from a checkpoint leaves the condition unchanged. */
@@ -69,10 +69,11 @@ function dataCondition({ report }: Observed): DesiredCondition[] {
 }
 
 /** The CheckpointOverdue condition. Only a saved checkpoint clears it; a restart does not. */
-function overdueCondition({ report }: Observed): DesiredCondition[] {
+function overdueCondition({ report }: Observed, { progress, checkpoint }: TrainingJobStatus): DesiredCondition[] {
   const type = 'CheckpointOverdue';
   if (report?.overdueCheckpointStep !== undefined) {
-    const message = `the checkpoint of step ${report.overdueCheckpointStep} has not been written; check the storage of checkpoint.directory`;
+    const unsavedSteps = (progress?.step ?? report.progress.step) - (checkpoint?.step ?? 0);
+    const message = `the checkpoint of step ${report.overdueCheckpointStep} has not been written; check the storage of checkpoint.directory. Unsaved steps: ${unsavedSteps}`;
     return [{ type, status: true, reason: 'NotWritten', message }];
   }
   if (report?.checkpoint === undefined) return [];

@@ -1,14 +1,11 @@
 import assert from 'node:assert/strict';
-import { labels } from '@hayate/crds/worker-config.ts';
 import { hasEnded, hostnameLabel, type Node, type Pod } from '../../kube/core.ts';
 import { hasQuota, isOnHold, trueCondition, type Workload, workloadCondition } from '../../kube/kueue.ts';
 import { Store } from '../../kube/store.ts';
 import { isFinished } from '../conditions.ts';
-import { isReservation } from '../desired/labels.ts';
 import { indexOf } from '../restart.ts';
 import { SimulatedCluster, specOf } from './simulated-cluster.ts';
 import { SimulatedKueue } from './simulated-kueue.ts';
-import { repels } from './simulated-nodes.ts';
 
 const gpu = 'nvidia.com/gpu';
 const gpusPerNode = 2;
@@ -93,18 +90,9 @@ class QueuedJob extends SimulatedCluster {
     return this.bookedPods && this.bookedPods * this.gpusPerPod;
   }
 
-  get workerPods(): Pod[] {
-    return this.pods.list().filter((pod) => !isReservation(pod));
-  }
-
   /** The workers that have not ended. */
   get livePods(): Pod[] {
-    return this.workerPods.filter((pod) => !hasEnded(pod));
-  }
-
-  /** The pods that keep the job's nodes through a resize. They take no GPU and no quota. */
-  get reservations(): Pod[] {
-    return this.pods.list().filter(isReservation);
+    return this.pods.list().filter((pod) => !hasEnded(pod));
   }
 
   has(condition: string): boolean {
@@ -294,15 +282,7 @@ export class BusyQueue {
         Object.assign(pod.spec, { schedulingGates: [], nodeSelector: { [hostnameLabel]: slot } });
       }
       const bound = this.jobs.flatMap((each) => each.livePods.map(({ spec }) => ({ node: spec.nodeName, each })));
-      // A reservation repels pods with another job name, but all simulated jobs have the same name.
-      const ofOtherJob = {
-        ...pod,
-        metadata: { ...pod.metadata, labels: { ...pod.metadata.labels, [labels.job]: '' } },
-      };
-      const others = this.jobs.filter((each) => each !== job);
-      const repelling = others.flatMap(({ reservations }) => reservations).filter((each) => repels(each, ofOtherJob));
       const node = this.nodes.list().find(({ metadata: { name } }) => {
-        if (repelling.some(({ spec }) => spec.nodeName === name)) return false;
         const used = bound.reduce((sum, { node, each }) => sum + (node === name ? each.arrival.gpusPerWorker : 0), 0);
         const isSelected = (pod.spec.nodeSelector?.[hostnameLabel] ?? name) === name && this.#allows(pod, name);
         return isSelected && used + job.arrival.gpusPerWorker <= this.#gpusOf(name);
@@ -318,7 +298,7 @@ export class BusyQueue {
   #runWorkers(job: QueuedJob): void {
     const { behavior, trainingTicks } = job.arrival;
     const attempt = job.status.attempt ?? 0;
-    for (const pod of job.workerPods.filter(({ spec }) => spec.nodeName !== undefined)) {
+    for (const pod of job.pods.list().filter(({ spec }) => spec.nodeName !== undefined)) {
       const { name, deletionTimestamp } = pod.metadata;
       const isLost = this.nodes.get(`/${pod.spec.nodeName}`) === undefined;
       // Rank 0 exports the model after the other workers have exited, also within its grace period.
@@ -329,7 +309,7 @@ export class BusyQueue {
         if (
           !hasFailure &&
           job.livePods.length === 0 &&
-          !job.workerPods.some(({ status }) => status?.phase === 'Failed')
+          !job.pods.list().some(({ status }) => status?.phase === 'Failed')
         )
           job.completedIn ??= attempt;
         job.success = { uid: 'job-1', attempt };

@@ -10,7 +10,6 @@ import { Store } from '../../kube/store.ts';
 import { isFinished, isTrue } from '../conditions.ts';
 import type { Action, Plan } from '../decision.ts';
 import { Delays } from '../delays.ts';
-import { isProbe, isReservation } from '../desired/labels.ts';
 import type { Poll, PollAnswer } from '../failure/poll-answers.ts';
 import type { GangIntegration } from '../gang/scheduler.ts';
 import { shortageIndex } from '../gang/waiting-jobs.ts';
@@ -80,7 +79,6 @@ export class SimulatedCluster {
   get podNames(): string[] {
     return this.pods
       .indexed(this.#key)
-      .filter((pod) => !isReservation(pod) && !isProbe(pod))
       .map((pod) => pod.metadata.name)
       .sort();
   }

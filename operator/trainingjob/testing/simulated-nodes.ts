@@ -1,10 +1,11 @@
 import { isDeepStrictEqual } from 'node:util';
 import { exitCodes } from '@hayate/crds/exit-codes.ts';
-import { probeVariable, type sharedServices } from '@hayate/crds/waiting.ts';
+import type { sharedServices } from '@hayate/crds/waiting.ts';
 import { configVariable, type WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { hasEnded, type Node, type Pod } from '../../kube/core.ts';
 import { Store } from '../../kube/store.ts';
-import { isProbe, isReservation, isStandby } from '../desired/labels.ts';
+import { isResizing } from '../conditions.ts';
+import { isStandby } from '../desired/labels.ts';
 import type { PollAnswer } from '../failure/poll-answers.ts';
 import type { Observed } from '../observe.ts';
 import { capacityFor, selectsNode } from '../placement/competition.ts';
@@ -26,14 +27,15 @@ const seconds = {
   poll: 5,
   hubRetries: 60,
   storageRetries: 130,
-  probe: 2,
-  failingProbe: 14,
+  storageTry: 10,
+  untilPressureReport: 10,
 };
 
 /**
  * `off` has no goodbye. `apiCut` silences only the kubelet, and `podsCut` breaks only the pod network. Running workers
  * survive `runtimeDead`. With `noRegistry`, `noStorage`, `noHub` and `noDns`, only this node cannot reach that
- * service. With `noSandbox`, its network plugin fails for new pods.
+ * service. With `noSandbox`, its network plugin fails for new pods. With `diskGone`, the kubelet evicts pods as with
+ * `diskFull`, but has no byte left to record that.
  */
 export const nodeFaults = [
   'off',
@@ -42,6 +44,7 @@ export const nodeFaults = [
   'podsCut',
   'runtimeDead',
   'diskFull',
+  'diskGone',
   'noRegistry',
   'noStorage',
   'noHub',
@@ -57,6 +60,8 @@ interface Site {
   nodes: Store<Node>;
   faults: Map<string, { fault: NodeFault; sinceMs: number }>;
   cordoned: Set<string>;
+  /** The nodes of another pool, which are free. */
+  foreign: Set<string>;
   /** The services that are down. */
   outages: Set<Service>;
   jobs: SimulatedNodes[];
@@ -80,6 +85,8 @@ interface Process {
   isTraining: boolean;
   lostPeer?: PollAnswer['lostPeer'];
   outage?: PollAnswer['outage'];
+  /** The outcome of its latest try of the storage. */
+  reachesStorage?: boolean;
   exitCode?: number;
 }
 
@@ -111,12 +118,16 @@ export class SimulatedNodes extends SimulatedCluster {
     super(specOf({ workers: { resourceName: gpu, ...workers }, training, checkpoint, ...spec }), name);
     if (typeof nodes === 'number') {
       const names = Array.from({ length: nodes }, (_, index) => `n${index}`);
-      this.#site = { names, nodes: new Store(), faults: new Map(), cordoned: new Set(), outages: new Set(), jobs: [] };
+      const sets = { cordoned: new Set<string>(), foreign: new Set<string>(), outages: new Set<Service>() };
+      this.#site = { names, nodes: new Store(), faults: new Map(), ...sets, jobs: [] };
     } else {
       this.#site = nodes.#site;
       this.nowMs = nodes.nowMs;
     }
     this.#site.jobs.push(this);
+    // The operator tells jobs apart by their UIDs.
+    const uid = `job-${this.#site.jobs.length}`;
+    this.jobs.put({ ...this.job!, metadata: { ...this.job!.metadata, uid, resourceVersion: uid } });
     this.nodes = { availability: 'served', store: this.#site.nodes };
     if ('scheduling' in spec) this.kueue = new SimulatedKueue();
     this.#controlNodes();
@@ -128,8 +139,7 @@ export class SimulatedNodes extends SimulatedCluster {
 
   /** The nodes of the job's workers that have not ended, sorted. */
   get workerNodes(): string[] {
-    const isWorker = (pod: Pod) => !isStandby(pod) && !isReservation(pod) && !isProbe(pod);
-    const workers = this.pods.list().filter((pod) => isActive(pod) && isWorker(pod));
+    const workers = this.pods.list().filter((pod) => isActive(pod) && !isStandby(pod));
     return workers.flatMap(({ spec }) => spec.nodeName ?? []).sort();
   }
 
@@ -147,6 +157,12 @@ export class SimulatedNodes extends SimulatedCluster {
 
   cordon(name: string): void {
     this.#site.cordoned.add(name);
+  }
+
+  /** Adds a node outside of the pool `spot`. */
+  addForeignNode(name: string): void {
+    this.#site.names.unshift(name);
+    this.#site.foreign.add(name);
   }
 
   healNode(name: string): void {
@@ -214,7 +230,8 @@ export class SimulatedNodes extends SimulatedCluster {
   #runOperator(): void {
     const versions = () =>
       [this.job!, ...this.pods.list(), ...this.#site.nodes.list()].map(({ metadata }) => metadata.resourceVersion);
-    const state = () => [versions(), this.poll, this.report, this.kueue?.workload];
+    const resizes = () => this.#site.jobs.map(({ status }) => isResizing(status));
+    const state = () => [versions(), resizes(), this.poll, this.report, this.kueue?.workload];
     if (this.kueue?.workload) this.kueue.admit();
     // Each report of a job that trains is followed by a reconcile. Only a job with rivals learns something from it.
     const isPolled = this.#site.jobs.length > 1 && this.nowMs % (1000 * seconds.poll) === 0;
@@ -236,15 +253,21 @@ export class SimulatedNodes extends SimulatedCluster {
         unreachable: this.#secondsOf(name, 'off', 'apiCut') >= seconds.untilUnknown,
         'not-ready': this.#secondsOf(name, 'runtimeDead') >= seconds.untilNotReady,
         unschedulable: this.#site.cordoned.has(name),
-        'disk-pressure': this.#secondsOf(name, 'diskFull') >= seconds.untilDiskPressure,
+        'disk-pressure':
+          this.#secondsOf(name, 'diskFull') >= seconds.untilDiskPressure ||
+          this.#secondsOf(name, 'diskGone') >= seconds.untilDiskPressure + seconds.untilPressureReport,
       };
       const keys = Object.entries(symptoms).flatMap(([key, holds]) => (holds ? `node.kubernetes.io/${key}` : []));
-      const metadata = { name, labels: { pool: 'spot' }, resourceVersion: `v${keys.join()}` };
+      const pool = this.#site.foreign.has(name) ? 'other' : 'spot';
+      const metadata = { name, labels: { pool }, resourceVersion: `v${keys.join()}` };
       const taints = keys.map((key) => ({ key, effect: 'NoSchedule' }));
       const reported = symptoms['not-ready']
         ? { status: 'False', message: 'container runtime is down' }
         : { status: 'True' };
-      const conditions = [{ type: 'Ready', ...(symptoms.unreachable ? { status: 'Unknown' } : reported) }];
+      const conditions = [
+        { type: 'Ready', ...(symptoms.unreachable ? { status: 'Unknown' } : reported) },
+        { type: 'DiskPressure', status: symptoms['disk-pressure'] ? 'True' : 'False' },
+      ];
       if (this.#secondsOf(name, 'deleted') >= 0) nodes.remove({ metadata });
       else nodes.put({ metadata, spec: { taints }, status: { conditions, allocatable: { [gpu]: '1' } } });
     }
@@ -275,9 +298,7 @@ export class SimulatedNodes extends SimulatedCluster {
     const { name, deletionTimestamp } = metadata;
     if (deletionTimestamp !== undefined) return;
     const tenants = this.#site.jobs.flatMap((job) => job.pods.list()).filter((each) => !hasEnded(each));
-    const hasGpu = (each: Pod) => each.spec.containers[0]?.resources?.limits?.[gpu] !== undefined;
-    const blockers = tenants.filter((each) => (hasGpu(each) && hasGpu(pod)) || repels(each, pod));
-    const used = blockers.map((each) => each.spec.nodeName);
+    const used = tenants.map((each) => each.spec.nodeName);
     const suitable = this.#site.nodes.list().filter((node) => capacityFor(spec, node) > 0);
     const candidates = suitable.filter((node) => !used.includes(node.metadata.name));
     const [free] = candidates.sort((a, b) => scoreOf(pod, b) - scoreOf(pod, a));
@@ -296,7 +317,7 @@ export class SimulatedNodes extends SimulatedCluster {
     if (nodeName === undefined || this.#secondsOf(nodeName, 'off', 'deleted', 'apiCut', 'runtimeDead') >= 0) return;
     const process = this.#processes.get(name);
     if (process?.exitCode !== undefined && !hasEnded(pod)) {
-      const outage = { reason: 'ServiceUnavailable', message: 'the Hub is down', unavailableUrl: 'https://hub' };
+      const outage = { reason: 'ServiceUnavailable', message: 'the Hub is down' };
       const report = { class: 'dataUnavailable', rank: 0, ...outage };
       const isOfHub = process.exitCode === exitCodes.dataUnavailable;
       return this.terminate(name, process.exitCode, isOfHub ? { message: JSON.stringify(report) } : {});
@@ -308,22 +329,22 @@ export class SimulatedNodes extends SimulatedCluster {
     }
     // A kubelet stops the sandbox of a pod that has ended, and reports that like a sandbox that it cannot create.
     if (hasEnded(pod)) return this.#reportSandbox(pod, false);
-    if (this.#secondsOf(nodeName, 'diskFull') >= seconds.untilDiskPressure) {
+    if (this.#secondsOf(nodeName, 'diskFull', 'diskGone') >= seconds.untilDiskPressure) {
       if (process !== undefined) process.exitCode = 137;
+      if (process !== undefined && this.#secondsOf(nodeName, 'diskGone') >= 0) return;
       const conditions = [{ type: 'DisruptionTarget', status: 'True', reason: 'TerminationByKubelet' }];
       const eviction = { message: 'The node was low on resource: ephemeral-storage.', conditions };
       const rejection = { message: 'Pod was rejected: The node had condition: [DiskPressure]. ' };
       return this.change(name, { phase: 'Failed', reason: 'Evicted', ...(process ? eviction : rejection) });
     }
     if (!this.#pulled.has(name) && !this.#createSandbox(pod)) return;
-    if (isProbe(pod) && pod.spec.containers[0]?.imagePullPolicy !== 'Always') return this.#runProbe(pod);
-    const cannotPull = this.outages.has('Registry') || this.#secondsOf(nodeName, 'noRegistry', 'diskFull') >= 0;
+    const cannotPull =
+      this.outages.has('Registry') || this.#secondsOf(nodeName, 'noRegistry', 'diskFull', 'diskGone') >= 0;
     if (cannotPull && (this.#pulled.get(name) ?? 0) < this.pullSeconds) {
       const failed = [{ name: 'worker', state: { waiting: { reason: 'ErrImagePull', message: 'i/o timeout' } } }];
       if (!isDeepStrictEqual(pod.status?.containerStatuses, failed)) this.change(name, { containerStatuses: failed });
       return void this.#pulled.set(name, 0);
     }
-    if (isProbe(pod)) return this.terminate(name, 0);
     const pulledSeconds = (this.#pulled.get(name) ?? 0) + 1;
     this.#pulled.set(name, pulledSeconds);
     const waiting = { name: 'worker', ready: false, state: { waiting: { reason: 'ContainerCreating' } } };
@@ -342,7 +363,7 @@ export class SimulatedNodes extends SimulatedCluster {
   }
 
   #createSandbox(pod: Pod): boolean {
-    const isCreated = this.#secondsOf(pod.spec.nodeName, 'noSandbox') < 0 && (isProbe(pod) || this.hasVolumes);
+    const isCreated = this.#secondsOf(pod.spec.nodeName, 'noSandbox') < 0 && this.hasVolumes;
     this.#reportSandbox(pod, isCreated);
     return isCreated;
   }
@@ -351,16 +372,6 @@ export class SimulatedNodes extends SimulatedCluster {
     const condition = { type: 'PodReadyToStartContainers', status: exists ? 'True' : 'False' };
     if (!status?.conditions?.some((each) => isDeepStrictEqual(each, condition)))
       this.#setCondition(metadata.name, condition);
-  }
-
-  #runProbe({ metadata: { name, creationTimestamp }, spec }: Pod): void {
-    const url = spec.containers[0]?.env?.find((variable) => variable.name === probeVariable)?.value;
-    const services = { 's3:': 'Storage', 'https:': 'DataSource', 'dns:': 'DNS' } as const;
-    const service = url && services[new URL(url).protocol as keyof typeof services];
-    const passes = !service || this.#reaches(spec.nodeName!, service);
-    const ageSeconds = (this.nowMs - Date.parse(creationTimestamp!)) / 1000;
-    if (ageSeconds >= (passes ? seconds.probe : seconds.failingProbe))
-      this.terminate(name, passes ? 0 : exitCodes.dataUnavailable);
   }
 
   #startProcess(pod: Pod): void {
@@ -392,6 +403,8 @@ export class SimulatedNodes extends SimulatedCluster {
       if (process.waitedSeconds > process.config.startupSeconds) process.exitCode = exitCodes.peerLost;
       const isNew = process.leader === undefined && process.lostPeer === undefined;
       process.outage = this.#outageOf(process, isNew);
+      if (process.ageSeconds % seconds.storageTry === 0)
+        process.reachesStorage = this.#reaches(process.node, 'Storage');
       const isIsolated = process.config.worldSize === 1 && !this.#hasNetwork(process);
       const isolatedSeconds = Math.min(process.ageSeconds, this.#secondsOf(process.node, 'podsCut'));
       if (isIsolated && isolatedSeconds >= seconds.storageRetries) process.exitCode = exitCodes.storage;
@@ -483,6 +496,7 @@ export class SimulatedNodes extends SimulatedCluster {
         lostPeer: process.lostPeer,
         reachability,
         outage: process.outage,
+        reachesStorage: process.reachesStorage,
       };
     });
     const { uid, attempt } = reportSource;
@@ -492,16 +506,6 @@ export class SimulatedNodes extends SimulatedCluster {
     const timeToFirstStep = { loading: this.startSeconds };
     this.report = { job: { uid, attempt }, step: 1, totalSteps: 100_000, engine: 'xla', timeToFirstStep };
   }
-}
-
-/** Whether the required anti-affinity of a pod keeps `other` from its node. */
-export function repels({ spec }: Pod, { metadata: { labels = {} } }: Pod): boolean {
-  const terms = spec.affinity?.podAntiAffinity?.requiredDuringSchedulingIgnoredDuringExecution ?? [];
-  return terms.some(({ labelSelector }) =>
-    labelSelector?.matchExpressions?.every(({ key, operator, values = [] }) =>
-      operator === 'DoesNotExist' ? !(key in labels) : values.includes(labels[key] ?? '') === (operator === 'In'),
-    ),
-  );
 }
 
 function scoreOf({ spec }: Pod, node: Node): number {

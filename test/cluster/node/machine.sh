@@ -19,6 +19,9 @@ echo $! >/run/containerd.pid
 until [ -S /run/containerd/containerd.sock ]; do sleep 0.1; done
 [ -e /var/lib/kubelet ] || ctr --namespace k8s.io images import /mnt/bin/pause.tar
 
+# A test can fill a disk of this size.
+[ ! -e /var/small-disk ] || mount -t tmpfs -o size=48m small /var/lib/kubelet
+
 # Dozens of kubelets share a few cores, so they collect statistics rarely.
 kubelet --config=/mnt/conf/kubelet.yaml --kubeconfig=/var/kubeconfig --node-ip="$2" --cgroup-root="$4" \
   --node-labels="pool=$(</var/pool)" --housekeeping-interval=1m >>/var/log/kubelet.log 2>&1 &

@@ -16,13 +16,13 @@ export interface JobOptions {
   minReplicas?: number;
   module: 'small.ts' | 'experts.ts';
   steps: number;
-  imagePullPolicy?: 'Always';
   /** The workers cannot start until a ConfigMap of this name exists. */
   mountedConfigMap?: string;
   parameters: object;
-  /** More fields of the job's spec and of its pods' spec. */
+  /** More fields of the job's spec, of its pods' spec and of their worker container. */
   spec?: object;
   podSpec?: object;
+  container?: object;
 }
 
 /** The time from a fault to the next step. */
@@ -41,7 +41,6 @@ function manifestOf(name: string, options: JobOptions, { bucketUrl, secretName }
   const volumes = options.mountedConfigMap ? [{ name: 'extra', configMap: { name: options.mountedConfigMap } }] : [];
   const worker = {
     name: 'worker',
-    imagePullPolicy: options.imagePullPolicy,
     volumeMounts: volumes.map((volume) => ({ name: volume.name, mountPath: `/${volume.name}` })),
     envFrom: [{ secretRef: { name: secretName } }],
     env: [
@@ -52,6 +51,7 @@ function manifestOf(name: string, options: JobOptions, { bucketUrl, secretName }
       { name: 'MALLOC_ARENA_MAX', value: '1' },
     ],
     ...(pool && { resources: { limits: { [device]: 1 } } }),
+    ...options.container,
   };
   const nodeSelector = pool ? { pool } : { [hostnameLabel]: 'node' };
   const template = { spec: { nodeSelector, containers: [worker], volumes, ...options.podSpec } };
@@ -74,6 +74,10 @@ export class WatchedJob implements AsyncDisposable {
   readonly messages = new Set<string>();
   /** What the job has waited for, and each status in which it neither trained nor said so. */
   readonly waits = new Set<string>();
+  /** The nodes that any pod of the job has had. */
+  readonly usedNodes = new Set<string>();
+  /** The job's pods that were neither workers nor standby pods, or that repelled other pods. */
+  readonly intrusivePods = new Set<string>();
   /** The last step that rank 0 has reported. */
   step = 0;
   /** Whether a node has begun to pull the image. */
@@ -194,6 +198,10 @@ export class WatchedJob implements AsyncDisposable {
     });
     this.#site.pods.onChange(({ object: pod }) => {
       const { metadata, spec } = pod;
+      if (controllerOf(pod)?.uid !== this.#uid || this.#uid === undefined) return;
+      if (spec.nodeName !== undefined) this.usedNodes.add(spec.nodeName);
+      if (!/-[ws]\d+-a\d+$/.test(metadata.name) || spec.affinity?.podAntiAffinity)
+        this.intrusivePods.add(metadata.name);
       if (!this.#isWorker(pod) || spec.nodeName === undefined || this.#boundPods.has(metadata.uid!)) return;
       this.#boundPods.add(metadata.uid!);
       this.#boundMs.set(attemptOf(pod), performance.now());

@@ -38,6 +38,13 @@ export class Pool implements AsyncDisposable {
   /** Makes the network plugin fail for new pods. The node stays Ready. */
   breakNetworkPlugin = (node: string) => this.#disturb('exec', node, 'mount', '--bind', '/bin/false', bridgePlugin);
   exec = (node: string, ...command: string[]) => nodes('exec', node, ...command);
+  shell = (node: string, script: string) => this.exec(node, 'sh', '-ec', script);
+
+  /** Reboots a node with only 48 MB for its kubelet. */
+  async shrinkDisk(node: string): Promise<void> {
+    await this.exec(node, 'touch', '/var/small-disk');
+    await this.#disturb('reboot', node);
+  }
 
   /** Cuts nodes off from the service on a port, until the result is disposed. On all nodes, that is an outage. */
   async block(port: number, names = this.nodes): Promise<AsyncDisposable> {

@@ -43,5 +43,12 @@ export async function openSite(secretName = `s3-${process.pid}`) {
     Storage: Number(new URL(s3.env['AWS_ENDPOINT_URL']!).port),
     Registry: Number(new URL(`http://${process.env['HAYATE_TEST_REGISTRY']}`).port),
   };
-  return { ...views, ports, secretName, bucketUrl: s3.url, [Symbol.asyncDispose]: () => opened.disposeAsync() };
+  return {
+    ...views,
+    ports,
+    secretName,
+    s3Env: s3.env,
+    bucketUrl: s3.url,
+    [Symbol.asyncDispose]: () => opened.disposeAsync(),
+  };
 }

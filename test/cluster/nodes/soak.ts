@@ -88,6 +88,7 @@ async function assertResult(job: WatchedJob, { progress: expected }: TrainingJob
   if (elastic === undefined) assert.equal(progress.weightsDigest, expected?.weightsDigest ?? 'a digest');
   else assertClose(progress.loss, expected?.loss, 1e-4);
   assert.ok(!job.waits.has('unnamed'));
+  assert.deepEqual([...job.intrusivePods], []);
   assert.deepEqual(job.said(/data has changed|add a toleration/), []);
 }
 

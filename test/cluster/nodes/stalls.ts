@@ -5,58 +5,101 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { apply, kubectl } from '../kubernetes.ts';
-import type { WatchedJob } from './job.ts';
+import type { JobOptions, WatchedJob } from './job.ts';
 import { assertExcused, assertSaid, sizesOf } from './scenarios.ts';
 import { firstNodeAddress } from './site.ts';
 import type { Scenario, Trial } from './trial.ts';
 
 const pair = { replicas: 2, minReplicas: 1 };
+const alwaysPulls = { container: { imagePullPolicy: 'Always' } };
+/** The most that a node which is Ready but broken may cost, if there is a spare. */
+export const brokenNodeSeconds = 240;
 const nodesOf = (job: WatchedJob) => [job.nodeOf(0), job.nodeOf(1)];
 
 /** Lets a job start on two of three nodes, one of which `breakNode` has broken. The third becomes free after that. */
-async function startOnBrokenNode(
+export async function startOnBrokenNode(
   trial: Trial,
   disk: 'blank' | 'withImage',
   breakNode: (node: string) => Promise<unknown>,
+  options: Partial<JobOptions> = {},
 ) {
   const { pool } = trial;
   const [[node = ''], [, spare = '']] = await Promise.all([pool.add(1, disk), pool.add(2)]);
   await kubectl('cordon', spare);
   const startMs = performance.now();
   await breakNode(node);
-  const job = await trial.submit(pair);
+  const job = await trial.submit({ ...pair, ...options });
   await job.until('the binding', () => job.pods.some(({ spec }) => spec.nodeName === node), 60_000);
   await kubectl('uncordon', spare);
   trial.recovery = await job.recoverySince(startMs, 0);
   await trial.finish();
   assert.deepEqual(sizesOf(job), []);
-  assertExcused(job, node);
   return job;
 }
 
-function assertBlamesNobody(job: WatchedJob): void {
+export function assertBlamesNobody(job: WatchedJob): void {
   assert.deepEqual([job.status.avoidedNodes, job.said(/avoiding/)], [undefined, []]);
 }
 
-/** Breaks the node of worker 1 and kills that worker. The job has no other node to try, so it must shrink. */
-async function shrinkAfter(
-  trial: Trial,
-  job: WatchedJob,
-  reason: string,
-  breakNode: (node: string) => Promise<unknown>,
-) {
-  const [healthy, node = ''] = nodesOf(job);
+/**
+ * Breaks the node of worker 1 and kills that worker. Its replacement returns to that node, and has no peer to compare
+ * with. It must move to the pool's spare node. If there is none, the job must shrink.
+ */
+async function leaveWithoutBlame(trial: Trial, job: WatchedJob, breakNode: (node: string) => Promise<unknown>) {
+  const { pool } = trial;
+  const node = job.nodeOf(1);
+  const spare = pool.nodes.find((name) => !nodesOf(job).includes(name));
+  const killed = job.worker(1)!;
+  const survivor = job.worker(0)!.metadata.uid;
+  if (spare) await kubectl('cordon', spare);
   await trial.recoverFrom(async () => {
     await breakNode(node);
-    await trial.pool.signal(job.worker(1)!, 'SIGKILL');
+    await pool.signal(killed, 'SIGKILL');
+    const isBack = () => job.worker(1)?.metadata.uid !== killed.metadata.uid && job.worker(1)?.spec.nodeName === node;
+    await job.until('the return', isBack);
+    if (spare) await kubectl('uncordon', spare);
   });
-  const { avoidedNodes, restarts } = await trial.finish();
-  assert.deepEqual([sizesOf(job), avoidedNodes?.names, restarts?.counted], [[1], [node], 1]);
-  assertSaid(job, `^event .*node ${node}: ${reason}: .*the same works on node ${healthy}`);
+  assert.equal(job.worker(0)?.metadata.uid === survivor, spare !== undefined);
+  const { restarts } = await trial.finish();
+  assert.deepEqual([sizesOf(job), restarts?.counted], [spare ? [] : [1], 1]);
+  assertSaid(job, `^event .*node ${node}\\b.*(ImagePull|ServiceUnavailable)`);
+  assertBlamesNobody(job);
 }
 
+const replacementCannotPull = (nodes: number, spec: object) => async (trial: Trial) => {
+  const job = await trial.train(nodes, { ...pair, ...alwaysPulls, spec });
+  await leaveWithoutBlame(trial, job, (node) => trial.pool.block(trial.ports.Registry, [node]));
+};
+
+const replacementLacksData = (nodes: number, spec: object) => async (trial: Trial) => {
+  using data = await serveData();
+  const job = await trial.train(nodes, { ...pair, parameters: data.parameters, spec });
+  await leaveWithoutBlame(trial, job, (node) => trial.pool.block(data.port, [node]));
+};
+
+/** S3 is down for 200 s, and rank 0 is killed. The survivor's snapshot must outlast that. */
+const losesRank0InOutage = (nodes: number) => async (trial: Trial) => {
+  await trial.pool.add(nodes);
+  const job = await trial.submit({
+    ...pair,
+    spec: { checkpoint: { directory: 's3://models/jobs', everySteps: 1000 } },
+  });
+  await job.until('step 30', () => job.step >= 30 && job.status.phase === 'Running');
+  await trial.recoverFrom(async () => {
+    await using _outage = await trial.pool.block(trial.ports.Storage);
+    await trial.pool.signal(job.worker(0)!, 'SIGKILL');
+    await sleep(200_000);
+    await job.until('the report', () => job.status.waiting?.for === 'Storage');
+  });
+  const { attempt, progress, restarts } = await trial.finish();
+  // Only a spare node gives the replacement a reason to move.
+  assert.deepEqual([attempt === 2, sizesOf(job), restarts?.counted], [nodes === 2, [], 1]);
+  assert.match(progress?.resumedFrom ?? '', /snapshot/);
+  assertBlamesNobody(job);
+};
+
 /** Serves the file that each new worker reads. */
-async function serveData() {
+export async function serveData() {
   const server = createServer((_, response) => response.end(Buffer.alloc(64))).listen(0, firstNodeAddress);
   await once(server, 'listening');
   const { port } = server.address() as AddressInfo;
@@ -73,15 +116,14 @@ export const stalls = {
       const options = { ...pair, parameters: { batchMs: 3000 } };
       const jobs = [await trial.train(4, options), await trial.submitRival(options)];
       await jobs[1]!.untilCheckpoint();
-      const kept = jobs.map((job) => job.nodeOf(0));
+      const healthy = jobs.map((job) => job.nodeOf(0));
       const lost = jobs.map((job) => job.nodeOf(1));
       await Promise.all(lost.map(pool.powerOff));
       for (const job of jobs)
         await job.until('the shrink', () => sizesOf(job).length > 0 && job.status.phase === 'Running');
-      assert.deepEqual(
-        jobs.map((job) => job.nodeOf(0)),
-        kept,
-      );
+      // Jobs that shrink at the same time may swap their nodes.
+      const kept = jobs.map((job) => job.nodeOf(0));
+      assert.deepEqual(kept.toSorted(), healthy.toSorted());
       const attempts = jobs.map(({ status }) => status.attempt!);
       await pool.powerOn(lost[0]!);
       const hasGrown = ({ status }: WatchedJob) => status.phase === 'Running' && status.workers?.ready === 2;
@@ -111,25 +153,9 @@ export const stalls = {
   },
   's3-outage-kill': {
     title: 'S3 is down for 200 s, and rank 0 is killed; elastic',
-    async run(trial) {
-      await trial.pool.add(2);
-      const job = await trial.submit({
-        ...pair,
-        spec: { checkpoint: { directory: 's3://models/jobs', everySteps: 1000 } },
-      });
-      await job.until('step 30', () => job.step >= 30 && job.status.phase === 'Running');
-      await trial.recoverFrom(async () => {
-        await using _outage = await trial.pool.block(trial.ports.Storage);
-        await trial.pool.signal(job.worker(0)!, 'SIGKILL');
-        await sleep(200_000);
-        assert.equal(job.status.waiting?.for, 'Storage');
-      });
-      const { attempt, progress } = await trial.finish();
-      assert.deepEqual([attempt, sizesOf(job)], [2, []]);
-      assert.match(progress?.resumedFrom ?? '', /snapshot/);
-      assertBlamesNobody(job);
-    },
+    run: losesRank0InOutage(2),
   },
+  's3-outage-kill-spare': { title: 'the same with a spare', run: losesRank0InOutage(3) },
   'dns-outage': {
     title: 'DNS is down while a job shrinks, with a snapshot but no checkpoint',
     async run(trial) {
@@ -154,7 +180,7 @@ export const stalls = {
   'registry-outage': {
     title: 'the registry is down for 150 s, and a worker is killed; elastic',
     async run(trial) {
-      const job = await trial.train(2, { ...pair, imagePullPolicy: 'Always' });
+      const job = await trial.train(2, { ...pair, ...alwaysPulls });
       const survivor = job.worker(0)!.metadata.uid;
       await trial.recoverFrom(async () => {
         await using _outage = await trial.pool.block(trial.ports.Registry);
@@ -171,6 +197,7 @@ export const stalls = {
     goalSeconds: 90,
     async run(trial) {
       const job = await startOnBrokenNode(trial, 'withImage', trial.pool.crashRuntime);
+      assertExcused(job, trial.pool.nodes[0]!);
       assertSaid(job, 'is not ready \\(.*runtime');
     },
   },
@@ -187,21 +214,26 @@ export const stalls = {
     title: 'one node cannot pull the image; a spare',
     goalSeconds: 90,
     async run(trial) {
-      await startOnBrokenNode(trial, 'blank', (node) => trial.pool.block(trial.ports.Registry, [node]));
+      const job = await startOnBrokenNode(trial, 'blank', (node) => trial.pool.block(trial.ports.Registry, [node]));
+      assertExcused(job, trial.pool.nodes[0]!);
     },
   },
   'no-registry-replacement': {
-    title: 'the node of a replacement cannot pull the image; elastic',
-    async run(trial) {
-      const job = await trial.train(2, { ...pair, imagePullPolicy: 'Always' });
-      await shrinkAfter(trial, job, '\\w*ImagePull\\w*', (node) => trial.pool.block(trial.ports.Registry, [node]));
-    },
+    title: 'the node of a replacement cannot pull the image; elastic, with a startup timeout of 120 s',
+    run: replacementCannotPull(2, { limits: { startupSeconds: 120 } }),
+  },
+  'no-registry-replacement-spare': {
+    title: 'the node of a replacement cannot pull the image; a spare',
+    goalSeconds: brokenNodeSeconds,
+    run: replacementCannotPull(3, {}),
   },
   'no-sandbox': {
-    title: "a Ready node's network plugin fails; a spare",
-    goalSeconds: 90,
+    title: "a Ready node's network plugin fails, with a startup timeout of 120 s; a spare",
     async run(trial) {
-      assertSaid(await startOnBrokenNode(trial, 'withImage', trial.pool.breakNetworkPlugin), 'NoSandbox');
+      const spec = { limits: { startupSeconds: 120 } };
+      const job = await startOnBrokenNode(trial, 'withImage', trial.pool.breakNetworkPlugin, { spec });
+      assertSaid(job, '^NodeUnfit: .*PodReadyToStartContainers is False');
+      assertExcused(job, trial.pool.nodes[0]!);
     },
   },
   'late-volume': {
@@ -218,12 +250,13 @@ export const stalls = {
     },
   },
   'no-data-source': {
-    title: 'the node of a replacement cannot reach a data source; elastic',
-    async run(trial) {
-      using data = await serveData();
-      const job = await trial.train(2, { ...pair, parameters: data.parameters });
-      await shrinkAfter(trial, job, 'DataSourceUnreachable', (node) => trial.pool.block(data.port, [node]));
-    },
+    title: 'the node of a replacement cannot reach a data source; elastic, with a startup timeout of 200 s',
+    run: replacementLacksData(2, { limits: { startupSeconds: 200 } }),
+  },
+  'no-data-source-spare': {
+    title: 'the node of a replacement cannot reach a data source; a spare',
+    goalSeconds: brokenNodeSeconds,
+    run: replacementLacksData(3, {}),
   },
   'data-source-outage': {
     title: 'a data source is down for 300 s, and a worker is killed; elastic',
@@ -268,6 +301,7 @@ export const stalls = {
   },
   'no-storage-sharded': {
     title: "only rank 1's node cannot write its shards to S3; a spare",
+    goalSeconds: brokenNodeSeconds,
     async run(trial) {
       const spec = { memory: { sharding: 'Optimizer' } };
       const job = await trial.train(3, { replicas: 2, parameters: { batchMs: 1500 }, spec });
@@ -279,6 +313,7 @@ export const stalls = {
   },
   'no-storage': {
     title: "only rank 0's node cannot reach S3; a spare",
+    goalSeconds: brokenNodeSeconds,
     async run(trial) {
       const job = await trial.train(3, { replicas: 2, parameters: { batchMs: 1500 } });
       const node = job.nodeOf(0);
@@ -287,6 +322,22 @@ export const stalls = {
       assert.deepEqual(avoidedNodes?.names, [node]);
       assert.match(progress?.resumedFrom ?? '', /snapshot/);
       assertExcused(job, node);
+    },
+  },
+  'no-storage-only-worker': {
+    title: "the node of a job's only worker cannot reach S3, with a startup timeout of 120 s; a spare",
+    async run(trial) {
+      const spec = { limits: { startupSeconds: 120 } };
+      const job = await trial.train(2, { replicas: 1, parameters: { batchMs: 2000 }, spec });
+      const node = job.nodeOf(0);
+      await trial.recoverFrom(() => trial.pool.block(trial.ports.Storage, [node]));
+      assert.ok(trial.recovery!.seconds > 120);
+      assert.notEqual(job.nodeOf(0), node);
+      assertSaid(job, 'Unsaved steps: \\d\\d');
+      assertExcused(job, node);
+      assertBlamesNobody(job);
+      const { step } = job;
+      await job.until('a new checkpoint', () => job.status.checkpoint!.step > step);
     },
   },
   'applied-again': {
@@ -308,7 +359,7 @@ export const stalls = {
     },
   },
   'growth-with-pending-pod': {
-    title: "a job grows while another workload's pod is pending",
+    title: "a job grows while another workload's pod is pending, which takes a node",
     async run(trial) {
       const { pool } = trial;
       await pool.add(1);
@@ -334,10 +385,11 @@ export const stalls = {
         metadata,
         spec: { nodeSelector: { pool: pool.name }, containers: [container] },
       });
-      await job.until('the growth', () => job.status.phase === 'Running' && job.status.workers?.ready === 2);
-      assert.equal(await kubectl('get', 'pod', metadata.name, '--output=jsonpath={.spec.nodeName}'), '');
-      await kubectl('delete', 'pod', metadata.name);
-      assert.deepEqual([(await trial.finish()).attempt, sizesOf(job)], [3, [1, 2]]);
+      await kubectl('wait', `pod/${metadata.name}`, '--for=condition=PodScheduled', '--timeout=4m');
+      const { attempt, restarts, elastic } = await trial.finish();
+      // The growth is recorded as one from 1 to 1, which delays the next.
+      assert.deepEqual([attempt, restarts?.counted, elastic?.resizes[0]?.from, sizesOf(job)], [4, 0, 1, [1, 1]]);
+      await kubectl('delete', 'pod', metadata.name, '--wait=false');
     },
   },
 } satisfies Record<string, Scenario>;

@@ -38,6 +38,8 @@ export class Trial {
   rival: WatchedJob | undefined;
   recovery: Recovery | undefined;
   readonly ports: Site['ports'];
+  /** The AWS_* variables that jobs get by default. */
+  readonly s3Env: Site['s3Env'];
   readonly #site: Site;
   readonly #undisturbed: (replicas: number) => Promise<TrainingJobStatus>;
 
@@ -45,6 +47,7 @@ export class Trial {
     this.pool = new Pool(name);
     this.#site = site;
     this.ports = site.ports;
+    this.s3Env = site.s3Env;
     this.#undisturbed = undisturbed;
   }
 
@@ -104,6 +107,7 @@ export class Trial {
     ];
     assert.deepEqual(job.said(new RegExp(untrue.join('|'))), []);
     assert.ok(!job.waits.has('unnamed'));
+    assert.deepEqual([...job.intrusivePods], []);
     return status;
   }
 }

@@ -42,7 +42,7 @@ export class S3File {
   readonly #fail = (cause: unknown): never => {
     const message = `cannot read ${this.name}: ${typeof cause === 'string' ? cause : textOf(cause)}`;
     if (cause instanceof S3Error && cause.isTransient)
-      throw new DataUnavailableError(message, { cause, unavailableUrl: this.name });
+      throw new DataUnavailableError(message, { cause, isOutage: true });
     // Report an S3 error as `dataThrew`, so that the job restarts. If the credentials have expired, the restarted
     // worker reads the new credentials.
     throw new ProgramError(cause instanceof S3Error ? 'dataThrew' : 'readFailed', message, { cause });

@@ -231,7 +231,7 @@ export class HubClient {
       const isMisconfigured = this.#isOffline || status === 200 || status === 407 || cause instanceof RequestError;
       const isOutage = !isMisconfigured && settingsAdvice(cause) === undefined;
       const message = `${this.#name} is not in the cache, and ${why}; ${advice}`;
-      throw new DataUnavailableError(message, { cause, unavailableUrl: isOutage ? nameOf(url) : undefined });
+      throw new DataUnavailableError(message, { cause, isOutage });
     }
     if (waitMs > 0) {
       // Log to the console instead of the data loader's logger. That logger is available only inside a program's `data`

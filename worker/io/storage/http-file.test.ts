@@ -59,7 +59,6 @@ describe('HttpFile', () => {
     assert.ok(performance.now() - startedMs >= 100);
     assert.match(failure.message, /\/a \(byte 0\) in 4 attempts: .*HTTP 500/);
     assert.deepEqual([failure.class, failure.reason], ['dataUnavailable', 'ServiceUnavailable']);
-    assert.equal(failure.unavailableUrl, server.url('a'));
   });
 
   it('leaves the seeded Math.random of a model function alone when it retries', async () => {

@@ -142,7 +142,7 @@ export class HttpFile {
         if (++failures >= attempts)
           throw new DataUnavailableError(
             `cannot read ${this.name} (byte ${offset}) in ${attempts} attempts: ${reason}`,
-            { cause: error, unavailableUrl: this.name },
+            { cause: error, isOutage: true },
           );
         this.#options.warn(`retrying requests to ${this.#url.origin}: ${reason}`);
       }

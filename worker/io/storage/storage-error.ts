@@ -85,3 +85,10 @@ function s3Advice(code: string | undefined): string {
 export function isAbsent(error: unknown): boolean {
   return codeOf(error instanceof StorageError ? error.cause : error) === 'ENOENT';
 }
+
+/** Whether `error` or one of its causes says that S3 has refused the worker's credentials, or that there are none. */
+export function hasRefusedCredentials(error: unknown): boolean {
+  if (!(error instanceof Error)) return false;
+  if (error.name !== 'S3Error') return hasRefusedCredentials(error.cause);
+  return codeOf(error) === 'EACCES' || codeOf(error) === 'CredentialsProviderError';
+}

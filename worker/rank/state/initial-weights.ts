@@ -260,7 +260,8 @@ export async function readInitialWeights(
 
 export function earlierModelRequest(context: Pick<Context, 'config' | 'environment'>): EarlierModelRequest {
   const { config } = context;
-  return { directory: checkpointDirectory(context), job: config.job, exportsModel: !onlyEvaluates(config) };
+  const { job, dependencies } = config;
+  return { directory: checkpointDirectory(context), job, dependencies, exportsModel: !onlyEvaluates(config) };
 }
 
 function placesOf(context: Context) {

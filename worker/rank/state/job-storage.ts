@@ -1,5 +1,7 @@
 import { defaultStorageTimeoutSeconds } from '@hayate/crds/checkpoint.ts';
+import { joinLocation } from '../../io/storage/location.ts';
 import { openStorage } from '../../io/storage/open-storage.ts';
+import { S3Error } from '../../io/storage/s3-client.ts';
 import type { Storage } from '../../io/storage/storage.ts';
 import type { Context } from '../context.ts';
 
@@ -23,6 +25,15 @@ export function jobStorage(context: Pick<Context, 'config' | 'stopping' | 'log' 
     outlastsOutage: () => timeoutSeconds === undefined && !stopping.aborted && isConnected(),
     onOutcome: (problem) => outages?.record('Storage', problem),
   });
+}
+
+const impatientStorage = openStorage({ timeoutMs: () => 4000 });
+
+/** Whether the S3 endpoint of `directory` answers. A refusal, such as access denied, counts as an answer. */
+export function reachesStorage(directory: string): Promise<boolean> {
+  // Without a status, the request has not reached S3. For example, the node's credentials agent may be down.
+  const isRefusal = (error: unknown) => error instanceof S3Error && !error.isTransient && error.status !== undefined;
+  return impatientStorage.stat(joinLocation(directory, 'reachable')).then(() => true, isRefusal);
 }
 
 /** Returns the pod's grace period, which defaults to 30 s as in Kubernetes. It is capped at setTimeout's maximum. */

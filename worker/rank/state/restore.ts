@@ -9,7 +9,7 @@ import { namesOf } from '../../checkpoint/frozen.ts';
 import type { History } from '../../checkpoint/history.ts';
 import { type JobIdentity, parameterChanges, planResume } from '../../checkpoint/identity.ts';
 import { jobDirectory } from '../../checkpoint/job-directory.ts';
-import { earlierJob, isNamedBy, missingJobMessage } from '../../checkpoint/jobs.ts';
+import { awaitedUid, earlierJob, goneResultMessage, isNamedBy, missingJobMessage } from '../../checkpoint/jobs.ts';
 import { locateJobs } from '../../checkpoint/locate.ts';
 import { type CheckpointRequirements, type CheckpointSearch, readNewest } from '../../checkpoint/read.ts';
 import { type RunResult, readResult } from '../../checkpoint/result.ts';
@@ -201,7 +201,12 @@ export async function findResumedJob(context: Context): Promise<{ directory: str
   if (name === undefined) return undefined;
   const directory = checkpointDirectory(context);
   const storage = jobStorage(context);
-  if (isS3(name)) return (await locateJobs(name, storage)).find((stored) => isNamedBy(stored, name));
+  const uid = awaitedUid(context.config, path.basename(name));
+  if (isS3(name)) {
+    const latest = (await locateJobs(name, storage)).find((stored) => isNamedBy(stored, name));
+    return uid !== undefined && latest?.namespace === job.namespace ? { directory: latest.directory, uid } : latest;
+  }
+  if (uid !== undefined) return { directory, uid };
   const earlier = await earlierJob(directory, { ...job, name }, storage);
   return earlier && { directory, uid: earlier.uid };
 }
@@ -220,6 +225,11 @@ async function findInEarlierJob(
   const isRefusedLater = found.skipped.some(({ isBeyondEnd }) => isBeyondEnd);
   if (found.newest !== undefined || isRefusedLater || context.config.rank !== 0)
     return { found, otherJob: job && { directory: job.directory, jobUid: job.uid } };
+  // A job that was found by its name has checkpoints, so only a job from spec.dependsOn can lack them.
+  if (job !== undefined && found.skipped.length === 0) {
+    const message = goneResultMessage(job.directory, { name, uid: job.uid });
+    throw configurationError({ reason: 'NothingToResume', message });
+  }
   const missing = isS3(name)
     ? `${name} has no checkpoint, or is neither DIRECTORY/models/NAMESPACE/NAME nor DIRECTORY/UID`
     : missingJobMessage(directory, { namespace, name });

@@ -33,6 +33,7 @@ import { totalSteps } from '../../data/epochs.ts';
 import type { Termination } from '../../errors/termination.ts';
 import { formatBytes } from '../../format.ts';
 import type { Rank0Questions } from '../../io/hub/rank0.ts';
+import { isS3 } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import { storageError } from '../../io/storage/storage-error.ts';
 import type { RankStartup, StepTotals } from '../../membership/generated/control.ts';
@@ -45,7 +46,7 @@ import type { StartupProgress } from '../compute/messages.ts';
 import { type Context, times } from '../context.ts';
 import { telemetryAddress } from '../environment.ts';
 import { gracePeriodProblem, overdueAfterMs, watchWrite } from '../state/checkpoint-watchdog.ts';
-import { gracePeriodMs, jobStorage } from '../state/job-storage.ts';
+import { gracePeriodMs, jobStorage, reachesStorage } from '../state/job-storage.ts';
 import { checkpointDirectory } from '../state/restore.ts';
 import { TensorBoardRun } from '../tensorboard/run.ts';
 import { CompilationTracker, progressIntervalMs } from './compilation.ts';
@@ -178,7 +179,12 @@ export class Telemetry {
 
   #status(): WorkerReport | undefined {
     const { config, outages } = this.#context;
-    const services = outages?.report() ?? {};
+    const { directory } = config.checkpoint;
+    // The operator polls the other ranks only if the job does not train or does not save. A poll then asks them to try
+    // the storage. Rank 0 is polled all the time, so it applies the same condition itself.
+    const isHealthy = this.#ready && this.#run.overdueCheckpointStep === undefined && !outages?.has('Storage');
+    const isAsked = isS3(directory) && (config.rank > 0 || !isHealthy);
+    const services = outages?.report(isAsked ? () => reachesStorage(directory) : undefined) ?? {};
     if (this.#lostPeer !== undefined) return { ...workerReport(this.#run), ...services, lostPeer: this.#lostPeer };
     const remaining = remainingSeconds(this.#run, this.#context.clock());
     const reachability = this.#ready ? undefined : this.#unreached?.reachability;
