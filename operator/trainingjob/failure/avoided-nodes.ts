@@ -4,7 +4,7 @@ import type { Pod } from '../../kube/core.ts';
 import { conditionOf } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
 import { schedulingFailureOf } from '../kubernetes-messages.ts';
-import { type CauseClass, mayBeOutage, type Termination } from '../restart.ts';
+import type { CauseClass, Termination } from '../restart.ts';
 
 type AvoidedNodes = TrainingJobStatus['avoidedNodes'];
 
@@ -88,7 +88,8 @@ export function awayFromSuspects(pod: Pod, status: TrainingJobStatus, nowMs: num
 /** The failures that have moved a worker since the job last trained, newest first. */
 export function movesSinceTraining(status: TrainingJobStatus): Failure[] {
   const stoppedMs = Date.parse(conditionOf(status, 'Running')?.lastTransitionTime ?? '');
-  return (status.failures ?? []).filter((failure) => mayBeOutage(failure) && Date.parse(failure.time) >= stoppedMs);
+  const isMove = ({ class: kind }: Failure) => kind === 'stuck' || kind === 'dataUnavailable';
+  return (status.failures ?? []).filter((failure) => isMove(failure) && Date.parse(failure.time) >= stoppedMs);
 }
 
 /**

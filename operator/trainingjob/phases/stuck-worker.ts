@@ -4,8 +4,9 @@
  * another node, the node is unfit. Otherwise the worker is moved after a timeout, and no node is blamed. See
  * docs/design/operator-and-recovery.md.
  */
+import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { hasEnded, type Pod } from '../../kube/core.ts';
-import { hasTrained, isTrue } from '../conditions.ts';
+import { conditionOf, hasTrained, isTrue } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
 import { movesSinceTraining } from '../failure/avoided-nodes.ts';
 import { lossOfNode } from '../failure/lost-nodes.ts';
@@ -95,22 +96,27 @@ function moveAfterMs({ status }: Observed, job: Job, pod: Pod, { members, hasRoo
   const startupMs = 1000 * job.spec.limits.startupSeconds;
   const placed = members.filter(({ spec }) => spec.nodeName !== undefined);
   if (placed.length < job.spec.workers.replicas) return Infinity;
-  // Workers that train, or have survived from an earlier attempt, hold steps that may not be saved. They move last, and
-  // only if that is the one way to find out whether their node is at fault.
-  const holdsSteps = isTrue(status, 'Running') || attemptOf(pod) !== status.attempt;
-  if (holdsSteps) return !members.some((other) => areApart(pod, other)) && hasRoom() ? startupMs : Infinity;
+  // A worker that holds steps moves last, and only if that is the one way to find out whether its node is at fault.
+  const isOnOnlyNode = !members.some((other) => areApart(pod, other));
+  if (holdsSteps(status, pod)) return isOnOnlyNode && hasRoom() ? startupMs : Infinity;
   // Without a free node, the worker returns to its own. That helps only an elastic job, which then shrinks.
   if (!hasRoom()) return job.maxReplicas === undefined || isShared ? Infinity : startupMs;
   // A job that has never trained may have a wrong image or address. After one move, its startup timeout must end it.
-  const moves = movesSinceTraining(status).length;
+  const moves = movesSinceTraining(status).filter((move) => move.class === 'stuck').length;
   return moves > 0 && !hasTrained(status) ? Infinity : Math.min(firstMoveMs * 2 ** moves, startupMs);
+}
+
+/** Whether a worker trains, or did so until the job stopped. It may then have steps that are not saved. */
+function holdsSteps(status: TrainingJobStatus, { metadata }: Pod): boolean {
+  const stoppedMs = Date.parse(conditionOf(status, 'Running')?.lastTransitionTime ?? '');
+  return isTrue(status, 'Running') || Date.parse(metadata.creationTimestamp ?? '') < stoppedMs;
 }
 
 /** Whether no other pod has the unsaved steps. The first and the last worker of an unsharded job keep snapshots. */
 function isOnlyHolder({ status }: Observed, pod: Pod, members: readonly Pod[]): boolean {
   if ((status.progress?.sharding ?? 'None') !== 'None' || isTrue(status, 'Running')) return false;
   const keepsSnapshot = (member: Pod) => [0, members.length - 1].includes(indexOf(member));
-  const holders = members.filter((member) => keepsSnapshot(member) && attemptOf(member) !== status.attempt);
+  const holders = members.filter((member) => keepsSnapshot(member) && holdsSteps(status, member));
   return holders.length === 1 && holders[0] === pod;
 }
 
