@@ -61,7 +61,7 @@ const fields = z.object({
     .regex(/^([a-z0-9][a-z0-9.-]*|s3:[/]{2}[a-z0-9.-]+[/].+)$/)
     .optional()
     .describe(
-      'An earlier TrainingJob to resume from: its name, or the s3:// URL of its model or job directory. Its latest checkpoint is used until this job has saved one. A name refers to the same namespace and directory. The earlier job may have been deleted. This job fails if there is no compatible checkpoint.',
+      'An earlier TrainingJob to resume from: its name, its UID, or the s3:// URL of its model or job directory. Its latest checkpoint is used until this job has saved one. A name or UID refers to the same namespace and directory, and a name to the job that saved last. The earlier job may have been deleted. This job fails if there is no compatible checkpoint.',
     ),
   acceptChangedProgram: z
     .boolean()

@@ -54,11 +54,12 @@ const trainingFields = z.object({
       'Number of training steps. Exactly one of steps and epochs must be set. With 0, the job only validates its initial model, and saves nothing.',
     ),
   epochs: z
-    .int32()
-    .min(1)
+    .number()
+    .min(0.000001)
+    .max(2 ** 31 - 1)
     .optional()
     .describe(
-      'Number of passes over the training data, whose size the program must declare. The job runs ceil(epochs × samples / globalBatchSize) steps; see status.progress.totalSteps.',
+      'Number of passes over the training data, whose size the program must declare. It may be a fraction, such as 0.5. The job runs ceil(epochs × samples / globalBatchSize) steps; see status.progress.totalSteps.',
     ),
   seed: z.int32().min(0).default(42).describe('Random seed for weight initialization, data shuffling and dropout.'),
   precision: z
@@ -299,6 +300,7 @@ export const progress = z.object({
     .max(1024)
     .optional()
     .describe('The checkpoint or in-memory snapshot that the attempt resumed from.'),
+  mlflowRun: z.string().max(1024).optional().describe("URL of the job's run in MLflow, if MLFLOW_TRACKING_URI is set."),
   validation: validation.optional().describe('Latest validation metrics.'),
   best: validation.optional().describe('Validation metrics of the best model so far.'),
   stoppedEarly: z.string().max(1024).optional().describe('Reason for early stopping.'),

@@ -410,11 +410,10 @@ spec:
                       maximum: 2147483647
                       format: int32
                     epochs:
-                      type: integer
-                      description: Number of passes over the training data, whose size the program must declare. The job runs ceil(epochs × samples / globalBatchSize) steps; see status.progress.totalSteps.
-                      minimum: 1
+                      type: number
+                      description: Number of passes over the training data, whose size the program must declare. It may be a fraction, such as 0.5. The job runs ceil(epochs × samples / globalBatchSize) steps; see status.progress.totalSteps.
+                      minimum: 0.000001
                       maximum: 2147483647
-                      format: int32
                     seed:
                       type: integer
                       description: Random seed for weight initialization, data shuffling and dropout.
@@ -594,7 +593,7 @@ spec:
                       pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                     resumeFrom:
                       type: string
-                      description: "An earlier TrainingJob to resume from: its name, or the s3:// URL of its model or job directory. Its latest checkpoint is used until this job has saved one. A name refers to the same namespace and directory. The earlier job may have been deleted. This job fails if there is no compatible checkpoint."
+                      description: "An earlier TrainingJob to resume from: its name, its UID, or the s3:// URL of its model or job directory. Its latest checkpoint is used until this job has saved one. A name or UID refers to the same namespace and directory, and a name to the job that saved last. The earlier job may have been deleted. This job fails if there is no compatible checkpoint."
                       maxLength: 4096
                       pattern: ^([a-z0-9][a-z0-9.-]*|s3:[/]{2}[a-z0-9.-]+[/].+)$
                     acceptChangedProgram:
@@ -1281,6 +1280,10 @@ spec:
                     resumedFrom:
                       type: string
                       description: The checkpoint or in-memory snapshot that the attempt resumed from.
+                      maxLength: 1024
+                    mlflowRun:
+                      type: string
+                      description: URL of the job's run in MLflow, if MLFLOW_TRACKING_URI is set.
                       maxLength: 1024
                     validation:
                       type: object

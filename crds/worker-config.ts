@@ -251,6 +251,8 @@ export const workerReport = z.object({
   /** The step at which `loss` was computed. It may lag behind `step`, because every rank must report its loss first. */
   lossStep: z.int().optional(),
   ...validations,
+  /** The URL of the job's run in MLflow. */
+  mlflowRun: z.string().optional(),
   samplesPerSecond: z.number().optional(),
   tokensPerSecond: z.number().optional(),
   modelFlopsUtilization: z.number().optional(),
@@ -378,6 +380,7 @@ export const finalReport = z.object({
   data,
   loss: z.number().optional(),
   ...validations,
+  mlflowRun: z.string().optional(),
   weightsDigest: z.string(),
   /** Directory of the trained model on rank 0's volume or in S3. */
   model: z.string().optional(),

@@ -143,6 +143,7 @@ export const validSamples: readonly Sample[] = [
       spec: { workers: { processesPerWorker: 8, resourceName: 'amd.com/gpu' } },
     }),
   },
+  { what: 'half an epoch', manifest: spec({ training: { steps: undefined, epochs: 0.5 } }) },
   { what: 'epochs instead of steps', manifest: spec({ training: { steps: undefined, epochs: 3 } }) },
   { what: 'a GPU limit of zero', manifest: container({ resources: { limits: { 'nvidia.com/gpu': 0 } } }) },
   {

@@ -422,7 +422,7 @@ describe('hayate @integration', () => {
     await outputHas(out, child, 'training on 2 workers');
     child.kill('SIGINT');
     await ended;
-    assert.match(out(), /saved a checkpoint at step 7.*\n.*resumeFrom=unseen/);
+    assert.match(out(), /saved a checkpoint at step 7.*\n.*resumeFrom=[0-9a-f-]{36}\n/);
   });
 
   it('leaves no orphaned workers when it is killed', async () => {

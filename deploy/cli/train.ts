@@ -133,8 +133,11 @@ function resumeLines(
     // Read the checkpoint's step from the termination log, because the last polled status may be out of date.
     const step = readSavedStep(run, metadata.uid);
     if (step === undefined) return hasTrained(followed) ? [`${metadata.name}: stopped without a checkpoint`] : [];
-    const setting = `checkpoint.resumeFrom=${metadata.name}`;
-    const command = [...args, ...(args.includes(setting) ? [] : ['--set', setting])].map(shellQuote).join(' ');
+    // Name the job by its UID, because its name would refer to any later run of the same manifest.
+    const setting = `checkpoint.resumeFrom=${metadata.uid}`;
+    const isEarlierSetting = (arg = '') => /^(--set=)?(spec\.)?checkpoint\.resumeFrom=/.test(arg);
+    const kept = args.filter((arg, at) => !isEarlierSetting(arg === '--set' ? args[at + 1] : arg));
+    const command = [...kept, '--set', setting].map(shellQuote).join(' ');
     // With several jobs, advise editing the manifest instead, because --set would change all of the jobs.
     const advice = jobs.length === 1 ? `npx hayate ${command}` : `set spec.${setting.replace('=', ' to ')}${omission}`;
     return [`${metadata.name}: saved a checkpoint at step ${step}. To resume from it:`, `  ${advice}`];

@@ -202,6 +202,7 @@ function reported(report: WorkerReport): Reported {
       ...(report.lossStep !== undefined && { lossStep: report.lossStep }),
       ...(report.timeToFirstStep && { timeToFirstStep: phasesOf(report.timeToFirstStep) }),
       ...(report.resumedFrom !== undefined && { resumedFrom: report.resumedFrom.slice(0, 1024) }),
+      ...(report.mlflowRun !== undefined && { mlflowRun: report.mlflowRun.slice(0, 1024) }),
       ...(validation === undefined ? {} : { validation: inDecimals(validation) }),
       ...(best === undefined ? {} : { best: inDecimals(best) }),
       ...(stoppedEarly === undefined ? {} : { stoppedEarly: stoppedEarly.slice(0, 1024) }),

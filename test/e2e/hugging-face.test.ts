@@ -36,8 +36,8 @@ describe('the SmolLM2 example', function () {
     assert.deepEqual([phase, ranks.length], ['Succeeded', 2]);
     assert.deepEqual(Object.keys(completion), ['prompt', 'before', 'after']);
     const page = read('.hayate/volume/checkpoints/models/default/smollm2/index.html');
-    assert.match(stdout, /"event":"data".*training data: 65 rows/);
-    assert.match(page, /training data: 65 rows \(prompt-completion\): \d+ kept.*% padding/);
+    assert.match(stdout, /"event":"data".*training data: 68 rows/);
+    assert.match(page, /training data: 68 rows \(prompt-completion\): \d+ kept.*% padding/);
     assert.ok(page.includes(` to ${Number(loss.toPrecision(3))}; validation`), 'the loss is that of both workers');
     assert.match(page, /Learning rate.*Tokens per second/s);
     assert.match(page, /Before training.*After step \d+/);
@@ -53,7 +53,7 @@ describe('the SmolLM2 example', function () {
     // With one token for each character, rows exceed the length.
     assert.match(
       (await hayate('validate', 'smollm2.yaml')).stdout,
-      /⟦kube.*warning: training data: \d+ of 65 rows were cut/s,
+      /⟦kube.*warning: training data: \d+ of 68 rows were cut/s,
     );
     assert.deepEqual(hub.downloads, ['config.json', 'tokenizer.json', 'model.safetensors.index.json']);
     assert.ok(

@@ -1,14 +1,16 @@
 import assert from 'node:assert/strict';
-import { type ChildProcess, execFile, execFileSync, spawn } from 'node:child_process';
-import { mkdtempSync, rmSync } from 'node:fs';
+import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { promisify } from 'node:util';
 import { PortAllocator } from '@hayate/local/kubelet/port-allocator.ts';
-import { mlflow } from '../../deploy/examples/mlflow/mlflow.ts';
 import { cacheRoot } from '../../worker/engine/install/cache.ts';
-import { range } from './worker-group.ts';
+import { fixture } from '../../worker/models/hugging-face/testing/fine-tune.ts';
+import { MlflowRun } from '../../worker/rank/telemetry/mlflow.ts';
+import { complete } from './outcomes.ts';
+import { patience, range, WorkerRig } from './worker-group.ts';
 
 const root = path.resolve(import.meta.dirname, '../..');
 
@@ -19,26 +21,46 @@ interface Point {
 }
 
 interface Run {
-  info: { run_id: string; run_name: string; status: string };
-  data: { metrics: Point[]; params: object[] };
+  info: { run_id: string; experiment_id: string; status: string };
+  data: Record<'params' | 'tags', { key: string; value: string }[]>;
 }
 
-describe('The MLflow example @long', function () {
+/** An interpreter that has `mlflow[auth]`. */
+function mlflowPython(): string {
+  const given = process.env['HAYATE_TEST_MLFLOW_PYTHON'];
+  if (given) return given;
+  const venv = path.join(cacheRoot(process.env), '../mlflow');
+  execFileSync('python3', ['-m', 'venv', venv]);
+  execFileSync(path.join(venv, 'bin/pip'), ['install', '--quiet', 'mlflow[auth]==3.19.0']);
+  return path.join(venv, 'bin/python');
+}
+
+describe('A real MLflow server with authentication @long', function () {
   this.timeout(1_200_000);
+  const password = 'PLANTED-password';
+  const headers = { 'content-type': 'application/json', authorization: `Basic ${btoa(`admin:${password}`)}` };
   let directory: string;
   let server: ChildProcess;
   let uri: string;
+  let env: Record<string, string>;
 
   before(async () => {
-    const venv = path.join(cacheRoot(process.env), '../mlflow');
-    execFileSync('python3', ['-m', 'venv', venv]);
-    execFileSync(path.join(venv, 'bin/pip'), ['install', '--quiet', 'mlflow==3.18.2']);
     directory = mkdtempSync(path.join(tmpdir(), 'hayate-mlflow-'));
     const port = await new PortAllocator(process.pid).allocate();
     uri = `http://127.0.0.1:${port}`;
-    const env = { ...process.env, MLFLOW_DISABLE_TELEMETRY: 'true', MLFLOW_SERVER_ENABLE_JOB_EXECUTION: 'false' };
-    const args = ['-m', 'mlflow', 'server', '--port', String(port), '--workers', '1'];
-    server = spawn(path.join(venv, 'bin/python'), args, { cwd: directory, env, stdio: 'ignore', detached: true });
+    env = { MLFLOW_TRACKING_URI: uri, MLFLOW_TRACKING_USERNAME: 'admin', MLFLOW_TRACKING_PASSWORD: password };
+    const auth = path.join(directory, 'auth.ini');
+    const settings = ['default_permission = READ', 'database_uri = sqlite:///auth.db', 'admin_username = admin'];
+    writeFileSync(auth, ['[mlflow]', ...settings, `admin_password = ${password}`].join('\n'));
+    const serverEnv = {
+      ...process.env,
+      MLFLOW_AUTH_CONFIG_PATH: auth,
+      MLFLOW_FLASK_SERVER_SECRET_KEY: 'test',
+      MLFLOW_DISABLE_TELEMETRY: 'true',
+      MLFLOW_SERVER_ENABLE_JOB_EXECUTION: 'false',
+    };
+    const args = ['-m', 'mlflow', 'server', '--port', String(port), '--workers', '1', '--app-name', 'basic-auth'];
+    server = spawn(mlflowPython(), args, { cwd: directory, env: serverEnv, stdio: 'ignore', detached: true });
     while (!(await fetch(`${uri}/health`).catch(() => undefined))?.ok) {
       assert.equal(server.exitCode, null, 'the server has exited');
       await sleep(500);
@@ -49,63 +71,103 @@ describe('The MLflow example @long', function () {
     rmSync(directory, { recursive: true });
   });
 
-  async function runsNamed(name: string): Promise<Run[]> {
-    const body = JSON.stringify({ experiment_ids: ['0'], filter: `run_name = '${name}'` });
-    const headers = { 'content-type': 'application/json' };
-    const response = await fetch(`${uri}/api/2.0/mlflow/runs/search`, { method: 'POST', headers, body });
-    return ((await response.json()) as { runs: Run[] }).runs;
+  async function call<T>(method: string, body?: object): Promise<T> {
+    const post = body && { method: 'POST', body: JSON.stringify(body) };
+    return (await (await fetch(`${uri}/api/2.0/mlflow/${method}`, { headers, ...post })).json()) as T;
+  }
+
+  async function onlyRunOf(name: string): Promise<Run> {
+    const { experiment } = await call<{ experiment: Run['info'] }>(`experiments/get-by-name?experiment_name=${name}`);
+    const { runs } = await call<{ runs: Run[] }>('runs/search', { experiment_ids: [experiment.experiment_id] });
+    assert.equal(runs.length, 1);
+    return runs[0]!;
   }
 
   async function history({ info }: Run, key: string): Promise<Point[]> {
-    const query = `run_id=${info.run_id}&metric_key=${key}&max_results=5000`;
-    const response = await fetch(`${uri}/api/2.0/mlflow/metrics/get-history?${query}`);
-    return ((await response.json()) as { metrics: Point[] }).metrics.toSorted((a, b) => a.step - b.step);
+    const query = `run_id=${info.run_id}&metric_key=${key}&max_results=25000`;
+    const { metrics } = await call<{ metrics: Point[] }>(`metrics/get-history?${query}`);
+    return metrics.toSorted((a, b) => a.step - b.step);
   }
 
-  it('logs the parameters, every step and the validation of a job', async () => {
-    const job = [path.join(root, 'deploy/examples/mlflow/job.yaml'), '--set', `training.parameters.trackingUri=${uri}`];
-    const args = [path.join(root, 'deploy/cli/hayate.js'), 'run', ...job, '--json'];
-    const { stdout } = await promisify(execFile)(process.execPath, args, { cwd: directory });
-    const { accuracy } = JSON.parse(stdout.slice(stdout.trimEnd().lastIndexOf('\n')));
-    const runs = await runsNamed('moons-mlflow');
+  /** Runs the CLI with `--json`, and presses Ctrl-C once its output matches `stopAt`. */
+  async function hayate(args: string[], stopAt?: RegExp) {
+    const options = { cwd: directory, env: { ...process.env, ...env, MLFLOW_EXPERIMENT_NAME: 'fine tuning' } };
+    const child = spawn(process.execPath, [path.join(root, 'deploy/cli/hayate.js'), ...args, '--json'], options);
+    const output = { stdout: '', stderr: '' };
+    child.stderr.on('data', (text) => (output.stderr += text));
+    child.stdout.on('data', (text) => {
+      output.stdout += text;
+      if (!child.killed && stopAt?.test(output.stdout)) child.kill('SIGINT');
+    });
+    await once(child, 'close');
+    return output;
+  }
+
+  it('gets one run with every step of a job that is interrupted, resumed and stopped early', async () => {
+    const data = path.join(root, 'deploy/examples/hugging-face/commands.jsonl');
+    const parameters = { model: fixture('llama3'), data, sequenceLength: 32, prompts: [], validationEverySteps: 20 };
+    const training = { program: { builtin: 'causal-lm' }, parameters, globalBatchSize: 2, steps: 100_000 };
+    const job = { metadata: { name: 'job' }, spec: { workers: { replicas: 2 }, training } };
+    const manifest = { apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', ...job };
+    writeFileSync(path.join(directory, 'job.yaml'), JSON.stringify(manifest));
+    const first = await hayate(['run', 'job.yaml'], /"event":"mlflow"[^]*"event":"progress"/);
+    assert.equal((await onlyRunOf('fine tuning')).info.status, 'KILLED');
+
+    const stopping = ['earlyStoppingPatience=2', 'earlyStoppingThreshold=100', 'validationEverySteps=10'];
+    const settings = stopping.map((setting) => `--set=training.parameters.${setting}`);
+    const resume = /checkpoint.resumeFrom=\S+/.exec(first.stderr)![0];
+    const { stdout } = await hayate(['run', 'job.yaml', '--set', resume, ...settings]);
+    const { steps, validation, stoppedEarly } = JSON.parse(stdout.trimEnd().split('\n').at(-1)!);
+    assert.match(stoppedEarly, /has not improved/);
+    const run = await onlyRunOf('fine tuning');
+    assert.equal(run.info.status, 'FINISHED');
+    assert.ok(stdout.includes(`${uri}/#/experiments/${run.info.experiment_id}/runs/${run.info.run_id}`));
+    const valueOf = (entries: Run['data']['tags'], key: string) => entries.find((each) => each.key === key)?.value;
+    assert.equal(valueOf(run.data.params, 'parameters.validationEverySteps'), '20');
+    assert.equal(valueOf(run.data.tags, 'resumed.parameters.validationEverySteps'), '10');
+    for (const key of ['loss', 'learning_rate'])
+      assert.deepEqual(
+        (await history(run, key)).map(({ step }) => step - 1),
+        range(steps),
+      );
+    assert.partialDeepStrictEqual((await history(run, 'eval_loss')).at(-1), {
+      step: steps,
+      value: validation.metrics.loss,
+    });
+  });
+
+  it('takes a backlog, NaN, odd names and many parameters, and continues a run after a restart', async () => {
+    const parameters = Object.fromEntries(range(150).map((at) => [`a (${at})/..`, 'é'.repeat(at ? 1 : 9000)]));
+    for (const steps of [[0], range(1200).slice(1)]) {
+      const problems: string[] = [];
+      const run = new MlflowRun({
+        config: { job: { name: 'job', namespace: 'default' }, training: { parameters } } as never,
+        firstJobUid: 'uid',
+        env: { ...env, MLFLOW_EXPERIMENT_NAME: 'restarts' },
+        now: () => new Date(),
+        onOpened() {},
+        onProblem: (message) => problems.push(message),
+      });
+      for (const step of steps)
+        run.report({ kind: 'validation', step, timeMs: step, metrics: { 'f(x)': step || Number.NaN } });
+      await run.end('FINISHED', 600_000);
+      assert.deepEqual(problems, []);
+    }
+    const run = await onlyRunOf('restarts');
+    assert.equal(run.data.params.length, 150);
     assert.deepEqual(
-      runs.map(({ info, data }) => [info.status, data.params]),
-      [['FINISHED', [{ key: 'learningRate', value: '0.05' }]]],
-    );
-    assert.deepEqual(
-      (await history(runs[0]!, 'loss')).map(({ step }) => step - 1),
-      range(200),
-    );
-    assert.deepEqual(
-      (await history(runs[0]!, 'val_accuracy')).map(({ step, value }) => [step, value]),
-      [[200, accuracy]],
+      (await history(run, 'eval_f_x_')).map(({ value }) => value),
+      ['NaN', ...range(1200).slice(1)],
     );
   });
 
-  it('continues its run after a restart, with a backlog and NaN', async () => {
-    const context = { job: { name: 'restarted', namespace: 'default', uid: 'uid-2' }, parameters: { units: 3 } };
-    const report = (step: number) => ({
-      kind: 'step' as const,
-      step,
-      timeMs: step,
-      metrics: { loss: step || Number.NaN },
-    });
-    for (const [steps, outcome] of [
-      [[0], 'interrupted'],
-      [range(1200).slice(1), 'finished'],
-    ] as const) {
-      const callbacks = await mlflow(uri, context);
-      await callbacks.onMetrics!(steps.map(report));
-      await callbacks.onEnd!(outcome);
-    }
-    const runs = await runsNamed('restarted');
-    assert.deepEqual(
-      runs.map(({ info }) => info.status),
-      ['FINISHED'],
-    );
-    assert.deepEqual(
-      (await history(runs[0]!, 'loss')).map(({ value }) => value),
-      ['NaN', ...range(1200).slice(1)],
-    );
+  it('refuses a wrong password, which the job survives with a warning that does not show it', async () => {
+    const rig = new WorkerRig();
+    await using _ = { [Symbol.asyncDispose]: () => rig.close() };
+    const wrong = { ...env, MLFLOW_TRACKING_PASSWORD: 'PLANTED-wrong' };
+    const { reports, workers } = await complete(rig, { ...patience, worldSize: 1, env: wrong });
+    assert.partialDeepStrictEqual(reports[0], { steps: 20, warnings: [{ reason: 'MlflowFailed' }] });
+    assert.match(workers[0]!.output, /status 401/);
+    assert.doesNotMatch(workers[0]!.output, /PLANTED/);
   });
 });

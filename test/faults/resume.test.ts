@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
 import { appendFileSync, cpSync, globSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import * as fc from 'fast-check';
@@ -88,8 +89,8 @@ const changes: Record<string, Change> = {
   },
   'the size of the data': { world: { size: 80 }, warns: ['DatasetChanged'], message: /from 64 samples to 80 samples/ },
   'the samples': { world: { offset: 1 }, warns: ['DatasetChanged'], message: /the training data has changed\. / },
-  'the validation data': { world: { validationOffset: 900 }, warns: ['BestModelLost', 'DatasetChanged'] },
-  'the monitored metric': { world: { monitor: 'accuracy' }, warns: ['BestModelLost', 'SettingsChanged'] },
+  'the validation data': { world: { validationOffset: 900 }, warns: ['DatasetChanged', 'BestModelReset'] },
+  'the monitored metric': { world: { monitor: 'accuracy' }, warns: ['SettingsChanged', 'BestModelReset'] },
   'the seed': { options: { seed: 1 }, warns: ['SettingsChanged'], message: /seed has changed from 42 to 1/ },
   'a parameter': { options: { parameters: { note: 'a' } }, warns: ['SettingsChanged'], message: /parameters\.note/ },
   'an activation': { world: { activation: 'relu' }, warns: ['SettingsChanged'], message: /layers' options/ },
@@ -179,6 +180,31 @@ describe('a job that resumes @e2e', function () {
     assert.deepEqual(next.weights('best/model.safetensors'), halfway.weights('best/model.safetensors'));
   });
 
+  it('keeps the earlier best model if the validation data changes, and compares anew', async () => {
+    await using next = new Job(halfway);
+    next.setWorld({ validationOffset: 900 });
+    const { report, warnings } = await next.run({ attempt: 2 });
+    const [, file] = /stays in (\S+),/.exec(warnings.at(-1)!.message)!;
+    assert.equal((await loadModel(path.resolve(next.rig.directory, file!))).step, bestStep);
+    const [best] = findCheckpoints(next.path('checkpoints'), 'best');
+    assert.ok(report!.best!.step >= 10 && best!.files[0]!.endsWith('/2/best.safetensors'));
+  });
+
+  it('is told how to continue an unfinished job of its name, which still works after later jobs', async () => {
+    await using next = new Job();
+    const jobUid = randomUUID();
+    const [stopped] = next.rig.start({ ...patience, ...job, jobUid, steps: 1e6 });
+    await stopped!.waitForOutput(/wrote .*step-/);
+    stopped!.signal('SIGTERM');
+    const { step } = (await stopped!.ended).termination!;
+    const { warnings } = await next.run({ jobUid: 'uid-2', steps: 2 });
+    assert.equal(warnings[0]!.reason, 'EarlierJobUnfinished');
+    assert.match(warnings[0]!.message, new RegExp(`checkpoint of step ${step}, .*checkpoint.resumeFrom=${jobUid}`));
+    const resumed = await next.run({ jobUid: 'uid-3', steps: step! + 1, checkpoint: { resumeFrom: jobUid } });
+    assert.match(resumed.report!.resumedFrom!, new RegExp(`step ${step} of job ${jobUid}`));
+    assert.doesNotMatch(JSON.stringify(resumed.warnings), /EarlierJobUnfinished/);
+  });
+
   it('reports a start from step 0, and exports the weights that it ends with', async () => {
     await using next = new Job(halfway);
     for (const step of [5, 10]) writeFileSync(stepFile(next, step), 'corrupt');
@@ -204,7 +230,7 @@ describe('a job that resumes @e2e', function () {
   it('keeps the commit of its base model when the branch moves, and refuses another base for its adapter @slow', async () => {
     await using lora = new Job();
     cpSync(llama, lora.path('base'), { recursive: true });
-    writeFileSync(lora.path('data.txt'), 'the quick brown fox jumps over the lazy dog.\n'.repeat(40));
+    writeFileSync(lora.path('data.txt'), 'the quick brown fox jumps over the lazy dog.\nthe dog sleeps.\n'.repeat(20));
     const repository = { owner: 'test', sha: 'a1'.repeat(20) };
     const hub = new HubServer(lora.path('base'), repository);
     using _ = { [Symbol.dispose]: () => hub.close() };

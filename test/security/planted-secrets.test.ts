@@ -15,7 +15,7 @@ import { CompanyNetwork } from './company-network.ts';
 
 const planted = /PLANTED/;
 const cli = path.resolve(import.meta.dirname, '../../deploy/cli/hayate.js');
-const corpus = 'the quick brown fox jumps over the lazy dog.\n'.repeat(40);
+const corpus = 'the quick brown fox jumps over the lazy dog.\nthe dog sleeps.\n'.repeat(20);
 const causalLm = (model: string, data: string) => ({
   program: { builtin: 'causal-lm' },
   parameters: { model, data, sequenceLength: 8, prompts: [], lora: { rank: 2 } },

@@ -18,7 +18,7 @@ import type { Tf } from '../engine/tf.ts';
 import type { BuildOptions } from '../models/hugging-face/build-model.ts';
 import type { CompletionOptions } from '../program/completions.ts';
 import { defineTraining } from '../program/define.ts';
-import { buildOptions, checkValidation, maxSkippedSamples, optimizer, validationSchedule } from './fine-tuning.ts';
+import { buildOptions, checkCombinations, maxSkippedSamples, optimizer, validationSchedule } from './fine-tuning.ts';
 import { locationOf, sourceParameters } from './sources.ts';
 import { openChatTokenizer, openLanguageModel, textData, textParameters } from './text.ts';
 
@@ -45,7 +45,7 @@ const text = textData<Parameters>({
 /** Fine-tunes a language model on text, on the completions of prompts, or on chats. */
 export default defineTraining({
   parameters: schema
-    .superRefine(checkValidation)
+    .superRefine(checkCombinations)
     .refine(({ validationSplit, prompts }) => validationSplit !== 0 || !prompts?.length, {
       path: ['prompts'],
       error: 'completions need validation; set validationSplit to 1, which holds out one row, or remove prompts',
@@ -108,17 +108,18 @@ function promptOf(document: Document): string {
 }
 
 /**
- * Returns the first three validation documents of the first data source. Only documents with the same `kind` as the
- * first document are returned, because the chat template is applied either to all prompts or to none.
+ * Returns the first three validation documents of the first source that has any. Only documents with the same `kind` as
+ * the first document are returned, because the chat template is applied either to all prompts or to none.
  */
 async function validationDocuments(parameters: Parameters): Promise<Document[]> {
-  const [source] = parameters.validationData ?? parameters.data;
-  const { format = parameters.format, columns, maxRows = Infinity } = source!;
-  const { splitAt, hasChats } = await text.describe(parameters);
+  const { validated } = await text.describe(parameters);
+  if (validated === undefined) return [];
+  const { source, hasChats, includes } = validated;
+  const { format = parameters.format, columns, maxRows = Infinity } = source;
   const rowOptions = { columns: columnsOf({ format, columns }), sampleBy: 'line', skip() {} } as const;
   const documents: Document[] = [];
   let index = 0;
-  for (const file of await openFiles(locationOf(source!), textExtensions, {})) {
+  for (const file of await openFiles(locationOf(source), textExtensions, {})) {
     let detected: TextFormat | undefined;
     for await (const { value } of readRows(file, rowOptions)) {
       let example: Document | { kind: 'untrained' };
@@ -128,8 +129,7 @@ async function validationDocuments(parameters: Parameters): Promise<Document[]> 
       } catch {
         continue; // The dataset counts and reports it.
       }
-      const isHeldOut = splitAt?.(index) !== 'training' || parameters.validationData !== undefined;
-      if (isHeldOut && example.kind !== 'untrained' && example.kind === (documents[0] ?? example).kind)
+      if (includes(index) && example.kind !== 'untrained' && example.kind === (documents[0] ?? example).kind)
         documents.push(example);
       index += 1;
       if (documents.length === 3 || index === maxRows) return documents;

@@ -3,7 +3,7 @@ import { pairedSamples } from '../data/text/samples.ts';
 import { ignoreIndex } from '../data/text/sequence.ts';
 import type { LayersModel, Tensor, Tf } from '../engine/tf.ts';
 import { defineTraining, type IndexedDataset } from '../program/define.ts';
-import { buildOptions, checkValidation, maxSkippedSamples, optimizer, validationSchedule } from './fine-tuning.ts';
+import { buildOptions, checkCombinations, maxSkippedSamples, optimizer, validationSchedule } from './fine-tuning.ts';
 import { openChatTokenizer, openLanguageModel, textData, textParameters } from './text.ts';
 
 const schema = textParameters.extend({
@@ -28,7 +28,7 @@ const data = textData<Parameters>({
 
 /** Direct preference optimization (Rafailov et al., 2023) with the sigmoid loss, like TRL's `DPOTrainer`. */
 export default defineTraining<Parameters, Targets, Logits>({
-  parameters: schema.superRefine(checkValidation),
+  parameters: schema.superRefine(checkCombinations),
   model: async (tf, parameters) => {
     const { build, isAdapter } = await openLanguageModel(parameters);
     const options = { ...(await data.describe(parameters)).shape, packed: true, ...buildOptions(parameters) };

@@ -2,13 +2,14 @@ import assert from 'node:assert/strict';
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { learningRateAt } from '../compile/optimizer/learning-rate.ts';
 import type { PackedDataset } from '../data/text/sequence.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
 import { addSmolLm3, fixture, start } from '../models/hugging-face/testing/fine-tune.ts';
 import { type BuiltinName, loadBuiltin } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';
 import { postedOf, trainSingleRank } from '../step/testing/train-single-rank.ts';
-import { fineTuningParameters, openSplit, optimizer, splitOf } from './fine-tuning.ts';
+import { optimizer, validationSchedule } from './fine-tuning.ts';
 
 const examples = join(import.meta.dirname, '../../deploy/examples');
 
@@ -87,7 +88,13 @@ describe('the built-in fine-tuning programs', function () {
     const data = mkdtempSync(join(tmpdir(), 'hayate-text-'));
     try {
       writeFileSync(join(data, 'a.txt'), '        one two  three four five six seven\neight nine');
-      const result = await train('causal-lm', { model: fixture('llama3'), data, sequenceLength: 8, maxNewTokens: 1 });
+      const files = { data, validationData: data };
+      const result = await train('causal-lm', {
+        model: fixture('llama3'),
+        ...files,
+        sequenceLength: 8,
+        maxNewTokens: 1,
+      });
       assert.equal(postedOf(result, 'completions')[0]?.samples[0]?.prompt, 'one two three four five six');
     } finally {
       rmSync(data, { recursive: true });
@@ -145,8 +152,10 @@ describe('the built-in fine-tuning programs', function () {
           assert.equal(samples[0]!.y.length, expectedLength);
           return [...new Set(samples.flatMap(({ y }) => [...y].filter((id) => id > 0)))].sort((a, b) => a - b);
         };
-        assert.deepEqual(await labelsOf(await program.validation!.data(context)), [2]);
-        assert.deepEqual(await labelsOf(await program.data(context)), [3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13]);
+        const validated = await labelsOf(await program.validation!.data(context));
+        const all = [...validated, ...(await labelsOf(await program.data(context)))].sort((a, b) => a - b);
+        assert.ok(validated.length > 0);
+        assert.deepEqual(all, [2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13]);
       }
     } finally {
       rmSync(folder, { recursive: true });
@@ -161,7 +170,7 @@ describe('the built-in fine-tuning programs', function () {
       const parameters = { model: fixture('llama3'), data, maxNewTokens: 1 };
       await assert.rejects(train('causal-lm', { ...parameters, maxSkippedSamples: 1 }), /line 2.*which is 1/);
       const result = await train('causal-lm', { ...parameters, maxSkippedSamples: 2 });
-      assert.equal(postedOf(result, 'completions')[0]?.samples[0]?.prompt, 'abc');
+      assert.equal(postedOf(result, 'completions')[0]?.samples[0]?.prompt, 'defg');
     } finally {
       rmSync(folder, { recursive: true });
     }
@@ -189,34 +198,35 @@ describe('the built-in fine-tuning programs', function () {
     await assert.rejects(train('image-classification', { model: fixture('gpt2'), ...images }), /resnet, not gpt2/);
   });
 
-  it('hold out a tenth of every class, whether the classes are sorted or periodic', () => {
-    const heldOut = [...Array(3000).keys()].filter((index) => splitOf(index) === 'validation');
-    for (const classes of [2, 3, 5, 10, 11]) {
-      const expected = 300 / classes;
-      for (const classOf of [(at: number) => at % classes, (at: number) => Math.floor((at * classes) / 3000)]) {
-        const counts = [...Map.groupBy(heldOut, classOf).values()].map(({ length }) => length);
-        assert.equal(
-          counts.filter((count) => count > expected / 2 && count < 2 * expected).length,
-          classes,
-          counts.join(),
-        );
-      }
+  it("have the learning rates of transformers' cosine_with_min_lr, and pass on Adam's settings", async () => {
+    const program = await loadBuiltin('causal-lm');
+    const common = { model: 'a/b', data: '/a', learningRate: 2, warmupSteps: 2, lrSchedulerType: 'cosine_with_min_lr' };
+    // From get_scheduler('cosine_with_min_lr', optimizer, 2, 6, { min_lr_rate: 0.1 }).
+    const expected = [0, 1, 2, 1.736396, 1.1, 0.463604, 0.2];
+    for (const lrSchedulerKwargs of [{ minLr: 0.2 }, { minLrRate: 0.1 }]) {
+      const adam = { adamBeta1: 0.8, adamBeta2: 0.95, adamEpsilon: 1e-6 };
+      const options = optimizer(parseParameters(program, { ...common, ...adam, lrSchedulerKwargs }) as never);
+      const rates = expected.map((_, step) => Number(learningRateAt(options.learningRate, step, 6).toFixed(6)));
+      assert.deepEqual(rates, expected);
+      assert.partialDeepStrictEqual(options, { beta1: 0.8, beta2: 0.95, epsilon: 1e-6 });
     }
   });
 
-  it('put every sample into exactly one split', async () => {
-    const parameters = fineTuningParameters.parse({ model: '', data: '' });
-    for (const numSamples of [2, 10, 11, 29]) {
-      const read: number[] = [];
-      const getItem = (index: number) => ({ x: Int32Array.of(read.push(index)) });
-      for (const split of ['training', 'validation'] as const) {
-        const part = await openSplit(split, parameters, () => ({ numSamples, getItem }));
-        for (let index = 0; index < part.numSamples; index++) await part.getItem(index, Math.random);
-      }
-      assert.deepEqual(
-        read.sort((a, b) => a - b),
-        [...Array(numSamples).keys()],
-      );
+  it('pass on early stopping, and refuse a setting that would have no effect', async () => {
+    for (const name of ['causal-lm', 'dpo', 'text-classification', 'image-classification'] as const) {
+      const program = await loadBuiltin(name);
+      const parse = (given: object) => parseParameters(program, { model: 'a/b', data: '/a', ...given }) as never;
+      const schedule = validationSchedule(parse({ earlyStoppingPatience: 2, earlyStoppingThreshold: 0.1 }));
+      assert.deepEqual(schedule, { everyEpochs: 1, patience: 2, minDelta: 0.1 });
+      for (const [given, error] of [
+        [{ earlyStoppingPatience: 2, validationSplit: 0 }, /turns validation off/],
+        [{ earlyStoppingThreshold: 0.1 }, /needs earlyStoppingPatience/],
+        [{ patience: 2 }, /did you mean earlyStoppingPatience/],
+        [{ lrSchedulerType: 'cosine_with_min_lr' }, /either minLr or minLrRate/],
+        [{ lrSchedulerKwargs: { minLr: 0.1 } }, /needs lrSchedulerType: cosine_with_min_lr/],
+        [{ reportTo: 'wandb' }, /no such parameter/],
+      ] as const)
+        assert.throws(() => parse(given), error);
     }
   });
 });

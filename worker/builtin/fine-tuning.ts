@@ -1,11 +1,13 @@
 import { z } from 'zod';
-import { ProgramError } from '../errors/program-error.ts';
+import { countBelow, planSplit, sortedHashes } from '../data/content-split.ts';
+import { dataScope, sharedAcrossThreads } from '../data/scope.ts';
+import { formatInteger } from '../format.ts';
 import { probability } from '../models/hugging-face/architectures/architecture.ts';
 import { loraConfig } from '../models/hugging-face/architectures/lora-targets.ts';
 import type { BuildOptions } from '../models/hugging-face/build-model.ts';
 import { modelError } from '../models/hugging-face/config.ts';
 import { fromPretrained, type PretrainedOptions } from '../models/hugging-face/from-pretrained.ts';
-import type { IndexedDataset, OptimizerOptions } from '../program/define.ts';
+import type { OptimizerOptions } from '../program/define.ts';
 
 export const fineTuningParameters = z.object({
   model: z.string('must be owner/name on the Hugging Face Hub, job:NAME, an s3:// URL, or the path of a folder'),
@@ -20,14 +22,22 @@ export const fineTuningParameters = z.object({
     .optional(),
   validationEverySteps: z.int().min(1).optional(),
   validationEveryEpochs: z.int().min(1).optional(),
+  earlyStoppingPatience: z.int().min(1).optional(),
+  earlyStoppingThreshold: z.number().min(0).optional(),
   maxSkippedSamples: z.int().min(0).default(0),
   lora: loraConfig.optional(),
   quantization: z.literal('nf4').optional(),
   attentionDropout: probability.default(0),
   learningRate: z.number().positive().optional(),
-  lrSchedulerType: z.enum(['linear', 'cosine', 'constant']).default('linear'),
+  lrSchedulerType: z.enum(['linear', 'cosine', 'cosine_with_min_lr', 'constant']).default('linear'),
+  lrSchedulerKwargs: z
+    .object({ minLr: z.number().min(0).optional(), minLrRate: z.number().min(0).max(1).optional() })
+    .optional(),
   warmupSteps: z.int().min(0).optional(),
   warmupRatio: z.number().min(0).max(1).optional(),
+  adamBeta1: z.number().min(0).lt(1).optional(),
+  adamBeta2: z.number().min(0).lt(1).optional(),
+  adamEpsilon: z.number().positive().default(1e-8),
   weightDecay: z.number().min(0).default(0),
   maxGradNorm: z.number().min(0).default(1),
   gradientAccumulationSteps: z.int().min(1).default(1),
@@ -63,76 +73,77 @@ export const maxSkippedSamples = (parameters: Parameters) => parameters.maxSkipp
 export function optimizer(parameters: Parameters): OptimizerOptions {
   const { lora, learningRate, lrSchedulerType, warmupSteps, warmupRatio, weightDecay, gradientAccumulationSteps } =
     parameters;
+  const { adamBeta1, adamBeta2, lrSchedulerKwargs: { minLr, minLrRate } = {} } = parameters;
+  const peak = learningRate ?? (lora ? 5e-4 : 5e-5);
+  const end = minLrRate === undefined ? minLr : minLrRate * peak;
   return {
     kind: 'adamw',
     learningRate: {
-      peak: learningRate ?? (lora ? 5e-4 : 5e-5),
+      peak,
       ...(warmupSteps !== undefined && { warmupSteps }),
       ...(warmupRatio !== undefined && { warmupRatio }),
-      ...(lrSchedulerType !== 'constant' && { decay: lrSchedulerType }),
+      ...(lrSchedulerType !== 'constant' && { decay: lrSchedulerType === 'linear' ? 'linear' : 'cosine' }),
+      ...(end !== undefined && { end }),
     },
-    epsilon: 1e-8,
+    ...(adamBeta1 !== undefined && { beta1: adamBeta1 }),
+    ...(adamBeta2 !== undefined && { beta2: adamBeta2 }),
+    epsilon: parameters.adamEpsilon,
     weightDecay: { rate: weightDecay, except: 'vectors' },
     ...(parameters.maxGradNorm > 0 && { clip: { globalNorm: parameters.maxGradNorm } }),
     gradientAccumulationSteps,
   };
 }
 
-export function checkValidation(parameters: Parameters, context: z.RefinementCtx): void {
+export function checkCombinations(parameters: Parameters, context: z.RefinementCtx): void {
   const { validationData, validationSplit, validationEverySteps: steps, validationEveryEpochs: epochs } = parameters;
   const refuse = (name: string, message: string) => context.addIssue({ code: 'custom', path: [name], message });
   if (validationData !== undefined && validationSplit !== undefined)
     refuse('validationSplit', 'set only it or validationData');
   if (steps && epochs) refuse('validationEverySteps', 'set only it or validationEveryEpochs');
-  if (validationSplit === 0 && (steps ?? epochs))
-    refuse('validationSplit', '0 turns validation off; remove its interval');
+  if (validationSplit === 0 && (steps ?? epochs ?? parameters.earlyStoppingPatience))
+    refuse('validationSplit', '0 turns validation off; remove its interval and earlyStoppingPatience');
+  if (parameters.earlyStoppingThreshold !== undefined && parameters.earlyStoppingPatience === undefined)
+    refuse('earlyStoppingThreshold', 'needs earlyStoppingPatience');
+  const minimums = Object.keys(parameters.lrSchedulerKwargs ?? {}).length;
+  const hasMinimum = parameters.lrSchedulerType === 'cosine_with_min_lr';
+  if (hasMinimum && minimums !== 1) refuse('lrSchedulerKwargs', 'must have either minLr or minLrRate');
+  if (!hasMinimum && minimums > 0) refuse('lrSchedulerKwargs', 'needs lrSchedulerType: cosine_with_min_lr');
 }
 
-export const validationSchedule = ({ validationSplit, validationEverySteps, validationEveryEpochs = 1 }: Parameters) =>
-  validationSplit !== 0 &&
-  (validationEverySteps === undefined ? { everyEpochs: validationEveryEpochs } : { everySteps: validationEverySteps });
+export function validationSchedule(parameters: Parameters) {
+  const { validationSplit, validationEverySteps: everySteps, validationEveryEpochs: everyEpochs = 1 } = parameters;
+  const { earlyStoppingPatience: patience, earlyStoppingThreshold: minDelta = 0 } = parameters;
+  const interval = everySteps === undefined ? { everyEpochs } : { everySteps };
+  return validationSplit !== 0 && { ...interval, ...(patience !== undefined && { patience, minDelta }) };
+}
 
 export type Split = 'training' | 'validation';
 
 /**
- * Assigns one of every `blockSize` consecutive samples to validation. Even if the data is sorted by class, each class
- * then gets its share. A hash picks the sample within each block, because a fixed offset would always hit the same
- * class if the classes alternate. Sample 0 is always in validation.
- * @param blockSize above 1, and not necessarily an integer
+ * Splits `data` by content, and records the split for the job's warnings and checkpoints.
+ * @param key identifies the data among the values that a rank's threads share
+ * @param hashes returns the split hashes of all rows or images of `data`
+ * @throws ProgramError if there are too few distinct rows
  */
-export function splitOf(index: number, blockSize = 10): Split {
-  // The tolerance of 1e-6 prevents a rounding error from moving the dataset's last sample into an extra block.
-  const startOf = (block: number) => Math.ceil(block * blockSize - 1e-6);
-  const block = Math.floor((index + 1e-6) / blockSize);
-  const mixed = Math.imul(block, 0x9e3779b1);
-  const hash = Math.imul(mixed ^ (mixed >>> 15), 0x85ebca6b) >>> 0;
-  const chosen = startOf(block) + Math.floor(((startOf(block + 1) - startOf(block)) * hash) / 2 ** 32);
-  return index === chosen ? 'validation' : 'training';
-}
-
-/** Returns a function that assigns each sample to a split. Throws ProgramError if no training samples are left. */
-export function splitterOf(
+export function splitData(
   { validationData, validationSplit = 0.1 }: Parameters,
-  total: number,
-): (index: number) => Split {
-  if (validationData !== undefined || validationSplit === 0) return () => 'training';
-  const heldOut = validationSplit < 1 ? Math.ceil(total * validationSplit) : validationSplit;
-  if (heldOut >= total && total > 0) {
-    const problem = `validation would take ${heldOut} of the ${total} distinct rows or images of data`;
-    throw new ProgramError('badData', `${problem}; add data, lower validationSplit, or set validationData`);
+  noun: 'row' | 'image',
+  key: unknown,
+  hashes: () => Float64Array[],
+) {
+  const sorted = sharedAcrossThreads(JSON.stringify(['split hashes', key]), () => sortedHashes(hashes()));
+  const split = planSplit(sorted, validationData === undefined ? validationSplit : 0, noun);
+  const { lowestTrainedHash, validatedHashes, warning } = split;
+  const scope = dataScope();
+  scope.split = split;
+  // Text has a summary for each source and split, which already gives the counts.
+  if (warning !== undefined || (noun === 'image' && validatedHashes.length > 0)) {
+    const trained = formatInteger(sorted.length - validatedHashes.length);
+    const message = `split of the ${noun}s: ${trained} for training, ${formatInteger(validatedHashes.length)} for validation`;
+    scope.summaries.set('split', { message, warning, sample: undefined });
   }
-  return (index) => splitOf(index, (validationSplit < 1 ? 1 : total) / validationSplit);
-}
-
-export async function openSplit(
-  split: Split,
-  parameters: z.output<typeof fineTuningParameters>,
-  open: (location: string) => IndexedDataset | Promise<IndexedDataset>,
-): Promise<IndexedDataset> {
-  const { data, validationData } = parameters;
-  if (validationData !== undefined) return await open(split === 'training' ? data : validationData);
-  const all = await open(data);
-  const splitAt = splitterOf(parameters, all.numSamples);
-  const indices = new Uint32Array(all.numSamples).map((_, index) => index).filter((index) => splitAt(index) === split);
-  return { ...all, numSamples: indices.length, getItem: (index, random) => all.getItem(indices[index]!, random) };
+  return {
+    splitOf: (hash: number): Split => (hash < lowestTrainedHash ? 'validation' : 'training'),
+    isInData: (hash: number) => sorted[countBelow(sorted, hash)] === hash,
+  };
 }

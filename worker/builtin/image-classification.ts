@@ -1,18 +1,21 @@
 import { isDeepStrictEqual } from 'node:util';
 import { z } from 'zod';
-import { imageFolder } from '../data/image/folder.ts';
+import { splitHashOf } from '../data/content-split.ts';
+import { type ImageFolder, imageFolder } from '../data/image/folder.ts';
 import { subdirectories } from '../data/image/listing.ts';
+import { sharedAcrossThreads } from '../data/scope.ts';
 import { pretrainedLabels } from '../models/hugging-face/build-model.ts';
 import { modelError } from '../models/hugging-face/config.ts';
-import { defineTraining } from '../program/define.ts';
+import { defineTraining, type IndexedDataset } from '../program/define.ts';
 import {
   buildOptions,
-  checkValidation,
+  checkCombinations,
   fineTuningParameters,
   maxSkippedSamples,
   openModel,
-  openSplit,
   optimizer,
+  type Split,
+  splitData,
   validationSchedule,
 } from './fine-tuning.ts';
 
@@ -24,7 +27,7 @@ type Parameters = z.output<typeof schema>;
 
 /** Fine-tunes ViT or ResNet on a folder with one subdirectory per class. */
 export default defineTraining({
-  parameters: schema.superRefine(checkValidation),
+  parameters: schema.superRefine(checkCombinations),
   model: async (tf, parameters) => {
     const labels = (await classesOf(parameters)) ?? subdirectories(parameters.data);
     return (await openImageModel(parameters)).build(tf, { labels, ...buildOptions(parameters) });
@@ -58,11 +61,23 @@ async function classesOf(parameters: Parameters): Promise<string[] | undefined> 
   return isDeepStrictEqual(known?.toSorted(), subdirectories(parameters.data).toSorted()) ? known : undefined;
 }
 
-async function dataset(split: 'training' | 'validation', parameters: Parameters) {
-  const { augment } = parameters;
+async function dataset(split: Split, parameters: Parameters): Promise<IndexedDataset> {
+  const { augment, data, validationData } = parameters;
   const classes = await classesOf(parameters);
   const transforms = (await openImageModel(parameters)).imageTransforms({ augment: augment && split === 'training' });
-  return await openSplit(split, parameters, (folder) =>
-    imageFolder(folder, { transforms, ...(classes && { classes }) }),
-  );
+  const open = (folder: string) => imageFolder(folder, { transforms, ...(classes && { classes }) });
+  if (split === 'validation' && validationData !== undefined) return open(validationData);
+  const all = open(data);
+  const hashes = sharedAcrossThreads(`hashes of the images in ${data}`, () => nameHashes(all));
+  const { splitOf } = splitData(parameters, 'image', data, () => [hashes]);
+  const indices = Uint32Array.from(hashes.keys()).filter((index) => splitOf(hashes[index]!) === split);
+  const getItem: IndexedDataset['getItem'] = (index, random) => all.getItem(indices[index]!, random);
+  return { numSamples: indices.length, getItem, classes: all.classes };
+}
+
+/** Hashes each image's path below its class directory, so that an image keeps its split if its class is corrected. */
+function nameHashes({ numSamples, pathOf }: ImageFolder): Float64Array {
+  const hashes = new Float64Array(new SharedArrayBuffer(8 * numSamples));
+  for (let index = 0; index < numSamples; index++) hashes[index] = splitHashOf(pathOf(index).replace(/^[^/]*\//, ''));
+  return hashes;
 }

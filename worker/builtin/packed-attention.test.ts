@@ -25,6 +25,7 @@ describe('causal-lm, planned for a Hopper GPU', () => {
     const parameters = parseParameters(program, {
       model: fixture('llama3'),
       data,
+      validationData: data,
       sequenceLength: 32,
       prompts: [],
       ...given,

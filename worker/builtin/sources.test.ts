@@ -9,8 +9,7 @@ import type { PackedDataset } from '../data/text/sequence.ts';
 import { fixture } from '../models/hugging-face/testing/fine-tune.ts';
 import { loadBuiltin } from '../program/load.ts';
 import { parseParameters, withValidationSchedule } from '../program/parameters.ts';
-import { fineTuningParameters, splitOf, splitterOf } from './fine-tuning.ts';
-import { mixture, numberRows } from './sources.ts';
+import { mixture } from './sources.ts';
 
 /** The tokens of the test model, by id. `$` is EOS. */
 const alphabet = '$ abcdefghijklmnopqrstuvwxyz.,?-';
@@ -77,8 +76,8 @@ describe('the sources of a built-in program', function () {
       ],
       validationSplit: 1,
     });
-    assert.equal(labelsOf(validation), 'a$');
-    assert.equal(labelsOf(training), 'b$ c$ d$ e$ k$ k$ k$ l$ l$ l$ $');
+    assert.equal(labelsOf(validation), 'e$');
+    assert.equal(labelsOf(training), 'a$ b$ c$ d$ k$ k$ k$ l$ l$ l$ $');
     assert.equal(lines.length, 5);
     assert.match(lines[1]!, /^training data 2 \(b.jsonl\): 2 rows \(prompt-completion\): 2 kept.*; not used: "text"$/);
     assert.match(lines[3]!, /^training data: 11 samples per epoch, .*54.5 % from source 2 \(read 3 times\)/);
@@ -99,7 +98,7 @@ describe('the sources of a built-in program', function () {
   it('hold out all sequences of a chat together', async () => {
     const rows = ['bc', 'de'].map(([a, b]) => ({ messages: [user, answer(a!), user, answer(b!)] }));
     const { training, validation, lines } = await open({ data: write('a.jsonl', rows) });
-    assert.deepEqual([labelsOf(training), labelsOf(validation)], ['r-d. r-e.', 'r-b. r-c.']);
+    assert.deepEqual([labelsOf(training), labelsOf(validation)], ['r-b. r-c.', 'r-d. r-e.']);
     assert.match(lines[0]!, /^training data: 1 row \(messages\) in 2 sequences/);
   });
 
@@ -124,18 +123,19 @@ describe('the sources of a built-in program', function () {
       'dpo',
     );
     assert.ok(spelled(training[0]!.x.input_ids).startsWith(expected));
-    const { program } = await open({ data: write('a.jsonl', [plain, { ...plain, system: 'x' }]) });
-    const parameters = parseParameters(program, { model: server.path('model'), data: server.path('a.jsonl') });
+    const data = write('a.jsonl', [plain, { ...plain, system: 'x' }]);
+    const { program } = await open({ data });
+    const parameters = parseParameters(program, { model: server.path('model'), data, validationData: data });
     const { tokenizer, prompts } = await program.validation!.completions!(parameters);
     assert.equal(spelled(tokenizer.encode(prompts[0]!)), 'u-q.a');
   });
 
-  it('have equal rows in one split, and the split by position if all rows differ', async () => {
+  it('have equal rows in one split, whatever their source, order and other columns', async () => {
     const letters = 'abcdefghijklmnopqrstuvw';
     const path = write('a.jsonl', texts(letters));
     const once = await open({ data: path });
-    const heldOut = letters.split('').filter((_, row) => splitOf(row) === 'validation');
-    assert.equal(labelsOf(once.validation), heldOut.map((letter) => `${letter}$`).join(' '));
+    // Only the SHA-256 digests of xe and xi begin with a byte below 256 / 10.
+    assert.equal(labelsOf(once.validation), 'e$ i$');
     const reversed = write(
       'b.jsonl',
       texts(letters)
@@ -153,8 +153,6 @@ describe('the sources of a built-in program', function () {
     const data = [write('a.jsonl', texts('abc')), write('b.jsonl', texts('d'))];
     const { lines } = await open({ data, validationData: write('c.jsonl', texts('ddeeb')) });
     assert.match(lines.at(-1)!, /^validation data: 5 rows.*; 3 rows also in the training data$/);
-    const copies = await open({ data: write('a.jsonl', texts('aaa')) });
-    assert.match(copies.lines.at(-1)!, /^validation data: 1 row.*; 1 row also in the training data$/);
   });
 
   it('have a digest for each split, which does not depend on the other', async () => {
@@ -170,19 +168,27 @@ describe('the sources of a built-in program', function () {
     assert.deepEqual(equalsFirst(await digestsOf('ab', 'd')), [true, false]);
   });
 
-  it('number their distinct rows in the order of the first occurrence', () => {
-    const hash = fc.oneof(fc.nat(9), fc.maxSafeNat());
-    fc.assert(
-      fc.property(fc.array(fc.array(hash)), (sources) => {
-        const keys = sources.flat().map((each) => each || {});
-        const distinct = [...new Set(keys)];
-        const numbers = numberRows(sources.map((hashes) => Float64Array.from(hashes)));
-        assert.deepEqual(
-          [...numbers],
-          keys.map((key) => distinct.indexOf(key)),
-        );
-      }),
+  it('keep the digest of the held-out rows if rows are reordered, moved or trained in addition', async () => {
+    const first = await open({ data: write('a.jsonl', texts('abcdefghi')) });
+    const edited = await open({ data: [write('a.jsonl', texts('kib')), write('b.jsonl', texts('le'))] });
+    assert.equal(edited.digests.validationRows, first.digests.validationRows);
+  });
+
+  it('split a row alike as a completion, a chat and a preference pair, with any template', async () => {
+    const countOf = async (rowOf: (letter: string) => object, more = {}, name: 'causal-lm' | 'dpo' = 'causal-lm') => {
+      const data = write('a.jsonl', 'abcdefghijklmnopqrstuvw'.split('').map(rowOf));
+      const { validation } = await open({ data, ...more }, name);
+      return validation.map(({ x }) => /[ei]/.exec(spelled(x.input_ids ?? x))?.[0]).join();
+    };
+    const chat = (content: string) => ({ messages: [{ ...user, content: 'x' }, answer(content)] });
+    const chatTemplate = server.write(
+      'other.jinja',
+      '{% for m in messages %}{{ m.content }}{{ m.reasoning_content }}.{% endfor %}',
     );
+    assert.equal(await countOf((completion) => ({ prompt: 'x', completion })), 'e,i');
+    assert.equal(await countOf(chat), 'e,i');
+    assert.equal(await countOf(chat, { chatTemplate, sequenceLength: 16 }), 'e,i');
+    assert.equal(await countOf((chosen) => ({ prompt: 'x', chosen, rejected: 'z' }), {}, 'dpo'), 'e,i');
   });
 
   it("give DPO only the assistant's turns of each answer, with the reasoning of all", async () => {
@@ -230,7 +236,7 @@ describe('the sources of a built-in program', function () {
       [{ data: [path, { path, weight: 2 }] }, /all sources a weight or none/],
       [{ data: [path, marked] }, /nothing is left of training data 2 \(b.jsonl\), because all its rows are marked/],
       [
-        { data: [{ path, maxRows: 1 }, path] },
+        { data: [write('g.jsonl', texts('e')), path].map((each) => ({ path: each, weight: 1 })) },
         /nothing is left of training data 1 .*held out; .* validationSplit to 0/,
       ],
       [
@@ -240,7 +246,7 @@ describe('the sources of a built-in program', function () {
             [false, true].map((label) => ({ prompt: 'a', completion: 'b', label })),
           ),
         },
-        /nothing is left of validation data, because all its rows are marked as not trained; raise validationSplit/,
+        /data has too few rows \(1\) for a validationSplit of 0.1/,
       ],
       [
         { data: write('f.jsonl', [{ question: 'a', answer: 'b' }]) },
@@ -255,7 +261,7 @@ describe('the sources of a built-in program', function () {
         { data: 'a/b' },
         /write \{ path: a\/b, split: train \} or hf:\/\/datasets\/a\/b@refs\/convert\/parquet\/default\/train/,
       ],
-      [{ data: path, validationSplit: 3 }, /validation would take 3 of the 3 distinct rows/],
+      [{ data: path, validationSplit: 3 }, /too few rows \(3\) for a validationSplit of 3/],
       [{ data: path, validationSplit: 0.5, validationData: path }, /validationSplit: set only it or validationData/],
       [{ data: path, validationSplit: 0, validationEverySteps: 1 }, /turns validation off/],
       [
@@ -289,20 +295,6 @@ describe('the sources of a built-in program', function () {
         intervalOf,
       ),
       [[undefined, 1], [undefined, 2], [5, undefined], undefined],
-    );
-  });
-
-  it('hold out exactly a number of rows, or a fraction to within one', () => {
-    fc.assert(
-      fc.property(fc.integer({ min: 2, max: 500 }), fc.nat(), (total, any) => {
-        const rows = 1 + (any % (total - 1));
-        const heldOut = (validationSplit: number) => {
-          const splitAt = splitterOf(fineTuningParameters.parse({ model: '', data: '', validationSplit }), total);
-          return [...Array(total).keys()].filter((row) => splitAt(row) === 'validation').length;
-        };
-        assert.equal(heldOut(rows), rows);
-        assert.ok(Math.abs(heldOut((rows - 0.5) / total) - rows) <= 1);
-      }),
     );
   });
 

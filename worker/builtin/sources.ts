@@ -56,30 +56,6 @@ export function locationOf({ path, subset, split }: Source): string {
   throw new ProgramError('readFailed', `there is no folder ${path}; ${advice}, and for a folder its absolute path`);
 }
 
-/**
- * Gives each distinct row an id, counting up in the order of first occurrence. Equal rows get the same id.
- * @param sources for each source, the hashes of its rows. A row with the hash 0 counts as unique.
- */
-export function numberRows(sources: readonly Float64Array[]): Uint32Array {
-  const total = sources.reduce((sum, { length }) => sum + length, 0);
-  const numbers = new Uint32Array(new SharedArrayBuffer(4 * total));
-  // Use a hash table with linear probing, because a Map holds at most 2²⁴ entries.
-  const capacity = Math.ceil(1.5 * total) + 1;
-  const slotHashes = new Float64Array(capacity);
-  const slotNumbers = new Uint32Array(capacity);
-  let row = 0;
-  let distinct = 0;
-  for (const hashes of sources)
-    for (const hash of hashes) {
-      let slot = hash % capacity;
-      while (slotHashes[slot] !== 0 && slotHashes[slot] !== hash) slot = (slot + 1) % capacity;
-      if (slotHashes[slot] === 0) slotNumbers[slot] = distinct++;
-      slotHashes[slot] = hash;
-      numbers[row++] = slotNumbers[slot]!;
-    }
-  return numbers;
-}
-
 /** The maximum number of samples per epoch. It bounds memory, because shuffling takes four bytes per sample. */
 const maxSamples = 2 ** 28;
 
@@ -91,7 +67,6 @@ export function mixture(
   name: string,
   parts: readonly { dataset: IndexedDataset; weight: number | undefined }[],
 ): IndexedDataset {
-  if (parts.length === 0) throw new ProgramError('badData', `${name} has no trained row; raise validationSplit`);
   if (parts.length === 1) return parts[0]!.dataset;
   const weights = parts.map(({ dataset, weight }) => weight ?? dataset.numSamples);
   const scale = Math.max(...parts.map(({ dataset }, at) => dataset.numSamples / weights[at]!));

@@ -6,7 +6,7 @@ import { pretrainedLabels } from '../models/hugging-face/build-model.ts';
 import { defineTraining } from '../program/define.ts';
 import {
   buildOptions,
-  checkValidation,
+  checkCombinations,
   maxSkippedSamples,
   openModel,
   optimizer,
@@ -61,7 +61,7 @@ const data = textData<Parameters>({
 
 /** Fine-tunes BERT on rows with a text and its class. */
 export default defineTraining({
-  parameters: schema.superRefine(checkValidation),
+  parameters: schema.superRefine(checkCombinations),
   model: async (tf, parameters) => {
     const { build } = await openEncoder(parameters);
     const { shape, labels: found = ['LABEL_0', 'LABEL_1'] } = await data.describe(parameters);

@@ -1,5 +1,6 @@
 import { configVariable } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
+import { sortedHashes } from '../data/content-split.ts';
 import { checksumOf, nameOf, registerInput } from '../data/opened-inputs.ts';
 import { SkipBudget } from '../data/sample-error.ts';
 import { dataScope, sharedAcrossThreads, withScope } from '../data/scope.ts';
@@ -10,8 +11,8 @@ import { openCorpus } from '../data/text/text-dataset.ts';
 import { DataUnavailableError } from '../errors/data-unavailable.ts';
 import { causalModelTypes } from '../models/hugging-face/config.ts';
 import type { IndexedDataset } from '../program/define.ts';
-import { fineTuningParameters, openModel, type Split, splitterOf } from './fine-tuning.ts';
-import { locationOf, mixture, numberRows, type Source, sourceParameters } from './sources.ts';
+import { fineTuningParameters, openModel, type Split, splitData } from './fine-tuning.ts';
+import { locationOf, mixture, type Source, sourceParameters } from './sources.ts';
 
 export const textParameters = fineTuningParameters.extend({
   ...sourceParameters(z.never('is only for causal-lm')),
@@ -44,12 +45,10 @@ const maxRowLength = 4096;
 
 interface DataDescription {
   shape: SampleShape;
-  /** The distinct labels of the training data. `labels` and `splitAt` are missing if the data cannot be read. */
+  /** The distinct labels of the training data. `labels` and `validated` are missing if the data cannot be read. */
   labels?: readonly string[];
-  /** Whether a row of `data` is for training or validation. Rows are numbered across all sources. */
-  splitAt?: (row: number) => Split;
-  /** Whether the validation rows include chat conversations. Only the first source is checked. */
-  hasChats?: boolean;
+  /** The first source that has validation rows. `includes` tells which of its rows they are. */
+  validated?: { source: Source; hasChats: boolean; includes: (row: number) => boolean } | undefined;
 }
 
 export function textData<P extends Parameters>(task: TextTask<P>) {
@@ -61,30 +60,26 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
         const { format = common.format, columns, maxRows, weight } = source;
         const opened = await openCorpus(locationOf(source), { ...common, format, columns, maxRows });
         const name = (source.subset ?? source.split) ? source.path : nameOf(source.path);
-        return { ...opened, weight, suffix: sources.length > 1 ? ` ${at + 1} (${name})` : '' };
+        return { ...opened, source, weight, suffix: sources.length > 1 ? ` ${at + 1} (${name})` : '' };
       });
     const data = await openAll(parameters.data);
     const validationData = await openAll(parameters.validationData ?? []);
     const sources = [...data, ...validationData];
-    const rowsBefore = (end: number) => sources.slice(0, end).reduce((sum, { corpus }) => sum + corpus.numRows, 0);
-    const { splitAt, isTrained } = splitRows(
-      parameters,
-      sources.map(({ corpus }) => corpus),
-      rowsBefore(data.length),
-    );
+    const key = data.map(({ corpus }) => [corpus.checksum, corpus.numRows]);
+    const { splitOf, isInData } = splitData(parameters, 'row', key, () => data.map(({ corpus }) => corpus.splitHashes));
     const partsOf = (split: Split, shape: SampleShape) => {
       const isSeparate = split === 'validation' && validationData.length > 0;
       const isHeldOut = split === 'validation' && !isSeparate;
-      return (isSeparate ? validationData : data).flatMap(({ corpus, tokenizer, weight, suffix }, at) => {
-        const offset = rowsBefore(isSeparate ? data.length + at : at);
-        const includes = (row: number) => isSeparate || splitAt(offset + row) === split;
-        // If one of several sources is so small that it has no validation rows, leave it out of validation.
-        if (isHeldOut && data.length > 1 && !corpus.rows.some(includes)) return [];
-        const isLeaked = (row: number) => split === 'validation' && includes(row) && isTrained(offset + row);
-        const trainedRows = corpus.rowHashes.reduce((sum, _, row) => sum + Number(isLeaked(row)), 0);
+      return (isSeparate ? validationData : data).flatMap(({ corpus, tokenizer, source, weight, suffix }) => {
+        const { splitHashes } = corpus;
+        const includes = (row: number) => isSeparate || splitOf(splitHashes[row]!) === split;
+        // A small source may have all its rows in the other split. It is then left out, unless it has a weight to fill.
+        const isInOtherSplit = splitHashes.length > 0 && !splitHashes.some((_, row) => includes(row));
+        if (isInOtherSplit && (isHeldOut || weight === undefined)) return [];
+        const trainedRows = isSeparate ? splitHashes.filter(isInData).length : 0;
         const name = `${split} data${suffix}`;
         const options = { name, tokenizer, padId: 0, includes, isHeldOut, trainedRows, ...shape };
-        return { corpus, options, weight: isHeldOut ? undefined : weight };
+        return { corpus, source, options, weight: isHeldOut ? undefined : weight };
       });
     };
     const isText = data.every(({ corpus }) => corpus.formats.join() === 'text');
@@ -96,20 +91,27 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
     const labels = [...new Set(data.flatMap(({ corpus }) => corpus.labels))];
     const samples = async (split: Split) => {
       const selected = partsOf(split, shape);
-      registerInput('rows', () =>
-        selected.map(({ corpus, options, weight }) => [
-          checksumOf(corpus.rowHashes.filter((_, row) => options.includes(row))),
-          weight,
-        ]),
-      );
+      registerInput('rows', () => {
+        const hashes = selected.map(({ corpus, options }) =>
+          corpus.rowHashes.filter((_, row) => options.includes(row)),
+        );
+        // Held-out rows remain the same validation data if they are reordered, or moved to another source.
+        if (selected[0]!.options.isHeldOut) return checksumOf(sortedHashes(hashes));
+        return selected.map(({ weight }, at) => [checksumOf(hashes[at]!), weight]);
+      });
       const parts = await Array.fromAsync(selected, async ({ corpus, options, weight }) => ({
         dataset: await task.samples(corpus, options, parameters, labels),
         weight,
       }));
       return mixture(`${split} data`, parts);
     };
-    const { hasChats } = (validationData[0] ?? data[0]!).corpus;
-    return { description: { shape, labels, splitAt, hasChats }, samples };
+    const [first] = partsOf('validation', shape);
+    const validated = first && {
+      source: first.source,
+      hasChats: first.corpus.hasChats,
+      includes: first.options.includes,
+    };
+    return { description: { shape, labels, validated }, samples };
   }
 
   /** Caches the results of `describe`, which is called each time the model is built for tracing. */
@@ -138,25 +140,6 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
     describe,
     training: async ({ parameters }: { parameters: P }) => await (await open(parameters)).samples('training'),
     validation: async ({ parameters }: { parameters: P }) => await (await open(parameters)).samples('validation'),
-  };
-}
-
-/**
- * Assigns each row of `data` to training or validation. Duplicate rows get the same split.
- * @param dataRows how many of the rows in `corpora` come from `data`. The later rows come from `validationData`.
- */
-function splitRows(parameters: Parameters, corpora: readonly Corpus[], dataRows: number) {
-  const key = JSON.stringify(['row numbers', corpora.map(({ checksum, numRows }) => [checksum, numRows])]);
-  const numbers = sharedAcrossThreads(key, () => numberRows(corpora.map(({ rowHashes }) => rowHashes)));
-  const distinct = numbers.subarray(0, dataRows).reduce((count, number) => Math.max(count, number + 1), 0);
-  // Identical rows normally get the same split. If all rows are identical, that would leave one split empty, so split
-  // by row index instead. The dataset's summary then tells the user that training and validation overlap.
-  const isByPosition = distinct === 1;
-  const splitOfNumber = splitterOf(parameters, isByPosition ? dataRows : distinct);
-  return {
-    splitAt: (row: number) => splitOfNumber(isByPosition ? row : numbers[row]!),
-    /** Whether a validation row also occurs in the training split. */
-    isTrained: (row: number) => (row < dataRows ? isByPosition : numbers[row]! < distinct),
   };
 }
 

@@ -4,14 +4,21 @@ import type { Content, Storage } from '../io/storage/storage.ts';
 import { storageError } from '../io/storage/storage-error.ts';
 import { modifiedMs, openFile, type ReadableFile, readBytes, withFile } from './file.ts';
 import { headBytes, prefixBytes, withFrozenDigests } from './format.ts';
-import { type AttemptLocation, attemptDirectory, bestName, listAttempts, throwIfFenced } from './job-directory.ts';
+import {
+  type AttemptLocation,
+  attemptDirectory,
+  bestName,
+  keptBestName,
+  listAttempts,
+  throwIfFenced,
+} from './job-directory.ts';
 import { removeOrphans } from './shard-files.ts';
 import { readLayout } from './tensor-file.ts';
 import type { WriteOptions } from './write.ts';
 
 /**
- * Writes the best model so far, and removes the best models of earlier attempts. A best model has the file format of a
- * checkpoint, but training never resumes from it.
+ * Writes the best model so far, and removes the best models of earlier attempts, except those of {@link keepBest}.
+ * A best model has the file format of a checkpoint, but training never resumes from it.
  * @param content output of encodeCheckpoint
  * @throws StorageError
  */
@@ -23,7 +30,11 @@ export async function writeBest(content: Content, options: Omit<WriteOptions, 'k
   for (const other of await listAttempts(options, storage).catch(() => [])) {
     const isEarlier = other < attempt || later.has(other);
     const directory = attemptDirectory({ ...options, attempt: other });
-    if (isEarlier) await storage.remove(joinLocation(directory, bestName)).catch(() => {});
+    const remove = async () => {
+      const isKept = (await modifiedMs(joinLocation(directory, keptBestName), storage)) !== undefined;
+      if (!isKept) await storage.remove(joinLocation(directory, bestName));
+    };
+    if (isEarlier) await remove().catch(() => {});
     if (isEarlier || other === attempt) await removeOrphans(directory, storage).catch(() => {});
   }
 }
@@ -50,6 +61,22 @@ export async function inspectBestModel(
   if (file === undefined) return undefined;
   const layout = await withFile(file, storage, readLayout);
   return { file, step: layout.ok ? layout.value.step : undefined };
+}
+
+/**
+ * Protects a job's best model from being removed by later attempts, and returns the model. Throws StorageError.
+ * @param isOwn false for another job, whose files are never removed and may be read-only
+ */
+export async function keepBest(
+  location: Pick<AttemptLocation, 'directory' | 'jobUid'>,
+  storage: Storage,
+  isOwn: boolean,
+) {
+  const best = await inspectBestModel(location, storage);
+  if (best?.step === undefined) return undefined;
+  const note = Buffer.from(`${bestName} is kept, because later validations cannot be compared with its result.\n`);
+  if (isOwn) await storage.write(joinLocation(best.file, '..', keptBestName), [note]).catch(failureIn(best.file));
+  return best;
 }
 
 /** The size of one read while copying. On S3, a read of this size is split into concurrent requests. */

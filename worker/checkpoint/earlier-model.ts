@@ -83,7 +83,7 @@ export async function finishedModel(
 }
 
 /** Returns undefined if the job has not finished. A job writes its result after it has exported its model. */
-async function resultOf(directory: string, jobUid: string, storage: Storage) {
+export async function resultOf(directory: string, jobUid: string, storage: Storage) {
   for (const attempt of await listAttempts({ directory, jobUid }, storage)) {
     const attemptPath = attemptDirectory({ directory, jobUid, attempt });
     const report = await readFinalReport(attemptPath, storage);

@@ -41,6 +41,8 @@ export type Predictions = z.output<typeof predictions>;
 /** Data for a run's HTML report. Stored in checkpoints, so that a resumed run continues the same curves. */
 export const historySchema = z.object({
   job: z.string(),
+  /** The UID of the job that began this run. A job that resumes an earlier job of its name continues that run. */
+  firstJobUid: z.string().optional(),
   program: z.string(),
   /** Number of ranks. */
   workers: z.int().min(1),
@@ -60,6 +62,8 @@ export const historySchema = z.object({
   warnings: reportedWarnings.optional(),
   /** A summary of how the rows of each text dataset became samples. */
   data: z.array(z.string()).optional(),
+  /** No row with a lower hash has been trained on, by any attempt. See worker/data/content-split.ts. */
+  lowestTrainedHash: z.number().optional(),
   /** The hyperparameters, as names and values. */
   recipe: z.record(z.string(), z.string()).optional(),
   predictions: predictions.optional(),

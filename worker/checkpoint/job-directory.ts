@@ -13,6 +13,7 @@ import { removeOrphans } from './shard-files.ts';
  *   tokens/<id>/                   the tokens of a text dataset (rank/start/tokens.ts)
  *   <attempt>/step-N.safetensors   checkpoints
  *   <attempt>/best.safetensors     the model with the best validation result
+ *   <attempt>/best.keep            if present, later attempts do not remove best.safetensors
  *   <attempt>/result.json          the result of a finished run
  *
  * If a file is sharded, its shards are in the same directory: <name>.shard-I-of-N.<digest>.safetensors.
@@ -44,6 +45,7 @@ export function attemptDirectory(location: AttemptLocation): string {
 export const jobFileName = 'job.json';
 export const resultName = 'result.json';
 export const bestName = 'best.safetensors';
+export const keptBestName = 'best.keep';
 
 export function checkpointName(step: number): string {
   return `step-${step}.safetensors`;

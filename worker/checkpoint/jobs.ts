@@ -42,6 +42,8 @@ export async function lastWrittenMs(directory: string, jobUid: string, storage: 
   return times.length === 0 ? undefined : Math.max(...times);
 }
 
+export const isUid = (text: string): boolean => /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/.test(text);
+
 /** Whether `resumeFrom` refers to this job, either by name or by a URL that ends with the job's name or UID. */
 export function isNamedBy({ name, uid }: JobFile, resumeFrom: string): boolean {
   return [name, uid].includes(basename(resumeFrom));

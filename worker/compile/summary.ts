@@ -3,6 +3,7 @@ import type { JobIdentity } from '../checkpoint/identity.ts';
 import type { StateLayout } from '../checkpoint/state-buffer.ts';
 import type { Layer, Operation } from '../communication/schedule/predict-step.ts';
 import type { Bucket } from '../communication/types.ts';
+import type { ContentSplit } from '../data/content-split.ts';
 import type { MemoryAccount } from '../engine/device-memory.ts';
 import type { EngineName } from '../engine/engine.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
@@ -71,6 +72,8 @@ export interface BuildSummary {
   /** Whether the job saves its best model. True if the program validates periodically. */
   savesBest?: boolean;
   hasCallbacks?: boolean;
+  /** Set if the program is a built-in program for fine-tuning. */
+  split?: ContentSplit;
 }
 
 /** The data needed to check whether `memory.sharding: Auto` would choose differently at another network bandwidth. */

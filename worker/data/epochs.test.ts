@@ -12,6 +12,11 @@ describe('totalSteps', () => {
     assert.equal(totalSteps({ epochs: 1, globalBatchSize: 32 }, 5), 1);
   });
 
+  it('takes a fraction of an epoch, without a step for a rounding error', () => {
+    assert.equal(totalSteps({ epochs: 0.07, globalBatchSize: 1 }, 100), 7);
+    assert.equal(totalSteps({ epochs: 1.5, globalBatchSize: 32 }, 100), 5);
+  });
+
   it('rejects epochs of unknown size, and too many steps', () => {
     assert.throws(() => totalSteps({ epochs: 1, globalBatchSize: 1 }, undefined), /set training.steps instead, or/);
     assert.throws(() => totalSteps({ epochs: 2 ** 30, globalBatchSize: 1 }, 2), /amounts to 2147483648 steps/);

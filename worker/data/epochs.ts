@@ -22,7 +22,9 @@ export function totalSteps(
       'set training.steps instead, or declare the size: return Object.assign(stream, { numSamples: 50_000 })',
     ]);
   }
-  const total = step + Math.ceil((epochs * datasetSize - samples) / globalBatchSize);
+  // Round first, so that 0.07 × 100 = 7.000000000000001 does not add a step.
+  const allSamples = Number((epochs * datasetSize).toPrecision(15));
+  const total = step + Math.ceil((allSamples - samples) / globalBatchSize);
   if (total <= maxSteps) return total;
   throw new ConfigurationError([`training.epochs amounts to ${total} steps, more than ${maxSteps}; lower it`]);
 }

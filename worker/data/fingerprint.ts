@@ -2,6 +2,7 @@ import { generator } from '../engine/random.ts';
 import type { Batch, Dataset, IndexedDataset, IterableDataset, TfDataset } from '../program/define.ts';
 import { withMathRandom } from '../program/seeded-random.ts';
 import { batchesOf } from './batch.ts';
+import type { ContentSplit } from './content-split.ts';
 import { checksumOf, digestOf, spread } from './opened-inputs.ts';
 import { gather, isMapStyle, peekSample } from './samples.ts';
 import type { DataSummary } from './scope.ts';
@@ -37,6 +38,7 @@ export interface DataFingerprint {
   paddingProblem?: string | undefined;
   /** Summaries of the text datasets. They are shown to the user, and are not part of the comparison. */
   summaries: readonly DataSummary[];
+  split?: ContentSplit | undefined;
 }
 
 export const unknownSamples: SampleDigests = { inputs: '', targets: '' };

@@ -165,6 +165,7 @@ export class ProgramData implements DataSource {
         randomnessProblem,
         ...(isStream && isPadded && { paddingProblem: paddedStream }),
         summaries: this.summaries,
+        split: this.#scope.split,
       };
     });
   }

@@ -1,6 +1,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { availableParallelism } from 'node:os';
 import { withoutSeed } from '../program/seeded-random.ts';
+import type { ContentSplit } from './content-split.ts';
 import { SkipBudget } from './sample-error.ts';
 
 /** Describes for the user how the rows of a text dataset were turned into samples. */
@@ -40,6 +41,8 @@ export interface DataScope {
   progress: (progress: DataProgress) => void;
   /** One summary for each text dataset, even if the dataset is opened several times. */
   summaries: Map<string, DataSummary>;
+  /** How a built-in program has divided its data into training and validation. */
+  split?: ContentSplit;
   shared: Map<string, unknown>;
   /** Class names, indexed by label. They come from the first dataset that defines classes. */
   classes?: readonly string[] | undefined;

@@ -75,7 +75,13 @@ export async function httpGet(
   throw new RequestError(`it redirects more than ${maxRedirects} times`);
 }
 
-function basicAuthorization({ username, password }: URL): string {
+/** Like {@link httpGet}, but sends a POST request if there is a `body`, and follows no redirect. */
+export async function httpCall(url: URL, headers: Headers, signal: AbortSignal, body?: string) {
+  const { response } = await send(url, headers, signal, body);
+  return { status: response.statusCode ?? 0, body: decoded(response) };
+}
+
+export function basicAuthorization({ username, password }: Pick<URL, 'username' | 'password'>): string {
   return `Basic ${Buffer.from(unescape(`${username}:${password}`), 'latin1').toString('base64')}`;
 }
 
@@ -84,6 +90,7 @@ async function send(
   url: URL,
   given: Headers,
   signal: AbortSignal,
+  body?: string,
 ): Promise<{ response: IncomingMessage; address: string }> {
   // Convert the header values to strings, because they may come from a user's program, which is not type-checked.
   const all: Record<string, unknown> = { 'user-agent': 'hayate', 'accept-encoding': 'identity', ...given };
@@ -91,7 +98,8 @@ async function send(
   if (headers.some(([name, value]) => !/^[\w!#$%&'*+.^`|~-]+$/.test(name) || /[^\t\x20-\x7e]/.test(value)))
     throw new RequestError('a header has a line break or another invalid character; check the token or the headers');
   signal.throwIfAborted();
-  const request = (url.protocol === 'https:' ? https : http).get(nameOf(url) + url.search, {
+  const request = (url.protocol === 'https:' ? https : http).request(nameOf(url) + url.search, {
+    method: body === undefined ? 'GET' : 'POST',
     headers: Object.fromEntries(headers),
     agent: agentFor(url),
   });
@@ -105,14 +113,14 @@ async function send(
   };
   signal.addEventListener('abort', abort, { once: true });
   request.on('close', () => signal.removeEventListener('abort', abort));
-  request.on('response', resolve).on('error', reject);
+  request.on('response', resolve).on('error', reject).end(body);
   try {
     // Add an empty error listener. Otherwise, a failure before the body is read would be an uncaught exception.
     response = (await promise).on('error', () => {});
   } catch (error) {
     // Retry if the server closed an idle keep-alive connection just as this request reused it.
     if (request.reusedSocket && (error as NodeJS.ErrnoException).code === 'ECONNRESET')
-      return await send(url, given, signal);
+      return await send(url, given, signal, body);
     // If all addresses of a host fail, Node throws an AggregateError with no message. Throw its first error instead.
     if (error instanceof AggregateError) throw error.errors[0];
     const advice = settingsAdvice(error);

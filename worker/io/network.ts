@@ -64,8 +64,14 @@ function matches(entry: string, url: URL): boolean {
   return `.${host}`.endsWith(`.${pattern.replace(/^\*?\.|\.$/g, '')}`);
 }
 
-/** The CA bundle variables of the AWS SDKs, OpenSSL, Python's requests and curl. By default, Node ignores them. */
-const bundleVariables = ['AWS_CA_BUNDLE', 'SSL_CERT_FILE', 'REQUESTS_CA_BUNDLE', 'CURL_CA_BUNDLE'];
+/** The CA bundle variables of the AWS SDKs, OpenSSL, Python's requests, curl and MLflow. Node itself ignores them. */
+const bundleVariables = [
+  'AWS_CA_BUNDLE',
+  'SSL_CERT_FILE',
+  'REQUESTS_CA_BUNDLE',
+  'CURL_CA_BUNDLE',
+  'MLFLOW_TRACKING_SERVER_CERT_PATH',
+];
 const trusted = new Set<string>();
 
 /** Adds the CA bundles to the default certificates of this thread. Throws RequestError. */

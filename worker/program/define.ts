@@ -278,8 +278,13 @@ export interface ValidationOptions<P = unknown, Y = Tensor, Prediction = Tensor>
   everySteps?: number;
   /** Interval in epochs, as `validation_freq`. Rejected unless the training data has `numSamples`. Default: none. */
   everyEpochs?: number;
-  /** Computes `everySteps` or `everyEpochs` from the parameters. Return false to turn validation off. Default: none. */
-  schedule?: (parameters: P) => { everySteps: number } | { everyEpochs: number } | false;
+  /**
+   * Computes `everySteps` or `everyEpochs` from the parameters, and optionally `patience` and `minDelta`. Return false
+   * to turn validation off. Default: none.
+   */
+  schedule?: (
+    parameters: P,
+  ) => (({ everySteps: number } | { everyEpochs: number }) & { patience?: number; minDelta?: number }) | false;
   /**
    * The metrics to compute. For a model with several outputs, this may be a record of lists, keyed by output layer
    * name. Each result is then prefixed with its output's name, as in `box_mae`. Default: none.

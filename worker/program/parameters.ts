@@ -62,6 +62,8 @@ const otherNames = new Map([
   ['loraalpha', 'alpha'],
   ['loradropout', 'dropout'],
   ['maxlength', 'sequenceLength'],
+  ['patience', 'earlyStoppingPatience'],
+  ['userslora', 'useRslora'],
   ['specialtokens', 'addedTokens'],
   ['targetmodules', 'targetModules'],
 ]);

@@ -133,6 +133,8 @@ export interface Lineage {
   quantization?: 'nf4' | undefined;
   /** Digests that detect changes to the base model's weight files. Set if an adapter's base model is a folder. */
   baseFiles?: readonly { name: string; sha256: string }[] | undefined;
+  /** No row with a lower hash has been trained on, by any stage. See worker/data/content-split.ts. */
+  lowestTrainedHash?: number | undefined;
 }
 
 export const lineageKey = '_hayate';
@@ -146,6 +148,7 @@ const lineageSchema = z.object({
     .array(z.object({ name: z.string(), sha256: z.string() }))
     .optional()
     .catch(undefined),
+  lowestTrainedHash: z.number().optional().catch(undefined),
 });
 
 export const lineageOf = (config: Readonly<Record<string, unknown>>): Lineage =>

@@ -49,6 +49,7 @@ export const times = {
   /** How long rank 0 waits for the program's callbacks if training has finished, or if it was interrupted. */
   callbacksFinishedMs: 30_000,
   callbacksInterruptedMs: 1000,
+  mlflowInterruptedMs: 3000,
   /** The time reserved at the end of the pod's grace period for writing the termination message. */
   exitMs: 2000,
 };

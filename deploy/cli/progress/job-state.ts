@@ -46,6 +46,7 @@ export type JobEvent =
   | { event: 'ready'; job: string; ready: number; workers: number }
   | ({ event: 'failure'; job: string } & Omit<Failure, 'time'>)
   | { event: 'resumed'; job: string; from: string }
+  | { event: 'mlflow'; job: string; url: string }
   | { event: 'firstStep'; job: string; secondsByPhase: Readonly<Record<string, number>> }
   | ({ event: 'resize'; job: string } & Omit<Resize, 'time'>)
   | { event: 'output'; job: string; text: string }
@@ -187,7 +188,9 @@ export function observeReport(before: JobState, jobUid: string, report: WorkerRe
     state.data = report.data;
     events.push({ event: 'data', job: state.name, messages: report.data });
   }
-  const { network, resumedFrom, timeToFirstStep } = report;
+  const { network, resumedFrom, timeToFirstStep, mlflowRun } = report;
+  if (mlflowRun !== undefined && before.report?.mlflowRun !== mlflowRun)
+    events.push({ event: 'mlflow', job: state.name, url: mlflowRun });
   if (resumedFrom !== undefined && before.report?.resumedFrom !== resumedFrom)
     events.push({ event: 'resumed', job: state.name, from: resumedFrom });
   if (network?.nodes !== undefined && before.report?.network === undefined)

@@ -64,6 +64,7 @@ export function reportLines(result: JobResult, shown: (path: string) => string =
     ...(sharding === 'None' ? [] : [row('sharding', sharding)]),
     row('restarts', state.restarts === 0 ? 'none' : restartsText(state)),
     ...(first.warnings ?? []).map(({ message }) => row('warning', message)),
+    ...(first.mlflowRun === undefined ? [] : [row('MLflow', first.mlflowRun)]),
     ...modelRows(state, first, shown),
   ];
 }
@@ -244,14 +245,20 @@ function row(name: string, text: string): string {
   return `  ${name.padEnd(12)}${text}`;
 }
 
+/** Whether a job has stored a best model that is not its last. The initial model, of step 0, is not always stored. */
+const hasEarlierBest = ({ best, validation }: Partial<FinalReport> = {}) =>
+  best !== undefined && best.step > 0 && best.step !== validation?.step;
+
 /**
- * Returns the command that exports a job's model. For a causal language model, adds a command that serves it.
+ * Returns the command that exports a job's best model. For a causal language model, adds a command that serves it.
  * @param source the arguments of `hayate export` that identify the job
  */
-export function exportCommands(name: string, source: string, fineTuned: FinalReport['fineTuned']): string[] {
-  const { isAdapter = false, isCausal = false } = fineTuned ?? {};
+export function exportCommands(name: string, source: string, report: FinalReport | undefined): string[] {
+  const { isAdapter = false, isCausal = false } = report?.fineTuned ?? {};
+  const command = `  npx hayate export ${source}${isAdapter ? ' --merge' : ''}`;
+  const explanation = `  (the best model, of step ${report?.best?.step}; without --best, the last, of step ${report?.steps})`;
   return [
-    `  npx hayate export ${source}${isAdapter ? ' --merge' : ''}`,
+    ...(hasEarlierBest(report) ? [`${command} --best`, explanation] : [command]),
     ...(isCausal ? [`  vllm serve ./${name} --served-model-name ${name}`] : []),
   ];
 }
@@ -277,7 +284,7 @@ export function nextSteps(
     // `hayate export NAME` searches only the default directory. If the run is elsewhere, pass its directory instead.
     const source = isInDefaultDirectory ? name : shellQuote(directory);
     const heading = `To export ${fineTuned?.isCausal ? 'and serve ' : ''}${name}`;
-    return fineTuned ? [heading, ...exportCommands(name, source, fineTuned), ''] : [];
+    return fineTuned || hasEarlierBest(ranks[0]) ? [heading, ...exportCommands(name, source, ranks[0]), ''] : [];
   });
   return [
     ...exports,

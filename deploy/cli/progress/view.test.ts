@@ -334,6 +334,22 @@ describe('reportLines', () => {
 });
 
 describe('nextSteps', () => {
+  it('offers to export the best model if that is not the last', () => {
+    const printed = (bestStep: number) => {
+      const validation = { step: 30, metrics: {} };
+      const fineTuned = { isAdapter: true, isCausal: false };
+      const ranks = result().ranks.map((rank) => ({
+        ...rank,
+        fineTuned,
+        validation,
+        best: { ...validation, step: bestStep },
+      }));
+      return nextSteps('run', 'runs/a', [result({ ranks })]).join('\n');
+    };
+    assert.match(printed(10), /npx hayate export mnist --merge --best\n.*of step 10/);
+    assert.match(printed(30), /npx hayate export mnist --merge\n/);
+  });
+
   it("points TensorBoard at the shared volume for run and at the run's volume for start", () => {
     const printed = (kind: 'start' | 'run') => nextSteps(kind, `.hayate/runs/${kind}-1`, []).join('\n');
     assert.match(printed('run'), /tensorboard --logdir \.hayate\/volume\/checkpoints\n/);

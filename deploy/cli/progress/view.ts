@@ -73,8 +73,12 @@ function fields(state: JobState): string[] {
   if (report.saving) parts.push(`saving ${Math.floor((100 * report.saving.bytes) / report.saving.totalBytes)} %`);
   if (report.validationSeconds) parts.push(`validating for ${report.validationSeconds} s`);
   if (report.firstStepSeconds) parts.push(`first step running for ${report.firstStepSeconds} s`);
-  if (state.epochs !== undefined)
-    parts.push(`epoch ${Math.max(1, Math.ceil((step * state.epochs) / state.totalSteps))}/${state.epochs}`);
+  if (state.epochs !== undefined) {
+    const done = (step * state.epochs) / state.totalSteps;
+    parts.push(
+      `epoch ${Number.isInteger(state.epochs) ? Math.max(1, Math.ceil(done)) : done.toFixed(2)}/${state.epochs}`,
+    );
+  }
   if (report.loss !== undefined) parts.push(`loss ${formatMetric('loss', report.loss)}`);
   if (report.tokensPerSecond !== undefined) parts.push(`${formatRate(report.tokensPerSecond)} tokens/s`);
   else if (report.samplesPerSecond !== undefined) parts.push(`${formatRate(report.samplesPerSecond)} samples/s`);
@@ -180,6 +184,8 @@ export function eventLines(event: JobEvent, state: JobState): string[] {
       return [`${event.job}: ${networkText(event)}`];
     case 'resumed':
       return [`${event.job}: resumed from ${event.from}`];
+    case 'mlflow':
+      return [`${event.job}: logging to MLflow, ${event.url}`];
     case 'firstStep':
       return [`${event.job}: ${describeStartup(event.secondsByPhase)}`];
     case 'ready':

@@ -22,7 +22,7 @@ export function nextSteps(
   const commands = jobs.flatMap((job) => {
     const { state, ranks } = resultOf(job) ?? {};
     if (state?.phase !== 'Succeeded' || state.isModelPersistent !== true || ranks?.[0]?.steps === 0) return [];
-    return exportCommands(state.name, `${state.name} ${contextFlags(job, access)}`, ranks?.[0]?.fineTuned);
+    return exportCommands(state.name, `${state.name} ${contextFlags(job, access)}`, ranks?.[0]);
   });
   const isInS3 = results.some(({ ranks }) => ranks?.[0]?.model?.startsWith('s3://'));
   const heading = `To download the model and its training report${isInS3 ? ", with the bucket's credentials" : ''}:`;

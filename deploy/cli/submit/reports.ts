@@ -59,6 +59,7 @@ export function reportInStatus({ metadata, status }: TrainingJob): WorkerReport 
     ...(stoppedEarly !== undefined && { stoppedEarly }),
     ...(progress.timeToFirstStep && { timeToFirstStep: numbersOf(progress.timeToFirstStep) }),
     ...(progress.resumedFrom !== undefined && { resumedFrom: progress.resumedFrom }),
+    ...(progress.mlflowRun !== undefined && { mlflowRun: progress.mlflowRun }),
     ...(progress.saving && { saving: progress.saving }),
     ...(progress.export && { export: progress.export }),
     ...(network?.busBytesPerSecond !== undefined && {

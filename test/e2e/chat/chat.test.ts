@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
 import { parse } from 'yaml';
-import { splitOf } from '../../../worker/builtin/fine-tuning.ts';
+import { splitHashOf } from '../../../worker/data/content-split.ts';
 import { shuffledIndices } from '../../../worker/data/samples.ts';
 import type { PackedDataset } from '../../../worker/data/text/sequence.ts';
 import { transformersPython } from '../../../worker/models/hugging-face/testing/python.ts';
@@ -13,6 +13,8 @@ import { loadBuiltin } from '../../../worker/program/load.ts';
 import { parseParameters } from '../../../worker/program/parameters.ts';
 import { startOllama } from './ollama.ts';
 
+const isHeldOut = (messages: { content: string }[]) =>
+  splitHashOf(messages.map(({ content }) => content).join('')) < 0.1;
 const root = path.resolve(import.meta.dirname, '../../..');
 const cli = path.join(root, 'deploy/cli/hayate.js');
 const examples = path.join(root, 'deploy/examples/hugging-face');
@@ -79,7 +81,7 @@ describe('the chat example @long', function () {
     await hayate('run', 'start.yaml');
     const adapter = path.join(directory, '.hayate/volume/checkpoints/models/default/start/adapter_model.safetensors');
     const rows = readFileSync(parameters.data, 'utf8').trimEnd().split('\n');
-    const held_out = [...rows.keys()].filter((row) => splitOf(row) === 'validation');
+    const held_out = [...rows.keys()].filter((row) => isHeldOut(JSON.parse(rows[row]!).messages));
     const { before, after } = reference('train', {
       parameters,
       batches: await batchesOf(last.step),

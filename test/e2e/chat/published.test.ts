@@ -4,10 +4,12 @@ import { cpSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
-import { splitOf } from '../../../worker/builtin/fine-tuning.ts';
+import { splitHashOf } from '../../../worker/data/content-split.ts';
 import { readWeights } from '../../../worker/models/files/read-weights.ts';
 import { transformersPython } from '../../../worker/models/hugging-face/testing/python.ts';
 
+const isHeldOut = (messages: { content: string }[]) =>
+  splitHashOf(messages.map(({ content }) => content).join('')) < 0.1;
 const root = path.resolve(import.meta.dirname, '../../..');
 const examples = path.join(root, 'deploy/examples/hugging-face');
 
@@ -56,7 +58,7 @@ for (const [model, key] of Object.entries(models))
 
     it('starts with the loss and the imbalance of transformers', () => {
       const rows = readFileSync(path.join(examples, 'chats.jsonl'), 'utf8').trimEnd().split('\n');
-      const chats = rows.filter((_, at) => splitOf(at) === 'validation').map((row) => JSON.parse(row).messages);
+      const chats = rows.map((row) => JSON.parse(row).messages).filter(isHeldOut);
       const expected = reference('evaluate', { name: model, chats });
       console.log(`      transformers: ${JSON.stringify(expected)}`);
       const { loss, expertImbalance } = validations[0]!.metrics;

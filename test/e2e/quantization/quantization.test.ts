@@ -75,7 +75,7 @@ describe('communication.quantization', function () {
 
     const quantized = await train({ worldSize: 2, quantization: 'Int4', gradientPrecision: 'BFloat16' });
     assert.match(outputs(quantized.workers), /cross the network in 4 bits/);
-    assert.equal(quantized.reports[0]!.completion?.prompt, 'after 0');
+    assert.equal(quantized.reports[0]!.completion?.prompt, 'after 3');
     const page = readFileSync(`${rig.directory}/checkpoints/models/default/job/index.html`, 'utf8');
     assert.ok(page.includes('all-to-all of'), 'the report has no timeline');
 

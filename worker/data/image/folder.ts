@@ -30,6 +30,8 @@ export interface ImageFolderOptions {
 export interface ImageFolder extends IndexedDataset {
   /** The class names in label order. */
   classes: readonly string[];
+  /** The path of an image below the folder, such as `cats/1.jpg`. */
+  pathOf: (index: number) => string;
   /** Decodes and transforms one image. Random transforms need `random`. */
   getItem: (index: number, random?: () => number) => Promise<{ x: Pixels; y: Int32Array }>;
 }
@@ -80,7 +82,7 @@ export function imageFolder(folder: string | URL, options: ImageFolderOptions = 
       throw asUnavailable(file, error) ?? new SampleError(file, `sample ${index}`, error);
     }
   };
-  return { numSamples, getItem, classes };
+  return { numSamples, getItem, classes, pathOf: (index) => pathAt(listing, index) };
 }
 
 /** The dataset's fingerprint includes the sizes of only this many files, since `stat` is slow on network storage. */

@@ -240,12 +240,15 @@ export class ChatTemplate {
   #generation(messages: readonly Message[], at: number, original: Message, variables: Variables): Generation {
     const { reasoning, answer } = splitReasoning(original.content);
     const thoughts = [original.reasoning_content ?? '', reasoning];
-    const hasReasoning = thoughts.join('') !== '';
+    // A `</think>` within the answer is text, unless the template itself divides the answer there, as Qwen3's does.
+    const isDivided =
+      answer.includes('</think>') && !this.render(messages.slice(0, at + 1), variables).includes(strip(answer));
+    const hasReasoning = thoughts.join('') !== '' || isDivided;
     const attempts = [() => this.#renderTurn(messages, at, variables, hasReasoning)];
     // Retry with thinking turned on, because some templates write reasoning only if the model was asked to think.
     if (hasReasoning) attempts.push(() => this.#renderTurn(messages, at, { ...thinkingOn, ...variables }, true));
-    // DeepSeek-R1's template removes all text before `</think>`. To keep the reasoning, hide the tag while rendering.
-    if (hasReasoning && this.#dialect!.withReasoning === undefined)
+    // DeepSeek-R1's template removes all text before `</think>`. To keep that text, hide the tag while rendering.
+    if (typeof messages[at]!.content === 'string' && messages[at]!.content.includes('</think>'))
       attempts.push(() => {
         const content = messages[at]!.content.replaceAll('</think>', hiddenThinkEnd);
         const hidden = this.#renderTurn(messages.with(at, { ...messages[at]!, content }), at, variables, true);

@@ -263,6 +263,16 @@ describe('Chats and completions', () => {
       );
   });
 
+  it('take a think tag that does not begin the answer for text', async () => {
+    for (const content of ['a </think> b', 'a <think>b</think> c', 'a\n</think>\n\nb']) {
+      const rows = [{}, { reasoning: 'hm' }].map((more) => ({ messages: [user, { ...assistant, content, ...more }] }));
+      assert.deepEqual(await textsOf(rows, { chatTemplate: forgetful }), [
+        `u:cat</s>a:⟦${content}</s>⟧`,
+        `u:cat</s>a:⟦(hm)${content}</s>⟧`,
+      ]);
+    }
+  });
+
   it('label each message once if all roles are trained, but no masked turn', async () => {
     const messages = [user, thinking('dog'), user, { ...assistant, train: false }, user, assistant, user];
     assert.deepEqual(await textsOf([{ messages }], { chatTemplate: forgetful, assistantOnlyLoss: false }), [

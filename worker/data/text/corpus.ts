@@ -17,6 +17,7 @@ import { DataUnavailableError } from '../../errors/data-unavailable.ts';
 import { ProgramError, textOf } from '../../errors/program-error.ts';
 import { askRank0 } from '../../io/hub/rank0.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
+import { splitHashBits } from '../content-split.ts';
 import { SampleError, type SkippedSample } from '../sample-error.ts';
 import { type DataScope, dataScope, withScope } from '../scope.ts';
 import { type DataFile, emptyDataset, isRemote, mapFiles } from '../shards/files.ts';
@@ -64,6 +65,8 @@ export interface Corpus extends CorpusIndex, Description {
   tokens: Uint32Array | string;
   /** For each row, 53 bits of a hash of its tokens and labels, or 0 if the row has no tokens. */
   rowHashes: Float64Array;
+  /** For each row, the hash of its text that decides its validation split, or NaN if the row has no tokens. */
+  splitHashes: Float64Array;
 }
 
 export interface CorpusRequest {
@@ -74,7 +77,7 @@ export interface CorpusRequest {
 }
 
 /** Increase this number whenever a code change may turn the same rows and settings into different tokens or labels. */
-export const encodingVersion = 5;
+export const encodingVersion = 6;
 
 /** Datasets below this size are not cached, because tokenizing them takes less time than starting a thread. */
 const minCachedBytes = 256 << 10;
@@ -87,9 +90,9 @@ const waitingIntervalMs = 250;
 const maxUnusedNames = 64;
 /**
  * How many numbers the index stores for each sequence. They are the sequence's length, the position of its first label,
- * its row, its kind, and the two halves of the row's hash.
+ * its row, its kind, and the two halves of each of the row's two hashes.
  */
-const indexFields = 6;
+const indexFields = 8;
 
 /**
  * Returns the tokens of the files. It tries the local cache first, then the job's storage or rank 0, and otherwise
@@ -274,7 +277,10 @@ function joined(parts: readonly Uint32Array[], Memory: new (bytes: number) => Ar
   return all;
 }
 
-function indexOf(entries: Uint32Array, { numRows }: Description): CorpusIndex & Pick<Corpus, 'rowHashes'> {
+function indexOf(
+  entries: Uint32Array,
+  { numRows }: Description,
+): CorpusIndex & Pick<Corpus, 'rowHashes' | 'splitHashes'> {
   const count = entries.length / indexFields;
   const field = (offset: number) => {
     const values = new Uint32Array(new SharedArrayBuffer(4 * count));
@@ -284,9 +290,14 @@ function indexOf(entries: Uint32Array, { numRows }: Description): CorpusIndex & 
   const ends = new Float64Array(new SharedArrayBuffer(8 * count));
   for (let at = 0; at < count; at++) ends[at] = (ends[at - 1] ?? 0) + entries[indexFields * at]!;
   const rowHashes = new Float64Array(new SharedArrayBuffer(8 * numRows));
-  for (let at = 0; at < entries.length; at += indexFields)
-    rowHashes[entries[at + 2]!] = entries[at + 4]! * 2 ** 32 + entries[at + 5]!;
-  return { ends, firstLabels: field(1), rows: field(2), kinds: field(3), rowHashes };
+  const splitHashes = new Float64Array(new SharedArrayBuffer(8 * numRows)).fill(Number.NaN);
+  const joinHalves = (at: number) => entries[at]! * 2 ** 32 + entries[at + 1]!;
+  for (let at = 0; at < entries.length; at += indexFields) {
+    const row = entries[at + 2]!;
+    rowHashes[row] = joinHalves(at + 4);
+    if (entries[at]! > 0) splitHashes[row] = joinHalves(at + 6) / 2 ** splitHashBits;
+  }
+  return { ends, firstLabels: field(1), rows: field(2), kinds: field(3), rowHashes, splitHashes };
 }
 
 /** Reads, encodes and appends all rows in their order, with at most `maxPending` requests in flight. */
@@ -445,11 +456,13 @@ async function findChat(files: readonly DataFile[], columns: RowFormat): Promise
   });
 }
 
-function hashOf({ sequences }: EncodedRow, label = ''): [high: number, low: number] {
+/** Returns the high and the low half of the row's entries in `rowHashes` and in `splitHashes`. */
+function hashOf({ sequences, splitHash }: EncodedRow, label = ''): number[] {
   const hash = createHash('sha256').update(label);
   for (const tokens of sequences) hash.update(Uint32Array.of(tokens.length)).update(tokens);
   const digest = hash.digest();
-  return [digest.readUInt32LE(0) >>> 11, digest.readUInt32LE(4)];
+  const splitBits = splitHash * 2 ** splitHashBits;
+  return [digest.readUInt32LE(0) >>> 11, digest.readUInt32LE(4), Math.floor(splitBits / 2 ** 32), splitBits % 2 ** 32];
 }
 
 function indexEntries({ sequences, rejected }: EncodedRow, row: number, format: TextFormat, hash: number[]): number[] {

@@ -186,6 +186,25 @@ export function exampleOf(cells: Cells, format: TextFormat, options: RowFormat):
   }
 }
 
+/**
+ * The text that decides a row's validation split. It does not depend on the row's format, so a prompt and its
+ * completion have the same text as their chat, and as a preference pair that chooses that completion. A class label is
+ * left out, so that correcting it does not move the row.
+ */
+export function splitTextOf(example: Exclude<Example, { kind: 'untrained' }>): string {
+  switch (example.kind) {
+    case 'text':
+    case 'classified':
+      return example.text;
+    case 'completion':
+      return example.prompt + example.text;
+    case 'chat':
+      return example.turns.map(({ message }) => message.content).join('');
+    case 'preference':
+      return splitTextOf(example.chosen);
+  }
+}
+
 const messagesColumn = (cells: Cells) =>
   cells.has('conversations') && !cells.isMapped('messages') ? 'conversations' : 'messages';
 

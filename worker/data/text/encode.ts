@@ -1,5 +1,6 @@
 import { ProgramError } from '../../errors/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
+import { splitHashOf } from '../content-split.ts';
 import { beginsWith, ChatTemplate, type LabelledText, type TemplateTokens } from './chat-template.ts';
 import {
   Cells,
@@ -9,6 +10,7 @@ import {
   type Document,
   exampleOf,
   type RowFormat,
+  splitTextOf,
   type TextFormat,
 } from './documents.ts';
 import { sourceOf } from './tokenizer.ts';
@@ -30,6 +32,8 @@ export interface EncodedRow {
   rejected: number;
   /** The names of the row's columns and chat fields that are not used for training. */
   unused: string[];
+  /** Decides the row's validation split. NaN if the row is marked as not trained. */
+  splitHash: number;
 }
 
 /** The text from one special token to the next. A piece can be tokenized alone, since no token spans two pieces. */
@@ -67,19 +71,21 @@ export class Encoder {
   encodeRow(row: unknown, format: TextFormat, columns: RowFormat): EncodedRow {
     const cells = new Cells(row, columns);
     const example = exampleOf(cells, format, columns);
-    if (example.kind === 'untrained') return { sequences: [], rejected: 0, unused: [] };
+    if (example.kind === 'untrained') return { sequences: [], rejected: 0, unused: [], splitHash: Number.NaN };
     const { unused } = cells;
+    const splitHash = splitHashOf(splitTextOf(example));
     if (example.kind === 'classified')
       return {
         sequences: [Uint32Array.from([...this.#tokenizer.encode(example.text), labelBit])],
         rejected: 0,
         unused,
+        splitHash,
       };
     const documents = example.kind === 'preference' ? [example.chosen, example.rejected] : [example];
     const [chosen = [], rejected = []] = documents.map((document) => this.#encode(document));
     for (const each of documents) if (each.kind === 'chat') unused.push(...new Set(this.#template!.unusedKeys(each)));
-    if (example.kind !== 'preference') return { sequences: chosen, rejected: 0, unused };
-    if (chosen.length === 0 || rejected.length === 0) return { sequences: [], rejected: 0, unused };
+    if (example.kind !== 'preference') return { sequences: chosen, rejected: 0, unused, splitHash };
+    if (chosen.length === 0 || rejected.length === 0) return { sequences: [], rejected: 0, unused, splitHash };
     // In a preference pair, make the labels of both answers start at the same token index. The indices can differ,
     // because the tokenizer may merge the end of the prompt with the start of only one of the answers.
     const pair = [chosen[0]!, rejected[0]!];
@@ -87,7 +93,7 @@ export class Encoder {
     const [chosenStart, rejectedStart] = documents.map(promptLengthOf);
     if (chosenStart === rejectedStart)
       for (const tokens of pair) for (let at = firstLabelOf(tokens); at >= first; at--) tokens[at]! |= labelBit;
-    return { sequences: [...chosen, ...rejected], rejected: rejected.length, unused };
+    return { sequences: [...chosen, ...rejected], rejected: rejected.length, unused, splitHash };
   }
 
   #encode(document: Document): Uint32Array[] {

@@ -45,12 +45,10 @@ const flags = new Map<unknown, boolean>([
   ...[false, 0, 'false', '0', '0.0'].map((value) => [value, false] as const),
 ]);
 
-/** Splits a leading `<think>` block from an answer. The opening tag is optional, since it may be part of the prompt. */
+/** Splits a leading `<think>` block from an answer. A tag anywhere else is part of the answer. */
 export function splitReasoning(text: string): { reasoning: string; answer: string } {
-  const end = text.indexOf('</think>');
-  if (end < 0) return { reasoning: '', answer: text };
-  const reasoning = text.slice(0, end).replace(/^\s*<think>/, '');
-  return { reasoning: reasoning.trim(), answer: text.slice(end + '</think>'.length).replace(/^\n+/, '') };
+  const [block, reasoning = ''] = /^\s*<think>(.*?)<\/think>\n*/s.exec(text) ?? [''];
+  return { reasoning: reasoning.trim(), answer: text.slice(block.length) };
 }
 
 /**

@@ -234,8 +234,7 @@ function report(
   const corrupt = corpus.skipped.length > 0 && count(corpus.skipped.length, 'corrupt row');
   if (numSamples === 0) {
     let reason = isTooShort ? `no trainable token of its ${rows} fits; ${advice}` : 'no row has two tokens';
-    if (untrained === numRows)
-      reason = `all its rows are marked as not trained; ${isHeldOut ? 'raise validationSplit' : 'remove the marks or the source'}`;
+    if (untrained === numRows) reason = 'all its rows are marked as not trained; remove the marks or the source';
     if (numRows === 0) reason = 'all its rows are held out; add rows, or set validationSplit to 0';
     if (corpus.numRows === 0) reason = `it has only ${corrupt}; repair it. The first: ${corpus.skipped[0]?.message}`;
     throw new ProgramError('badData', `the dataset is empty: nothing is left of ${name}, because ${reason}`);

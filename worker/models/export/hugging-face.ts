@@ -160,7 +160,9 @@ function originIn({ frozen, base }: TrainedModel): (mapping: WeightMapping) => O
   };
 }
 
-function withLineage(config: PretrainedInfo['config'], lineage: Lineage) {
+function withLineage(config: PretrainedInfo['config'], given: Lineage, { history }: TrainedModel) {
+  const trained = [lineageOf(config), history].flatMap((each) => each?.lowestTrainedHash ?? []);
+  const lineage = { ...given, lowestTrainedHash: trained.length === 0 ? undefined : Math.min(...trained) };
   const isEmpty = Object.values(lineage).every((value) => value === undefined);
   return { ...config, [lineageKey]: isEmpty ? undefined : lineage };
 }
@@ -194,7 +196,7 @@ async function adapterFiles(model: TrainedModel, pretrained: PretrainedInfo, opt
     safetensorsFile('adapter_model.safetensors', stateDict, { format: 'pt' }, options),
     // Save the base model's config as base_config.json. If the file were named config.json, transformers would mistake
     // the adapter's folder for a full model.
-    jsonFile('base_config.json', withLineage(config, { ...lineageOf(config), quantization, baseFiles })),
+    jsonFile('base_config.json', withLineage(config, { ...lineageOf(config), quantization, baseFiles }, model)),
     jsonFile('adapter_config.json', exportedAdapterConfig(pretrained)),
   ];
 }
@@ -257,7 +259,7 @@ async function wholeModelFiles(model: TrainedModel, pretrained: PretrainedInfo, 
   const config = { ...withOverrides(settings, untied), dtype, torch_dtype: dtype };
   return [
     ...shardedSafetensors(stateDict, { format: 'pt' }, options),
-    jsonFile('config.json', withLineage(config, lineage)),
+    jsonFile('config.json', withLineage(config, lineage, model)),
   ];
 }
 

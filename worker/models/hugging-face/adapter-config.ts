@@ -94,7 +94,7 @@ export function adapterConfigOf(
   lora: LoraTargets,
 ): Json {
   const initial = source?.adapter?.lora;
-  const { rank, alpha } = initial ?? lora.options;
+  const { rank, alpha, isRankStabilized } = lora.stated;
   const { modules, parameters } = lora.adapted;
   const saved = new Set(weights.filter(({ role }) => role !== 'backbone' && role !== 'adapter').map(layerOf));
   const tokenRows = weights.filter(({ tokenIds }) => tokenIds !== undefined);
@@ -106,7 +106,7 @@ export function adapterConfigOf(
     r: rank,
     lora_alpha: alpha,
     lora_dropout: lora.options.dropout,
-    ...(initial?.isRankStabilized && { use_rslora: true }),
+    ...(isRankStabilized && { use_rslora: true }),
     ...(initial && patternsOf(initial, [...modules, ...parameters])),
     target_modules: modules,
     ...(initial && limitsOf(initial, modules)),

@@ -93,7 +93,8 @@ export function unreadableFormatProblem(format: string, config: Json, card = '')
   const ofCard = /^base_model:[\s\-["']*([\w.-]+\/[\w.-]+)/m.exec(metadata)?.[1];
   const ofConfig = /^\w[\w.-]*\/[\w.-]+$/.exec(String(config['_name_or_path']))?.[0];
   const original = ofCard ?? ofConfig;
-  const problem = `its weights are quantized with ${format}, and only FP8 and MXFP4 can be read`;
+  const readable = 'the quant_method fp8 or mxfp4, or compressed-tensors with FP8 weights';
+  const problem = `its weights are quantized with ${format}, and only files with ${readable} can be read`;
   const advice = `use the original model${original === undefined ? '' : `, ${original}`}`;
   return `${problem}; ${advice}, and for QLoRA set lora and quantization: nf4`;
 }

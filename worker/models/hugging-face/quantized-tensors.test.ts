@@ -161,6 +161,11 @@ describe('a quantized model @integration', function () {
     ],
     [{ quantization_config: integers }, {}, /compressed-tensors \(format: "int-quantized"\).*original model, and/],
     [{ quantization_config: { ...fp8(null), expert_dtype: 'fp4' } }, {}, /fp8 \(expert_dtype: "fp4"\)/],
+    [
+      { quantization_config: { quant_method: 'modelopt', quant_algo: 'FP8' } },
+      {},
+      /with modelopt \(quant_algo: "FP8"\), and only files with the quant_method fp8 or mxfp4/,
+    ],
     [{}, { 'hf_quant_config.json': '{}' }, /quantized with ModelOpt/],
   ] as const)
     it(`is refused with its format: ${message.source.replaceAll('\\', '')}`, async () => {

@@ -301,6 +301,16 @@ describe('an adapter as the model @integration', function () {
     assertClose((await train(await continued.write(exactMerge))).before, continued.after, 'the merged export');
   });
 
+  it('is trained with rsLoRA from the start, which contradicts an adapter without it', async () => {
+    const stabilized = await train(fixture('qwen3'), { lora: { ...lora, useRslora: true } });
+    const exported = await stabilized.write();
+    const expected = { ...readJson(adapter, 'adapter_config.json'), use_rslora: true };
+    assert.deepEqual(readJson(exported, 'adapter_config.json'), expected);
+    assertClose((await train(exported, { lora: {} })).before, stabilized.after, 'the adapter');
+    assertClose((await train(await stabilized.write(exactMerge))).before, stabilized.after, 'the merged export');
+    await assert.rejects(train(adapter, { lora: { useRslora: true } }), /lora.useRslora contradicts the adapter/);
+  });
+
   it('may repeat target modules that its other settings limit', async () => {
     const firstLayer = { ...lora, targetModules: ['layers.0.self_attn.q_proj', 'layers.0.mlp.up_proj'] };
     const folder = await (await train(fixture('qwen3'), { lora: firstLayer })).write();

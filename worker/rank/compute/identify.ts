@@ -51,7 +51,8 @@ export async function identify(
   };
   return {
     aspects: Object.fromEntries(Object.entries(aspects).map(([aspect, value]) => [aspect, value ?? ''])),
-    ...(data?.summaries.length && { encodingVersion }),
+    // Only the summary of a text dataset has a sample.
+    ...(data?.summaries.some(({ sample }) => sample !== undefined) && { encodingVersion }),
     builtin: spec.program.builtin ?? '',
     program: [],
     parameters: Object.fromEntries(

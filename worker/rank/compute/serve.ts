@@ -219,7 +219,11 @@ class Compute {
     if (fingerprint?.paddingProblem !== undefined && config.training.program.builtin === undefined)
       this.#post({ kind: 'warning', reason: 'PaddedIterator', message: fingerprint.paddingProblem });
     const summaries = fingerprint?.summaries ?? [];
-    const truncation = summaries.flatMap(({ warning }) => warning ?? []).join('; ');
+    const split = fingerprint?.split;
+    if (split?.warning !== undefined) this.#post({ kind: 'warning', reason: 'SplitAdjusted', message: split.warning });
+    const truncation = summaries
+      .flatMap(({ warning }) => (warning === split?.warning ? [] : (warning ?? [])))
+      .join('; ');
     if (truncation !== '') this.#post({ kind: 'warning', reason: 'RowsTruncated', message: truncation });
     const hostProblem = config.rank === 0 ? hostMemoryProblem(compiled, config.pod) : undefined;
     if (hostProblem !== undefined) this.#post({ kind: 'warning', reason: 'LowHostMemory', message: hostProblem });
@@ -234,6 +238,7 @@ class Compute {
       ...built,
       ...(summaries.length > 0 && { data: summaries.map(({ message }) => message) }),
       identity: await identify(config, compiled, fingerprint),
+      ...(split && { split }),
       hasCallbacks: loaded.callbacks !== undefined,
       savesBest: (loaded.validation?.everySteps ?? loaded.validation?.everyEpochs) !== undefined,
       ...(compiled.validation && { monitor: compiled.validation.monitor }),

@@ -36,6 +36,7 @@ import type { Group } from '../group/group.ts';
 import { decodeMetadata, encodeMetadata } from '../group/metadata.ts';
 import { withNewestSnapshot } from '../rollback.ts';
 import { identifyBaseFiles, loadBaseModel, readsBaseInEachPod } from '../state/base-model.ts';
+import { reviewEarlierWork } from '../state/earlier-work.ts';
 import { expectsBroadcast, initializeWeights } from '../state/initial-weights.ts';
 import { applyResume, trainingDigest, withDuration, withEarlier } from '../state/restore.ts';
 import { restoreWithPeers } from '../state/restore-shards.ts';
@@ -165,7 +166,9 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
     state: local,
     history,
     warnings: raised,
+    bestReset,
   } = applyResume(attempt, newest, identityAt(newest.state), steps(newest.state));
+  if (config.rank === 0) raised.push(...(await reviewEarlierWork(attempt, built, newest, bestReset)));
   const isReplacing = local.step === 0 || (otherJob !== undefined && config.checkpoint.resumeFrom !== config.job.name);
   if (isReplacing && config.rank === 0) raised.push(...((await saver?.warnOfEarlierModel(config.job)) ?? []));
   if (config.rank === 0) for (const { message } of raised) attempt.log.warn(message);

@@ -9,7 +9,15 @@ import { namesOf } from '../../checkpoint/frozen.ts';
 import type { History } from '../../checkpoint/history.ts';
 import { type JobIdentity, parameterChanges, planResume } from '../../checkpoint/identity.ts';
 import { jobDirectory } from '../../checkpoint/job-directory.ts';
-import { awaitedUid, earlierJob, goneResultMessage, isNamedBy, missingJobMessage } from '../../checkpoint/jobs.ts';
+import {
+  awaitedUid,
+  earlierJob,
+  goneResultMessage,
+  isNamedBy,
+  isUid,
+  missingJobMessage,
+  readJob,
+} from '../../checkpoint/jobs.ts';
 import { locateJobs } from '../../checkpoint/locate.ts';
 import { type CheckpointRequirements, type CheckpointSearch, readNewest } from '../../checkpoint/read.ts';
 import { type RunResult, readResult } from '../../checkpoint/result.ts';
@@ -207,8 +215,9 @@ export async function findResumedJob(context: Context): Promise<{ directory: str
     return uid !== undefined && latest?.namespace === job.namespace ? { directory: latest.directory, uid } : latest;
   }
   if (uid !== undefined) return { directory, uid };
-  const earlier = await earlierJob(directory, { ...job, name }, storage);
-  return earlier && { directory, uid: earlier.uid };
+  const withUid = isUid(name) ? await readJob(jobDirectory({ directory, jobUid: name }), storage) : undefined;
+  const earlier = withUid ?? (await earlierJob(directory, { ...job, name }, storage));
+  return earlier?.namespace === job.namespace ? { directory, uid: earlier.uid } : undefined;
 }
 
 /** Finds a checkpoint of the job named by resumeFrom. If there is no usable checkpoint, rank 0 throws WorkerError. */
@@ -249,6 +258,8 @@ export interface Resumed {
   state: TrainingState;
   history: History | undefined;
   warnings: Warning[];
+  /** Set if the best validation result was reset. The text says what has changed. */
+  bestReset?: string;
 }
 
 /** Adds the total number of optimizer updates and the warmup length to `identity`. `steps` is the job's last step. */
@@ -284,15 +295,10 @@ export function applyResume(
     warning.reason === newStageWarning ? { ...warning, message: `${warning.message}. ${left}` } : warning,
   );
   state = { ...state, decayShift: decayShift === 0 ? undefined : decayShift };
-  const { earlyStopping } = state;
-  if (bestReset !== undefined && earlyStopping !== undefined) {
-    const { metric, best } = earlyStopping;
-    const message = `${bestReset}, so the best model (step ${best.step}, ${metric} ${Number(best.value.toPrecision(4))}) is replaced at the next validation, and early stopping starts again`;
-    lost.push({ reason: 'BestModelLost', message });
-    state = { ...state, earlyStopping: undefined };
-    history &&= { ...history, validations: history.validations.map((each) => ({ ...each, isBest: false })) };
-  }
-  return { state, history, warnings: [...lost, ...warnings] };
+  if (bestReset === undefined || state.earlyStopping === undefined)
+    return { state, history, warnings: [...lost, ...warnings] };
+  history &&= { ...history, validations: history.validations.map((each) => ({ ...each, isBest: false })) };
+  return { state: { ...state, earlyStopping: undefined }, history, warnings: [...lost, ...warnings], bestReset };
 }
 
 /**
@@ -302,7 +308,7 @@ export function applyResume(
  */
 function newStageAdvice({ training }: Pick<WorkerConfig, 'training'>, job: string, checkpoint?: string): string {
   const isFineTuning = training.program.builtin !== undefined && 'model' in training.parameters;
-  const source = isS3(job) ? job : `job:${job}`;
+  const source = isS3(job) ? job : `job:${isUid(job) ? 'NAME' : job}`;
   const setting = isFineTuning ? `model: ${source}` : `initialWeights: '${checkpoint ?? source}' in the program`;
   return `to start a new stage from its model, omit resumeFrom and set ${setting}`;
 }

@@ -58,6 +58,9 @@ export interface Run {
   spans: readonly Span[];
   validations: readonly ValidationResult[];
   resizes?: History['resizes'];
+  lowestTrainedHash?: number;
+  firstJobUid?: string;
+  mlflowRun?: string;
   /** Detailed timings of a few recorded steps. Until this attempt records a step, they come from an earlier attempt. */
   timeline?: Timeline;
   stoppedEarly?: string;
@@ -212,6 +215,7 @@ export function historyOf(run: Run, { job, training }: WorkerConfig, now: Date):
   const { program } = training;
   return {
     job: job.name,
+    ...(run.firstJobUid !== undefined && { firstJobUid: run.firstJobUid }),
     program: program.builtin ?? program.module ?? '',
     workers: run.worldSize,
     ...(run.resizes && { resizes: run.resizes }),
@@ -223,6 +227,7 @@ export function historyOf(run: Run, { job, training }: WorkerConfig, now: Date):
     ...(run.stoppedEarly !== undefined && { stoppedEarly: run.stoppedEarly }),
     ...(run.resumeWarnings && { warnings: run.resumeWarnings }),
     ...(run.built?.data && { data: run.built.data }),
+    ...(run.lowestTrainedHash !== undefined && { lowestTrainedHash: run.lowestTrainedHash }),
     recipe: recipeOf(training, run.built?.optimizer),
     ...(run.predictions && { predictions: run.predictions }),
     ...(run.timeline && { timeline: run.timeline }),
@@ -264,6 +269,7 @@ export function workerReport(run: Run): WorkerReport {
     ...(isFinite(run.loss) ? { loss: run.loss } : {}),
     ...(run.lossStep !== undefined && { lossStep: run.lossStep }),
     ...validationsOf(run),
+    ...(run.mlflowRun !== undefined && { mlflowRun: run.mlflowRun }),
     ...(seconds === undefined || seconds === 0 ? {} : { samplesPerSecond: run.globalBatchSize / seconds }),
     ...throughputOf(run),
     ...(run.gradientNorm !== undefined && { gradientNorm: run.gradientNorm }),
@@ -308,6 +314,7 @@ export function finalReport(
     ...(run.initialWeights && { initialWeights: [...run.initialWeights.messages] }),
     ...(isFinite(run.loss) ? { loss: run.loss } : {}),
     ...validationsOf(run),
+    ...(run.mlflowRun !== undefined && { mlflowRun: run.mlflowRun }),
     weightsDigest: run.weightsDigest ?? '',
     ...(run.model === undefined ? {} : { model: run.model }),
     ...fineTuningOf(run),

@@ -38,6 +38,7 @@ import { defaultStorage } from '../../io/storage/open-storage.ts';
 import { storageError } from '../../io/storage/storage-error.ts';
 import type { RankStartup, StepTotals } from '../../membership/generated/control.ts';
 import type { MatchSummary } from '../../models/files/initial-weights.ts';
+import type { MetricsReport } from '../../program/callbacks.ts';
 import { programDirectory } from '../../program/directory.ts';
 import type { StepDone } from '../../step/messages.ts';
 import { CallbackRunner } from '../callbacks/runner.ts';
@@ -52,6 +53,7 @@ import { TensorBoardRun } from '../tensorboard/run.ts';
 import { CompilationTracker, progressIntervalMs } from './compilation.ts';
 import { serveTelemetry } from './http.ts';
 import { createMetrics, type Metrics } from './metrics.ts';
+import { MlflowRun } from './mlflow.ts';
 import { PhaseTracker } from './phases.ts';
 import {
   beginRun,
@@ -105,6 +107,7 @@ export class Telemetry {
   #unreached: { reachability: Reachability; warnAtMs: number } | undefined;
   #board: TensorBoardRun | undefined;
   #callbacks: CallbackRunner | undefined;
+  #mlflow: MlflowRun | undefined;
 
   /** @param startMs when the attempt began, according to `context.clock` */
   constructor(context: Context, startMs = context.clock()) {
@@ -154,7 +157,11 @@ export class Telemetry {
 
   async close(): Promise<void> {
     for (const step of this.#pending.splice(0)) this.#plot(step, step.ownLoss);
-    await Promise.all([this.#board?.close(), this.#callbacks?.end('interrupted', times.callbacksInterruptedMs)]);
+    await Promise.all([
+      this.#board?.close(),
+      this.#callbacks?.end('interrupted', times.callbacksInterruptedMs),
+      this.#mlflow?.end('KILLED', times.mlflowInterruptedMs),
+    ]);
   }
 
   /** Records that another rank was lost. This worker becomes unready, and reports the lost rank to the operator. */
@@ -296,6 +303,8 @@ export class Telemetry {
     const { outcome, history, initialWeights, resumedFrom, warnings = [] } = earlier;
     const { spans = [], validations = [], timeline, predictions } = history ?? {};
     const { network } = this.#run;
+    const { job } = this.#context.config;
+    const firstJobUid = (history?.job === job.name ? history.firstJobUid : undefined) ?? job.uid;
     const busBytesPerSecond = 1 / agreed.constants.betaSecondsPerByte;
     this.#run = {
       ...this.#run,
@@ -307,8 +316,12 @@ export class Telemetry {
       spans,
       validations,
       resumedFrom,
+      firstJobUid,
       resizes: resizesAfter(history, step, this.#run.worldSize),
       ...(network && Number.isFinite(busBytesPerSecond) && { network: { ...network, busBytesPerSecond } }),
+      ...(built.split && {
+        lowestTrainedHash: Math.min(built.split.lowestTrainedHash, history?.lowestTrainedHash ?? 1),
+      }),
       ...(timeline && { timeline }),
       ...(predictions && { predictions }),
       ...(outcome === undefined ? {} : { outcome }),
@@ -324,6 +337,7 @@ export class Telemetry {
     this.#ready = true;
     this.#context.outages?.record('DNS', undefined);
     this.#compilation.trainingStarted();
+    if (this.#run.rank === 0 && outcome === undefined) this.#mlflow = this.#openMlflow(firstJobUid);
     if (this.#run.rank > 0 || step >= this.#run.totalSteps) return;
     this.#board = this.#openBoard(step);
     if (built.hasCallbacks) this.#callbacks = this.#openCallbacks(rank0);
@@ -340,6 +354,24 @@ export class Telemetry {
       this.recordWarning({ reason: 'CallbackFailed', message });
     };
     return new CallbackRunner({ program, directory, seed, context }, onProblem, rank0);
+  }
+
+  #openMlflow(firstJobUid: string): MlflowRun | undefined {
+    const { config, log, now } = this.#context;
+    if (!process.env['MLFLOW_TRACKING_URI']) return undefined;
+    const onOpened = (mlflowRun: string) => {
+      this.#run = { ...this.#run, mlflowRun };
+    };
+    const onProblem = (message: string) => {
+      log.warn(message);
+      this.recordWarning({ reason: 'MlflowFailed', message });
+    };
+    return new MlflowRun({ config, firstJobUid, env: process.env, now, onOpened, onProblem });
+  }
+
+  #publish(report: MetricsReport): void {
+    this.#callbacks?.report(report);
+    this.#mlflow?.report(report);
   }
 
   #openBoard(step: number): TensorBoardRun {
@@ -397,7 +429,7 @@ export class Telemetry {
       learningRate,
       samplesPerSecond: this.#context.config.training.globalBatchSize / Math.max(seconds, 1e-9),
     };
-    this.#callbacks?.report({ kind: 'step', step, timeMs, metrics });
+    this.#publish({ kind: 'step', step, timeMs, metrics });
   }
 
   recorded(step: RecordedStep): void {
@@ -462,7 +494,7 @@ export class Telemetry {
     this.#metrics.validated(result);
     this.#board?.validated(result);
     const { step, metrics } = result;
-    this.#callbacks?.report({ kind: 'validation', step, timeMs: this.#context.now().getTime(), metrics });
+    this.#publish({ kind: 'validation', step, timeMs: this.#context.now().getTime(), metrics });
   }
 
   generated({ step, samples }: { step: number; samples: Completion[] }): void {
@@ -497,7 +529,10 @@ export class Telemetry {
    */
   async report(): Promise<RunResult> {
     const seconds = (this.#context.clock() - this.#startedMs) / 1000;
-    await this.#callbacks?.end('finished', times.callbacksFinishedMs);
+    await Promise.all([
+      this.#callbacks?.end('finished', times.callbacksFinishedMs),
+      this.#mlflow?.end('FINISHED', times.callbacksFinishedMs),
+    ]);
     const bytesByCollective = this.#bytesByCollective();
     const ranksPerPod = this.#context.config.processesPerWorker;
     const podRequestBytes = ranksPerPod * (this.#run.built?.hostBytes ?? 0);

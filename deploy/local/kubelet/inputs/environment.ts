@@ -56,8 +56,8 @@ const inherited: readonly string[] = [
   'GLIBC_TUNABLES',
   'CUDA_MPS_PIPE_DIRECTORY',
 ];
-/** Variables with these prefixes are also inherited. They configure NCCL and the access to S3 and Hugging Face. */
-const inheritedPrefixes = /^(NCCL|AWS|HF)_/;
+/** Variables with these prefixes are also inherited. They configure NCCL and the access to other services. */
+const inheritedPrefixes = /^(NCCL|AWS|HF|MLFLOW)_/;
 
 /**
  * Builds the environment of a pod's process. The container's variables override the variables inherited from the

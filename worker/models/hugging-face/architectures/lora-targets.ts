@@ -9,6 +9,8 @@ export const loraConfig = z.strictObject({
   rank: z.int().min(1).optional(),
   /** The update is scaled by `alpha / rank`. Default: `rank`. */
   alpha: z.number().positive().optional(),
+  /** Rank-stabilized LoRA (Kalajdzievski, 2023) scales the update by `alpha / √rank` instead. Default: false. */
+  useRslora: z.boolean().optional(),
   /** Dropout rate of the adapters' inputs. Default: 0. */
   dropout: z.number().min(0).lt(1).optional(),
   /**
@@ -109,6 +111,8 @@ export function sizeIn(adapter: InitialAdapter, name?: string): LoraSize {
 /** Selects the modules that are trained, by the rules of PEFT's `target_modules` and `modules_to_save`. */
 export class LoraTargets {
   readonly options: LoraSize & { dropout: number };
+  /** The settings as PEFT's config states them. With rsLoRA, `options.alpha` is `alpha` times √rank. */
+  readonly stated: LoraSize & { isRankStabilized: boolean };
   /** Whether the adapter treats the output head like the tied embedding, as with PEFT's `ensure_weight_tying`. */
   tiesHead = false;
   /** The output head, if it is adapted only because it is tied to an adapted embedding. */
@@ -128,7 +132,9 @@ export class LoraTargets {
     this.#adapter = isInitial ? { ...config, targetModules: config.targetModules ?? [...defaultTargets] } : undefined;
     this.#targets = [targetModules].flat();
     this.#hasDefaultTargets = config.targetModules === undefined;
-    this.options = { ...(isInitial ? sizeIn(config) : { rank, alpha }), dropout };
+    const isRankStabilized = isInitial ? config.isRankStabilized : config.useRslora === true;
+    this.stated = { rank, alpha, isRankStabilized };
+    this.options = { rank, alpha: isRankStabilized ? alpha * Math.sqrt(rank) : alpha, dropout };
     this.#modulesToSave = modulesToSave;
   }
 
@@ -240,7 +246,7 @@ export class LoraTargets {
   }
 
   /** Lists the user's LoRA settings that contradict the pretrained adapter. Call it after the model is built. */
-  contradictions({ rank, alpha, targetModules, modulesToSave }: LoraConfig): string[] {
+  contradictions({ rank, alpha, useRslora, targetModules, modulesToSave }: LoraConfig): string[] {
     const own = this.#adapter!;
     const shortNames = (modules: string[]) =>
       [...new Set(modules.map((module) => module.replace(/^.*\./, '')))].join(', ');
@@ -248,6 +254,7 @@ export class LoraTargets {
     const differences = {
       rank: rank !== undefined && rank !== own.rank && own.rank,
       alpha: alpha !== undefined && alpha !== own.alpha && own.alpha,
+      useRslora: useRslora !== undefined && useRslora !== own.isRankStabilized && String(own.isRankStabilized),
       targetModules: targetModules !== undefined && !this.#isTargetedBy(targetModules) && `[${shortNames(adapted)}]`,
       modulesToSave:
         modulesToSave !== undefined &&

@@ -1,0 +1,87 @@
+import { createHash } from 'node:crypto';
+import { ProgramError } from '../errors/program-error.ts';
+import { formatInteger } from '../format.ts';
+
+/*
+ * The built-in programs hold out validation data by content. Each row has a hash between 0 and 1, and the rows below a
+ * boundary are validated. With `validationSplit: 0.1`, the boundary is 0.1, so no edit of other rows can move a row to
+ * the other split. The boundary does move if `validationSplit` changes, is a number of rows, or would leave a split
+ * empty. Checkpoints and exported models therefore record the lowest hash that they were trained on.
+ */
+
+export const splitHashBits = 48;
+
+/** Hashes the text of a row, or the name of an image, to a uniformly distributed number from 0 to below 1. */
+export function splitHashOf(content: string): number {
+  const digest = createHash('sha256').update(content).digest();
+  return digest.readUIntBE(0, splitHashBits / 8) / 2 ** splitHashBits;
+}
+
+export interface ContentSplit {
+  /** The boundary: rows with a lower hash are validated. It is 0 if all rows are trained. */
+  lowestTrainedHash: number;
+  validatedHashes: Float64Array;
+  /** Set if the boundary was moved, because one split would have been empty. */
+  warning?: string;
+}
+
+/** Joins and sorts hashes in shared memory. Leaves out NaN, which stands for a row with nothing to train on. */
+export function sortedHashes(parts: readonly Float64Array[]): Float64Array {
+  const all = new Float64Array(new SharedArrayBuffer(parts.reduce((sum, part) => sum + part.byteLength, 0)));
+  let count = 0;
+  for (const part of parts) for (const hash of part) if (!Number.isNaN(hash)) all[count++] = hash;
+  return all.subarray(0, count).sort();
+}
+
+/** The number of `sorted` hashes that are lower than `hash`. */
+export function countBelow(sorted: Float64Array, hash: number): number {
+  let low = 0;
+  let high = sorted.length;
+  while (low < high) {
+    const middle = Math.floor((low + high) / 2);
+    if (sorted[middle]! < hash) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
+
+/**
+ * Chooses the boundary between validation and training. Rows with equal hashes are always in the same split.
+ * @param sorted the result of {@link sortedHashes}
+ * @param size the expected fraction of validation rows, their number, or 0 for none
+ * @throws ProgramError if there are too few distinct rows
+ */
+export function planSplit(sorted: Float64Array, size: number, noun: 'row' | 'image'): ContentSplit {
+  const total = sorted.length;
+  if (size === 0 || total === 0) return { lowestTrainedHash: 0, validatedHashes: new Float64Array() };
+  const withEqualRows = (count: number) => countBelow(sorted, sorted[count - 1]! + 2 ** -splitHashBits);
+  const requested = size < 1 ? countBelow(sorted, size) : withEqualRows(Math.min(size, total));
+  let count = requested;
+  if (requested === 0) count = withEqualRows(1);
+  else if (requested === total && size < 1) count = countBelow(sorted, sorted[total - 1]!);
+  if (count === 0 || count === total) {
+    const equal = noun === 'row' ? 'rows with the same text' : 'images with the same name';
+    const problem = `data has too few ${noun}s (${total}) for a validationSplit of ${size}, as ${equal} share a split`;
+    throw new ProgramError('badData', `${problem}; add data, lower validationSplit, or set validationData`);
+  }
+  const split = { lowestTrainedHash: sorted[count]!, validatedHashes: sorted.subarray(0, count) };
+  if (count === requested) return split;
+  const emptySplit = requested === 0 ? 'validation' : 'training';
+  const problem = `a validationSplit of ${size} leaves none of the ${formatInteger(total)} ${noun}s for ${emptySplit}`;
+  const advice = `add data, or set validationSplit to a number of ${noun}s`;
+  return { ...split, warning: `${problem}, so the ${noun} with the nearest hash was moved there; ${advice}` };
+}
+
+/**
+ * Describes the validation rows that the model may have been trained on. Returns undefined if there are none.
+ * @param lowestTrainedBefore the lowest hash that earlier attempts and stages have trained the model on
+ */
+export function overlapProblem({ validatedHashes }: ContentSplit, lowestTrainedBefore: number): string | undefined {
+  const count = validatedHashes.length - countBelow(validatedHashes, lowestTrainedBefore);
+  if (count === 0) return undefined;
+  const rows = `${formatInteger(count)} of the ${formatInteger(validatedHashes.length)} validation rows or images`;
+  const problem = `${rows} may have been trained on, because the model's earlier training held out a smaller share`;
+  const advice =
+    'If that training had the same data, validation looks too good; lower validationSplit or set validationData';
+  return `${problem}. ${advice}`;
+}
