@@ -82,7 +82,7 @@ export const failureMessages: Readonly<Record<FailureClass, string>> = {
   peerLost: 'lost a peer; another rank failed first',
   allReduceTimeout: 'an all-reduce did not finish within communication.timeoutSeconds',
   networkFailed: 'could not reach the other ranks through the network of the all-reduce, although none had failed',
-  outOfMemory: 'ran out of device memory; set a lower memory.budget, lower globalBatchSize, or use more workers',
+  outOfMemory: 'ran out of device memory; set a lower memory.budget or training.microBatchSize, or use more workers',
   nonFinite: 'the loss or a gradient became NaN or infinite; lower the learning rate or check the data',
   engineMissing: 'the compute engine or the requested GPU is unavailable on this worker',
   fenced: 'belongs to a stale attempt',

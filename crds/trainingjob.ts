@@ -44,14 +44,22 @@ const trainingFields = z.object({
     .min(1)
     .max(1_048_576)
     .describe(
-      'Samples per step across all ranks. At least workers.replicas × workers.processesPerWorker. If it is no multiple of that, the batches are padded, and the padding is masked.',
+      'Samples per step across all ranks. A step is one optimizer update. At least workers.replicas × workers.processesPerWorker. If it is no multiple of that, the batches are padded, and the padding is masked.',
+    ),
+  microBatchSize: z
+    .int32()
+    .min(1)
+    .max(1_048_576)
+    .optional()
+    .describe(
+      "Samples per rank in each forward and backward pass. The gradients of a step's passes are accumulated. By default, the planner splits a rank's batch as far as its memory budget requires. Set it where a split changes the result, as with batch normalization or a contrastive loss. It stays the same when an elastic job is resized.",
     ),
   steps: z
     .int32()
     .min(0)
     .optional()
     .describe(
-      'Number of training steps. Exactly one of steps and epochs must be set. With 0, the job only validates its initial model, and saves nothing.',
+      'Number of training steps, which are optimizer updates. Exactly one of steps and epochs must be set. With 0, the job only validates its initial model, and saves nothing.',
     ),
   epochs: z
     .number()
@@ -109,6 +117,10 @@ const cleanup = z
   })
   .describe('Cleanup policy for finished jobs.');
 
+const sizeFields = z.looseObject({
+  replicas: workers.shape.replicas,
+  processesPerWorker: workers.shape.processesPerWorker,
+});
 const deviceFields = z.looseObject({ resourceName: workers.shape.resourceName, template: workers.shape.template });
 
 const whileSuspended = (path: string): CelRule => ({
@@ -168,11 +180,23 @@ export const trainingJobSpec = withRules(
     fieldPath: '.training.globalBatchSize',
     holds: (s) => s.training.globalBatchSize >= worldSizeOf(s.workers),
     reads: z.looseObject({
-      workers: z.looseObject({
-        replicas: workers.shape.replicas,
-        processesPerWorker: workers.shape.processesPerWorker,
-      }),
+      workers: sizeFields,
       training: z.looseObject({ globalBatchSize: training.shape.globalBatchSize }),
+    }),
+  },
+  {
+    rule: '!has(self.training.microBatchSize) || (self.training.microBatchSize - 1) * self.workers.replicas * self.workers.processesPerWorker < self.training.globalBatchSize',
+    message:
+      "training.microBatchSize must not exceed a rank's batch, which is training.globalBatchSize / (workers.replicas × workers.processesPerWorker)",
+    fieldPath: '.training.microBatchSize',
+    holds: ({ training: { microBatchSize = 1, globalBatchSize }, workers }) =>
+      (microBatchSize - 1) * worldSizeOf(workers) < globalBatchSize,
+    reads: z.looseObject({
+      workers: sizeFields,
+      training: z.looseObject({
+        globalBatchSize: training.shape.globalBatchSize,
+        microBatchSize: training.shape.microBatchSize,
+      }),
     }),
   },
   {
@@ -284,6 +308,10 @@ export function mapDecimals<From, To>(
 export const progress = z.object({
   step: z.int(),
   totalSteps: z.int(),
+  microBatches: z
+    .object({ done: z.int32(), total: z.int32() })
+    .optional()
+    .describe("Rank 0's progress within the running step, if a step has several micro-batches."),
   ...decimals,
   lossStep: z
     .int()

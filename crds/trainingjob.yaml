@@ -46,6 +46,9 @@ spec:
                 - rule: self.workers.replicas < 1 || self.workers.processesPerWorker < 1 || self.training.globalBatchSize < 1 || self.training.globalBatchSize >= self.workers.replicas * self.workers.processesPerWorker
                   message: training.globalBatchSize must be at least workers.replicas × workers.processesPerWorker
                   fieldPath: .training.globalBatchSize
+                - rule: "!has(self.training.microBatchSize) || (self.training.microBatchSize - 1) * self.workers.replicas * self.workers.processesPerWorker < self.training.globalBatchSize"
+                  message: training.microBatchSize must not exceed a rank's batch, which is training.globalBatchSize / (workers.replicas × workers.processesPerWorker)
+                  fieldPath: .training.microBatchSize
                 - rule: self.training.precision != 'TF32' || self.workers.resourceName != '' || ((has(self.workers.template.spec) && has(self.workers.template.spec.containers) && size(self.workers.template.spec.containers) > 0 && has(self.workers.template.spec.containers[0].resources) && has(self.workers.template.spec.containers[0].resources.limits) && has(self.workers.template.spec.containers[0].resources.limits.nvidia__dot__com__slash__gpu) && string(self.workers.template.spec.containers[0].resources.limits.nvidia__dot__com__slash__gpu) != '0') || (has(self.workers.template.spec) && has(self.workers.template.spec.containers) && size(self.workers.template.spec.containers) > 0 && has(self.workers.template.spec.containers[0].resources) && has(self.workers.template.spec.containers[0].resources.claims) && size(self.workers.template.spec.containers[0].resources.claims) > 0))
                   message: TF32 requires a GPU; set workers.resourceName, for example to nvidia.com/gpu, or training.precision to Float32
                   fieldPath: .training.precision
@@ -399,13 +402,19 @@ spec:
                       x-kubernetes-preserve-unknown-fields: true
                     globalBatchSize:
                       type: integer
-                      description: Samples per step across all ranks. At least workers.replicas × workers.processesPerWorker. If it is no multiple of that, the batches are padded, and the padding is masked.
+                      description: Samples per step across all ranks. A step is one optimizer update. At least workers.replicas × workers.processesPerWorker. If it is no multiple of that, the batches are padded, and the padding is masked.
+                      minimum: 1
+                      maximum: 1048576
+                      format: int32
+                    microBatchSize:
+                      type: integer
+                      description: Samples per rank in each forward and backward pass. The gradients of a step's passes are accumulated. By default, the planner splits a rank's batch as far as its memory budget requires. Set it where a split changes the result, as with batch normalization or a contrastive loss. It stays the same when an elastic job is resized.
                       minimum: 1
                       maximum: 1048576
                       format: int32
                     steps:
                       type: integer
-                      description: Number of training steps. Exactly one of steps and epochs must be set. With 0, the job only validates its initial model, and saves nothing.
+                      description: Number of training steps, which are optimizer updates. Exactly one of steps and epochs must be set. With 0, the job only validates its initial model, and saves nothing.
                       minimum: 0
                       maximum: 2147483647
                       format: int32
@@ -1222,6 +1231,23 @@ spec:
                     totalSteps:
                       type: integer
                       format: int64
+                    microBatches:
+                      type: object
+                      description: Rank 0's progress within the running step, if a step has several micro-batches.
+                      required:
+                        - done
+                        - total
+                      properties:
+                        done:
+                          type: integer
+                          minimum: -2147483648
+                          maximum: 2147483647
+                          format: int32
+                        total:
+                          type: integer
+                          minimum: -2147483648
+                          maximum: 2147483647
+                          format: int32
                     loss:
                       type: string
                       description: A decimal number encoded as a string.

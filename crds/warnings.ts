@@ -20,6 +20,7 @@ export const warningConditions = {
   AttentionFallback: 'WorkerWarning',
   LowHostMemory: 'WorkerWarning',
   ShortGracePeriod: 'WorkerWarning',
+  LongWarmup: 'WorkerWarning',
   UnseededData: 'WorkerWarning',
   PaddedIterator: 'WorkerWarning',
   CompletionsCut: 'WorkerWarning',

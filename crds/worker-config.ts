@@ -220,6 +220,8 @@ export const workerReport = z.object({
   job: z.object({ uid: z.string(), attempt: z.int() }),
   step: z.int(),
   totalSteps: z.int(),
+  /** The progress within the running step, if a step has several micro-batches. */
+  microBatches: z.object({ done: z.int32(), total: z.int32() }).optional(),
   /** Set until training starts. */
   startup: groupStartup.optional(),
   /** Progress of compilation, in executables. Set until training starts. While it is set, `step` is not known. */

@@ -20,12 +20,12 @@ groups:
           time() - max by (namespace, job_name) (hayate_job_progress_timestamp_seconds) > 900
             and on (namespace, job_name) hayate_job_phase{phase="Running"} == 1
             unless on (namespace, job_name) hayate_job_step == hayate_job_steps
-            unless on (namespace, job_name) changes(hayate_step[15m]) > 0
+            unless on (namespace, job_name) changes(hayate_micro_batches_total[15m]) > 0
         labels:
           severity: warning
         annotations:
           summary: "Training job {{ $labels.namespace }}/{{ $labels.job_name }} has stalled."
-          description: "All workers are running, but no step has completed for {{ $value | humanizeDuration }}."
+          description: "All workers are running, but no step or micro-batch has completed for {{ $value | humanizeDuration }}."
 
       - alert: HayateCheckpointOverdue
         expr: |

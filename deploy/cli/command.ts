@@ -151,7 +151,7 @@ function defineCommands(program: Command) {
       'plan',
       'job.yaml --gpu h100 --bandwidth 100Gbit/s',
       'Predict whether a job fits and how long it takes, without training',
-      'Prints whether each job fits, its time per update and in total, and what limits it. It plans as the workers ' +
+      'Prints whether each job fits, its time per step and in total, and what limits it. It plans as the workers ' +
         "do. If the workers' engine or GPU is not available on this machine, memory is estimated from tensor shapes.",
       "With --gpu, plans for that GPU on any machine. The default is this machine's GPU, the one in the job's " +
         'nodeSelector or node affinity, or an H100. a100 is the model with 80 GB. After npx hayate install gpu, which ' +

@@ -124,7 +124,7 @@ export const jobMetrics: readonly JobMetric[] = [
   },
   {
     name: 'hayate_job_progress_timestamp_seconds',
-    help: 'Time of the last progress: a newly reported step or part of the export, or all workers becoming ready.',
+    help: 'Time of the last progress: a newly reported step, micro-batch or part of the export, or all workers becoming ready.',
     read: ({ status }) => known(progressMs(status) / 1000),
   },
   {

@@ -198,6 +198,7 @@ function reported(report: WorkerReport): Reported {
     progress: {
       step,
       totalSteps,
+      ...(report.microBatches && { microBatches: report.microBatches }),
       ...mapDecimals(report, decimal),
       ...(report.lossStep !== undefined && { lossStep: report.lossStep }),
       ...(report.timeToFirstStep && { timeToFirstStep: phasesOf(report.timeToFirstStep) }),

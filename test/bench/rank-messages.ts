@@ -10,10 +10,10 @@ import type { OptimizerOptions } from '../../worker/program/define.ts';
 import type { EmulatedStep } from './step/emulate.ts';
 
 /** Settings of a compute thread that a worker's configuration cannot express. */
-export interface ComputeOverrides extends Pick<PlannerOptions, 'recomputation' | 'lossChunks' | 'microBatches'> {
+export interface ComputeOverrides extends Pick<PlannerOptions, 'recomputation' | 'lossChunks' | 'microBatchSize'> {
   isBatchResident: boolean;
   /** Replaces these options of the program's optimizer. */
-  optimizer?: Pick<OptimizerOptions, 'clip' | 'gradientAccumulationSteps'> | undefined;
+  optimizer?: Pick<OptimizerOptions, 'clip'> | undefined;
 }
 
 export type BuiltRank = Pick<

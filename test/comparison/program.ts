@@ -1,6 +1,7 @@
 import { generator } from '../../worker/engine/random.ts';
 import { tf } from '../../worker/engine/tf.ts';
 import { mapBatch } from '../../worker/graph/example.ts';
+import { dataOf } from '../../worker/graph/loss/objective.ts';
 import type { Batch, BatchData, Loss, TrainingProgram } from '../../worker/program/define.ts';
 import { isRegressionLoss } from '../../worker/program/loss-names.ts';
 import { customLoss, modelOf, secondOf, shapeAfter, type TestCase } from './test-case.ts';
@@ -22,7 +23,7 @@ export function programOf(testCase: TestCase): TrainingProgram {
     loss: lossOf(testCase),
     optimizer: () => optimizer,
     *data({ startStep }) {
-      for (let step = startStep; ; step++) yield batchOf(testCase, step);
+      for (let step = startStep; ; step++) yield batchOfStep(testCase, step);
     },
     validation: {
       data: () => validationDataOf(testCase),
@@ -47,7 +48,17 @@ export function validationDataOf(testCase: TestCase): Batch[] {
   return [batchOf(testCase, 1000), first];
 }
 
-/** `step` is zero-based. */
+/** Joins the micro-batches of the zero-based `step`. */
+function batchOfStep(testCase: TestCase, step: number): Batch {
+  const { microBatches = 1 } = testCase;
+  const parts = Array.from({ length: microBatches }, (_, index) => batchOf(testCase, step * microBatches + index));
+  return mapBatch(parts[0]!, (first, feed) => {
+    const values = parts.flatMap((part) => [...dataOf(part, feed)!]);
+    return first instanceof Int32Array ? Int32Array.from(values) : Float32Array.from(values);
+  });
+}
+
+/** The micro-batch of a zero-based pass. */
 export function batchOf(testCase: TestCase, step: number): Batch {
   const second = secondOf(testCase);
   const { x, y } = batchOfOne(testCase, step);

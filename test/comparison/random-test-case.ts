@@ -95,14 +95,14 @@ export function randomTestCase(tf: Tf, seed: number, index: number): TestCase {
     ...(isCrossEntropy && !isUnfit && { lossSettings: settings }),
     ...(choice.chance(0.15) && { isWeighted: true }),
     ...(!embeds && choice.chance(0.12) && { second }),
-    optimizer: randomOptimizer(choice),
+    ...randomUpdate(choice),
     recycling: choice.chance(0.8),
     singleRank: choice.chance(0.3),
   };
 }
 
 /** Epsilon is large: with the default, a rounding error of 1e-9 in a zero gradient would cause a full-size update. */
-function randomOptimizer(choice: Choice): OptimizerOptions {
+function randomUpdate(choice: Choice): Pick<TestCase, 'optimizer' | 'microBatches'> {
   const learningRate = choice.of([0.001, 0.01, 0.05]);
   const epsilon = 0.01;
   const base = choice.of<() => OptimizerOptions>([
@@ -122,17 +122,15 @@ function randomOptimizer(choice: Choice): OptimizerOptions {
     }),
     () => ({ kind: 'adagrad', learningRate, ...choice.some(0.3, { initialAccumulatorValue: () => 0.3 }) }),
   ])();
-  return {
-    ...base,
-    ...choice.some(0.2, {
-      learningRate: () => ({
-        peak: learningRate,
-        warmupSteps: choice.of([0, 2]),
-        decay: choice.of(['cosine', 'linear', { milestones: [2, 4], gamma: 0.5 }]),
-      }),
-      clip: () => choice.of([{ value: 0.01 }, { norm: 0.1 }, { globalNorm: 0.1 }]),
-      weightDecay: () => choice.of([0.1, { rate: 0.1, except: ['*e*'] }]),
-      gradientAccumulationSteps: () => 2,
+  const { microBatches, ...options } = choice.some(0.2, {
+    learningRate: () => ({
+      peak: learningRate,
+      warmupSteps: choice.of([0, 2]),
+      decay: choice.of(['cosine', 'linear', { milestones: [2, 4], gamma: 0.5 }]),
     }),
-  };
+    clip: () => choice.of([{ value: 0.01 }, { norm: 0.1 }, { globalNorm: 0.1 }]),
+    weightDecay: () => choice.of([0.1, { rate: 0.1, except: ['*e*'] }]),
+    microBatches: () => 2,
+  });
+  return { optimizer: { ...base, ...options }, ...(typeof microBatches === 'number' && { microBatches }) };
 }

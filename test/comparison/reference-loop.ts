@@ -32,39 +32,33 @@ export function modelWeights(model: LayersModel): ModelWeights {
   };
 }
 
-/** Trains with TensorFlow.js ops and optimizers only. `gradientsAt` supplies the gradients of each step. */
+/** Trains with TensorFlow.js ops and optimizers only. `gradientsAt` supplies the gradients of each pass. */
 export function referenceLoop(
   { weights, constraints }: ModelWeights,
   settings: OptimizerOptions,
   steps: number,
-  gradientsAt: (step: number) => LossAndGradients,
+  gradientsAt: (pass: number) => LossAndGradients,
+  microBatches = 1,
 ): Omit<Outcome, 'metrics'> {
-  const { gradientAccumulationSteps = 1 } = settings;
-  const update = referenceOptimizer(settings, Math.ceil(allSteps / gradientAccumulationSteps));
+  const update = referenceOptimizer(settings, allSteps);
   for (const variable of weights.values()) assign(variable, numbersOf(variable));
   const losses: number[] = [];
-  const windowLosses: number[] = [];
   let first: Gradients | undefined;
-  let accumulated: Gradients = new Map();
   for (let step = 0; step < steps; step++) {
-    const { loss, gradients } = gradientsAt(step);
-    windowLosses.push(loss);
-    const before = accumulated;
-    accumulated = new Map([...gradients].map(([name, gradient]) => [name, tf.add(gradient, before.get(name) ?? 0)]));
-    const count = (step % gradientAccumulationSteps) + 1;
-    const accumulates = count < gradientAccumulationSteps && step + 1 < allSteps;
-    const meanLoss = windowLosses.reduce((sum, each) => sum + each) / count;
-    // Between updates, the loss of the last one is reported.
-    losses.push(accumulates && first !== undefined ? (losses.at(-1) ?? meanLoss) : meanLoss);
-    if (accumulates) continue;
-    windowLosses.length = 0;
-    first ??= accumulated;
-    const updated = [...accumulated].map(([name, sum]): Updated => {
+    const sums = new Map<string, Tensor>();
+    let lossSum = 0;
+    for (let index = 0; index < microBatches; index++) {
+      const { loss, gradients } = gradientsAt(step * microBatches + index);
+      lossSum += loss;
+      for (const [name, gradient] of gradients) sums.set(name, tf.add(gradient, sums.get(name) ?? 0));
+    }
+    losses.push(lossSum / microBatches);
+    first ??= sums;
+    const updated = [...sums].map(([name, sum]): Updated => {
       const variable = weights.get(name) as Variable;
-      return { name, variable, gradient: tf.div(sum, count), constraint: constraints.get(name) ?? null };
+      return { name, variable, gradient: tf.div(sum, microBatches), constraint: constraints.get(name) ?? null };
     });
-    update(updated, Math.floor(step / gradientAccumulationSteps));
-    accumulated = new Map();
+    update(updated, step);
   }
   const read = (tensors: Gradients) => new Map([...tensors].map(([name, tensor]) => [name, numbersOf(tensor)]));
   return { losses, gradients: read(first ?? new Map()), weights: read(weights) };

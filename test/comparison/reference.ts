@@ -50,7 +50,7 @@ export async function trainReference(
     const gradientsAt = (step: number) =>
       byDifferences ? finiteDifferences(reference, step) : tapeGradients(reference, lossAt(reference, step));
     const run = (): Outcome => {
-      const done = referenceLoop(reference, testCase.optimizer, steps, gradientsAt);
+      const done = referenceLoop(reference, testCase.optimizer, steps, gradientsAt, testCase.microBatches);
       return { ...done, metrics: referenceMetrics(testCase, model) };
     };
     return withMaxPool3dGradFix(() => inDoublePrecision(() => tf.tidy(() => run() as never)));
@@ -95,7 +95,7 @@ function finiteDifferences(reference: Reference, step: number): LossAndGradients
 }
 
 function lossOf({ testCase, model, randomInputs }: Reference, step: number, batch: Batch): Tensor {
-  const { predictions, masks } = withRandomInputs(randomInputs, { seed: testCase.seed, step, rank: 0 }, () =>
+  const { predictions, masks } = withRandomInputs(randomInputs, { seed: testCase.seed, pass: step, rank: 0 }, () =>
     withOutputMasks(predict(testCase, model, batch, true)),
   );
   const loss = stockLossOf({ program: programOf(testCase), batchSize: testCase.batchSize }, model, batch);

@@ -22,19 +22,20 @@ function simpler(testCase: TestCase): TestCase[] {
       : [{ ...kept, ...(second && { second }), ...(lossSettings && { lossSettings }) }]),
     ...simplerLayers(layers).map((fewer) => ({ ...testCase, layers: fewer })),
     ...(batchSize > 1 ? [{ ...testCase, batchSize: 1 }] : []),
+    ...(testCase.microBatches === undefined ? [] : [{ ...testCase, microBatches: undefined }]),
     ...simplerOptimizers(optimizer).map((simple) => ({ ...testCase, optimizer: simple })),
   ];
 }
 
 /** SGD with the same options, or the same optimizer with one option removed. */
 function simplerOptimizers(optimizer: OptimizerOptions): OptimizerOptions[] {
-  const { kind, learningRate, clip, weightDecay, gradientAccumulationSteps } = optimizer;
-  const shared = { learningRate, clip, weightDecay, gradientAccumulationSteps };
+  const { kind, learningRate, clip, weightDecay } = optimizer;
+  const shared = { learningRate, clip, weightDecay };
   const given = Object.entries(shared).filter(([, value]) => value !== undefined);
   return [
     ...(kind === 'sgd' ? [] : [{ kind: 'sgd', ...Object.fromEntries(given) } as OptimizerOptions]),
     ...(typeof learningRate === 'number' ? [] : [{ ...optimizer, learningRate: 0.01 }]),
-    ...(['clip', 'weightDecay', 'gradientAccumulationSteps'] as const).flatMap((name) =>
+    ...(['clip', 'weightDecay'] as const).flatMap((name) =>
       optimizer[name] === undefined ? [] : [{ ...optimizer, [name]: undefined }],
     ),
   ];

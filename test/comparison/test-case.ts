@@ -13,7 +13,10 @@ export interface LayerSpec {
 export interface TestCase {
   /** Seeds the initial weights and the batches. */
   seed: number;
+  /** Samples per pass. */
   batchSize: number;
+  /** Passes per step. Defaults to 1. */
+  microBatches?: number | undefined;
   /** Shape of a sample. */
   input: readonly number[];
   /** If set, the inputs are integers below this bound instead of floats. */

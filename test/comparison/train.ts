@@ -35,11 +35,12 @@ export const allSteps = 5;
 export const snapshotSteps = 2;
 
 export const buildTestCase = (engine: Engine, testCase: TestCase): Promise<CompiledTraining> => {
-  const { batchSize, seed, recycling, singleRank } = testCase;
+  const { batchSize, microBatches = 1, seed, recycling, singleRank } = testCase;
   return buildTraining({
     program: programOf(testCase),
     parameters: {},
-    batchSize,
+    batchSize: microBatches * batchSize,
+    microBatchSize: batchSize,
     seed,
     recycling,
     singleRank,

@@ -3,6 +3,7 @@ import type { SharedAllReduce } from '../../worker/communication/all-reduce.ts';
 import { openAllReduce } from '../../worker/communication/open.ts';
 import type { Bucket } from '../../worker/communication/types.ts';
 import { buildTraining, type CompiledTraining } from '../../worker/compile/build.ts';
+import { allBuckets } from '../../worker/compile/plan-counts.ts';
 import { initialState } from '../../worker/compile/testing/initial-state.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import type { OptimizerOptions } from '../../worker/program/define.ts';
@@ -20,6 +21,7 @@ export type ToRank =
       bucketBytes: number;
       maxBytes: number | undefined;
       optimizer: OptimizerOptions | undefined;
+      microBatchSize: number | undefined;
     }
   | { kind: 'train'; allReduce: SharedAllReduce; steps: number; delaysMs: readonly number[] };
 
@@ -30,7 +32,7 @@ export type FromRank =
 let training: CompiledTraining | undefined;
 
 async function plan(request: Extract<ToRank, { kind: 'plan' }>): Promise<FromRank> {
-  const { globalBatchSize, worldSize, bucketBytes, maxBytes, optimizer } = request;
+  const { globalBatchSize, worldSize, bucketBytes, maxBytes, optimizer, microBatchSize } = request;
   training?.request.engine.dispose();
   const builtin = await loadProgram({ builtin: 'mnist' }, import.meta.dirname);
   const program = optimizer === undefined ? builtin : { ...builtin, optimizer: () => optimizer };
@@ -38,12 +40,13 @@ async function plan(request: Extract<ToRank, { kind: 'plan' }>): Promise<FromRan
     program,
     parameters: parseParameters(program, {}),
     batchSize: globalBatchSize / worldSize,
+    microBatchSize,
     seed: 42,
     recycling: true,
     engine: await openEngine('wasm'),
     bucketSizes: { bucketBytes, ...(maxBytes !== undefined && { maxBytes }) },
   });
-  return { kind: 'planned', buckets: training.buckets };
+  return { kind: 'planned', buckets: allBuckets(training) };
 }
 
 async function train({ allReduce, steps, delaysMs }: Extract<ToRank, { kind: 'train' }>): Promise<FromRank> {

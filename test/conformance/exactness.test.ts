@@ -31,6 +31,7 @@ interface Setting {
   delaysMs?: (rank: number) => number[];
   /** Overrides the program's optimizer. */
   optimizer?: OptimizerOptions;
+  microBatchSize?: number;
 }
 
 /** Ranks as threads of this process, with real channels between them. */
@@ -75,12 +76,20 @@ class Ranks {
       chunkBytes,
       delaysMs = () => [0],
       optimizer,
+      microBatchSize,
     } = setting;
     const size = this.#channels.length;
     const planned = await Promise.all(
       this.#threads.map((thread) => {
         const limits = { bucketBytes, maxBytes };
-        return request(thread, { kind: 'plan', globalBatchSize, worldSize: size, ...limits, optimizer });
+        return request(thread, {
+          kind: 'plan',
+          globalBatchSize,
+          worldSize: size,
+          ...limits,
+          optimizer,
+          microBatchSize,
+        });
       }),
     );
     const buckets = planned[0]?.kind === 'planned' ? planned[0].buckets : [];
@@ -179,13 +188,14 @@ describe('weights after 20 steps on 4 ranks', function () {
     await exact({ algorithm: 'Auto', bucketBytes: 1, delaysMs });
   });
 
-  it('are bitwise identical across ranks with norm-based updates and gradient accumulation', async () => {
+  it('are bitwise identical across ranks with norm-based updates and micro-batches', async () => {
     const { weights: all, buckets } = await ranks.train({
       algorithm: 'Auto',
       bucketBytes: 16 << 10,
       maxBytes: 1024,
       delaysMs: (rank) => [rank % 3, 0],
-      optimizer: { kind: 'adam', learningRate: 0.01, clip: { globalNorm: 0.5 }, gradientAccumulationSteps: 3 },
+      optimizer: { kind: 'adam', learningRate: 0.01, clip: { globalNorm: 0.5 } },
+      microBatchSize: 3,
     });
     assert.ok(buckets >= 30, `${buckets} buckets`);
     assert.notEqual(digest(all[0]!), reference);
@@ -204,8 +214,8 @@ describe('weights after 20 steps on 4 ranks', function () {
         momentum: 0.9,
         clip: { globalNorm: 1 },
         weightDecay: 0.001,
-        gradientAccumulationSteps: 2,
       },
+      microBatchSize: 4,
     };
     const [shared] = (await ranks.train(setting)).weights;
     const single = await Ranks.start(1);

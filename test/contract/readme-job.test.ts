@@ -30,11 +30,18 @@ describe("README's job on 32 H100 @integration", function () {
   it('is faster on four nodes than on one', async () => {
     const job = largeJobs["README's 8B job"];
     const { seconds } = await plan({}, job);
-    const parameters = { ...job.parameters, gradientAccumulationSteps: 4 };
-    const oneNode = { workers: { replicas: 1 }, training: { globalBatchSize: 16 }, parameters };
+    const oneNode = { workers: { replicas: 1 } };
     const { update, machine } = (await planExample({ ...job, ...oneNode })).planned;
     const secondsOnOneNode = updateSeconds(timeOfUpdate([{ weight: 1, update }], machine));
     assert.ok(1.5 * seconds < secondsOnOneNode, `${seconds} s against ${secondsOnOneNode} s`);
+  });
+
+  it('fits with eight times its batch, and then takes less than eight times as long', async () => {
+    const job = largeJobs["README's 8B job"];
+    const { seconds } = await plan({}, job);
+    const larger = await plan({}, { ...job, training: { globalBatchSize: 512 } });
+    assert.match(larger.sharding, /^(Optimizer|Hybrid)$/);
+    assert.ok(larger.seconds < 8 * seconds, `${larger.seconds} s against ${seconds} s`);
   });
 
   it('keeps its frozen weights off the network with LoRA', async () => {

@@ -141,7 +141,7 @@ describe('the results of ranks that share a GPU @gpu', function () {
   });
 
   it('normalize a masked loss by the global token count, as CPU ranks do', async () => {
-    const job = { program: programNamed('padded'), worldSize: 2, globalBatchSize: 2, steps: 12 };
+    const job = { program: programNamed('padded'), worldSize: 2, globalBatchSize: 4, microBatchSize: 1, steps: 6 };
     const runs = await completeBoth({ ...job, ...onGpus }, { ...job, env: { HAYATE_ENGINE: 'wasm' } });
     const [actual, expected] = runs.map(({ reports }) => reports[0]?.loss);
     assert.ok(Math.abs(actual! - expected!) < 1e-3, `${actual} on GPUs, ${expected} on CPUs`);

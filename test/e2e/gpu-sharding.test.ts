@@ -13,9 +13,10 @@ describe('2 × 2 ranks that shard in two levels, on emulated nodes @gpu', functi
     ...inOneWorker(2),
     program: programNamed('accumulating'),
     worldSize: 4,
-    globalBatchSize: 8,
-    steps: 16,
-    everySteps: 4,
+    globalBatchSize: 32,
+    microBatchSize: 2,
+    steps: 4,
+    everySteps: 2,
     deterministic: true,
     envByWorker: [0, 1].map((node) => ({ ...onNode(node), NCCL_SOCKET_IFNAME: 'lo', NCCL_NET: 'Socket' })),
     ...options,
@@ -39,16 +40,16 @@ describe('2 × 2 ranks that shard in two levels, on emulated nodes @gpu', functi
   });
 
   for (const format of [{ gradientPrecision: 'BFloat16' }, { quantization: 'Int4' }] as const)
-    it(`resume to the same weights with ${Object.values(format).join()} gradients, after a rank is killed between two micro-batches`, async () => {
+    it(`resume to the same weights with ${Object.values(format).join()} gradients, after a rank is killed within a step`, async () => {
       const options = { sharding: 'Hybrid', precision: 'BFloat16', ...format } as const;
-      const workers = rig.start(jobOf({ ...options, parameters: { fault: { rank: 3, step: 6, kind: 'hang' } } }));
-      await workers[0]!.waitForOutput(/wrote \S+step-4\./);
+      const workers = rig.start(jobOf({ ...options, parameters: { fault: { rank: 3, step: 3, kind: 'hang' } } }));
+      await workers[0]!.waitForOutput(/wrote \S+step-2\./);
       process.kill(rankPids(workers[1]!)[1]!, 'SIGKILL');
       const [first] = await Promise.all(workers.map(({ ended }) => ended));
       assert.equal(first!.code, 10, outputs(workers));
       await restartMps();
       const resumed = await complete(rig, jobOf({ ...options, attempt: 2 }));
-      assert.match(outputs(resumed.workers), /from step 4 to 16/);
+      assert.match(outputs(resumed.workers), /from step 2 to 4/);
       assert.equal(resumed.digest, (await complete(otherRig, jobOf(options))).digest);
     });
 });

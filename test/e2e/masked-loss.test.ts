@@ -3,7 +3,7 @@ import path from 'node:path';
 import { type WorkerProcess, WorkerRig } from './worker-group.ts';
 
 const program = { module: path.resolve(import.meta.dirname, 'programs/padded.ts') };
-const job = { program, worldSize: 2, globalBatchSize: 2, steps: 301, everySteps: 20 };
+const job = { program, worldSize: 2, globalBatchSize: 4, microBatchSize: 1, steps: 150, everySteps: 10 };
 
 async function assertExit(workers: readonly WorkerProcess[], expected: readonly number[]): Promise<void> {
   const codes = await Promise.all(workers.map(async ({ ended }) => (await ended).code));

@@ -70,17 +70,20 @@ describe('a job with a batch of 8 that goes to 3 pods and back', function () {
     assert.equal((await standby!.ended).code, 0);
   });
 
-  it('fine-tunes a fully sharded Llama with clipping and accumulation to the same weights @long', async () => {
+  it('fine-tunes a fully sharded Llama with clipping and micro-batches to the same weights @long', async () => {
     const parameters = {
       model: fixture('llama3'),
       config: { max_position_embeddings: 64 },
       data: path.resolve(import.meta.dirname, '../../deploy/examples/hugging-face/commands.jsonl'),
       sequenceLength: 64,
       lrSchedulerType: 'constant',
-      gradientAccumulationSteps: 2,
       validationSplit: 0,
     };
     const xla = { ...engineEnvOf(env), HAYATE_ENGINE: 'xla' };
-    await resizeAndCompare({ program: { builtin: 'causal-lm' }, parameters, sharding: 'Full', env: xla }, 4, 4);
+    await resizeAndCompare(
+      { program: { builtin: 'causal-lm' }, parameters, sharding: 'Full', microBatchSize: 1, env: xla },
+      4,
+      4,
+    );
   });
 });

@@ -23,7 +23,7 @@ describe('fine-tuning with a sharded state', function () {
   beforeEach(() => void (rig = new WorkerRig()));
   afterEach(() => rig.close());
 
-  function jobOf(method: keyof typeof methods, gradientAccumulationSteps: number): WorkerGroupOptions {
+  function jobOf(method: keyof typeof methods, microBatches: number): WorkerGroupOptions {
     const [builtin, options, base = 'llama3'] = methods[method];
     const folder = path.join(rig.directory, base);
     cpSync(fixture(base), folder, { recursive: true });
@@ -45,14 +45,14 @@ describe('fine-tuning with a sharded state', function () {
       ...options,
       data,
       sequenceLength: 48,
-      gradientAccumulationSteps,
       learningRate: 1e-3,
     };
     const patience = { startupSeconds: 1500, timeoutSeconds: 600, heartbeatTimeoutSeconds: 120 };
     return {
       program: { builtin },
       parameters: { ...parameters, ...(builtin === 'causal-lm' && { packing: false }) },
-      globalBatchSize: 4,
+      globalBatchSize: 4 * microBatches,
+      ...(microBatches > 1 && { microBatchSize: 1 }),
       env,
       ...patience,
     };
@@ -75,13 +75,13 @@ describe('fine-tuning with a sharded state', function () {
   for (const method of Object.keys(methods) as (keyof typeof methods)[]) {
     it(`gives the weights of one rank with every sharding on 2 × 2 ranks: ${method} @long`, async () => {
       const train = async (name: string, options: WorkerGroupOptions) => {
-        await complete(rig, { ...jobOf(method, 2), steps: 6, ...options, jobUid: name, jobName: name });
+        await complete(rig, { ...jobOf(method, 2), steps: 3, ...options, jobUid: name, jobName: name });
         const [file] = globSync(`${rig.directory}/checkpoints/models/default/${name}/*.safetensors`);
         return Object.values(await readSafetensors(file!)).flatMap(({ data }) => [...data]);
       };
       const distance = (a: number[], b: number[]) => Math.sqrt(a.reduce((sum, x, at) => sum + (x - b[at]!) ** 2, 0));
       const [early, expected] = [
-        await train('early', { worldSize: 1, steps: 2 }),
+        await train('early', { worldSize: 1, steps: 1 }),
         await train('whole', { worldSize: 1 }),
       ];
       for (const sharding of ['Optimizer', 'Hybrid', 'Full'] as const) {

@@ -40,6 +40,7 @@ export interface WorkerGroupOptions {
   program?: WorkerConfig['training']['program'];
   parameters?: Record<string, unknown>;
   globalBatchSize?: number;
+  microBatchSize?: number;
   order?: WorkerConfig['communication']['order'];
   algorithm?: WorkerConfig['communication']['algorithm'];
   timeoutSeconds?: number;
@@ -264,6 +265,7 @@ export class WorkerRig {
         program,
         parameters,
         globalBatchSize,
+        microBatchSize: setting.microBatchSize,
         ...(setting.epochs === undefined ? { steps } : { epochs: setting.epochs }),
         seed: setting.seed ?? 42,
         precision,

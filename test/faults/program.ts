@@ -6,7 +6,6 @@ const parameters = z.object({
   /** The state has about 24 × width² bytes. */
   width: z.number().default(16),
   batchMs: z.number().default(0),
-  gradientAccumulationSteps: z.number().default(1),
   /** Affects the last rank's batch with the zero-based index `at`. `slow` affects all later batches too. */
   fault: z.enum(['nan', 'infiniteLoss', 'slow']).optional(),
   at: z.number().default(0),
@@ -27,7 +26,7 @@ export default defineTraining<z.output<typeof parameters>>({
   },
   // The gradient does not depend on labels above 1.
   loss: (tf, y, prediction) => tf.add(tf.mean(tf.squaredDifference(tf.minimum(y, 1), prediction)), tf.max(y)),
-  optimizer: ({ gradientAccumulationSteps }) => ({ kind: 'adam', learningRate: 1e-4, gradientAccumulationSteps }),
+  optimizer: () => ({ kind: 'adam', learningRate: 1e-4 }),
   async *data({ parameters: { batchMs, fault, at, url, omitted }, rank, worldSize, batchSize, startStep }) {
     const isLast = rank === worldSize - 1;
     for (let step = startStep; ; step++) {

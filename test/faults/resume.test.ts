@@ -83,10 +83,7 @@ const stepFile = (changed: Job, step: number) => globSync(changed.path(`checkpoi
 const changes: Record<string, Change> = {
   nothing: {},
   'the world size': { options: { worldSize: 2 } },
-  'the batch size and accumulation': {
-    world: { optimizer: { gradientAccumulationSteps: 4 } },
-    options: { globalBatchSize: 2, steps: 50 },
-  },
+  'the micro-batch size': { options: { microBatchSize: 3 } },
   'the size of the data': { world: { size: 80 }, warns: ['DatasetChanged'], message: /from 64 samples to 80 samples/ },
   'the samples': { world: { offset: 1 }, warns: ['DatasetChanged'], message: /the training data has changed\. / },
   'the validation data': { world: { validationOffset: 900 }, warns: ['DatasetChanged', 'BestModelReset'] },
@@ -162,7 +159,7 @@ describe('a job that resumes @e2e', function () {
 
   it('continues correctly, warns or refuses after one random change @slow', async () => {
     const property = fc.asyncProperty(fc.constantFrom(...Object.keys(changes)), fc.boolean(), check);
-    const always = ['the batch size and accumulation', 'the size of the data', 'a bit of the checkpoint', 'a shape'];
+    const always = ['the micro-batch size', 'the size of the data', 'a bit of the checkpoint', 'a shape'];
     const examples = always.map((name): [string, boolean] => [name, false]);
     await fc.assert(property, { numRuns: 6, examples, endOnFailure: true });
   });

@@ -12,13 +12,14 @@ const hybrid: WorkerGroupOptions = {
   gradientPrecision: 'BFloat16',
   worldSize: 4,
   processesPerWorker: 2,
-  globalBatchSize: 12,
+  globalBatchSize: 48,
+  microBatchSize: 4,
   steps,
   everySteps: 4,
   env: { ...engineEnvOf(process.env), HAYATE_ENGINE: 'xla' },
 };
 
-describe('a job that is sharded in two levels, with accumulation', function () {
+describe('a job that is sharded in two levels, with micro-batches', function () {
   this.timeout(600_000);
   let rig: WorkerRig;
   beforeEach(() => void (rig = new WorkerRig()));
@@ -26,7 +27,7 @@ describe('a job that is sharded in two levels, with accumulation', function () {
 
   type Fault = (workers: WorkerProcess[]) => void;
 
-  /** In attempt n, rank 3 waits for a batch in the middle of update n + 1, so each fault hits between micro-batches. */
+  /** Rank 3 waits for a batch between two checkpoints, so each fault hits the other ranks in the middle of a step. */
   async function assertResumes(job: WorkerGroupOptions, faults: Fault[], repair = () => {}): Promise<void> {
     for (const [at, inject] of faults.entries()) {
       const parameters = { fault: { rank: 3, step: 4 * at + 6, kind: 'hang' } };
@@ -75,12 +76,12 @@ describe('a job that is sharded in two levels, with accumulation', function () {
     );
   }
 
-  it('skips an update on three pods if one micro-batch of one rank has NaN @long', async () => {
+  it('skips a step on three pods if the micro-batches of one rank have NaN @long', async () => {
     const parameters = { fault: { rank: 1, step: 5, kind: 'nan' } };
     const job = { ...hybrid, worldSize: 3, processesPerWorker: 1, maxSkippedSteps: 1, parameters };
     const sharded = await complete(rig, job);
     const whole = await complete(rig, { ...job, sharding: 'None', jobUid: 'uid-2' });
-    for (const { workers } of [sharded, whole]) assert.match(workers[0]!.output, /skipped step 8 \(1 of at most 1\)/);
+    for (const { workers } of [sharded, whole]) assert.match(workers[0]!.output, /skipped step 6 \(1 of at most 1\)/);
     assert.ok(Math.abs(sharded.reports[0]!.loss! / whole.reports[0]!.loss! - 1) < 0.01);
   });
 });

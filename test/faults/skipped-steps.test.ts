@@ -19,22 +19,22 @@ describe('training.maxSkippedSteps', function () {
     ['@long', 'nan', { algorithm: 'TwoShot', env: { HAYATE_ENGINE: 'wasm' } }],
     ['@native @slow', 'infiniteLoss', { env: { XDG_CACHE_HOME, HAYATE_ENGINE: 'xla' } }],
   ] satisfies [string, string, WorkerGroupOptions][]) {
-    it(`skips a window on all ranks if one has a non-finite batch, and resumes exactly: ${fault} ${tag}`, async () => {
-      const common = { ...options, program, worldSize: 2, everySteps: 2 };
+    it(`skips a step on all ranks if one has a non-finite micro-batch, and resumes exactly: ${fault} ${tag}`, async () => {
+      const common = { ...options, program, worldSize: 2, globalBatchSize: 16, microBatchSize: 4, everySteps: 1 };
       // With this width, buckets contain padding.
-      const parameters = { width: 10, at: 4, gradientAccumulationSteps: 2 };
+      const parameters = { width: 10, at: 2 };
       const expected = await complete(rig, {
         ...common,
         jobUid: 'clean',
-        steps: 10,
-        parameters: { ...parameters, omitted: 2 },
+        steps: 5,
+        parameters: { ...parameters, omitted: 1 },
       });
 
       const faulty = { ...common, maxSkippedSteps: 1, parameters: { ...parameters, fault } };
-      const { workers } = await complete(rig, { ...faulty, steps: 8 });
-      assert.match(workers[1]!.output, /skipped step 6 \(1 of at most 1\): the loss or a gradient of rank 1/);
-      const resumed = await complete(rig, { ...faulty, steps: 12, attempt: 2 });
-      assert.match(outputs(resumed.workers), /from step 8 to 12/);
+      const { workers } = await complete(rig, { ...faulty, steps: 4 });
+      assert.match(workers[1]!.output, /skipped step 3 \(1 of at most 1\): the loss or a gradient of rank 1/);
+      const resumed = await complete(rig, { ...faulty, steps: 6, attempt: 2 });
+      assert.match(outputs(resumed.workers), /from step 4 to 6/);
       assert.equal(resumed.digest, expected.digest);
     });
   }

@@ -40,7 +40,6 @@ export const fineTuningParameters = z.object({
   adamEpsilon: z.number().positive().default(1e-8),
   weightDecay: z.number().min(0).default(0),
   maxGradNorm: z.number().min(0).default(1),
-  gradientAccumulationSteps: z.int().min(1).default(1),
 });
 type Parameters = Omit<z.output<typeof fineTuningParameters>, 'data' | 'validationData'> & { validationData?: unknown };
 
@@ -71,8 +70,7 @@ export const maxSkippedSamples = (parameters: Parameters) => parameters.maxSkipp
 
 /** Uses the defaults of the transformers Trainer, except that LoRA gets ten times the learning rate. */
 export function optimizer(parameters: Parameters): OptimizerOptions {
-  const { lora, learningRate, lrSchedulerType, warmupSteps, warmupRatio, weightDecay, gradientAccumulationSteps } =
-    parameters;
+  const { lora, learningRate, lrSchedulerType, warmupSteps, warmupRatio, weightDecay } = parameters;
   const { adamBeta1, adamBeta2, lrSchedulerKwargs: { minLr, minLrRate } = {} } = parameters;
   const peak = learningRate ?? (lora ? 5e-4 : 5e-5);
   const end = minLrRate === undefined ? minLr : minLrRate * peak;
@@ -90,7 +88,6 @@ export function optimizer(parameters: Parameters): OptimizerOptions {
     epsilon: parameters.adamEpsilon,
     weightDecay: { rate: weightDecay, except: 'vectors' },
     ...(parameters.maxGradNorm > 0 && { clip: { globalNorm: parameters.maxGradNorm } }),
-    gradientAccumulationSteps,
   };
 }
 

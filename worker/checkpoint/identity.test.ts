@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { UpdateSchedule } from '../compile/optimizer/update-schedule.ts';
+import { learningRateAt } from '../compile/optimizer/learning-rate.ts';
 import { type JobIdentity, planResume } from './identity.ts';
 
 const job = (schedule: Partial<JobIdentity['schedule']> = {}, rest: Partial<JobIdentity> = {}): JobIdentity => ({
@@ -8,7 +8,7 @@ const job = (schedule: Partial<JobIdentity['schedule']> = {}, rest: Partial<JobI
   builtin: '',
   program: [],
   parameters: {},
-  schedule: { globalBatchSize: 8, batchSize: 8, accumulationSteps: 1, totalUpdates: 100, decayStart: 10, ...schedule },
+  schedule: { globalBatchSize: 8, batchSize: 8, totalUpdates: 100, decayStart: 10, ...schedule },
   ...rest,
 });
 
@@ -85,27 +85,25 @@ describe('planResume', () => {
     );
     fc.assert(
       fc.property(changes, (all) => {
-        let [before, state] = [job(), { step: 0, updates: 0, decayShift: 0 }];
+        let [before, state] = [job(), { step: 0, decayShift: 0 }];
         for (const [at, { trained, left }] of all.entries()) {
           const step = state.step + trained;
-          const expected = new UpdateSchedule({ learningRate }, state, before.schedule.totalUpdates).learningRateOf(
-            step,
-          );
+          const expected = learningRateAt(learningRate, step, before.schedule.totalUpdates, state.decayShift);
           const now = job({ globalBatchSize: 9 + at, totalUpdates: step + left });
-          const { decayShift, warnings } = planResume(before, now, { ...state, step, updates: step }, false);
-          [before, state] = [now, { step, updates: step, decayShift }];
-          const schedule = new UpdateSchedule({ learningRate }, state, step + left);
+          const { decayShift, warnings } = planResume(before, now, { ...state, step }, false);
+          [before, state] = [now, { step, decayShift }];
+          const rateAt = (later: number) => learningRateAt(learningRate, later, step + left, decayShift);
           assert.deepEqual(warnings, []);
-          assert.ok(Math.abs(schedule.learningRateOf(step) - expected) < 1e-9);
-          if (step >= 10) assert.ok(Math.abs(schedule.learningRateOf(step + left - 1) - expected / left) < 1e-9);
+          assert.ok(Math.abs(rateAt(step) - expected) < 1e-9);
+          if (step >= 10) assert.ok(Math.abs(rateAt(step + left - 1) - expected / left) < 1e-9);
         }
       }),
     );
   });
 
   it('warns that a longer job stretches the decay', () => {
-    const { warnings, decayShift } = planResume(job(), job({ totalUpdates: 200 }), { step: 100, updates: 100 }, false);
+    const { warnings, decayShift } = planResume(job(), job({ totalUpdates: 200 }), { step: 100 }, false);
     assert.equal(decayShift, 0);
-    assert.match(warnings[0]!.message, /decays over 200 updates instead of 100/);
+    assert.match(warnings[0]!.message, /decays over 200 steps instead of 100/);
   });
 });

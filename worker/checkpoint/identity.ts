@@ -139,7 +139,6 @@ export const identitySchema = z.object({
     globalBatchSize: z.int(),
     /** The batch size per rank. Together with the world size, it determines an iterator's first batch. */
     batchSize: z.int(),
-    accumulationSteps: z.int().min(1),
     /** The number of optimizer updates in the whole job. It is 0 until the state to resume from is known. */
     totalUpdates: z.int(),
     /** The update at which the warmup ends. Set only if the learning rate then decays until the job's last update. */
@@ -327,10 +326,7 @@ export function parameterChanges(
   except: readonly unknown[] = [],
 ): string[] {
   return Object.keys({ ...parameters, ...now.parameters })
-    .filter(
-      (name) =>
-        name !== 'gradientAccumulationSteps' && !except.includes(name) && parameters[name] !== now.parameters[name],
-    )
+    .filter((name) => !except.includes(name) && parameters[name] !== now.parameters[name])
     .map((name) => `training.parameters.${name} has changed`);
 }
 
@@ -343,16 +339,16 @@ export function parameterChanges(
 function continueDecay(
   before: JobIdentity,
   now: JobIdentity,
-  { updates = 0, decayShift = 0 }: Counters,
+  { step: updates, decayShift = 0 }: Counters,
 ): { shift: number; changes: string[] } {
   const was = before.schedule;
   const is = now.schedule;
   const isSameRate = before.aspects['learningRate'] === now.aspects['learningRate'];
   if (was.decayStart === undefined || !isSameRate) return { shift: 0, changes: [] };
   if (was.totalUpdates === is.totalUpdates) return { shift: decayShift, changes: [] };
-  const isSameBatch = was.globalBatchSize === is.globalBatchSize && was.accumulationSteps === is.accumulationSteps;
+  const isSameBatch = was.globalBatchSize === is.globalBatchSize;
   if (isSameBatch || updates >= was.totalUpdates) {
-    const change = `the learning rate now decays over ${is.totalUpdates} updates instead of ${was.totalUpdates}`;
+    const change = `the learning rate now decays over ${is.totalUpdates} steps instead of ${was.totalUpdates}`;
     return { shift: 0, changes: [change] };
   }
   if (updates <= was.decayStart) return { shift: 0, changes: [] };

@@ -4,16 +4,14 @@ import type { EarlyStoppingState } from '../program/validation/early-stopping.ts
 
 /** Where a run is in its data and its learning rate schedule. All ranks have the same values. */
 export const counters = z.object({
-  /** The number of completed steps. Each step processes one batch. */
+  /** The number of completed steps. A step is one optimizer update. */
   step: z.int().min(0),
   /** Position in the data: the samples that all ranks have consumed. Absent before the first step. */
   samples: z.int().min(0).optional(),
-  /** Optimizer updates, including skipped ones. Absent before the first step. */
-  updates: z.int().min(0).optional(),
-  /** The number of updates skipped because of NaN or infinity. Adam's bias correction ignores them. Absent if 0. */
+  /** The number of steps skipped because of NaN or infinity. Adam's bias correction ignores them. Absent if 0. */
   skippedSteps: z.int().min(0).optional(),
   /**
-   * An offset, in updates, for the start of the learning rate decay. If the batch size changes, the length of the decay
+   * An offset, in steps, for the start of the learning rate decay. If the batch size changes, the length of the decay
    * changes too, and this offset keeps the learning rate from jumping. Absent if 0.
    */
   decayShift: z.number().optional(),

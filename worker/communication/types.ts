@@ -51,7 +51,7 @@ export interface Bucket {
   shards?: number | undefined;
   /** Buckets with the same `region` number share one buffer. Read each bucket before filling the next bucket. */
   region?: number;
-  /** How often the collective runs per step, on average. Defaults to 1. */
+  /** How often the collective runs per step. Defaults to 1. */
   repeats?: number;
 }
 

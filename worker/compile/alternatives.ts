@@ -7,8 +7,8 @@ import { smallestWorldSize } from './budget/fewest-ranks.ts';
 import { largestSize } from './budget/largest-size.ts';
 import { withAllocatorMargin, withoutAllocatorMargin } from './budget/peak.ts';
 import { describeRefusal, type Remedy } from './budget/report.ts';
-import { maxForwardSegments, maxParts } from './budget/search-space.ts';
-import { ignoreFixedBatchSize } from './plan-builder.ts';
+import { maxForwardSegments, maxLossChunks } from './budget/search-space.ts';
+import { ignoreUnusableBatchSize } from './plan-builder.ts';
 import { workingShards } from './planned-sharding.ts';
 import { Planner } from './planner.ts';
 import { maxRecomputationLevel } from './recomputation/select.ts';
@@ -52,10 +52,10 @@ export async function largestBatchSize(planner: Planner): Promise<number> {
   const recomputing = { ...base, recomputation: maxRecomputationLevel };
   const peakOf = async (batchSize: number) => {
     const other =
-      batchSize === request.batchSize
+      batchSize === request.batchSize && request.microBatchSize === undefined
         ? planner
-        : await Planner.trace(withBatchSize(request, batchSize), target).catch(ignoreFixedBatchSize);
-    const chunked = await other?.search.estimate({ ...recomputing, lossChunks: maxParts });
+        : await Planner.trace(withBatchSize(request, batchSize), target).catch(ignoreUnusableBatchSize);
+    const chunked = await other?.search.estimate({ ...recomputing, lossChunks: maxLossChunks });
     const candidates = [
       chunked ?? (await other?.search.estimate({ ...recomputing, lossChunks: 1 })),
       await other?.search.estimate(base),
@@ -66,10 +66,9 @@ export async function largestBatchSize(planner: Planner): Promise<number> {
   return await largestSize(peakOf, sizes);
 }
 
-/** A way to run the job on fewer pods. More gradient accumulation keeps the global batch size the same. */
+/** A way to run the job on fewer pods. More micro-batches keep the global batch size the same. */
 export interface FewerPods {
   pods: number;
-  gradientAccumulationSteps: number;
   updateSeconds: number;
   hostBytes: number;
 }
@@ -77,30 +76,23 @@ export interface FewerPods {
 /** The fastest way to run the job on fewer pods, if that is faster than `chosen`. */
 export async function fewerPods(planner: Planner, chosen: Candidate): Promise<FewerPods | undefined> {
   const { worldSize, ranksPerPod } = planner.machine;
-  const { gradientAccumulationSteps: steps = 1 } = planner.traces.optimizer;
   let best: FewerPods | undefined;
   for (let pods = 1; pods * ranksPerPod < worldSize; pods++) {
-    const stepsFactor = worldSize / (pods * ranksPerPod);
+    const batchFactor = worldSize / (pods * ranksPerPod);
     const secondsToBeat = best?.updateSeconds ?? updateSeconds(chosen);
-    // Skip pod counts that cannot be faster. With fewer pods, each update needs `stepsFactor` times as many steps. Each
-    // step takes at least half of its current compute time, even if the step skips the optimizer update.
-    const minComputeSeconds = (stepsFactor * chosen.computeSeconds) / 2;
-    if (!Number.isInteger(stepsFactor) || minComputeSeconds > secondsToBeat) continue;
-    const gradientAccumulationSteps = stepsFactor * steps;
+    // Skip pod counts that cannot be faster. With fewer pods, a rank's batch is `batchFactor` times as large. The
+    // passes over a batch take at least half of a step's compute time, and the optimizer takes the rest.
+    const minComputeSeconds = (batchFactor * chosen.computeSeconds) / 2;
+    if (!Number.isInteger(batchFactor) || minComputeSeconds > secondsToBeat) continue;
     const other = planner.with({
       ranks: { worldSize: pods * ranksPerPod, ranksPerPod },
-      gradientAccumulationSteps,
+      batchSize: batchFactor * planner.request.batchSize,
     });
     const fastest = await other.search.choose(Infinity);
     if (updateSeconds(fastest) > secondsToBeat) continue;
     const candidate = await other.search.choose(other.machine.deviceBytes);
     if (canRun(candidate, other.machine) && updateSeconds(candidate) < secondsToBeat)
-      best = {
-        pods,
-        gradientAccumulationSteps,
-        updateSeconds: updateSeconds(candidate),
-        hostBytes: candidate.hostBytes,
-      };
+      best = { pods, updateSeconds: updateSeconds(candidate), hostBytes: candidate.hostBytes };
   }
   return best;
 }
@@ -154,10 +146,8 @@ async function shardingRemedies(planner: Planner): Promise<Remedy[]> {
 const nf4Bytes = 0.57;
 
 /** Lists changes to the program that would save memory, each with an estimate of its largest possible saving. */
-function modelRemedies(
-  { request, target, traces, machine, microBatchObstacle }: Planner,
-  smallest: Candidate,
-): Remedy[] {
+function modelRemedies(planner: Planner, smallest: Candidate): Remedy[] {
+  const { target, traces, machine, builder } = planner;
   const { graph, described } = traces.training;
   const { strategy, residentBytes, deviceBytes } = smallest;
   const { precision } = target.compiler?.settings ?? {};
@@ -187,13 +177,21 @@ function modelRemedies(
   }
   if (stepWork(graph, undefined, 'float32').tokens !== undefined)
     remedies.push({ advice: 'lower sequenceLength', savedBytes: activationBytes });
-  const samples = request.batchSize / strategy.microBatches;
+  const samples = builder.microBatchSizeOf(strategy);
   if (samples > 1) {
-    const why = microBatchObstacle === undefined ? '' : ` (no micro-batches, because ${microBatchObstacle})`;
-    remedies.push({ advice: `lower the batch size per rank${why}`, savedBytes: activationBytes * (1 - 1 / samples) });
+    const advice = microBatchAdvice(planner, samples);
+    remedies.push({ advice, savedBytes: activationBytes * (1 - 1 / samples) });
   }
   return remedies.map(({ advice, savedBytes }) => ({
     advice,
     savedBytes: deviceBytes - withAllocatorMargin(liveBytes - savedBytes, machine.device),
   }));
+}
+
+function microBatchAdvice({ request, microBatchObstacle }: Planner, samples: number): string {
+  if (request.microBatchSize !== undefined) return 'lower training.microBatchSize';
+  const advice = `set training.microBatchSize below ${samples}`;
+  return microBatchObstacle === undefined
+    ? advice
+    : `${advice} (this changes the result, because ${microBatchObstacle})`;
 }

@@ -16,10 +16,10 @@ import type { EvaluationGraph } from '../graph/capture.ts';
 import { estimateLayerCosts } from '../graph/cost-model.ts';
 import type { Graph } from '../graph/graph.ts';
 import type { Objective } from '../graph/loss/objective.ts';
-import type { CaptureRequest } from '../graph/model.ts';
+import { type CaptureRequest, ofOneMicroBatch } from '../graph/model.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import { stockPeakBytes } from '../graph/stock/stock.ts';
-import type { Plan } from '../memory/plan.ts';
+import { type Plan, passesOfStep } from '../memory/plan.ts';
 import { describeLora } from '../models/pretrained-weights.ts';
 import type { OptimizerOptions, TrainingProgram } from '../program/define.ts';
 import { type Monitor, monitorOf } from '../program/validation/monitor.ts';
@@ -70,6 +70,7 @@ export function buildOptionsOf(
   const { quantization, gradientPrecision, algorithm } = communication;
   return {
     ...splitBatch(training.globalBatchSize, ranks.worldSize),
+    microBatchSize: training.microBatchSize,
     seed: training.seed,
     recycling: memory.recycling,
     sharding: memory.sharding,
@@ -91,9 +92,15 @@ export function globalBatchSizeOf({ batchSize, paddingSamples = 0 }: BuildReques
 
 export interface CompiledTraining {
   request: BuildRequest;
-  /** The graph that runs. With the XLA engine, each node is a segment: a group of kernels compiled together. */
+  /**
+   * The graph of one micro-batch. With the XLA engine, each node is a segment: a group of kernels compiled together.
+   */
   graph: Graph;
-  /** The traced graph, with one node per kernel. */
+  /** The samples per rank and pass. A step has `strategy.microBatches` passes. */
+  microBatchSize: number;
+  /**
+   * The traced graph, with one node per kernel. Its batch is `request.microBatchSize`, or else a rank's whole batch.
+   */
   captured: Graph;
   notes: readonly string[];
   ignoredSettings: readonly string[];
@@ -249,9 +256,8 @@ function describeSegments({ nodes }: Graph, { steady }: Plan): string[] {
 
 /** Host memory to request for one rank. See host-memory.ts. */
 export function hostBytes(planned: PlannedTraining, worldSize: number): number {
-  const step = { ...planned, countsAhead: planned.counts !== undefined };
   const engineBytes = planned.device === 'cpu' ? peakBytes(planned) : 0;
-  return stateHostBytes(planned, { ...planned.machine, worldSize }) + stepHostBytes(step, worldSize) + engineBytes;
+  return stateHostBytes(planned, { ...planned.machine, worldSize }) + stepHostBytes(planned, worldSize) + engineBytes;
 }
 
 /** Returns a warning if a pod needs more host memory than its spec states. */
@@ -260,14 +266,18 @@ export function hostMemoryProblem(planned: PlannedTraining, pod: PodResources | 
   const neededBytes = ranksPerPod * hostBytes(planned, worldSize);
   // `runtimeBytes` (Node.js and native libraries) is a generous estimate. Leave it out here, to avoid false warnings.
   if (neededBytes - ranksPerPod * runtimeBytes[planned.device] <= (pod?.memoryBytes ?? Infinity)) return undefined;
+  const budgetAdvice = planned.device === 'cpu' ? ', or make a step need less with memory.budget' : '';
   return (
     `a pod needs about ${formatBytes(neededBytes)} of host memory, but has ${formatBytes(pod!.memoryBytes!)}, ` +
-    'so it may be killed or evicted; raise the memory in the resources of workers.template'
+    `so it may be killed or evicted; raise the memory in the resources of workers.template${budgetAdvice}`
   );
 }
 
 export async function describeTraining(training: CompiledTraining): Promise<BuildSummary> {
-  const { request, captured: graph, optimizer } = training;
+  const { request, captured: graph } = training;
+  const { microBatches } = training.strategy;
+  const ofPass = ofOneMicroBatch({ ...request, example: training.data.example });
+  const gpu = request.engine.allReduce?.device;
   // Predicting the peak memory of unmodified TensorFlow.js requires tracing the model again. Only rank 0 reports this
   // prediction, so the other ranks skip it.
   const comparesWithStock = (request.rank ?? 0) === 0 && request.engine.compiler === undefined;
@@ -283,22 +293,18 @@ export async function describeTraining(training: CompiledTraining): Promise<Buil
     planHash: planHash(training),
     predictedPeakBytes: peakBytes(training),
     memoryAccount: training.memoryAccount,
-    gradientAccumulationSteps: training.optimizer.gradientAccumulationSteps ?? 1,
+    microBatches,
     choices: [...training.notes, ...training.optimizerCosts],
-    stockPeakBytes: comparesWithStock ? await stockPeakBytes({ ...request, example: training.data.example }) : 0,
+    stockPeakBytes: comparesWithStock ? await stockPeakBytes(ofPass) : 0,
     engine: request.engine.name,
     layers: graph.layerCount,
     parameters: parameterCount(graph),
-    stepWork: stepWork(graph, request.engine.allReduce?.device, training.machine.precision),
+    stepWork: stepWork(graph, gpu, training.machine.precision, request.batchSize / ofPass.batchSize),
     datasetSize: training.data.samples,
     operations: training.update.operations,
     shardingComparison: training.shardingComparison,
     work: estimateLayerCosts(graph, 1),
-    allReducesEveryStep:
-      (optimizer.gradientAccumulationSteps ?? 1) === 1 &&
-      !shardingOf(training.buckets) &&
-      training.strategy.microBatches === 1 &&
-      !training.skipVote,
+    allReducesEveryPass: microBatches === 1 && !shardingOf(training.buckets) && !training.skipVote,
   };
 }
 
@@ -307,15 +313,13 @@ function bfloat16WeightsOf({ constants, values }: Graph): Set<string> {
 }
 
 function withRepeats(training: PlannedTraining): Bucket[] {
-  const { steady, accumulating } = training.plan;
-  const steps = training.optimizer.gradientAccumulationSteps ?? 1;
-  const update = [steady, ...Array.from({ length: steps - 1 }, () => accumulating!.first)];
-  const submits = Map.groupBy(
-    update.flatMap(({ events }) => events),
-    (event) => event.kind === 'submit' && event.bucket,
-  );
+  const submits = new Map<number, number>();
+  for (const { schedule, count } of passesOfStep(training.plan, training.strategy.microBatches, 'steady')) {
+    for (const event of schedule.events)
+      if (event.kind === 'submit') submits.set(event.bucket, (submits.get(event.bucket) ?? 0) + count);
+  }
   return allBuckets(training).map((bucket) => {
-    const repeats = bucket.repeats ?? (submits.get(bucket.id)?.length ?? 1) / steps;
+    const repeats = bucket.repeats ?? submits.get(bucket.id) ?? 1;
     return repeats === 1 ? bucket : { ...bucket, repeats };
   });
 }
@@ -325,10 +329,10 @@ export function parameterCount(graph: Graph): number {
 }
 
 /** The SHA-256 of everything that all ranks must share: the graph, its constants, its schedule and the optimizer. */
-function planHash({ graph, plan, optimizer }: PlannedTraining): string {
+function planHash({ graph, plan, optimizer, strategy: { microBatches } }: PlannedTraining): string {
   const hash = createHash('sha256');
   const { constants, ...structure } = graph;
-  hash.update(canonical({ structure, events: plan.steady.events, optimizer }));
+  hash.update(canonical({ structure, events: plan.steady.events, optimizer, microBatches }));
   for (const { value, data, weight } of constants) {
     hash.update(`constant ${value} ${weight ?? ''} `);
     // Weight values are skipped: all ranks load them from the same state.

@@ -12,7 +12,6 @@ import { secondsOfKernels } from './machine.ts';
 import type { PlanBuilder } from './plan-builder.ts';
 import { type OrderedStep, plannedSharding } from './plan-step.ts';
 import { estimatedBytes } from './plan-target.ts';
-import { withWholeFeeds } from './rewrites/micro-batches.ts';
 import { type ModelledUpdate, timeOfUpdate, type WeightedUpdate } from './update-operations.ts';
 
 /*
@@ -116,15 +115,15 @@ export class Estimator {
       periods === undefined ? new Map() : peaksByPhase(graph, plan, nodeBytes, shareOfDepth * strategy.forwardSegments);
     peaks.set('step', plan.peak.bytes);
     peaks.set('validation', plan.baseBytes + (await this.#validationBytesOf(strategy, step, periods)));
-    const planned = { ...step, graph: withWholeFeeds(graph, strategy.microBatches), device: machine.device };
-    const countsAhead = traces.training.countGraph !== undefined;
+    const { countGraph } = (await this.#builder.traceOf(strategy))!;
+    const planned = { ...step, strategy, device: machine.device, counts: countGraph && { graph: countGraph } };
     return {
       peaks,
       residentBytes: plan.baseBytes,
-      hostBytes: stepHostBytes({ ...planned, optimizer: traces.optimizer, countsAhead }, machine.worldSize),
+      hostBytes: stepHostBytes(planned, machine.worldSize),
       forwardSeconds: secondsOfKernels(recomputation.forward, machine.speeds),
       recomputedSeconds: secondsOfKernels(recomputation.recomputed, machine.speeds),
-      update: this.#builder.modelUpdate(step, plan),
+      update: this.#builder.modelUpdate(strategy, step, plan),
     };
   }
 

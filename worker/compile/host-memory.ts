@@ -4,11 +4,12 @@ import { type Bucket, gradientBuckets } from '../communication/types.ts';
 import { feedSpecs } from '../data/batch.ts';
 import { queueSize } from '../data/queue.ts';
 import type { Graph } from '../graph/graph.ts';
-import type { OptimizerOptions } from '../program/define.ts';
 import { planRounds, stagingBytes } from './base-weights.ts';
 import { communicationBytes } from './budget/peak.ts';
+import type { Strategy } from './budget/strategy.ts';
 import { type StateInitializers, stateLayout } from './initial-state.ts';
 import type { Machine } from './machine.ts';
+import { countsDependOnData } from './plan-counts.ts';
 import type { PlannedSharding } from './planned-sharding.ts';
 
 /*
@@ -50,12 +51,9 @@ interface Step {
   buckets: readonly Bucket[];
   sharding: PlannedSharding;
   device: 'cpu' | 'gpu';
-  optimizer: OptimizerOptions;
-  /**
-   * Whether the batches of each optimizer update are loaded one update early, so that their tokens can be counted. The
-   * count is needed in advance, because the loss of each batch is divided by the total count.
-   */
-  countsAhead: boolean;
+  strategy: Pick<Strategy, 'microBatches'>;
+  /** The graph that counts a micro-batch's tokens, if the loss needs that count. */
+  counts: { graph: Graph } | undefined;
 }
 
 /** The host memory of a step: prefetched batches and, on a CPU, the buffers in which gradients are reduced. */
@@ -65,9 +63,12 @@ export function stepHostBytes(step: Step, worldSize: number): number {
   return readAheadBytes(step) + (step.sharding.kind === 'None' ? allReducedBytes : communicationBytes(step.graph));
 }
 
-/** The host memory of the prefetch queue. With `countsAhead`, it includes the batches of two optimizer updates. */
-export function readAheadBytes({ graph, optimizer, countsAhead }: Step): number {
+/**
+ * The host memory of the prefetch queue. If the loss is divided by a number of tokens, the tokens are counted one step
+ * ahead, so the result includes the batches of two steps.
+ */
+export function readAheadBytes({ graph, strategy, counts }: Step): number {
   const { slots, bytes } = queueSize(feedSpecs(graph));
-  const heldBatches = countsAhead ? 2 * (optimizer.gradientAccumulationSteps ?? 1) : 0;
-  return bytes + (heldBatches * bytes) / slots;
+  const heldMicroBatches = countsDependOnData(counts?.graph) ? 2 * strategy.microBatches : 0;
+  return bytes + (heldMicroBatches * bytes) / slots;
 }

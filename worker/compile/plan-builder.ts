@@ -1,9 +1,12 @@
 import { type CompileOptions, computationOf } from '../engine/engine.ts';
 import { GraphError } from '../errors/graph-error.ts';
+import { ConfigurationError } from '../errors/program-error.ts';
 import { withGradientAccumulation } from '../graph/accumulate.ts';
+import { scalesWithBatch } from '../graph/batch-dependence.ts';
 import { type CapturedTraining, captureTraining, type EvaluationGraph } from '../graph/capture.ts';
 import type { Graph } from '../graph/graph.ts';
-import { type CaptureRequest, withBatchSize } from '../graph/model.ts';
+import { paddingStartsOf } from '../graph/loss/padding.ts';
+import { type CaptureRequest, ofOneMicroBatch } from '../graph/model.ts';
 import type { Plan } from '../memory/plan.ts';
 import type { OptimizerOptions } from '../program/define.ts';
 import { peakBytes } from './budget/peak.ts';
@@ -17,11 +20,12 @@ import type { PlanTarget } from './plan-target.ts';
 import type { PlannedSharding } from './planned-sharding.ts';
 import { chunkLoss } from './rewrites/chunk-loss.ts';
 import { foldRepeats } from './rewrites/fold-repeats.ts';
-import { scalesWithBatch, withMicroBatchAccumulation, withWholeFeeds } from './rewrites/micro-batches.ts';
 import { type ModelledUpdate, updateOperations } from './update-operations.ts';
 
 export interface PlannerOptions extends SearchOptions, MachineOptions {
   algorithm?: string;
+  /** Fixes the samples per rank and pass. If unset, the planner chooses them. */
+  microBatchSize?: number | undefined;
   compilation?: CompileOptions;
   onEstimate?: () => void;
   /** Called before each strategy is compiled. Several strategies may be compiled until one fits in memory. */
@@ -32,17 +36,27 @@ export type PlanRequest = PlannerOptions & CaptureRequest<unknown>;
 
 export interface Traces {
   optimizer: OptimizerOptions;
+  /** The batch size of `training` and `evaluation`: the fixed micro-batch size, or else a rank's whole batch. */
+  samples: number;
   training: CapturedTraining;
   evaluation: EvaluationGraph | undefined;
   signatures: readonly string[];
+  /** The traces of micro-batches, keyed by {@link microBatchKey}. Undefined marks a size that the model cannot use. */
+  microBatches: Map<string, MicroBatchTrace | undefined>;
   /** Rewritten graphs, keyed by source graph and then by `Derivation` as JSON. Undefined marks a failed rewrite. */
   derived: Map<Graph, Map<string, Graph | undefined>>;
 }
 
-type Derivation =
-  | { kind: 'microBatch'; microBatches: number }
-  | { kind: 'folded'; periods: number }
-  | { kind: 'step'; lossChunks: number; accumulates: boolean };
+export interface MicroBatchTrace extends Pick<CapturedTraining, 'graph' | 'countGraph' | 'isSingleMean'> {
+  evaluationGraph: Graph | undefined;
+}
+
+/** Identifies the trace of a micro-batch, which depends on its size and on where its padding can begin. */
+export function microBatchKey(request: PlanRequest): string {
+  return JSON.stringify([request.microBatchSize ?? request.batchSize, paddingStartsOf(request)]);
+}
+
+type Derivation = { kind: 'folded'; periods: number } | { kind: 'step'; lossChunks: number; accumulates: boolean };
 
 export type CompiledPlan = Awaited<ReturnType<PlanBuilder['compile']>>;
 
@@ -75,16 +89,17 @@ export class PlanBuilder {
     const segmentNotes = await compiler?.compile(computations, this.request.compilation ?? {});
 
     const { buckets, sharding, gathers } = step;
-    const { countGraph, isSingleMean } = this.traces.training;
+    const { countGraph, isSingleMean } = (await this.traceOf(strategy))!;
     const { device } = this.machine;
     const { plan, globalNormBytes } = step.plan(bytesOf);
     const evaluation = ordered?.plan(step.graph, bytesOf);
     const counts = countGraph && planCounts(countGraph, buckets, isSingleMean);
     return {
       strategy,
-      graph: withWholeFeeds(step.graph, strategy.microBatches),
+      microBatchSize: this.microBatchSizeOf(strategy),
+      graph: step.graph,
       plan,
-      update: this.modelUpdate(step, plan),
+      update: this.modelUpdate(strategy, step, plan),
       evaluation,
       buckets,
       counts,
@@ -113,24 +128,25 @@ export class PlanBuilder {
 
   /** Orders the nodes of the validation graph, which runs one micro-batch at a time. Undefined without validation. */
   async orderEvaluation(
-    { microBatches, lossChunks }: Strategy,
+    strategy: Strategy,
     { gathers }: OrderedStep,
     periods?: number,
   ): Promise<OrderedEvaluation | undefined> {
-    const { evaluation, training } = this.traces;
+    const { evaluation } = this.traces;
     if (evaluation === undefined) return undefined;
-    const micro = await this.#ofMicroBatch(evaluation.graph, microBatches, async (request) => {
-      const { graph } = await traceEvaluation(request, training.graph, this.target);
-      return graph;
-    });
-    const graph = this.#folded(micro ?? evaluation.graph, periods)!;
-    return orderEvaluation({ ...evaluation, graph }, this.target, lossChunks, gathers);
+    const { evaluationGraph = evaluation.graph } = (await this.traceOf(strategy))!;
+    const graph = this.#folded(evaluationGraph, periods)!;
+    return orderEvaluation({ ...evaluation, graph }, this.target, strategy.lossChunks, gathers);
   }
 
-  modelUpdate({ graph, buckets, secondsOf, sharding }: OrderedStep, plan: Plan): ModelledUpdate {
-    const { gradientAccumulationSteps = 1, clip = {} } = this.traces.optimizer;
+  modelUpdate(
+    { microBatches }: Strategy,
+    { graph, buckets, secondsOf, sharding }: OrderedStep,
+    plan: Plan,
+  ): ModelledUpdate {
+    const { clip = {} } = this.traces.optimizer;
     const isDrained = Boolean(this.request.maxSkippedSteps);
-    const planned = { graph, plan, buckets, gradientAccumulationSteps, isDrained };
+    const planned = { graph, plan, buckets, microBatches, isDrained };
     return {
       sharding: sharding.kind,
       buckets,
@@ -146,39 +162,45 @@ export class PlanBuilder {
     return graphs.every((graph) => this.#folded(graph, periods) !== undefined);
   }
 
+  microBatchSizeOf({ microBatches }: Strategy): number {
+    return this.request.microBatchSize ?? Math.ceil(this.request.batchSize / microBatches);
+  }
+
+  /** Traces one micro-batch of a strategy. Undefined if the model cannot be split into micro-batches of that size. */
+  async traceOf(strategy: Strategy): Promise<MicroBatchTrace | undefined> {
+    const request = { ...this.request, microBatchSize: this.microBatchSizeOf(strategy) };
+    const key = microBatchKey(request);
+    const { microBatches } = this.traces;
+    if (!microBatches.has(key)) microBatches.set(key, await this.#traceMicroBatch(request));
+    return microBatches.get(key);
+  }
+
+  async #traceMicroBatch(request: PlanRequest & { microBatchSize: number }): Promise<MicroBatchTrace | undefined> {
+    const { training, evaluation, samples } = this.traces;
+    const captured = await captureTraining(request).catch(ignoreUnusableBatchSize);
+    if (captured === undefined) return undefined;
+    const { graph, countGraph, isSingleMean } = captured;
+    const whole = { graph: training.graph, samples };
+    if (!scalesWithBatch(whole, { graph, samples: request.microBatchSize })) return undefined;
+    const evaluated =
+      evaluation &&
+      (await traceEvaluation(ofOneMicroBatch(request), training.graph, this.target).catch(ignoreUnusableBatchSize));
+    const { repeats } = training.graph;
+    return { graph: { ...graph, repeats }, countGraph, isSingleMean, evaluationGraph: evaluated?.graph };
+  }
+
   /** Traces a micro-batch, folds its layers, adds the accumulators, and chunks the loss. */
-  async #stepGraph({ microBatches, lossChunks, sharding }: Strategy, periods: number | undefined) {
-    const whole = this.traces.training.graph;
-    const traced = await this.#ofMicroBatch(whole, microBatches, async (request) => {
-      const { graph } = await captureTraining(request);
-      return scalesWithBatch(whole, graph, microBatches) ? { ...graph, repeats: whole.repeats } : undefined;
-    });
-    const folded = traced && this.#folded(traced, periods);
+  async #stepGraph(strategy: Strategy, periods: number | undefined) {
+    const { microBatches, lossChunks, sharding } = strategy;
+    const traced = await this.traceOf(strategy);
+    const folded = traced && this.#folded(traced.graph, periods);
     if (folded === undefined) return undefined;
     // A sharded step needs no extra variables for gradient accumulation. It accumulates directly into the gradient
     // shards.
-    const accumulates =
-      sharding === 'None' && microBatches * (this.traces.optimizer.gradientAccumulationSteps ?? 1) > 1;
-    return this.#derive(folded, { kind: 'step', lossChunks, accumulates }, () => {
-      const averaged = microBatches === 1 ? folded : withMicroBatchAccumulation(folded, microBatches);
-      return chunkLoss(accumulates ? withGradientAccumulation(averaged) : averaged, lossChunks);
-    });
-  }
-
-  /** Traces the graph of one micro-batch. Undefined if the program hard-codes its batch size. */
-  async #ofMicroBatch(
-    whole: Graph,
-    microBatches: number,
-    trace: (request: PlanRequest) => Promise<Graph | undefined>,
-  ): Promise<Graph | undefined> {
-    if (microBatches === 1) return whole;
-    const derived = this.#derivedFrom(whole);
-    const key = JSON.stringify({ kind: 'microBatch', microBatches } satisfies Derivation);
-    if (!derived.has(key)) {
-      const resized = withBatchSize(this.request, this.request.batchSize / microBatches);
-      derived.set(key, await trace(resized).catch(ignoreFixedBatchSize));
-    }
-    return derived.get(key);
+    const accumulates = sharding === 'None' && microBatches > 1;
+    return this.#derive(folded, { kind: 'step', lossChunks, accumulates }, () =>
+      chunkLoss(accumulates ? withGradientAccumulation(folded) : folded, lossChunks),
+    );
   }
 
   #folded(graph: Graph, periods: number | undefined): Graph | undefined {
@@ -187,23 +209,19 @@ export class PlanBuilder {
   }
 
   #derive(source: Graph, derivation: Derivation, derive: () => Graph | undefined): Graph | undefined {
-    const derived = this.#derivedFrom(source);
+    const derived = this.traces.derived.get(source) ?? new Map<string, Graph | undefined>();
+    this.traces.derived.set(source, derived);
     const key = JSON.stringify(derivation);
     if (!derived.has(key)) derived.set(key, derive());
     return derived.get(key);
   }
-
-  #derivedFrom(source: Graph): Map<string, Graph | undefined> {
-    const { derived } = this.traces;
-    if (!derived.has(source)) derived.set(source, new Map());
-    return derived.get(source)!;
-  }
 }
 
 /**
- * Ignores a GraphError, and rethrows any other error. If tracing with a different batch size throws a GraphError, the
- * model has a hard-coded batch size.
+ * Ignores the errors of a program that cannot be traced at another batch size, and rethrows any other error. A
+ * GraphError means that the program hard-codes its batch size. `unevenBatch` means that it cannot be padded.
  */
-export function ignoreFixedBatchSize(error: unknown): undefined {
-  if (!(error instanceof GraphError)) throw error;
+export function ignoreUnusableBatchSize(error: unknown): undefined {
+  const isUneven = error instanceof ConfigurationError && error.code === 'unevenBatch';
+  if (!isUneven && !(error instanceof GraphError)) throw error;
 }

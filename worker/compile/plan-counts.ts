@@ -1,10 +1,10 @@
 import type { Bucket } from '../communication/types.ts';
-import type { Graph } from '../graph/graph.ts';
+import { batchFeeds, dependentsOf, type Graph } from '../graph/graph.ts';
 import type { Schedule } from '../memory/event.ts';
 import { planStep } from '../memory/plan.ts';
 import { outputBytes } from './plan-target.ts';
 
-/** Computes the denominator of each loss term, such as the number of unmasked tokens, from the batch alone. */
+/** Computes the denominator of each loss term, such as the number of unmasked tokens, from a micro-batch alone. */
 export interface CountPlan {
   /** The graph's only output holds one count per loss term. */
   graph: Graph;
@@ -17,6 +17,14 @@ export interface CountPlan {
    * buckets. Undefined if there is only one rank.
    */
   bucket: Bucket | undefined;
+}
+
+/**
+ * Whether the counts depend on the data, as a number of tokens does. If the counts depend only on which samples are
+ * padding, they are known before the batch is loaded.
+ */
+export function countsDependOnData(graph: Graph | undefined): boolean {
+  return graph !== undefined && dependentsOf(graph.nodes, batchFeeds(graph)).has(graph.outputs[0]!);
 }
 
 export function planCounts(graph: Graph, gradients: readonly Bucket[], isSingleMean: boolean): CountPlan {

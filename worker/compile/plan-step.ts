@@ -5,8 +5,7 @@ import type { QuantizedBits } from '../engine/block-quantization.ts';
 import type { EngineSettings } from '../engine/engine.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { slotNamesOf } from '../engine/updates.ts';
-import type { Graph, Node, Variable } from '../graph/graph.ts';
-import type { Action } from '../memory/event.ts';
+import type { Graph, Node } from '../graph/graph.ts';
 import { onePass, type Plan, planMemory, planStep } from '../memory/plan.ts';
 import type { OptimizerOptions } from '../program/define.ts';
 import { type Speeds, secondsOfKernels } from './machine.ts';
@@ -15,7 +14,6 @@ import type { PlanTarget } from './plan-target.ts';
 import { type PlannedSharding, type PodRanks, workingShards } from './planned-sharding.ts';
 import { eagerCosts, type RecomputedWork } from './recomputation/costs.ts';
 import { withRecomputation } from './recomputation/duplicate.ts';
-import { lossAccumulatorOf } from './rewrites/micro-batches.ts';
 import { shardableWeights, type WeightGathers } from './segments/all-gathers.ts';
 import { segmentTraining } from './segments/segments.ts';
 
@@ -35,11 +33,12 @@ export interface StepOptions {
   gradientType?: 'f32' | 'bf16';
   /** The bits per value for `communication.quantization`. See `gradientFormatOf` for when this setting is ignored. */
   quantizedBits?: QuantizedBits | undefined;
-  /** Each of the next four options overrides one field of the `Strategy`. The planner chooses the unset fields. */
+  /** Each of the next three options overrides one field of the `Strategy`. The planner chooses the unset fields. */
   forwardSegments?: number | undefined;
   recomputation?: number | undefined;
-  microBatches?: number | undefined;
   regathered?: number | undefined;
+  /** The number of micro-batches in a step. Defaults to 1. */
+  microBatches?: number | undefined;
 }
 
 /** A training step with a fixed execution order. With XLA, compile its nodes before calling `plan`. */
@@ -59,7 +58,7 @@ export interface OrderedStep {
 
 /** Decides the execution order of a training step for an engine that runs one kernel at a time. */
 export function eagerStep(captured: Graph, optimizer: OptimizerOptions, options: StepOptions): OrderedStep {
-  const { recycling, bucketSizes, maxSkippedSteps, microBatches } = options;
+  const { recycling, bucketSizes, maxSkippedSteps } = options;
   const graph = withRecomputation(captured, options.recomputation ?? 0, options.forwardSegments);
   const singleRank = options.singleRank === true && !maxSkippedSteps;
   const sizes = graph.variables
@@ -76,8 +75,6 @@ export function eagerStep(captured: Graph, optimizer: OptimizerOptions, options:
       optimizerSlots: slotNamesOf(optimizer).length,
       singleRank,
       recycling,
-      microBatches,
-      resetLoss: resetsLoss(optimizer, options) ? [zeroing(lossAccumulatorOf(graph))] : undefined,
     };
     if (options.onlyEvaluates) return { plan: planMemory({ actions: [] }, request), globalNormBytes: 0 };
     const planned = planStep({ ...request, passes });
@@ -114,7 +111,7 @@ export function segmentedStep(
   const { gradientType = 'f32', quantizedBits } = options;
   const { worldSize = 1, ranksPerPod = 1 } = ranks ?? {};
   const sharding = { ...plannedSharding(captured, kind, ranks), ...(quantizedBits && { quantizedBits }) };
-  const hasMicroBatches = microBatches * (optimizer.gradientAccumulationSteps ?? 1) > 1;
+  const hasMicroBatches = microBatches > 1;
   // If each rank keeps a full copy of the weights, gathering them needs no communication. In that case, always free the
   // gathered weights after the forward pass, and gather them again for the backward pass.
   const regathered = sharding.frozenShards === 1 ? 1 : (options.regathered ?? 0);
@@ -134,14 +131,13 @@ export function segmentedStep(
     sharding: kind === 'None' ? undefined : { kind, ...shardingOptions },
     shardedWeights: sharding.weights,
     skipsNonFinite,
-    resetsLoss: resetsLoss(optimizer, options),
   });
   const { graph, buckets, gathers, prologue } = step;
   const variants = options.onlyEvaluates ? { actions: [], prologue } : step;
   const ofPrologue = (prologue ?? []).flatMap((action) => (action.kind === 'run' ? graph.nodes[action.node]! : []));
   const nodes = options.onlyEvaluates ? ofPrologue : graph.nodes;
   const plan: OrderedStep['plan'] = (bytesOf) => ({
-    plan: planMemory(variants, { graph, nodeBytes: bytesOf(graph), optimizerSlots: 0, recycling, microBatches }),
+    plan: planMemory(variants, { graph, nodeBytes: bytesOf(graph), optimizerSlots: 0, recycling }),
     globalNormBytes: 0,
   });
   const secondsOf = ({ id }: Node, speeds: Speeds) => speeds.segmentSeconds + secondsOfKernels(step.work[id]!, speeds);
@@ -153,15 +149,6 @@ export function plannedSharding(captured: Graph, kind: ShardingKind, ranks: PodR
   const frozenShards = workingShards(kind, ranks);
   const weights = shardableWeights(captured, frozenShards > 1);
   return { kind, shards: ranks?.worldSize ?? 1, frozenShards, weights };
-}
-
-/** Whether the running sum of the micro-batch losses must be zeroed between gradient accumulation steps. */
-function resetsLoss({ gradientAccumulationSteps = 1 }: OptimizerOptions, { microBatches = 1 }: StepOptions): boolean {
-  return gradientAccumulationSteps > 1 && microBatches > 1;
-}
-
-function zeroing({ index, value }: Variable): Action {
-  return { kind: 'accumulate', variable: index, value, isLast: true };
 }
 
 function constraintBytes(graph: Graph, bytesOf: PlanTarget['bytesOf'], recycling: boolean) {

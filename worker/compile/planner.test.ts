@@ -68,20 +68,26 @@ describe('Planner', function () {
     const model: TrainingProgram['model'] = (tf) =>
       tf.sequential({ layers: Array.from({ length: 24 }, () => tf.layers.dense({ inputShape: [units], units })) });
     for (const ranks of [{ worldSize: 2 }, { worldSize: 2, ranksPerPod: 2 }, { worldSize: 4, ranksPerPod: 2 }]) {
-      for (const [precision, gradientAccumulationSteps, gradientType] of [
+      for (const [precision, batchSize, gradientType] of [
         ['float32', 1, 'f32'],
         ['bfloat16', 1, 'f32'],
         ['bfloat16', 4, 'bf16'],
       ] as const) {
-        const optimizer = () => ({ ...program.optimizer({}), clip: { globalNorm: 1 }, gradientAccumulationSteps });
+        const optimizer = () => ({ ...program.optimizer({}), clip: { globalNorm: 1 } });
         const bytesOf = async (sharding: ShardingKind) =>
-          peakBytes(await plan({ ranks, sharding, gradientType }, cpu(precision), { ...program, model, optimizer }));
+          peakBytes(
+            await plan({ ranks, sharding, gradientType, batchSize, microBatchSize: 1 }, cpu(precision), {
+              ...program,
+              model,
+              optimizer,
+            }),
+          );
         const unsharded = await bytesOf('None');
         for (const sharding of ['Optimizer', 'Hybrid', 'Full'] as const) {
           const ratio = (await bytesOf(sharding)) / unsharded;
           assert.ok(
             ratio < 1,
-            `${JSON.stringify({ ranks, sharding, precision, gradientAccumulationSteps })} takes ${ratio} times as much`,
+            `${JSON.stringify({ ranks, sharding, precision, batchSize })} takes ${ratio} times as much`,
           );
         }
       }
@@ -185,12 +191,23 @@ describe('Planner', function () {
     assert.equal(alone.with({ ranks }).machine.deviceBytes, deviceBytes);
   });
 
+  it('needs the same plan and the same memory for any number of micro-batches', async () => {
+    for (const sharding of ['None', 'Optimizer', 'Full'] as const) {
+      const sizesWith = async (microBatches: number) => {
+        const planned = await plan({ sharding, batchSize: 2 * microBatches, microBatchSize: 2 });
+        const { plan: schedules, update } = planned;
+        return [JSON.stringify(schedules), update.operations.length, peakBytes(planned), hostBytes(planned, worldSize)];
+      };
+      assert.deepEqual(await sizesWith(4096), await sizesWith(3));
+    }
+  });
+
   it('validates in micro-batches', async () => {
     const validated = { ...program, validation: { data: () => [] } };
-    const evaluationWith = async (microBatches: number) =>
-      (await plan({ batchSize: 4096, microBatches }, gpu, validated)).validation!.evaluation;
-    const whole = await evaluationWith(1);
-    const split = await evaluationWith(4);
+    const evaluationWith = async (microBatchSize: number) =>
+      (await plan({ batchSize: 4096, microBatchSize }, gpu, validated)).validation!.evaluation;
+    const whole = await evaluationWith(4096);
+    const split = await evaluationWith(1024);
     assert.equal(split.batchSize, 1024);
     assert.ok(split.extraBytes < 0.3 * whole.extraBytes);
   });

@@ -2,21 +2,21 @@ import { capacityOf } from '../engine/device-memory.ts';
 import { defaultGpu } from '../engine/gpu-models.ts';
 import { callProgram } from '../errors/program-error.ts';
 import { formatBytes } from '../format.ts';
+import { microBatchObstacle } from '../graph/batch-dependence.ts';
 import { captureTraining } from '../graph/capture.ts';
-import { needsExample } from '../graph/loss/objective.ts';
+import { ofOneMicroBatch, withBatchSize } from '../graph/model.ts';
 import { withRepeats } from '../graph/partition.ts';
 import { layerSignatures } from '../graph/repeats.ts';
-import { checkSharding, shardingOptions } from './budget/search-space.ts';
+import { checkSharding, microBatchCounts, shardingOptions } from './budget/search-space.ts';
 import { ShardingSearch } from './budget/sharding-search.ts';
 import { Estimator } from './estimator.ts';
 import { gradientFormatOf } from './gradient-format.ts';
 import { type Machine, machineOf } from './machine.ts';
 import { checkOptimizer } from './optimizer/check-optimizer.ts';
 import { checkWeightDecayPatterns } from './optimizer/optimizer-steps.ts';
-import { PlanBuilder, type PlannerOptions, type PlanRequest, type Traces } from './plan-builder.ts';
+import { microBatchKey, PlanBuilder, type PlannerOptions, type PlanRequest, type Traces } from './plan-builder.ts';
 import { traceEvaluation } from './plan-evaluation.ts';
 import type { PlanTarget } from './plan-target.ts';
-import { microBatchObstacle } from './rewrites/micro-batches.ts';
 
 /**
  * Holds a traced program and the machine that it will run on. `search` finds the best strategy, using the estimates of
@@ -33,7 +33,7 @@ export class Planner {
   readonly builder: PlanBuilder;
   readonly estimator: Estimator;
   readonly search: ShardingSearch;
-  /** The reason why the batch cannot be split into micro-batches. Undefined if it can be split. */
+  /** Why the planner must not split the batch into micro-batches by itself. Undefined if it may. */
   readonly microBatchObstacle: string | undefined;
   readonly ignoredSettings: readonly string[];
   readonly #requested: PlanRequest;
@@ -48,8 +48,11 @@ export class Planner {
     checkWeightDecayPatterns(optimizer, captured.graph);
     const signatures = layerSignatures(captured.graph);
     const training = { ...captured, graph: withRepeats(captured.graph, signatures) };
-    const evaluation = program.validation && (await traceEvaluation(request, training.graph, target));
-    return new Planner(request, target, { optimizer, training, evaluation, signatures, derived: new Map() });
+    const ofPass = ofOneMicroBatch(request);
+    const evaluation = program.validation && (await traceEvaluation(ofPass, training.graph, target));
+    const microBatches = new Map([[microBatchKey(request), { ...training, evaluationGraph: evaluation?.graph }]]);
+    const traces = { optimizer, samples: ofPass.batchSize, training, evaluation, signatures, microBatches };
+    return new Planner(request, target, { ...traces, derived: new Map() });
   }
 
   private constructor(requested: PlanRequest, target: PlanTarget, traces: Traces) {
@@ -65,23 +68,29 @@ export class Planner {
     this.capacityBytes = target.memory ? capacityOf(target.memory, this.machine) : Infinity;
     this.builder = new PlanBuilder(request, target, traces, this.machine);
     this.estimator = new Estimator(this.builder);
-    this.microBatchObstacle = microBatchObstacleOf(request, traces);
-    const { training, optimizer } = traces;
-    const model = { graph: training.graph, optimizer, allowsMicroBatches: this.microBatchObstacle === undefined };
-    const options = shardingOptions(request, model, target);
+    const { training, optimizer, samples } = traces;
+    this.microBatchObstacle = training.splitObstacle ?? microBatchObstacle(training.graph);
+    const maySplit = request.microBatchSize === undefined && this.microBatchObstacle === undefined;
+    const counts = microBatchCounts(request.batchSize, samples);
+    const microBatches = maySplit ? counts : counts.slice(0, 1);
+    const options = shardingOptions(request, { graph: training.graph, optimizer, microBatches }, target);
     this.search = new ShardingSearch(options, this.estimator, this.machine);
   }
 
-  /** Copies the planner with new options or a new target. The graph is reused, so `changes` must not affect it. */
-  with(changes: Partial<PlannerOptions> & { gradientAccumulationSteps?: number }, target = this.target): Planner {
-    const { gradientAccumulationSteps, ...options } = changes;
+  /**
+   * Copies the planner with new options or a new target. The graph is reused, so `changes` must not affect it. A new
+   * `batchSize` must be a multiple of the old one, and adds micro-batches.
+   */
+  with(changes: Partial<PlannerOptions> & { batchSize?: number }, target = this.target): Planner {
+    const { batchSize, ...options } = changes;
+    const { microBatchSize } = this.#requested;
+    const resized = batchSize && { ...withBatchSize(this.#requested, batchSize), microBatchSize };
     const { budgetBytes, budgetBytesOn } = this.#requested;
     const impliedByRanks = options.ranks && {
       singleRank: options.ranks.worldSize === 1,
       budgetBytes: budgetBytesOn?.({ ranksPerPod: 1, ...options.ranks }) ?? budgetBytes,
     };
-    const optimizer = { ...this.traces.optimizer, ...(gradientAccumulationSteps && { gradientAccumulationSteps }) };
-    return new Planner({ ...this.#requested, ...impliedByRanks, ...options }, target, { ...this.traces, optimizer });
+    return new Planner({ ...this.#requested, ...resized, ...impliedByRanks, ...options }, target, this.traces);
   }
 }
 
@@ -94,13 +103,4 @@ function cappedBudget({ budgetBytes = Infinity, requestedBudgetBytes = 0 }: Plan
   if (requestedBudgetBytes <= budgetBytes) return [];
   const problem = `memory.budget is ${formatBytes(requestedBudgetBytes)}, but a rank can allocate only ${formatBytes(budgetBytes)}`;
   return [`${problem} of its GPU, so that is its budget; lower the setting or remove it`];
-}
-
-function microBatchObstacleOf(
-  { program, maxSkippedSteps, batchSize }: PlanRequest,
-  { training }: Traces,
-): string | undefined {
-  if (maxSkippedSteps) return 'training.maxSkippedSteps is set';
-  if (needsExample(program.loss)) return 'a custom loss may not be a mean over samples';
-  return microBatchObstacle(training.graph, batchSize);
 }

@@ -15,10 +15,16 @@ export interface StepWork {
 
 /**
  * Counts the tokens and FLOPs that one rank processes in a step.
- * @param graph the traced step, before activation recomputation is added and the batch is split into micro-batches
+ * @param graph the traced pass, before activation recomputation is added
  * @param gpu the name of the device, for example 'NVIDIA H200'
+ * @param passes the rank's batch size, divided by the batch size of `graph`
  */
-export function stepWork(graph: Graph, gpu: string | undefined, precision: EngineSettings['precision']): StepWork {
+export function stepWork(
+  graph: Graph,
+  gpu: string | undefined,
+  precision: EngineSettings['precision'],
+  passes = 1,
+): StepWork {
   const sequences = graph.feeds.flatMap((feed) => {
     const { shape } = graph.values[feed.value]!;
     return feed.part === 'x' && feed.numEmbeddings !== undefined && shape[1]! > 1 ? [elementsOf(shape)] : [];
@@ -26,8 +32,8 @@ export function stepWork(graph: Graph, gpu: string | undefined, precision: Engin
   const model = gpu === undefined ? undefined : gpuModelOf(gpu);
   return {
     // Take the largest input and not the sum, since token ids, position ids and segment ids describe the same tokens.
-    ...(sequences.length > 0 && { tokens: Math.max(...sequences) }),
-    modelFlops: graph.nodes.reduce((sum, node) => sum + 2 * modelMacs(graph, node), 0),
+    ...(sequences.length > 0 && { tokens: Math.round(passes * Math.max(...sequences)) }),
+    modelFlops: passes * graph.nodes.reduce((sum, node) => sum + 2 * modelMacs(graph, node), 0),
     ...(model && { peakFlopsPerSecond: model.flopsPerSecond[precision] }),
   };
 }

@@ -22,7 +22,8 @@ export interface BuildSummary {
   predictedPeakBytes: number;
   /** Undefined on CPUs. */
   memoryAccount?: MemoryAccount | undefined;
-  gradientAccumulationSteps: number;
+  /** The number of forward and backward passes in a step. */
+  microBatches: number;
   /** Notes for the user about the planner's choices for this device, and about the cost of the optimizer's options. */
   choices: readonly string[];
   /**
@@ -48,8 +49,8 @@ export interface BuildSummary {
   datasetSize?: number | undefined;
   /** The estimated time of each layer, as a fraction of the step time. */
   work: readonly Layer[];
-  /** False if the job uses gradient accumulation, micro-batches, sharding or `training.maxSkippedSteps`. */
-  allReducesEveryStep: boolean;
+  /** False if the job uses micro-batches, sharding or `training.maxSkippedSteps`. */
+  allReducesEveryPass: boolean;
   /** The operations of one optimizer update, used to predict its duration. */
   operations: readonly Operation[];
   /** Set on rank 0 only. */

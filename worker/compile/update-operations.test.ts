@@ -16,7 +16,11 @@ const weights = layers * units ** 2;
 const largeBatch = 2 ** 20;
 const clip = { globalNorm: 1 };
 
-function plan(request: Partial<BuildRequest>, optimizer: Pick<OptimizerOptions, 'clip' | 'gradientAccumulationSteps'>) {
+/** `request.batchSize` is the size of one micro-batch. */
+function plan(
+  request: Partial<BuildRequest>,
+  { microBatches = 1, ...optimizer }: Pick<OptimizerOptions, 'clip'> & { microBatches?: number },
+) {
   const dense = { units, activation: 'tanh', useBias: false } as const;
   const program: TrainingProgram = {
     model: (tf) =>
@@ -27,8 +31,13 @@ function plan(request: Partial<BuildRequest>, optimizer: Pick<OptimizerOptions, 
     optimizer: () => ({ kind: 'adamw', learningRate: 1e-4, ...optimizer }),
     data: () => ({ numSamples: 1, x: new Float32Array(units), y: new Float32Array(units) }),
   };
-  const common = { program, parameters: {}, batchSize: 4, seed: 1, recycling: true, ranks: { worldSize: 2 } };
-  return planTraining({ ...common, ...request }, estimatedTarget({ device: 'cpu', precision: 'bfloat16' }, true));
+  const { batchSize: microBatchSize = 4 } = request;
+  const batch = { batchSize: microBatches * microBatchSize, microBatchSize };
+  const common = { program, parameters: {}, seed: 1, recycling: true, ranks: { worldSize: 2 } };
+  return planTraining(
+    { ...common, ...request, ...batch },
+    estimatedTarget({ device: 'cpu', precision: 'bfloat16' }, true),
+  );
 }
 
 /** Two nodes, on whose link an all-reduce in float32 takes `r` seconds. Nothing else takes time. */
@@ -62,16 +71,17 @@ describe('the predicted update of a plan', function () {
   const cases = [
     ['None', {}, 1, (r: number) => Math.max(1, r)],
     ['None', { clip }, 1, (r: number) => 1 / 3 + Math.max(2 / 3, r)],
-    ['None', { clip, gradientAccumulationSteps: 4 }, 1, (r: number) => 3 + 1 / 3 + Math.max(2 / 3, r)],
+    ['None', { clip, microBatches: 4 }, 1, (r: number) => 3 + 1 / 3 + Math.max(2 / 3, r)],
     ['Optimizer', { clip }, 1, hidden],
-    ['Hybrid', { clip, gradientAccumulationSteps: 4 }, 2, (r: number) => 3 + hidden(r)],
-    ['Full', { clip, gradientAccumulationSteps: 4 }, 1, (r: number) => 4 * hidden(r)],
+    ['Hybrid', { clip, microBatches: 4 }, 2, (r: number) => 3 + hidden(r)],
+    ['Full', { clip, microBatches: 4 }, 1, (r: number) => 4 * hidden(r)],
+    ['Full', { clip, microBatches: 100 }, 1, (r: number) => 100 * hidden(r)],
   ] as const;
   for (const [sharding, optimizer, ranksPerPod, expected] of cases) {
     it(`is near the closed form for ${sharding} with ${JSON.stringify(optimizer)}`, async () => {
       const ranks = { worldSize: 2 * ranksPerPod, ranksPerPod };
       const planned = await plan({ sharding, ranks, forwardSegments: layers, batchSize: largeBatch }, optimizer);
-      const operations = timed(planned.update.operations, planned.optimizer.gradientAccumulationSteps ?? 1);
+      const operations = timed(planned.update.operations, planned.strategy.microBatches);
       for (const r of [0.25, 4, 16]) {
         const cluster = clusterOf(planned, r, ranksPerPod);
         const ratio = predictUpdate(operations, planAllReduce(cluster), cluster.constants).seconds / expected(r);
@@ -81,11 +91,8 @@ describe('the predicted update of a plan', function () {
     });
   }
 
-  it('takes its compute times from recorded steps, and repeats them for the steps that accumulate', async () => {
-    const { update } = await plan(
-      { sharding: 'None', forwardSegments: 1, batchSize: largeBatch },
-      { gradientAccumulationSteps: 3 },
-    );
+  it('takes its compute times from recorded steps, and repeats them for each micro-batch', async () => {
+    const { update } = await plan({ sharding: 'None', forwardSegments: 1, batchSize: largeBatch }, { microBatches: 3 });
     const times = [
       ['backward', 1, 100],
       ['markReady', 1, 20],
@@ -107,7 +114,7 @@ describe('the predicted update of a plan', function () {
     // Of 3 bytes per weight, 2 remain with bfloat16, and four nodes send 4.5.
     assert.match(
       adviceAt(40) ?? '',
-      /for 9\d\.?\d? % of its time\. .* 1\.(49|50)× with communication\.gradientPrecision: BFloat16, 1\.9\d× with twice the gradientAccumulationSteps, (1\.99|2\.00)× with twice the bandwidth\. More nodes would not help: .* 0\.67×/,
+      /for 9\d\.?\d? % of its time\. .* 1\.(49|50)× with communication\.gradientPrecision: BFloat16, 1\.9\d× with twice the globalBatchSize, (1\.99|2\.00)× with twice the bandwidth\. More nodes would not help: .* 0\.67×/,
     );
     // With four bits, 0.53 bytes per weight remain.
     assert.match(adviceAt(400) ?? '', /5\.[4-6]\d× with communication\.quantization: Int4/);
@@ -121,14 +128,14 @@ describe('memory.sharding: Auto', function () {
 
   it('shards a job whose time goes into the network', async () => {
     for (const ranksPerPod of [1, 2]) {
-      for (const gradientAccumulationSteps of [1, 4]) {
+      for (const microBatches of [1, 4]) {
         const request = {
           ranks: { worldSize: 2 * ranksPerPod, ranksPerPod },
           batchSize: 4 / ranksPerPod,
           bitsPerSecond: 1e8,
         };
-        const { sharding } = await plan(request, { clip, gradientAccumulationSteps });
-        assert.equal(sharding.kind, 'Optimizer', JSON.stringify({ ranksPerPod, gradientAccumulationSteps }));
+        const { sharding } = await plan(request, { clip, microBatches });
+        assert.equal(sharding.kind, 'Optimizer', JSON.stringify({ ranksPerPod, microBatches }));
       }
     }
   });

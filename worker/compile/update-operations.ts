@@ -2,13 +2,19 @@ import type { ShardingKind } from '@hayate/crds/memory.ts';
 import type { Remedies } from '../communication/schedule/advice.ts';
 import { assumedConstants } from '../communication/schedule/cost.ts';
 import { planAllReduce } from '../communication/schedule/plan.ts';
-import { computeSecondsOf, type Operation, predictUpdate, scaled } from '../communication/schedule/predict-step.ts';
+import {
+  computeSecondsOf,
+  type Operation,
+  predictUpdate,
+  repeated,
+  scaled,
+} from '../communication/schedule/predict-step.ts';
 import type { Activity } from '../communication/timeline/recorded-step.ts';
 import { type Bucket, bucketBytes } from '../communication/types.ts';
 import { quantizedElementBytes } from '../engine/block-quantization.ts';
 import type { Graph, Node } from '../graph/graph.ts';
 import type { Event } from '../memory/event.ts';
-import type { Plan } from '../memory/plan.ts';
+import { type Plan, passesOfStep, type RepeatedPass } from '../memory/plan.ts';
 import type { UpdateTime } from './budget/estimate.ts';
 import type { Machine, Speeds } from './machine.ts';
 
@@ -59,7 +65,7 @@ export interface PlannedUpdate {
   graph: Graph;
   plan: Plan;
   buckets: readonly Bucket[];
-  gradientAccumulationSteps: number;
+  microBatches: number;
   /** Whether a step applies its own gradients, instead of leaving them to the next step. */
   isDrained: boolean;
 }
@@ -67,14 +73,17 @@ export interface PlannedUpdate {
 /** A negligible placeholder time for work that the cost model cannot estimate, such as work on the host. */
 const nominalSeconds = 1e-9;
 
-/** Lists the operations of a rank in one optimizer update, as the input for `predictUpdate`. */
+/**
+ * Lists the operations of a rank in one step, as the input for `predictUpdate`. Passes that repeat are listed once,
+ * with the time of all repetitions, so the list does not grow with the number of micro-batches.
+ */
 export function updateOperations(
   planned: PlannedUpdate,
   secondsOf: (node: Node, speeds: Speeds) => number,
   { device, speeds }: Machine,
 ): Operation[] {
-  const { graph, plan, buckets, gradientAccumulationSteps: steps, isDrained } = planned;
-  const betweenSteps: Operation = { kind: 'between', layer: 0, seconds: nominalSeconds + speeds.stepSeconds };
+  const { graph, plan, buckets, microBatches, isDrained } = planned;
+  const betweenPasses: Operation = { kind: 'between', layer: 0, seconds: nominalSeconds + speeds.stepSeconds };
   const bucketLayers = buckets.map(({ layer }) => layer);
   // Only a CPU copies gradients for its collectives. A GPU runs collectives in place.
   const copySecondsPerByte = device === 'cpu' ? 2 / speeds.memoryBytesPerSecond : 0;
@@ -92,18 +101,16 @@ export function updateOperations(
     const launchSeconds = isSharded ? speeds.collectiveSeconds : 0;
     return [{ kind, layer, seconds: nominalSeconds + launchSeconds + copySecondsPerByte * bytes }];
   };
-  const stepAt = (at: number) => {
-    const variants = at < steps - 1 ? (plan.accumulating ?? plan) : plan;
-    return (at === 0 && !isDrained ? variants.steady : variants.first).events.flatMap(operationsOf);
-  };
-  const last = stepAt(steps - 1);
-  const [first, middle] = steps > 1 ? [stepAt(0), stepAt(1)] : [[], []];
+  const passes = passesOfStep(plan, microBatches, isDrained ? 'first' : 'steady');
+  const last = passes.at(-1)!.schedule.events.flatMap(operationsOf);
+  const ofEarlierPasses = ({ schedule, count }: RepeatedPass) =>
+    repeated([...schedule.events.flatMap(operationsOf), betweenPasses], count);
   const backward = last.findIndex(({ kind }) => kind === 'backward');
   return [
     ...last.slice(backward),
     ...(isDrained ? plan.drain.events.flatMap(operationsOf) : []),
-    betweenSteps,
-    ...Array.from({ length: steps - 1 }, (_, at) => [...(at === 0 ? first : middle), betweenSteps]).flat(),
+    betweenPasses,
+    ...passes.slice(0, -1).flatMap(ofEarlierPasses),
     ...last.slice(0, backward),
   ];
 }

@@ -68,32 +68,32 @@ export class DataThread implements DataSource {
   }
 
   training(specs: readonly FeedSpec[], shard: DataShard & StepRange): AsyncGenerator<PreparedBatch, void, undefined> {
-    return this.#read(
-      { kind: 'training', specs, shard, queue: createQueue(specs) },
-      'the batch of step',
-      shard.startStep,
-    );
+    const { startStep, batchSize, microBatchSize = batchSize } = shard;
+    const microBatches = Math.ceil(batchSize / microBatchSize);
+    const nameOf = (index: number) => `the batch of step ${startStep + 1 + Math.floor(index / microBatches)}`;
+    return this.#read({ kind: 'training', specs, shard, queue: createQueue(specs) }, nameOf);
   }
 
   validationData(specs: readonly FeedSpec[], shard: DataShard): AsyncGenerator<PreparedBatch, void, undefined> {
     const queue = createQueue(specs, this.#spare);
     this.#spare = undefined;
-    return this.#read({ kind: 'validationData', specs, shard, queue }, 'validation batch', 0);
+    return this.#read({ kind: 'validationData', specs, shard, queue }, (index) => `validation batch ${index + 1}`);
   }
 
   async close(): Promise<void> {
     await this.#thread.terminate();
   }
 
-  async *#read(request: ToData, what: string, first: number): AsyncGenerator<PreparedBatch, void, undefined> {
+  /** @param nameOf names the batch at a zero-based index, for error messages */
+  async *#read(request: ToData, nameOf: (index: number) => string): AsyncGenerator<PreparedBatch, void, undefined> {
     const { queue } = request;
     this.#thread.postMessage(request);
     this.#queues.add(queue);
     if (this.#hasExited) closeQueue(queue, 'failed');
     const batches = readBatches(queue);
     try {
-      for (let count = first + 1; ; count++) {
-        const next = await this.#withTimeout(batches.next(), this.#timeouts.batchMs, `${what} ${count}`);
+      for (let index = 0; ; index++) {
+        const next = await this.#withTimeout(batches.next(), this.#timeouts.batchMs, nameOf(index));
         if (next.done !== true) yield next.value;
         else if (next.value === 'failed') throw await this.#failed.promise;
         else break;

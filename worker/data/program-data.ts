@@ -13,7 +13,7 @@ import { LoaderPool, type PoolOptions, prefetchBatches } from './loader/pool.ts'
 import { findNonFinite } from './non-finite.ts';
 import { digestOf, takeInputs } from './opened-inputs.ts';
 import type { PreparedBatch } from './queue.ts';
-import { batchesOfRows, perSample, repeated, rowsOf, shuffled, specsForBatchSize } from './rows.ts';
+import { batchesOfRows, microBatchesOf, perSample, repeated, rowsOf, shuffled, specsForBatchSize } from './rows.ts';
 import {
   type BatchIndices,
   batchesOfSamples,
@@ -21,6 +21,7 @@ import {
   datasetSize,
   gather,
   isMapStyle,
+  microBatchIndices,
   sequentialIndices,
   shuffledIndices,
 } from './samples.ts';
@@ -33,6 +34,11 @@ type BatchGenerator = AsyncGenerator<Batch, void, undefined>;
 /** Limits of the shuffle buffer, in samples and in bytes. */
 const maxShuffled = 10_000;
 const maxShuffledBytes = 64 << 20;
+
+/**
+ * The example of an indexed dataset only provides shapes, so it need not be a whole batch, which can take gigabytes.
+ */
+const maxExampleSamples = 32;
 
 const unseededSplit =
   'data or validation.data draws random numbers while it is read, so ranks may validate on different samples, or on training samples; split with randomSplit, or before the first shuffle';
@@ -108,14 +114,16 @@ export class ProgramData implements DataSource {
       const example = first.done === true ? undefined : { ...first.value, isElement: true };
       return new ProgramData(program, context, opened, { isCallRandom, isReadRandom }, example);
     }
-    const batches =
-      data instanceof ShardedDataset
-        ? batchesOfSamples(data, context, [data.exampleBatch(context.batchSize)])
-        : toBatches(data, context);
+    const samples = isIndexed(data) ? Math.min(context.batchSize, maxExampleSamples) : context.batchSize;
+    const batches = isIndexed(data)
+      ? batchesOfSamples(data, context, exampleOrder(data, context, samples))
+      : toBatches(data, context);
     const { value: first, isRandom: isReadRandom } = await withScope(scope, () =>
       withMathRandom(undefined, 'probe', () => batches.next()),
     );
-    return new ProgramData(program, context, opened, { isCallRandom, isReadRandom }, first.value ?? undefined, batches);
+    const isPartial = first.done !== true && samples < context.batchSize;
+    const example = isPartial ? { ...first.value, isElement: true, samples } : (first.value ?? undefined);
+    return new ProgramData(program, context, opened, { isCallRandom, isReadRandom }, example, batches);
   }
 
   get isSharded(): boolean {
@@ -229,29 +237,36 @@ export class ProgramData implements DataSource {
     specs: readonly FeedSpec[],
     shard: DataShard & StepRange,
   ): AsyncGenerator<PreparedBatch, void, undefined> {
+    const { startStep, steps, seed, batchSize, microBatchSize = batchSize } = shard;
+    const dataset = this.#dataset;
+    if (!isIndexed(dataset)) {
+      const wholeSpecs = microBatchSize === batchSize ? specs : specsForBatchSize(specs, batchSize);
+      for await (const batch of this.#wholeBatches(wholeSpecs, shard)) yield* microBatchesOf(batch, microBatchSize);
+      return;
+    }
+    this.#opened = undefined;
+    const endless: IteratorObject<BatchIndices | ShardedBatch> =
+      dataset instanceof ShardedDataset
+        ? dataset.trainingBatches(shard)
+        : shuffledIndices(dataset.numSamples, shard).flatMap((batch) => microBatchIndices(batch, microBatchSize));
+    const order = endless.take(Math.max(0, steps - startStep) * Math.ceil(batchSize / microBatchSize));
+    try {
+      yield* prefetchBatches(this.#pool, dataset, { part: 'data', specs, seed, batchSize: microBatchSize }, order);
+    } catch (error) {
+      throw asProgramError('data', error);
+    }
+  }
+
+  /** Yields this rank's batch of each step, from a dataset that cannot load single samples. */
+  async *#wholeBatches(
+    specs: readonly FeedSpec[],
+    shard: DataShard & StepRange,
+  ): AsyncGenerator<PreparedBatch, void, undefined> {
     const { startStep, steps, batchSize } = shard;
     if (isTfDataset(this.#dataset)) {
       const batches = this.#tfDataBatches(specs, shard);
       for (let step = startStep; step < steps; step++) yield (await batches.next()).value as PreparedBatch;
       return;
-    }
-    if (isIndexed(this.#dataset)) {
-      this.#opened = undefined;
-      const endless: Generator<BatchIndices | ShardedBatch> =
-        this.#dataset instanceof ShardedDataset
-          ? this.#dataset.trainingBatches(shard)
-          : shuffledIndices(this.#dataset.numSamples, shard);
-      const order = endless.take(Math.max(0, steps - startStep));
-      try {
-        return yield* prefetchBatches(
-          this.#pool,
-          this.#dataset,
-          { part: 'data', specs, seed: shard.seed, batchSize },
-          order,
-        );
-      } catch (error) {
-        throw asProgramError('data', error);
-      }
     }
     const batches = await withScope(this.#scope, () => this.#from(shard));
     for (let step = startStep; step < steps; step++) {
@@ -337,6 +352,12 @@ function skipLimitOf({ maxSkippedSamples: given = 0 }: TrainingProgram, paramete
 }
 
 const isIndexed = (data: Dataset): data is IndexedDataset => isMapStyle(data) && 'getItem' in data;
+
+/** Yields the indices of an example batch: the first `samples` samples that this rank trains on, or cheaper ones. */
+function* exampleOrder(data: IndexedDataset, context: Context, samples: number): Generator<BatchIndices> {
+  if (data instanceof ShardedDataset) yield data.exampleBatch(samples);
+  else yield* microBatchIndices(shuffledIndices(data.numSamples, context).next().value, samples).take(1);
+}
 
 function isOneSample(example: Example | undefined, specs: readonly FeedSpec[]): boolean {
   const [input] = specs;

@@ -36,7 +36,7 @@ const firstSlot = 4;
 const ends = ['open', 'done', 'failed'] as const;
 export type QueueOutcome = Exclude<(typeof ends)[number], 'open'>;
 
-/** A queue holds at least three batches: one in use, one ready, and one being written. */
+/** A queue holds at least three micro-batches: one in use, one ready, and one being written. */
 const minSlots = 3;
 const maxSlots = 64;
 /** Target size of a queue. Many small batches fit in it, so the writer and reader rarely need to wake each other. */

@@ -115,6 +115,23 @@ export async function* batchesOfRows(
   if (samples > 0) yield firstSamples({ samples: batchSize, feeds }, samples);
 }
 
+/** Splits a rank's batch into micro-batches of `size` samples. The last one is padded by repeating its last sample. */
+export function* microBatchesOf({ samples, feeds }: PreparedBatch, size: number): Generator<PreparedBatch> {
+  for (let first = 0; first < samples; first += size) {
+    const realSamples = Math.min(size, samples - first);
+    const cut = (feed: HostData): HostData => {
+      const length = feed.length / samples;
+      if (size === samples) return feed;
+      if (realSamples === size) return feed.subarray(first * length, (first + size) * length);
+      const padded = feed.slice(0, size * length);
+      padded.set(feed.subarray(first * length));
+      for (let place = realSamples; place < size; place++) padded.set(feed.subarray(-length), place * length);
+      return padded;
+    };
+    yield { samples: size, feeds: feeds.map(cut) };
+  }
+}
+
 export function emptyFeeds(specs: readonly FeedSpec[], samples: number): HostData[] {
   return specs.map((each) => {
     const elements = samples * perSample(each);

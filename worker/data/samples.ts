@@ -61,6 +61,13 @@ export function* shuffledIndices(
   }
 }
 
+/** Splits a rank's batch into micro-batches of `size` samples. The last one is padded by repeating its last sample. */
+export function* microBatchIndices({ first, indices }: BatchIndices, size: number): Generator<BatchIndices> {
+  const indexAt = (place: number) => indices[Math.min(place, indices.length - 1)]!;
+  for (let start = 0; start < indices.length; start += size)
+    yield { first: first + start, indices: Array.from({ length: size }, (_, at) => indexAt(start + at)) };
+}
+
 /** Yields the sample indices of a rank's validation batches. The last batch may be smaller. */
 export function* sequentialIndices(numSamples: number, { rank, worldSize, batchSize }: Shard): Generator<BatchIndices> {
   for (let first = rank * batchSize; first < numSamples; first += worldSize * batchSize)

@@ -10,6 +10,11 @@ export interface DataShard extends Pick<DataContext<unknown>, 'rank' | 'worldSiz
    * than that default, each global batch is padded by repeating one sample.
    */
   globalBatchSize?: number;
+  /**
+   * The number of samples in each training batch that a {@link DataSource} yields. Defaults to `batchSize`. If this
+   * number does not divide `batchSize`, the last micro-batch of each step is padded by repeating one sample.
+   */
+  microBatchSize?: number;
   /** How many streams of samples a sharded dataset interleaves. */
   dataStreams?: number | undefined;
 }
@@ -35,7 +40,7 @@ export interface DataSource {
   /** Size of the training set, if the program declares it. */
   readonly samples: number | undefined;
   readonly isSharded?: boolean;
-  /** This rank's shard of each global batch. */
+  /** This rank's shard of each global batch, in micro-batches. `specs` describes one micro-batch. */
   training(specs: readonly FeedSpec[], shard: DataShard & StepRange): AsyncIterator<PreparedBatch, unknown>;
   /** This rank's shard of the validation set, in batches of `batchSize`. The last batch may be smaller. */
   validationData(specs: readonly FeedSpec[], shard: DataShard): AsyncIterator<PreparedBatch, unknown>;

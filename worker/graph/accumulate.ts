@@ -1,8 +1,8 @@
 import type { Graph, Node, Value, Variable } from './graph.ts';
 
 /**
- * Adds gradient accumulation to a training step. Each trainable variable gets an accumulator variable. The step adds
- * the variable's gradient to the accumulator, and then uses the sum as this rank's gradient.
+ * Adds gradient accumulation to the graph of a micro-batch. Each trainable variable gets an accumulator variable. A
+ * pass adds the variable's gradient to the accumulator, and then uses the sum as this rank's gradient.
  */
 export function withGradientAccumulation(graph: Graph): Graph {
   const values: Value[] = [...graph.values];

@@ -1,5 +1,5 @@
 import { elementsOf } from '../engine/tensor.ts';
-import { batchFeeds, dependentsOf, type Graph, inputsOf, type Node, type ValueId } from './graph.ts';
+import { batchFeeds, dependentsOf, type Graph, inputsOf, isView, type Node, type ValueId } from './graph.ts';
 
 const forwardNodes = (graph: Graph) => graph.nodes.filter(({ role }) => role === 'forward');
 const shapeOf = (graph: Graph, id: ValueId | undefined) => graph.values[id ?? -1]?.shape ?? [];
@@ -44,14 +44,51 @@ export function comparesSamples(graph: Graph, batchSize: number): boolean {
   });
 }
 
-/** Explains why padding a batch with masked samples would change the result. Undefined if no reason is known. */
-export function paddingObstacle(graph: Graph, batchSize: number): string | undefined {
+const dependentSamples = 'samples depend on each other';
+
+/**
+ * Explains why a sample's gradient depends on the other samples of its batch. Undefined if no reason is known.
+ * @param hasMeanLosses whether each custom loss is a mean over samples
+ */
+export function sampleDependence(graph: Graph, batchSize: number, hasMeanLosses: boolean): string | undefined {
   if (graph.variables.some(({ kind }) => kind === 'averaged'))
     return 'the model keeps batch statistics, as batch normalization does';
-  if (hasNonlinearAggregate(graph)) return 'the loss is no mean over samples';
-  return comparesSamples(graph, batchSize) || mixesSamples(graph, batchSize)
-    ? 'samples depend on each other'
-    : undefined;
+  if (comparesSamples(graph, batchSize)) return dependentSamples;
+  return hasMeanLosses && !hasNonlinearAggregate(graph) ? undefined : 'the loss is no mean over samples';
+}
+
+/** Finds the reasons against padding a batch with masked samples that {@link sampleDependence} does not find. */
+export function paddingObstacle(graph: Graph, batchSize: number): string | undefined {
+  return mixesSamples(graph, batchSize) ? dependentSamples : undefined;
+}
+
+/** Finds the reasons against micro-batches that {@link sampleDependence} does not find. */
+export function microBatchObstacle(graph: Graph): string | undefined {
+  const runsAlongBatch = activationNodes(graph).some(
+    ({ kernel, attrs }) => /^(Cum|Reverse)/.test(kernel) && [attrs['axis'] ?? attrs['dims'] ?? 0].flat().includes(0),
+  );
+  return runsAlongBatch ? dependentSamples : undefined;
+}
+
+/** A traced graph, and the batch size that it was traced with. */
+interface SizedGraph {
+  graph: Graph;
+  samples: number;
+}
+
+/** Whether every activation's size is proportional to the batch size. If so, the model never reduces over the batch. */
+export function scalesWithBatch(a: SizedGraph, b: SizedGraph): boolean {
+  const sizes = (graph: Graph, factor: number) =>
+    activationNodes(graph).flatMap(({ outputs }) => outputs.map((id) => factor * elementsOf(shapeOf(graph, id))));
+  return sizes(a.graph, b.samples).join() === sizes(b.graph, a.samples).join();
+}
+
+/** The nodes of the model's forward pass that depend on the batch, without views and without the loss. */
+function activationNodes(graph: Graph): Node[] {
+  const activations = dependentsOf(graph.nodes, batchFeeds(graph));
+  return forwardNodes(graph).filter(
+    (node) => !node.isLoss && !isView(graph, node) && activations.has(node.outputs[0] as ValueId),
+  );
 }
 
 /** Whether the model reduces, scans or reverses an activation along the batch axis. */

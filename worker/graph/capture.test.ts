@@ -220,7 +220,7 @@ describe('captureTraining', () => {
     );
     const mask = (step: number, rank: number) => {
       const target = new Float32Array(64);
-      sampleInto(graph.randomInputs[0]!, 0, { seed: 5, step, rank }, target);
+      sampleInto(graph.randomInputs[0]!, 0, { seed: 5, pass: step, rank }, target);
       return target;
     };
     assert.deepEqual(mask(1, 0), mask(1, 0));

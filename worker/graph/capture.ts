@@ -9,7 +9,7 @@ import { asGraphError, GraphError } from '../errors/graph-error.ts';
 import { ConfigurationError } from '../errors/program-error.ts';
 import type { BuiltinLoss } from '../program/loss-names.ts';
 import { affineOf, type Preprocessing } from '../program/pixels.ts';
-import { paddingObstacle } from './batch-dependence.ts';
+import { paddingObstacle, sampleDependence } from './batch-dependence.ts';
 import { CacheRecorder, type DecodingGraph, type DecodingShape, resizeToChunks, supportsCache } from './decoding.ts';
 import { type DescribedModel, describeModel } from './describe-model.ts';
 import { distributionOf } from './distribution.ts';
@@ -32,10 +32,18 @@ import { withOutputMasks } from './loss/masks.ts';
 import { normalizeLoss } from './loss/mean.ts';
 import { computeMetrics, packStatistics, yOf } from './loss/metrics.ts';
 import { type Objective, objectiveOf } from './loss/objective.ts';
-import { Padding } from './loss/padding.ts';
+import { type CustomLossCall, isCustomLossMean, Padding, paddingStartsOf } from './loss/padding.ts';
 import { expertImbalance, loadBalancingTerms, recordRouting } from './loss/routing.ts';
 import type { MetricLayout } from './loss/statistics.ts';
-import { buildModel, type CaptureRequest, checkQuantization, exampleFor, outputsOf, weightOrigins } from './model.ts';
+import {
+  buildModel,
+  type CaptureRequest,
+  checkQuantization,
+  exampleFor,
+  ofOneMicroBatch,
+  outputsOf,
+  weightOrigins,
+} from './model.ts';
 import { prune } from './prune.ts';
 import { Recording } from './recording.ts';
 
@@ -53,12 +61,16 @@ export interface CapturedTraining {
   countGraph: Graph | undefined;
   /** Whether the loss is one mean, without further terms or regularizers. */
   isSingleMean: boolean;
+  /** Why splitting the traced batch into micro-batches would change the result. Undefined if no reason is known. */
+  splitObstacle: string | undefined;
   notes: string[];
 }
 
 /**
- * Traces a program's training step. The model runs once on a shape-only backend that records all kernel calls, and the
- * loss is then differentiated. Throws {@link GraphError} if an op is data-dependent or has no gradient.
+ * Traces the forward and backward pass of one micro-batch. The model runs once on a shape-only backend that records all
+ * kernel calls, and the loss is then differentiated.
+ * @throws GraphError if an op is data-dependent or has no gradient
+ * @throws ConfigurationError `unevenBatch` if the batch needs padding, and the padding would change the result
  */
 export async function captureTraining<P>(request: CaptureRequest<P>): Promise<CapturedTraining> {
   try {
@@ -71,20 +83,24 @@ export async function captureTraining<P>(request: CaptureRequest<P>): Promise<Ca
   }
 }
 
-async function captureStep<P>(request: CaptureRequest<P>, keepsStacks: boolean): Promise<CapturedTraining> {
-  const { batchSize, paddingSamples = 0, onlyEvaluates = false } = request;
-  const traced = await capture(request, (session) => {
+async function captureStep<P>(ofStep: CaptureRequest<P>, keepsStacks: boolean): Promise<CapturedTraining> {
+  const request = ofOneMicroBatch(ofStep as CaptureRequest<unknown>);
+  const { batchSize, onlyEvaluates = false } = request;
+  const paddingStarts = paddingStartsOf(ofStep);
+  const captured = await capture(request, (session) => {
     const { recording, model, backend } = session;
     recording.keepsStacks = keepsStacks;
     const feeds = inputFeeds(session, request);
-    const padding = paddingSamples > 0 ? new Padding(recording, batchSize, paddingSamples) : undefined;
+    const padding = paddingStarts.length > 0 ? new Padding(recording, batchSize, paddingStarts) : undefined;
+    const customLosses: CustomLossCall[] = [];
     const inputs = () => [...feeds.list, ...(padding ? [padding.feed] : [])];
     const run = forward(session, () => {
       const { predictions, masks, objective, routings } = predict(session, request, feeds, !onlyEvaluates);
       const fed = feedTargets(session, objective, feeds);
       const scores = scoresOf(recording, predictions, objective);
+      const onCustomLoss = (call: CustomLossCall) => customLosses.push(call);
       const terms = [
-        ...lossTerms(objective, fed, { scores, masks, padding }, fusedLoss),
+        ...lossTerms(objective, fed, { scores, masks, padding, onCustomLoss }, fusedLoss),
         ...loadBalancingTerms(routings, { objective, fed, batchSize }, padding),
       ];
       const normalized = normalizeLoss(recording, terms, inputs());
@@ -115,17 +131,22 @@ async function captureStep<P>(request: CaptureRequest<P>, keepsStacks: boolean):
     );
     const notes = unfusedAttentionNotes(session.unfusedLayers);
     const described = session.describe(variables);
-    const obstacle = padding && (paddingObstacle(graph, batchSize) ?? padding.lossObstacle(backend));
-    return { graph, initial, described, objective, countGraph, isSingleMean, notes, obstacle };
+    const hasMeanLosses = customLosses.every((call) => isCustomLossMean(backend, call));
+    const splitObstacle = sampleDependence(graph, batchSize, hasMeanLosses);
+    return { graph, initial, described, objective, countGraph, isSingleMean, splitObstacle, notes };
   });
-  const { obstacle, ...captured } = traced;
-  if (obstacle !== undefined) throw unevenBatchError(obstacle);
+  if (paddingStarts.length === 0) return captured;
+  const obstacle = captured.splitObstacle ?? paddingObstacle(captured.graph, batchSize);
+  if (obstacle !== undefined) throw unevenBatchError(obstacle, ofStep);
   return captured;
 }
 
-function unevenBatchError(obstacle: string): ConfigurationError {
-  const problem = `the ranks do not divide training.globalBatchSize, and masking the spare places would change the result, because ${obstacle}`;
-  return new ConfigurationError([`${problem}; make it a multiple of the number of ranks`], 'unevenBatch');
+function unevenBatchError<P>(obstacle: string, { microBatchSize }: CaptureRequest<P>): ConfigurationError {
+  const hasMicroBatches = microBatchSize !== undefined;
+  const parts = hasMicroBatches ? 'the ranks and their micro-batches' : 'the ranks';
+  const problem = `${parts} do not divide training.globalBatchSize, and masking the spare places would change the result, because ${obstacle}`;
+  const advice = `make it a multiple of the number of ranks${hasMicroBatches ? ' × training.microBatchSize' : ''}`;
+  return new ConfigurationError([`${problem}; ${advice}`], 'unevenBatch');
 }
 
 export interface EvaluationGraph {

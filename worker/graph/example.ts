@@ -5,7 +5,7 @@ import type { ModelMetadata } from './saved-model.ts';
 
 /** An example batch, used to infer the dtype and length of y and whether there are sample weights. */
 export interface Example extends Batch {
-  /** True if the example is an element of a `tf.data` dataset. It may then have any number of samples. */
+  /** True if the example may have any number of samples, as an element of a `tf.data` dataset does. */
   isElement?: boolean;
   /**
    * The number of samples in the example. If unset, the number is derived from the length of `x`. This field is needed

@@ -126,7 +126,7 @@ export interface LossScaleFeed extends Pick<Feed, 'name' | 'value'> {
   part: 'lossScale';
 }
 
-/** An input of shape `[batchSize]` that is 1 for a real sample and 0 for padding. See loss/padding.ts. */
+/** An input of shape `[microBatchSize]` that is 1 for a real sample and 0 for padding. See loss/padding.ts. */
 export interface SampleMaskFeed extends Pick<Feed, 'name' | 'value'> {
   part: 'sampleMask';
 }

@@ -22,6 +22,8 @@ export interface CaptureRequest<P> {
   batchSize: number;
   /** The number of padding samples in the global batch. See `splitBatch`. Defaults to 0. */
   paddingSamples?: number;
+  /** Samples per rank and pass. A training step is traced for one micro-batch of this size. Defaults to `batchSize`. */
+  microBatchSize?: number | undefined;
   seed: number;
   /** An example batch, used to infer the dtype and shape of y. See `objectiveOf`. */
   example?: Example | undefined;
@@ -147,9 +149,16 @@ export function checkQuantization(origins: ReadonlyMap<object, WeightOrigin>, is
   }
 }
 
-/** Returns a copy of `request` with another batch size. The example batch is not resized. */
+/** Returns a copy of `request` with another batch size, and without micro-batches. The example batch is not resized. */
 export function withBatchSize<Request extends CaptureRequest<unknown>>(request: Request, batchSize: number): Request {
   const { example } = request;
   const batch = example?.isElement === true ? {} : { samples: request.batchSize };
-  return { ...request, batchSize, example: example && { ...example, ...batch, isElement: true } };
+  const resizable = example && { ...example, ...batch, isElement: true };
+  return { ...request, batchSize, microBatchSize: undefined, example: resizable };
+}
+
+/** Returns a copy of `request` whose batch is one micro-batch of `request`. */
+export function ofOneMicroBatch<Request extends CaptureRequest<unknown>>(request: Request): Request {
+  const { batchSize, microBatchSize = batchSize } = request;
+  return microBatchSize === batchSize ? request : withBatchSize(request, microBatchSize);
 }

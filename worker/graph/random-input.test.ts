@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { generator } from '../engine/random.ts';
 import { sampleInto } from './random-input.ts';
 
-const at = { seed: 1, step: 2, rank: 3 };
+const at = { seed: 1, pass: 2, rank: 3 };
 
 describe('sampleInto', () => {
   it('samples uniform values within the bounds', () => {

@@ -39,7 +39,7 @@ export interface InputCheckRequest {
 /** Throws if a program's first batches or initial weights are invalid, or if its data is not finite. */
 export async function checkInputs(
   request: InputCheckRequest,
-  training: Pick<CompiledTraining, 'graph' | 'initializers' | 'model' | 'validation'>,
+  training: Pick<CompiledTraining, 'graph' | 'microBatchSize' | 'initializers' | 'model' | 'validation'>,
 ): Promise<InputCheck> {
   const { program, context, data, onRunning } = request;
   let summaries: readonly DataSummary[] = [];
@@ -48,7 +48,7 @@ export async function checkInputs(
   const noBatch = await unavailableReason(async () => {
     const opened = data ?? (await ProgramData.open(program, context));
     const specs = feedSpecs(training.graph);
-    await opened.training(specs, { ...context, steps: 1 }).next();
+    await opened.training(specs, { ...context, microBatchSize: training.microBatchSize, steps: 1 }).next();
     summaries = opened.summaries;
     nonFinite = await opened.findNonFinite(specs, () => performance.now());
     if (training.validation === undefined) return;

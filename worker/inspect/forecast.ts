@@ -15,7 +15,7 @@ const minMemorySlowdown = 1.1;
 export async function forecast(planner: Planner, planned: PlannedTraining): Promise<Forecast> {
   const { machine, search, target, request } = planner;
   const { worldSize, ranksPerPod, link, device, deviceBytes } = machine;
-  const { update, strategy, optimizer } = planned;
+  const { update, strategy } = planned;
   const time = timeOfUpdate([{ weight: 1, update }], machine);
   const chosen = { ...(await search.estimate(strategy))!, ...time };
   const fastest = await search.choose(Infinity);
@@ -30,7 +30,6 @@ export async function forecast(planner: Planner, planned: PlannedTraining): Prom
   const remedies = { bfloat16: target.compiler !== undefined };
   return {
     ...time,
-    gradientAccumulationSteps: optimizer.gradientAccumulationSteps ?? 1,
     limit,
     bitsPerSecond: link.bitsPerSecond,
     isBandwidthAssumed: (request.link?.bitsPerSecond ?? request.bitsPerSecond) === undefined,
@@ -49,8 +48,7 @@ export async function forecast(planner: Planner, planned: PlannedTraining): Prom
  */
 export async function predictScaling(planner: Planner, own: Forecast, options: ScalingOptions): Promise<Scaling> {
   const { worldSizes, ranksPerNode = planner.machine.ranksPerPod, stepSeconds } = options;
-  const { gradientAccumulationSteps: steps } = own;
-  const computeFactor = stepSeconds === undefined ? 1 : (steps * stepSeconds) / own.computeSeconds;
+  const computeFactor = stepSeconds === undefined ? 1 : stepSeconds / own.computeSeconds;
   const worlds = await Array.fromAsync(worldSizes, async (worldSize) => {
     if (worldSize > ranksPerNode && worldSize % ranksPerNode > 0)
       throw new DryRunError(`a world size of ${worldSize} does not fill nodes of ${ranksPerNode} ranks`);
@@ -62,7 +60,7 @@ export async function predictScaling(planner: Planner, own: Forecast, options: S
       update: { ...update, operations: scaled(update.operations, computeFactor) },
     }));
     const time = timeOfUpdate(terms, machine);
-    const samplesPerSecond = (worldSize * request.batchSize * steps) / updateSeconds(time);
+    const samplesPerSecond = (worldSize * request.batchSize) / updateSeconds(time);
     return {
       worldSize,
       ...time,

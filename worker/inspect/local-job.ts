@@ -19,7 +19,7 @@ import { failureOf } from '../program/classify.ts';
 import type { DataContext, TrainingProgram } from '../program/define.ts';
 import { programDirectory } from '../program/directory.ts';
 import { loadProgram, moduleFile } from '../program/load.ts';
-import { parseParameters, withValidationSchedule } from '../program/parameters.ts';
+import { parseJobParameters, withValidationSchedule } from '../program/parameters.ts';
 import { checkEpochs } from '../program/validation/schedule.ts';
 import { unavailableReason } from './check-inputs.ts';
 import { DryRunError, type DryRunRequest } from './prediction.ts';
@@ -51,9 +51,9 @@ export async function loadJob({ job: { spec }, env, cwd, onRunning }: DryRun): P
   onRunning('module');
   const defined = await loadProgram(spec.training.program, programDirectory(env, cwd), seed);
   onRunning(undefined);
-  const parameters = parseParameters(defined, spec.training.parameters);
-  const scheduled = withValidationSchedule(defined, parameters);
   const worldSize = worldSizeOf(spec.workers);
+  const parameters = parseJobParameters(defined, spec, worldSize);
+  const scheduled = withValidationSchedule(defined, parameters);
   const { batchSize } = splitBatch(globalBatchSize, worldSize);
   return {
     program: onlyEvaluates(spec) ? forEvaluation(scheduled) : scheduled,

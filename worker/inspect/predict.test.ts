@@ -164,7 +164,7 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
     };
     assert.partialDeepStrictEqual(await forecastOn('1Mbit/s'), {
       gpu: { name: 'h100', isAssumed: true },
-      forecast: { limit: 'network', fewerPods: { pods: 1, gradientAccumulationSteps: 2 } },
+      forecast: { limit: 'network', fewerPods: { pods: 1 } },
     });
     assert.partialDeepStrictEqual(await forecastOn('1Tbit/s', { 'cloud.google.com/gke-accelerator': 'nvidia-l4' }), {
       gpu: { name: 'l4', isAssumed: false },
@@ -261,20 +261,19 @@ describe('predictTradeOff', function () {
 
 // Equal to the number of outputs, so that shapes alone do not identify the batch axis.
 const batchSize = 3;
-const plan = (changes: Partial<TrainingProgram>) =>
+const plan = (changes: Partial<TrainingProgram>, microBatchSize?: number) =>
   planTraining(
-    { program: { ...plain, ...changes }, parameters: {}, batchSize, seed: 1, recycling: true },
+    { program: { ...plain, ...changes }, parameters: {}, batchSize, microBatchSize, seed: 1, recycling: true },
     { bytesOf: outputBytes },
   );
 const warnings = async (changes: Partial<TrainingProgram>, worldSize = 2, paddingSamples = 0) =>
-  splitWarnings(await plan(changes), { batchSize, globalBatchSize: batchSize * worldSize - paddingSamples }).join('\n');
+  splitWarnings(await plan(changes), batchSize * worldSize - paddingSamples).join('\n');
 
 describe('splitWarnings', () => {
   it('names batch normalization and dropout only if the batch is split', async () => {
     assert.equal(await warnings(everything, 1), '');
     assert.match(await warnings(everything), /^batch normalization .* 3 of the 6 samples.*\ndropout .*$/);
-    const optimizer = () => ({ kind: 'sgd', learningRate: 1, gradientAccumulationSteps: 4 }) as const;
-    assert.match(await warnings({ ...everything, optimizer }, 1), /3 of the 12 samples/);
+    assert.match(splitWarnings(await plan(everything, 1), batchSize).join(), /1 of the 3 samples/);
   });
 
   it('does not count padding as samples', async () => {

@@ -15,6 +15,7 @@ import { elementsOf } from '../engine/tensor.ts';
 import { DevicelessCompiler } from '../engine/xla/deviceless.ts';
 import { formatBytes } from '../format.ts';
 import { needsExample } from '../graph/loss/objective.ts';
+import { ofOneMicroBatch } from '../graph/model.ts';
 import { stockPeakBytes } from '../graph/stock/stock.ts';
 import { describeEvent } from '../memory/explain.ts';
 import { plannedReuse } from '../memory/planned-reuse.ts';
@@ -33,6 +34,7 @@ import {
 } from './local-job.ts';
 import { DryRunError, type PlanOptions, type Prediction } from './prediction.ts';
 import { selectedGpu } from './selected-gpu.ts';
+import { warmupWarnings } from './validate.ts';
 
 interface Device extends Pick<Prediction, 'settings' | 'engine' | 'gpu'> {
   target: PlanTarget;
@@ -44,7 +46,7 @@ interface Device extends Pick<Prediction, 'settings' | 'engine' | 'gpu'> {
  */
 export async function predict(run: DryRun, options: PlanOptions): Promise<Prediction> {
   if (options.scaling !== undefined && run.job.spec.training.steps === 0)
-    throw new DryRunError('the job has no update whose time could scale, since steps is 0; omit --world-size');
+    throw new DryRunError('the job has no step whose time could scale, since steps is 0; omit --world-size');
   const predictFor = (device: Device) =>
     predictOn(device, run, options).catch((error: unknown) => {
       throw dryRunError(run, error, caveatOf(device, error));
@@ -84,9 +86,9 @@ async function predictOn({ target, ...device }: Device, run: DryRun, options: Pl
     steps,
     ...(epochs !== undefined && steps !== undefined && { duration: { epochs, steps } }),
     forecast: speed,
-    warnings: planned.ignoredSettings,
+    warnings: [...planned.ignoredSettings, ...warmupWarnings(planned, steps)],
     ...(options.isVerbose && {
-      stockPeakBytes: await stockPeakBytes(request),
+      stockPeakBytes: await stockPeakBytes(ofOneMicroBatch(request)),
       tradeOff: await predictTradeOff(planner, planned.strategy),
     }),
     ...(options.scaling && { scaling: await predictScaling(planner, speed, options.scaling) }),
@@ -165,7 +167,7 @@ function describeBaseModel({ model: { pretrained }, initializers }: PlannedTrain
 }
 
 export function predictMemory(planned: PlannedTraining) {
-  const { graph, plan, optimizerCosts, machine, counts } = planned;
+  const { graph, plan, optimizerCosts, machine } = planned;
   const moreBytes = plannedPeakBytes(planned) - plan.peak.bytes;
   const { allocatedBytes, plannedBytes } = plannedReuse(graph, plan.steady.events);
   const quantized = quantizedShapes(planned.model.pretrained);
@@ -185,7 +187,7 @@ export function predictMemory(planned: PlannedTraining) {
         ? `validation, which needs ${formatBytes(moreBytes)} more than a step`
         : describeEvent(graph, plan.steady.events[plan.peak.event]),
     hostBytes: hostBytes(planned, machine.worldSize),
-    readAheadBytes: readAheadBytes({ ...planned, countsAhead: counts !== undefined }),
+    readAheadBytes: readAheadBytes(planned),
     allocatedBytes,
     reusedBytes: plannedBytes,
     sharding: planned.sharding.kind,

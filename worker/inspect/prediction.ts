@@ -87,9 +87,8 @@ export interface Prediction {
   scaling?: Scaling;
 }
 
-/** The speed of a job, as the planner's cost model predicts it. Times are per optimizer update. */
+/** The speed of a job, as the planner's cost model predicts it. Times are per step. */
 export interface Forecast extends UpdateTime {
-  gradientAccumulationSteps: number;
   limit: 'computation' | 'memory' | 'network' | 'linksWithinNode';
   /** The total rate of a node's network links. */
   bitsPerSecond: number;

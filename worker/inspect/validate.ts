@@ -1,7 +1,9 @@
 import { dirname } from 'node:path';
 import { describePadding } from '@hayate/crds/world-size.ts';
 import { type CompiledTraining, planTraining } from '../compile/build.ts';
+import { warmupProblem } from '../compile/optimizer/learning-rate.ts';
 import { estimatedTarget, memoryOptionsOf, targetOf } from '../compile/plan-target.ts';
+import { totalSteps } from '../data/epochs.ts';
 import { comparesSamples, hasNonlinearAggregate } from '../graph/batch-dependence.ts';
 import { programDirectory } from '../program/directory.ts';
 import { checkInputs, type InputCheck } from './check-inputs.ts';
@@ -55,11 +57,21 @@ async function validateOn({ engine, settings }: WorkersEngine, run: DryRun): Pro
   run.onRunning(undefined);
   const warnings = [
     ...paddingWarnings(job.context),
-    ...splitWarnings(planned, job.context),
+    ...splitWarnings(planned, job.context.globalBatchSize),
+    ...warmupWarnings(planned, data === undefined ? training.steps : totalSteps(training, data.samples)),
     ...(inputs.nonFinite === undefined ? [] : [inputs.nonFinite]),
     ...planned.ignoredSettings,
   ];
   return { ...inputs, warnings };
+}
+
+/** @param steps undefined if the number of steps depends on data that is not on this machine */
+export function warmupWarnings(
+  { optimizer }: Pick<CompiledTraining, 'optimizer'>,
+  steps: number | undefined,
+): string[] {
+  const problem = steps === undefined ? undefined : warmupProblem(optimizer.learningRate, steps);
+  return problem === undefined ? [] : [problem];
 }
 
 function paddingWarnings({ globalBatchSize, worldSize }: { globalBatchSize: number; worldSize: number }): string[] {
@@ -70,14 +82,13 @@ function paddingWarnings({ globalBatchSize, worldSize }: { globalBatchSize: numb
 }
 
 /**
- * Returns warnings if a program's results depend on how the global batch is split across ranks and steps. Only known
+ * Returns warnings if a program's results depend on how the global batch is split across ranks and passes. Only known
  * patterns in the graph are detected, so an empty list does not prove that the results are independent of the split.
  */
 export function splitWarnings(
-  { captured: graph, optimizer, validation }: Pick<CompiledTraining, 'captured' | 'optimizer' | 'validation'>,
-  { batchSize, globalBatchSize }: { batchSize: number; globalBatchSize: number },
+  { captured: graph, microBatchSize, validation }: Pick<CompiledTraining, 'captured' | 'microBatchSize' | 'validation'>,
+  globalBatchSize: number,
 ): string[] {
-  const samples = globalBatchSize * (optimizer.gradientAccumulationSteps ?? 1);
   const warnings: string[] = [];
   const isOfLoss = hasNonlinearAggregate(graph);
   if (isOfLoss || (validation !== undefined && hasNonlinearAggregate(validation.evaluation.captured))) {
@@ -86,16 +97,16 @@ export function splitWarnings(
         `for a masked mean, return { sum, count }${isOfLoss ? ' with a count that depends only on the batch' : ''}`,
     );
   }
-  if (samples === batchSize) return warnings;
-  const scope = `${batchSize} of the ${samples} samples of an update`;
-  const advice = 'keep the batch size per rank constant to compare runs';
+  if (microBatchSize === globalBatchSize) return warnings;
+  const scope = `${microBatchSize} of the ${globalBatchSize} samples of a step`;
+  const advice = 'to compare runs of different sizes, give them the same training.microBatchSize';
   if (graph.nodes.some(({ kernel }) => kernel === 'BatchNormTraining'))
     warnings.push(`batch normalization computes its statistics from ${scope}; ${advice}, or use layerNormalization`);
-  if (comparesSamples(graph, batchSize))
+  if (comparesSamples(graph, microBatchSize))
     warnings.push(`samples are compared with each other, as in a contrastive loss, but only ${scope}; ${advice}`);
   if (graph.randomInputs.length > 0)
     warnings.push(
-      'dropout and other random ops are seeded per rank and step, so their noise depends on how the batch is split',
+      'dropout and other random ops are seeded per rank and pass, so their noise depends on how the batch is split',
     );
   return warnings;
 }

@@ -98,6 +98,8 @@ export class Coordinator {
    */
   readonly #blockedCalls = new Set<Hello>();
   #advances = 0;
+  /** The latest of the steps that the ranks have reported as their earliest chance to stop. */
+  #unreachedStep = 0;
   #quorum: Quorum = emptyQuorum;
   #lastTickMs: number;
   #state: { chunks: readonly Uint8Array[]; pendingRanks: Set<number>; onSent: OnSent } | undefined;
@@ -166,7 +168,7 @@ export class Coordinator {
         } else if (rank === undefined) {
           reject(connection, { class: 'configuration', reason: 'the first message must be a hello', retry: false });
         } else if (kind === 'stopRequest') {
-          this.#apply({ kind, rank, afterStep: this.#options.stopStep() });
+          this.#apply({ kind, rank, afterStep: Math.max(this.#options.stopStep(), this.#unreachedStep) });
         } else if (kind === 'validationReport') {
           this.#onValidationReport(rank, value);
         } else if (kind === 'gather') {
@@ -175,6 +177,7 @@ export class Coordinator {
           this.#options.onWarning?.(value);
         } else {
           if (kind === 'heartbeat') this.#losses.add(rank, value.step, value.losses);
+          if (kind === 'heartbeat') this.#unreachedStep = Math.max(this.#unreachedStep, value.unreachedStep ?? 0);
           if (kind === 'heartbeat' && value.totals) this.#stragglers.record(rank, value.totals);
           const knownAdvances = this.#quorum.joined.get(rank)?.startup?.advances ?? 0;
           if (kind === 'heartbeat' && (value.startup?.advances ?? 0) > knownAdvances) this.restartStartupTimeout();

@@ -91,6 +91,7 @@ export class Member {
   #left = false;
   #isDiagnosing = false;
   #step = 0;
+  #unreachedStep = 0;
   #losses: number[] = [];
   #totals: StepTotals | undefined;
 
@@ -210,6 +211,17 @@ export class Member {
     this.#losses.push(loss);
   }
 
+  /**
+   * Call after each micro-batch, with the earliest step after which this rank can still stop. Ranks do not wait for
+   * each other within a step, so a rank may be many micro-batches ahead of rank 0. Rank 0 is told at once, because it
+   * must not choose a final step that this rank has passed.
+   */
+  advanced(unreachedStep: number): void {
+    if (unreachedStep <= this.#unreachedStep) return;
+    this.#unreachedStep = unreachedStep;
+    this.#sendHeartbeat();
+  }
+
   /** Sends this rank's validation metrics. The response arrives through `onValidationDecision`. */
   reportValidation(value: ValidationReport): void {
     this.#sendHeartbeat();
@@ -327,8 +339,13 @@ export class Member {
   }
 
   #sendHeartbeat(): void {
-    const value = { step: this.#step, losses: this.#losses, totals: this.#totals, startup: this.#options.startup?.() };
-    this.#link?.send({ $case: 'heartbeat', value });
+    const progress = {
+      step: this.#step,
+      unreachedStep: this.#unreachedStep,
+      losses: this.#losses,
+      totals: this.#totals,
+    };
+    this.#link?.send({ $case: 'heartbeat', value: { ...progress, startup: this.#options.startup?.() } });
     this.#losses = [];
   }
 

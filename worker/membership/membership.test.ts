@@ -381,6 +381,16 @@ describe('membership over gRPC', () => {
     for (const m of members) assert.deepEqual(m.stops, [{ afterStep: 12, requestedBy: m.stops[0]?.requestedBy }]);
   });
 
+  it('does not stop at a step that a rank with faster micro-batches has passed', async () => {
+    const { coordinator } = await listen();
+    const members = group(coordinator);
+    await start(members);
+    members[1]!.member.advanced(13);
+    members[1]!.member.requestStop();
+    await Promise.all(members.map((m) => m.member.done({ step: 13, weightsDigest: 'w' })));
+    for (const m of members) assert.deepEqual(m.stops, [{ afterStep: 13, requestedBy: 1 }]);
+  });
+
   it('reports a port that is in use', async () => {
     const squatter = createServer().listen(0, host);
     await new Promise((resolve) => squatter.once('listening', resolve));

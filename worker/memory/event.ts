@@ -15,8 +15,8 @@ export interface Passes {
 
 /** One operation of the compute thread. Events are serializable and refer to graph entries and buckets by index. */
 export type Event =
-  /** Uploads one tensor of the batch. If `microBatch` is set, uploads only that micro-batch of the tensor. */
-  | { kind: 'feed'; feed: number; value: ValueId; microBatch?: number }
+  /** Uploads one tensor of the micro-batch. */
+  | { kind: 'feed'; feed: number; value: ValueId }
   | { kind: 'sampleRandom'; randomInput: number; value: ValueId }
   /** Uploads the PRNG keys that a compiled segment needs to generate `randomInputs`. */
   | { kind: 'randomKeys'; randomInputs: readonly number[]; value: ValueId }
@@ -38,8 +38,8 @@ export type Event =
   | { kind: 'average'; variable: number; first: number; bucket: number; offset: number; length: number }
   | { kind: 'constrain'; variable: number }
   /**
-   * Stores `value`, the sum of the gradients so far, in the accumulator `variable`. `isLast` marks the last step of
-   * gradient accumulation. In that step, the accumulator is reset to zero instead.
+   * Stores `value`, the sum of the gradients so far, in the accumulator `variable`. `isLast` marks a step's last
+   * micro-batch, after which the accumulator is reset to zero instead.
    */
   | { kind: 'accumulate'; variable: number; value: ValueId; isLast: boolean }
   /** Copies buckets that were all-reduced on the host back into their gradient buffer. */

@@ -42,20 +42,21 @@ export interface PlanRequest {
   singleRank?: boolean;
   /** Whether to free each value after its last use. If false, all values live until the end of the step. */
   recycling: boolean;
-  /** If above 1, `graph` accumulates the gradients of one micro-batch, and a step runs it this many times. */
-  microBatches?: number | undefined;
 }
 
 interface Schedules {
-  /** A step that starts with the previous step's all-reduces still in flight. */
+  /** A pass that starts with the previous step's all-reduces still in flight. */
   steady: Schedule;
-  /** A step with no all-reduce in flight: the first step, or a step after {@link Plan.drain}. */
+  /** A pass with no all-reduce in flight, such as the first pass of a job, or a pass after {@link Plan.drain}. */
   first: Schedule;
 }
 
-/** The serializable schedules for each kind of step, with the live bytes after each event. */
+/**
+ * The serializable schedules for each kind of pass, with the live bytes after each event. A pass is the forward and
+ * backward pass of one micro-batch. `steady` and `first` are for the last pass of a step.
+ */
 export interface Plan extends Schedules {
-  /** With gradient accumulation, the schedules of the steps that only accumulate. */
+  /** If a step has several micro-batches, the schedules of the earlier passes, which only accumulate gradients. */
   accumulating?: Schedules;
   /** Applies all pending reduced gradients. The variables can then be checkpointed. */
   drain: Schedule;
@@ -68,42 +69,33 @@ export interface Plan extends Schedules {
   prologue?: Schedule;
   /** Resident memory: variables, optimizer slots, constants and gradient buffers. */
   baseBytes: number;
-  /** Peak memory over all kinds of step. `peak.event` is an index into `steady.events`. */
+  /** Peak memory over all kinds of pass. `peak.event` is an index into `steady.events`. */
   peak: Peak;
 }
 
 export interface StepVariants {
   actions: readonly Action[];
   accumulating?: readonly Action[] | undefined;
-  /**
-   * Zeroes the summed loss after a step that only accumulates gradients. It is needed if a job uses both micro-batches
-   * and gradient accumulation. Gradients are then summed over several steps, but the loss is summed per step.
-   */
-  resetLoss?: readonly Action[] | undefined;
   finiteCheck?: readonly Action[] | undefined;
   prologue?: readonly Action[] | undefined;
 }
 
 /** Plans a step, identically on all ranks. Weights are updated only if there are buckets or `singleRank` is set. */
-export function planStep(request: PlanRequest & Pick<StepVariants, 'resetLoss'>): Plan {
-  const { graph, buckets, passes, resetLoss, singleRank = false } = request;
+export function planStep(request: PlanRequest): Plan {
+  const { graph, buckets, passes, singleRank = false } = request;
   const actionsOf = (accumulates: boolean) => stepActions(graph, buckets, { singleRank, passes, accumulates });
   const hasAccumulators = graph.variables.some(({ kind }) => kind === 'accumulated');
   return planMemory(
-    { actions: actionsOf(false), accumulating: hasAccumulators ? actionsOf(true) : undefined, resetLoss },
+    { actions: actionsOf(false), accumulating: hasAccumulators ? actionsOf(true) : undefined },
     request,
   );
 }
 
 export function planMemory(variants: StepVariants, request: Omit<PlanRequest, 'buckets' | 'passes'>): Plan {
   const { graph, nodeBytes, optimizerSlots, constraintBytes, singleRank = false, recycling } = request;
-  const { microBatches = 1 } = request;
   const baseBytes = persistentBytes(graph, optimizerSlots);
-  const last = withFrees(graph, variants.actions, recycling);
+  const events = withFrees(graph, variants.actions, recycling);
   const accumulating = withFrees(graph, variants.accumulating ?? [], recycling);
-  const stepEndingIn = (end: Event[]) => (microBatches === 1 ? end : repeatForMicroBatches(accumulating, end, request));
-  const events = stepEndingIn(last);
-  const hasAccumulatingSteps = microBatches === 1 ? variants.accumulating : variants.resetLoss;
   const finiteCheck = withFrees(graph, variants.finiteCheck ?? [], recycling);
   const simulated = (part: readonly Event[]) => simulate(graph, part, baseBytes, nodeBytes, constraintBytes);
   const scheduleOf = (part: readonly Event[]): Schedule => ({ events: part, liveBytes: simulated(part).liveBytes });
@@ -113,9 +105,7 @@ export function planMemory(variants: StepVariants, request: Omit<PlanRequest, 'b
   const { peak } = simulated(events);
   return {
     ...schedulesOf(events),
-    ...(hasAccumulatingSteps && {
-      accumulating: schedulesOf(stepEndingIn([...accumulating, ...(variants.resetLoss ?? [])])),
-    }),
+    ...(variants.accumulating && { accumulating: schedulesOf(accumulating) }),
     drain: scheduleOf(splitDeferred(graph, events, singleRank).deferred),
     ...(variants.finiteCheck && { finiteCheck: scheduleOf(finiteCheck) }),
     ...(variants.prologue && { prologue: scheduleOf(variants.prologue) }),
@@ -127,22 +117,25 @@ export function planMemory(variants: StepVariants, request: Omit<PlanRequest, 'b
   };
 }
 
+/** `count` consecutive passes that run the same schedule. */
+export interface RepeatedPass {
+  schedule: Schedule;
+  count: number;
+}
+
 /**
- * Repeats the events of a step once for each micro-batch. Only the first micro-batch applies the pending weight
- * updates, and only the last micro-batch reads the loss.
+ * Lists the passes of a step in order. The list has at most three entries, whatever the number of micro-batches.
+ * @param start `steady` if the first pass must apply the previous step's gradients
  */
-function repeatForMicroBatches(
-  accumulating: readonly Event[],
-  last: readonly Event[],
-  { graph, singleRank = false, microBatches = 1 }: Pick<PlanRequest, 'graph' | 'singleRank' | 'microBatches'>,
-): Event[] {
-  const earlier = accumulating.filter(({ kind }) => kind !== 'read');
-  return Array.from({ length: microBatches }, (_, microBatch) => {
-    const all = microBatch === microBatches - 1 ? last : earlier;
-    return (microBatch === 0 ? all : splitDeferred(graph, all, singleRank).current).map((event) =>
-      event.kind === 'feed' && graph.feeds[event.feed]?.part !== 'lossScale' ? { ...event, microBatch } : event,
-    );
-  }).flat();
+export function passesOfStep(plan: Plan, microBatches: number, start: keyof Schedules): RepeatedPass[] {
+  const { accumulating } = plan;
+  if (accumulating === undefined) return [{ schedule: plan[start], count: 1 }];
+  const passes = [
+    { schedule: accumulating[start], count: 1 },
+    { schedule: accumulating.first, count: microBatches - 2 },
+    { schedule: plan.first, count: 1 },
+  ];
+  return passes.filter(({ count }) => count > 0);
 }
 
 /** Splits `events` into `deferred` events, which apply the previous step's gradients, and `current` events. */
@@ -207,7 +200,7 @@ export const onePass: Passes = { all: [], perVariable: ['update'] };
 
 export interface ActionOptions {
   singleRank: boolean;
-  /** This step only accumulates gradients and skips the all-reduce. See accumulate.ts. */
+  /** This pass only accumulates gradients and skips the all-reduce. See accumulate.ts. */
   accumulates?: boolean;
   passes?: Passes | undefined;
 }
@@ -220,7 +213,7 @@ export interface ActionOptions {
  * - A bucket is submitted once its last part is ready.
  * - The loss and outputs are read last, so that waiting for them delays no gradient.
  *
- * With `singleRank` there are no buckets, and each variable is updated after its last use. A step that `accumulates`
+ * With `singleRank` there are no buckets, and each variable is updated after its last use. A pass that `accumulates`
  * marks nothing ready and updates only the variables that the program assigns.
  */
 export function stepActions(

@@ -34,7 +34,7 @@ export type LossName = BuiltinLoss | KerasLossName;
 
 /**
  * A mean whose denominator varies with the batch, like the state of Keras's `Mean` metric. Hayate adds up `sum` and
- * `count` over all ranks, accumulation steps and validation batches, and then divides. A total count of 0 gives 0.
+ * `count` over all ranks, micro-batches and validation batches, and then divides. A total count of 0 gives 0.
  * @example
  * const ofPositives: MetricFunction = (tf, y, p): SumAndCount => ({ sum: tf.sum(tf.mul(y, p)), count: tf.sum(y) });
  */
@@ -52,7 +52,7 @@ export interface SumAndCount {
  * A custom loss, like Keras's `loss(y_true, y_pred)` but already reduced. It must be synchronous and use only tf ops.
  * @param y the targets. If they have as many elements as the prediction, they get its shape. Otherwise the shape is
  * `[batchSize]` or `[batchSize, n]`. If the batch's `y` is a record, this is a record of tensors.
- * @param prediction `[batchSize, …]`; an array if the model has several outputs
+ * @param prediction `[batchSize, …]` for one micro-batch; an array if the model has several outputs
  * @param sampleWeight `[batchSize]`. If batches have sample weights, a function without this parameter is rejected.
  * @returns the scalar mean over the samples, or a {@link SumAndCount} for any other mean. If a list is returned, its
  * terms are added. A tensor of more than one element is rejected.

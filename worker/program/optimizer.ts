@@ -1,11 +1,11 @@
-/** A constant, a schedule, or a function of the update index (from 0). A negative or non-finite rate fails the job. */
+/** A constant, a schedule, or a function of the step (from 0). A negative or non-finite rate fails the job. */
 export type LearningRate = number | ((step: number) => number) | LearningRateSchedule;
 
 /** Linear warmup from 0 followed by decay, like Hugging Face's `get_cosine_schedule_with_warmup`. */
 export interface LearningRateSchedule {
   /** The learning rate at the end of the warmup. If there is no warmup, this is the initial rate. */
   peak: number;
-  /** The length of the warmup in optimizer updates. Default: 0. */
+  /** The length of the warmup in steps. Default: 0. */
   warmupSteps?: number;
   /** The warmup as a fraction of `totalSteps`, rounded up. An alternative to `warmupSteps`. Default: none. */
   warmupRatio?: number;
@@ -14,7 +14,7 @@ export interface LearningRateSchedule {
    * in PyTorch's `MultiStepLR`. Default: no decay.
    */
   decay?: 'cosine' | 'linear' | { milestones: readonly number[]; gamma: number };
-  /** The number of updates until the rate reaches `end`, including the warmup. Default: all updates of the job. */
+  /** The number of steps until the rate reaches `end`, including the warmup. Default: all steps of the job. */
   totalSteps?: number;
   /** The final rate. Default: 0. */
   end?: number;
@@ -34,17 +34,12 @@ export type Clip = { value: number } | { norm: number } | { globalNorm: number }
 export type WeightDecay = number | { rate: number; except?: readonly string[] | 'vectors' };
 
 interface SharedOptions {
-  /**
-   * The learning rate. A schedule counts optimizer updates, not steps. With gradient accumulation, one update takes
-   * several steps.
-   */
+  /** The learning rate. A schedule counts steps, and a step is one optimizer update. */
   learningRate: LearningRate;
   /** Gradient clipping, applied before weight decay. Default: none. */
   clip?: Clip;
   /** adamw uses decoupled decay (default: 0.01). Other optimizers add an L2 term to the gradient (default: 0). */
   weightDecay?: WeightDecay;
-  /** The number of steps per update. Their gradients are averaged and then all-reduced once. Default: 1. */
-  gradientAccumulationSteps?: number;
 }
 
 /**

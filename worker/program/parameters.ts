@@ -1,5 +1,7 @@
 import { nearest } from '@hayate/crds/nearest.ts';
 import { isObject } from '@hayate/crds/object-meta.ts';
+import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
+import { splitBatch } from '@hayate/crds/world-size.ts';
 import { ConfigurationError, callProgram, ProgramError } from '../errors/program-error.ts';
 import { validationSchema } from './check-validation.ts';
 import type { TrainingProgram } from './define.ts';
@@ -20,6 +22,43 @@ export function parseParameters(program: TrainingProgram, given: Readonly<Record
   }
   if (problems.length > 0) throw new ConfigurationError(problems);
   return parsed.data;
+}
+
+type Job = Pick<TrainingJobSpec, 'training' | 'checkpoint'>;
+
+/**
+ * Like {@link parseParameters}, but also rejects `gradientAccumulationSteps` in the parameters or in the program's
+ * optimizer. Users of other trainers expect that setting, so the error says which settings give the same training.
+ */
+export function parseJobParameters(program: TrainingProgram, job: Job, worldSize: number): unknown {
+  const given = job.training.parameters;
+  rejectAccumulation('training.parameters', given, job, worldSize);
+  const parameters = parseParameters(program, given);
+  const optimizer: unknown = callProgram('optimizer', () => program.optimizer(parameters));
+  rejectAccumulation("the program's optimizer", optimizer, job, worldSize);
+  return parameters;
+}
+
+function rejectAccumulation(where: string, settings: unknown, { training, checkpoint }: Job, worldSize: number): void {
+  const factor = isObject(settings) ? settings['gradientAccumulationSteps'] : undefined;
+  if (factor === undefined) return;
+  const problem = `${where} has gradientAccumulationSteps, but a step is one optimizer update, and its batch is split into micro-batches as memory requires`;
+  if (typeof factor !== 'number' || !Number.isInteger(factor) || factor <= 1)
+    throw new ConfigurationError([`${problem}; remove it`]);
+  const stepCounts = {
+    'training.steps': training.steps,
+    'training.parameters.validationEverySteps': training.parameters['validationEverySteps'],
+    'checkpoint.everySteps': checkpoint.everySteps,
+  };
+  const inUpdates = Object.entries(stepCounts).flatMap(([name, steps]) =>
+    typeof steps === 'number' ? `${name}: ${Math.ceil(steps / factor)}` : [],
+  );
+  const { batchSize } = splitBatch(training.globalBatchSize, worldSize);
+  throw new ConfigurationError([
+    `${problem}; remove it, and set training.globalBatchSize: ${factor * training.globalBatchSize}`,
+    `if your step counts meant batches, set ${inUpdates.join(', ')}`,
+    `to keep the samples per pass, also set training.microBatchSize: ${batchSize}`,
+  ]);
 }
 
 /** Calls the program's `validation.schedule`, and returns the program with the resulting interval filled in. */

@@ -50,8 +50,8 @@ describe('StartupPlanTracker', () => {
     assert.equal(peakBytes(), undefined);
     tracker.reserved({ peakBytes: 99.5, poolBytes: 200 });
     assert.equal(peakBytes(), 100);
-    tracker.built({ predictedPeakBytes: 90, gradientAccumulationSteps: 2 });
-    for (const expected of [90, 90, 90, undefined]) {
+    tracker.built({ predictedPeakBytes: 90 });
+    for (const expected of [90, 90, undefined]) {
       assert.equal(peakBytes(), expected);
       tracker.stepped();
     }

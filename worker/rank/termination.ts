@@ -83,7 +83,6 @@ export class StartupPlanTracker {
   readonly #device: string;
   #peakBytes: number | undefined;
   #poolBytes: number | undefined;
-  #stepsPerUpdate = 1;
   #steps = 0;
 
   constructor(device: string) {
@@ -95,9 +94,8 @@ export class StartupPlanTracker {
     this.#poolBytes = poolBytes;
   }
 
-  built(summary: { predictedPeakBytes: number; gradientAccumulationSteps: number }): void {
+  built(summary: { predictedPeakBytes: number }): void {
     this.#peakBytes = summary.predictedPeakBytes;
-    this.#stepsPerUpdate = summary.gradientAccumulationSteps;
   }
 
   stepped(): void {
@@ -106,9 +104,9 @@ export class StartupPlanTracker {
 
   /** If the engine ran out of memory in the first steps, adds the planned peak and pool size to `termination`. */
   attachTo(termination: Termination): Termination {
-    // A weight update is deferred to the following step. So the memory plan is known to fit only once the step after
-    // the first `stepsPerUpdate` steps has finished.
-    const hasFitted = this.#steps > this.#stepsPerUpdate;
+    // A weight update is deferred to the following step. So the memory plan is known to fit only once the second
+    // step has finished.
+    const hasFitted = this.#steps > 1;
     if (termination.reason !== 'OutOfMemory' || hasFitted || !this.#peakBytes) return termination;
     const sizes = { peakBytes: Math.ceil(this.#peakBytes), ...(this.#poolBytes && { poolBytes: this.#poolBytes }) };
     return { ...termination, startupPlan: { device: this.#device, ...sizes } };

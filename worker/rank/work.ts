@@ -222,6 +222,9 @@ function stepEventHandler(
         member.stepped(event.step, event.loss ?? Number.NaN, telemetry.stepTotals);
         if (event.warning !== undefined) log.warn(event.warning);
         return;
+      case 'microBatch':
+        telemetry.microBatchEnded(event);
+        return member.advanced(telemetry.unreachedStep);
       case 'recorded':
         return telemetry.recorded(event.recorded);
       case 'completions':

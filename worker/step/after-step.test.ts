@@ -4,8 +4,6 @@ import { type AfterStepInputs, afterStep } from './after-step.ts';
 const usual: AfterStepInputs = {
   step: 7,
   steps: 100,
-  accumulates: false,
-  gradientAccumulationSteps: 1,
   checkpointEverySteps: 10,
   isValidationStep: false,
   stopAfter: undefined,
@@ -25,13 +23,6 @@ describe('after a step', () => {
       shouldDrain: true,
     });
     assert.deepEqual(afterStep({ ...usual, step: 100 }), { ...none, shouldDrain: true });
-  });
-
-  it('a checkpoint waits until accumulated gradients have been applied', () => {
-    const accumulating = { ...usual, gradientAccumulationSteps: 4 };
-    assert.deepEqual(afterStep({ ...accumulating, step: 10, accumulates: true }), none);
-    assert.equal(afterStep({ ...accumulating, step: 12 }).shouldCheckpoint, true);
-    assert.equal(afterStep({ ...accumulating, step: 16 }).shouldCheckpoint, false);
   });
 
   it('training stops at the requested step, or earlier if validation is due', () => {

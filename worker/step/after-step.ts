@@ -2,8 +2,6 @@ export interface AfterStepInputs {
   /** Completed steps, including this one. */
   step: number;
   steps: number;
-  accumulates: boolean;
-  gradientAccumulationSteps: number;
   checkpointEverySteps: number;
   /** Whether checkpoint.everySeconds has passed, or a postponed checkpoint can now be taken. */
   isCheckpointTime?: boolean;
@@ -30,31 +28,12 @@ export interface AfterStep {
  * `isCheckpointTime` before they call this function.
  */
 export function afterStep(inputs: AfterStepInputs): AfterStep {
-  const {
-    step,
-    steps,
-    accumulates,
-    gradientAccumulationSteps,
-    checkpointEverySteps,
-    isValidationStep,
-    stopAfter = Infinity,
-  } = inputs;
-  const shouldValidate = !accumulates && isValidationStep;
+  const { step, steps, checkpointEverySteps, isValidationStep: shouldValidate, stopAfter = Infinity } = inputs;
+  const isLast = step === steps;
   // If validation is due after a stop was requested, stop now, and let the resumed run validate. Validation needs all
   // ranks, and other ranks may skip it because of the stop request.
-  const shouldStop = !accumulates && step < steps && (step >= stopAfter || (shouldValidate && stopAfter < Infinity));
-  // A checkpoint cannot store partly accumulated gradients, so delay a due checkpoint until the next optimizer update.
-  const isDue = step % checkpointEverySteps < gradientAccumulationSteps || inputs.isCheckpointTime === true;
-  const shouldCheckpoint = !accumulates && step < steps && isDue;
-  return {
-    shouldStop,
-    shouldValidate,
-    shouldCheckpoint,
-    shouldDrain:
-      shouldStop ||
-      shouldValidate ||
-      shouldCheckpoint ||
-      step === steps ||
-      (!accumulates && inputs.isSnapshotTime === true),
-  };
+  const shouldStop = !isLast && (step >= stopAfter || (shouldValidate && stopAfter < Infinity));
+  const shouldCheckpoint = !isLast && (step % checkpointEverySteps === 0 || inputs.isCheckpointTime === true);
+  const shouldDrain = isLast || shouldStop || shouldValidate || shouldCheckpoint || inputs.isSnapshotTime === true;
+  return { shouldStop, shouldValidate, shouldCheckpoint, shouldDrain };
 }

@@ -43,8 +43,7 @@ export class Checkpointer {
    * Whether a timed checkpoint or snapshot is due. All ranks must call this method in every step, because sharded
    * training decides with an all-reduce.
    */
-  poll(accumulates: boolean): Pick<AfterStepInputs, 'isCheckpointTime' | 'isSnapshotTime'> {
-    if (accumulates) return {};
+  poll(): Pick<AfterStepInputs, 'isCheckpointTime' | 'isSnapshotTime'> {
     const { clock, checkpointEverySeconds = Infinity } = this.#request;
     const startMs = this.#intervalStartMs;
     const isIntervalOver = startMs !== undefined && clock() >= startMs + 1000 * checkpointEverySeconds;

@@ -16,11 +16,7 @@ export interface StepDone {
   kind: 'step';
   /** The number of completed steps. */
   step: number;
-  /**
-   * This rank's loss, averaged over the last complete cycle of gradient accumulation. Until the first cycle is
-   * complete, the value is the mean of the steps so far. The mean of this value over all ranks is the loss of the
-   * global batch.
-   */
+  /** This rank's loss, averaged over its micro-batches. The mean over all ranks is the loss of the global batch. */
   loss: number | undefined;
   /**
    * The mean loss of this rank's samples, which is shown until the mean over all ranks is known. Unlike `loss`, it is
@@ -44,6 +40,16 @@ export interface StepDone {
   skippedSteps?: number;
   deviceMemory?: DeviceMemory;
   warning?: string;
+}
+
+/**
+ * A micro-batch has finished, and its step has more. The last micro-batch of a step is reported as {@link StepDone}.
+ */
+export interface MicroBatchDone {
+  kind: 'microBatch';
+  /** The number of finished micro-batches in the current step. */
+  done: number;
+  seconds: number;
 }
 
 export interface RunRequest {
@@ -88,6 +94,7 @@ export interface RunRequest {
 
 export type TrainingEvent =
   | StepDone
+  | MicroBatchDone
   /** With a `reason`, the warning also becomes a condition of the job. */
   | { kind: 'warning'; message: string; reason?: WarningReason }
   /** {@link RunRequest.snapshotBuffer} holds the state at `position`. */

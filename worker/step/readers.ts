@@ -6,18 +6,18 @@ export function readNow(engine: Engine): StepContext['reader'] {
   return (handle): Reading => ({ data: engine.read(handle), transfer: 0 });
 }
 
-/** Number of steps that may have reads in flight. */
-const maxStepsInFlight = 2;
+/** Number of passes that may have reads in flight. */
+const maxPassesInFlight = 2;
 const maxNumbers = 16;
 
 /**
- * Reads scalars such as the loss asynchronously, into memory that is reused two steps later. Larger tensors are read
+ * Reads scalars such as the loss asynchronously, into memory that is reused two passes later. Larger tensors are read
  * synchronously.
  */
 export class StepReader {
   readonly #engine: Engine;
-  readonly #memory = new Float32Array(new SharedArrayBuffer(4 * maxNumbers * maxStepsInFlight));
-  #steps = 0;
+  readonly #memory = new Float32Array(new SharedArrayBuffer(4 * maxNumbers * maxPassesInFlight));
+  #passes = 0;
 
   constructor(engine: Engine) {
     this.#engine = engine;
@@ -26,13 +26,13 @@ export class StepReader {
   readonly read = (handle: Handle, which: number): Reading => {
     const numbers = elementsOf(handle.shape);
     if (numbers !== 1 || handle.dtype !== 'float32' || which >= maxNumbers) return readNow(this.#engine)(handle, which);
-    const at = (this.#steps % maxStepsInFlight) * maxNumbers + which;
+    const at = (this.#passes % maxPassesInFlight) * maxNumbers + which;
     const data = this.#memory.subarray(at, at + 1);
     return { data, transfer: this.#engine.send(handle, data) };
   };
 
-  /** Advances to the next step. Call it after all operations of the current step have been enqueued. */
+  /** Advances to the next pass. Call it after all operations of the current pass have been enqueued. */
   next(): void {
-    this.#steps += 1;
+    this.#passes += 1;
   }
 }

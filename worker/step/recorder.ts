@@ -76,7 +76,7 @@ export class StepRecorder {
     if (event.kind === 'await' && this.#hasBegunBackward) this.#waiting = { bucket: event.bucket, needed: now };
   }
 
-  /** Called after the last event of a step. */
+  /** Called after the last event of a pass. */
   pause(): void {
     this.#startActivity({ kind: 'between', layer: 0 });
   }

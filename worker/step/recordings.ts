@@ -20,15 +20,18 @@ export class Recordings {
     this.#startStep = startStep;
   }
 
-  /** Returns the recorder for the one-based `step`, if any. A recording lasts until the end of the following step. */
-  recorderOf(step: number): StepRecorder | undefined {
-    if (this.#current === undefined && step - this.#startStep >= this.#next) {
+  /**
+   * Returns the recorder for a pass of the one-based `step`, if any. A recording covers the last pass of a step, which
+   * sends the gradients, and the first pass of the following step, which waits for them.
+   */
+  recorderOf(step: number, { isFirst, isLast } = { isFirst: true, isLast: true }): StepRecorder | undefined {
+    if (isLast && this.#current === undefined && step - this.#startStep >= this.#next) {
       // Free the timestamps of any recording that the `ended` method has discarded. That method cannot free them
       // itself, because all-reduces may still be writing timestamps when it is called.
       this.#options.clock.clear();
       this.#current = { step, recorder: new StepRecorder(this.#options, step) };
     }
-    return this.#current?.recorder;
+    return isFirst || this.#current?.step === step ? this.#current?.recorder : undefined;
   }
 
   /**

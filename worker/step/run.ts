@@ -17,9 +17,9 @@ export async function runTraining(request: RunRequest): Promise<Finished> {
 
   while (trainer.shouldContinue()) {
     checkpointer.beforeStep();
-    const due = await trainer.step((step, accumulates) => ({
+    const due = await trainer.step((step) => ({
       isValidationStep: validator?.isDue(step) === true,
-      ...checkpointer.poll(accumulates),
+      ...checkpointer.poll(),
     }));
     if (due.shouldValidate) await (due.shouldStop ? validator?.cancel() : validator?.run());
     await checkpointer.save(due);

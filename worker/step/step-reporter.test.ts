@@ -40,18 +40,26 @@ describe("a rank's own loss", () => {
       model: (tf) =>
         tf.sequential({ layers: [tf.layers.dense({ inputShape: [2, 1], units: 3, kernelInitializer: 'zeros' })] }),
       loss: 'sparseSoftmaxCrossEntropy',
-      optimizer: () => ({ kind: 'sgd', learningRate: 1e-9, gradientAccumulationSteps: 2 }),
-      data: () => [1, -100, 2, 2].map((label) => ({ x: Float32Array.of(0, 0), y: Int32Array.of(0, label) })),
+      optimizer: () => ({ kind: 'sgd', learningRate: 1e-9 }),
+      data: () => [Int32Array.of(0, 1, 0, -100), Int32Array.of(0, 2, 0, 2)].map((y) => ({ x: new Float32Array(4), y })),
     };
     const engine = await openTestEngine('wasm');
-    const training = await buildTraining({ program, parameters: {}, batchSize: 1, seed: 7, recycling: true, engine });
-    // Of the 10 tokens of each update, this rank has 3 and then 4.
+    const training = await buildTraining({
+      program,
+      parameters: {},
+      batchSize: 2,
+      microBatchSize: 1,
+      seed: 7,
+      recycling: true,
+      engine,
+    });
+    // Of the 10 tokens of each step, this rank has 3 and then 4.
     const reducer = Object.assign(singleRankReducer(training), { awaitCounts: () => Float32Array.of(10) });
-    const steps = postedOf(await trainSingleRank(training, { steps: 4, worldSize: 2, reducer }), 'step');
+    const steps = postedOf(await trainSingleRank(training, { steps: 2, worldSize: 2, reducer }), 'step');
     const relative = (loss = Number.NaN) => Number((loss / Math.log(3)).toFixed(5));
     assert.deepEqual(
       steps.map(({ loss, ownLoss }) => [relative(loss), relative(ownLoss)]),
-      [0.8, 0.6, 0.6, 0.8].map((share) => [share, 1]),
+      [0.6, 0.8].map((share) => [share, 1]),
     );
   });
 });

@@ -4,18 +4,18 @@ import { AllReduceError } from '../errors/all-reduce-error.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
 import type { Deviations } from './deviations.ts';
 import type { GradientReducer } from './gradient-reducer.ts';
-import type { StepDone } from './messages.ts';
+import type { MicroBatchDone, StepDone } from './messages.ts';
 import type { Reading } from './step-context.ts';
 import type { Weights } from './weights.ts';
 
-/** A step that may still be running on the device. */
-export interface InFlightStep {
-  /** The number of completed steps, including this step. */
+/** The pass of one micro-batch, which may still be running on the device. */
+export interface InFlightPass {
+  /** The one-based step that the pass belongs to. */
   step: number;
-  /** True if the step only accumulates gradients, and a later step runs the optimizer update. */
-  accumulates: boolean;
+  /** The zero-based position of the micro-batch in its step. */
+  index: number;
   startedMs: number;
-  /** When the loss reached the host. This marks the end of the step, even if the step is reported much later. */
+  /** When the loss reached the host. This marks the end of the pass, even if the pass is reported much later. */
   endedMs?: number;
   dataSeconds: number;
   exposedSeconds: number;
@@ -34,17 +34,20 @@ export interface StepReporterOptions {
   deviations: Deviations;
   /** Monotonic milliseconds. */
   clock: () => number;
-  post: (done: StepDone) => void;
+  post: (done: StepDone | MicroBatchDone) => void;
 }
 
-/** Completes steps in order: waits for the loss, checks that it is finite, and reports the step. */
+/**
+ * Sums over the passes of a step. `loss`, `lossWeight` and `finitePasses` leave out a pass whose loss is not finite.
+ */
+const noPasses = { loss: 0, lossWeight: 0, finitePasses: 0, seconds: 0, dataSeconds: 0, exposedSeconds: 0 };
+
+/** Completes passes in order: waits for the loss, checks that it is finite, and reports the micro-batch or the step. */
 export class StepReporter {
   readonly #options: StepReporterOptions;
   #loss: number | undefined;
   #ownLoss: number | undefined;
-  /** Running totals of the steps since the last optimizer update, for gradient accumulation. */
-  #window = { loss: 0, weight: 0, steps: 0 };
-  #isFirstWindow = true;
+  #sums = { ...noPasses };
   #lastMs = -Infinity;
 
   constructor(options: StepReporterOptions) {
@@ -59,60 +62,60 @@ export class StepReporter {
    * @param hasPendingUpdate whether gradient buckets are in flight
    * @throws NonFiniteError or AllReduceError
    */
-  end(inFlight: InFlightStep, hasPendingUpdate: boolean): void {
-    const { step, startedMs, dataSeconds, exposedSeconds, loss: reading, squaredNorm, roundingError } = inFlight;
-    const { training, reducer, weights, deviations, clock, post } = this.#options;
-    const { engine } = training.request;
-    for (const read of [reading, squaredNorm, roundingError]) {
-      if (read !== undefined) engine.transfers?.wait(read.transfer);
+  end(pass: InFlightPass, hasPendingUpdate: boolean): void {
+    const { step, index, startedMs, endedMs, lossWeight = 1 } = pass;
+    const { training, reducer, weights, clock, post } = this.#options;
+    for (const read of [pass.loss, pass.squaredNorm, pass.roundingError]) {
+      if (read !== undefined) training.request.engine.transfers?.wait(read.transfer);
     }
     reducer.check();
-    const gradientNorm = Math.sqrt(squaredNorm?.data[0] ?? -1);
-    const quantizationError = inFlight.accumulates ? undefined : roundingError?.data[0];
-    const loss = reading?.data[0] ?? Number.NaN;
-    if (!Number.isFinite(loss) && training.skipVote === undefined) {
+    const loss = pass.loss?.data[0] ?? Number.NaN;
+    const sums = this.#sums;
+    if (Number.isFinite(loss)) {
+      sums.loss += loss;
+      sums.lossWeight += lossWeight;
+      sums.finitePasses += 1;
+    } else if (training.skipVote === undefined) {
       if (hasPendingUpdate) this.#awaitAllReduce();
       weights.diagnose(step - 2);
       throw new NonFiniteError(step - 1, 'the loss');
     }
-    this.#record(loss, inFlight);
+    const sinceMs = Math.max(startedMs, this.#lastMs);
+    this.#lastMs = Math.max(sinceMs, endedMs ?? clock());
+    const seconds = (this.#lastMs - sinceMs) / 1000;
+    sums.seconds += seconds;
+    sums.dataSeconds += pass.dataSeconds;
+    sums.exposedSeconds += pass.exposedSeconds + reducer.waitedSeconds();
+    const done = index + 1;
+    post(done < training.strategy.microBatches ? { kind: 'microBatch', done, seconds } : this.#endStep(pass));
+  }
+
+  #endStep({ step, squaredNorm, roundingError }: InFlightPass): StepDone {
+    const { training, weights, deviations } = this.#options;
+    const { engine } = training.request;
+    const { loss, lossWeight, finitePasses, ...times } = this.#sums;
+    this.#sums = { ...noPasses };
+    if (finitePasses > 0) this.#loss = loss / finitePasses;
+    if (lossWeight > 0) this.#ownLoss = loss / lossWeight;
+    const gradientNorm = Math.sqrt(squaredNorm?.data[0] ?? -1);
+    const quantizationError = roundingError?.data[0];
     const measuredPeakBytes = engine.peakBytes();
     const device = engine.deviceMemory();
     const warning = deviations.warning({ peakBytes: measuredPeakBytes, device });
-    const sinceMs = Math.max(startedMs, this.#lastMs);
-    this.#lastMs = Math.max(sinceMs, inFlight.endedMs ?? clock());
-    post({
+    return {
       kind: 'step',
       step,
       loss: this.#loss,
       ownLoss: this.#ownLoss,
-      learningRate: weights.schedule.learningRateOf(step - 1),
-      seconds: (this.#lastMs - sinceMs) / 1000,
-      dataSeconds,
-      exposedSeconds: exposedSeconds + reducer.waitedSeconds(),
+      learningRate: weights.learningRateOf(step - 1),
+      ...times,
       measuredPeakBytes,
       ...(Number.isFinite(gradientNorm) && { gradientNorm }),
       ...(Number.isFinite(quantizationError) && { quantizationError }),
       ...(weights.skippedSteps > 0 && { skippedSteps: weights.skippedSteps }),
       ...(device !== undefined && { deviceMemory: device }),
       ...(warning !== undefined && { warning }),
-    });
-  }
-
-  #record(loss: number, { accumulates, lossWeight = 1 }: InFlightStep): void {
-    const sums = this.#window;
-    if (Number.isFinite(loss)) {
-      sums.loss += loss;
-      sums.weight += lossWeight;
-      sums.steps++;
-    }
-    if (sums.steps > 0 && (!accumulates || this.#isFirstWindow)) {
-      this.#loss = sums.loss / sums.steps;
-      if (sums.weight > 0) this.#ownLoss = sums.loss / sums.weight;
-    }
-    if (accumulates) return;
-    this.#window = { loss: 0, weight: 0, steps: 0 };
-    this.#isFirstWindow = false;
+    };
   }
 
   /**

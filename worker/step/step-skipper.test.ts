@@ -6,16 +6,16 @@ import type { Batch, LossFunction, OptimizerOptions, TrainingProgram } from '../
 import type { RunRequest } from './messages.ts';
 import { bits, postedOf, type SingleRankResult, trainSingleRank } from './testing/train-single-rank.ts';
 
-/** Each number seeds one batch, so NaN gives a batch of NaN. */
-const normalized = (seeds: readonly number[], optimizer: OptimizerOptions): TrainingProgram => ({
+/** Each list is a step, and each number seeds one micro-batch, so NaN gives a micro-batch of NaN. */
+const normalized = (steps: readonly (readonly number[])[], optimizer: OptimizerOptions): TrainingProgram => ({
   model: (tf) =>
     tf.sequential({ layers: [tf.layers.dense({ inputShape: [3], units: 2 }), tf.layers.batchNormalization({})] }),
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer: () => optimizer,
   data: ({ startStep }) =>
-    seeds.slice(startStep).map((seed) => ({
-      x: Float32Array.from({ length: 12 }, (_, at) => Math.sin(seed * (at + 1))),
-      y: Int32Array.of(0, 1, 1, 0),
+    steps.slice(startStep).map((seeds) => ({
+      x: Float32Array.from(seeds.flatMap((seed) => Array.from({ length: 12 }, (_, at) => Math.sin(seed * (at + 1))))),
+      y: Int32Array.from(seeds.flatMap(() => [0, 1, 1, 0])),
     })),
 });
 
@@ -40,32 +40,47 @@ for (const name of ['wasm', 'xla'] as const) {
     });
     afterEach(() => engine.dispose());
 
-    const train = async (program: TrainingProgram, maxSkippedSteps: number, changes: Partial<RunRequest>) => {
-      const request = { program, parameters: {}, batchSize: 4, seed: 7, recycling: true, engine, maxSkippedSteps };
+    const train = async (
+      program: TrainingProgram,
+      maxSkippedSteps: number,
+      changes: Partial<RunRequest>,
+      microBatches = 1,
+    ) => {
+      const batch = { batchSize: 4 * microBatches, microBatchSize: 4 };
+      const request = { program, parameters: {}, ...batch, seed: 7, recycling: true, engine, maxSkippedSteps };
       // XLA rounds differently if updates are fused into the backward pass, so the reference uses buckets too.
       return await trainSingleRank(await buildTraining({ ...request, singleRank: maxSkippedSteps > 0 }), changes);
     };
 
-    for (const [optimizer, seeds, kept] of [
-      [{ kind: 'adamw', learningRate: 0.1 }, [NaN, 1, 2, NaN, 3, 4, NaN], [1, 2, 3, 4]],
+    for (const [optimizer, seeds] of [
+      [{ kind: 'adamw', learningRate: 0.1 }, [[NaN], [1], [2], [NaN], [3], [4], [NaN]]],
       [
-        { kind: 'adam', learningRate: 0.1, clip: { globalNorm: 1 }, gradientAccumulationSteps: 2 },
-        [1, 2, NaN, 3, 4, 5, 6, NaN, 7, 8, NaN],
-        [1, 2, 4, 5, 7, 8],
+        { kind: 'adam', learningRate: 0.1, clip: { globalNorm: 1 } },
+        [
+          [1, 2],
+          [NaN, 3],
+          [4, 5],
+          [6, NaN],
+          [7, 8],
+          [NaN, NaN],
+        ],
       ],
     ] as const) {
       it(`ends with the state of a run without those batches, also after resuming: ${optimizer.kind}`, async () => {
-        const expected = tensorBits(await train(normalized(kept, optimizer), 0, { steps: kept.length }));
-        const [program, steps] = [normalized(seeds, optimizer), seeds.length];
-        const whole = await train(program, 3, { steps });
+        const microBatches = seeds[0].length;
+        const kept = seeds.filter((step: readonly number[]) => !step.some(Number.isNaN));
+        const expected = tensorBits(await train(normalized(kept, optimizer), 0, { steps: kept.length }, microBatches));
+        const program = normalized(seeds, optimizer);
+        const steps = seeds.length;
+        const whole = await train(program, 3, { steps }, microBatches);
         assert.deepEqual(tensorBits(whole), expected);
         assert.deepEqual(
           postedOf(whole, 'step').filter(({ loss, warning }) => Number.isNaN(loss) || warning),
           [],
         );
 
-        const { state } = (await train(program, 3, { steps: 4 })).finished;
-        const resumed = await train(program, 3, { steps, state });
+        const { state } = (await train(program, 3, { steps: 4 }, microBatches)).finished;
+        const resumed = await train(program, 3, { steps, state }, microBatches);
         assert.deepEqual(tensorBits(resumed), expected);
         assert.equal(postedOf(resumed, 'step').at(-1)?.skippedSteps, 3);
       });

@@ -55,18 +55,19 @@ export class StepSkipper {
     this.#averages = this.#copyAverages();
   }
 
+  /** Call after each pass. Synchronizes with the device. */
+  checkLoss({ engine }: StepContext, loss: Reading): void {
+    engine.transfers?.wait(loss.transfer);
+    this.#foundNonFinite ||= !allFinite(loss.data);
+  }
+
   /**
-   * Call after each backward pass, with the one-based `step`. Unless `accumulates` is set, awaits all gradients and
-   * then applies or discards them. Synchronizes with the device.
+   * Call after the last pass of the one-based `step`. Awaits all gradients, and then applies or discards them.
    * @returns the seconds that this thread blocked on all-reduces
    * @throws NonFiniteError if `maxSkippedSteps` steps have already been skipped
    */
-  endStep(context: StepContext, step: number, accumulates: boolean, loss: Reading): number {
-    const { engine, reducer } = context;
-    engine.transfers?.wait(loss.transfer);
-    this.#foundNonFinite ||= !allFinite(loss.data);
-    if (accumulates) return 0;
-
+  endStep(context: StepContext, step: number): number {
+    const { reducer } = context;
     const { exposedSeconds } = trainStep(this.#waits, context, [], step);
     const hasFiniteGradients = this.#checkGradients(context, step);
     reducer.submitCounts(this.#voteBucket, Float32Array.of(Number(this.#foundNonFinite || !hasFiniteGradients)));
@@ -115,7 +116,7 @@ export class StepSkipper {
     this.#foundNonFinite = false;
   }
 
-  /** Backs up the moving averages. They change during gradient accumulation, so a skipped step must restore them. */
+  /** Backs up the moving averages. They change with each micro-batch, so a skipped step must restore them. */
   #copyAverages(): Map<number, Float32Array> {
     const { graph, plan, request } = this.#request.training;
     const averaged = plan.accumulating ? graph.variables.filter(({ kind }) => kind === 'averaged') : [];

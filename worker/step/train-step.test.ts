@@ -74,7 +74,7 @@ async function openGroup(
     const reducer = device
       ? new DeviceReducer(engine, device.allReduce, buckets)
       : new HostReducer(engine, group.onHost(rank));
-    const weights = new Weights(engine, graph.variables, optimizer, worldSize, initial, 1);
+    const weights = new Weights(engine, graph.variables, optimizer, initial, { worldSize, steps: 1, microBatches: 1 });
     const ledger = openLedger(engine, graph, weights);
     const made = program.data(
       withTf({

@@ -14,19 +14,26 @@ export interface StepResult {
   read: Reading[];
 }
 
+export interface PassOptions {
+  /** The zero-based number of the pass in the whole job. It seeds the random inputs, such as dropout masks. */
+  pass?: number;
+  /** Timestamps each event. */
+  recorder?: StepRecorder | undefined;
+}
+
 /**
- * Runs one training step by executing the planned events in order. Weights are updated with the previous step's
- * all-reduced gradients. `step` is zero-based. `batch` has one array per graph input. `recorder` timestamps each event.
+ * Runs one pass of a training step by executing the planned events in order. Weights are updated with the previous
+ * step's all-reduced gradients. `step` is zero-based. `batch` has one array per graph input.
  */
 export function trainStep(
   { events, liveBytes }: Schedule,
   context: StepContext,
   batch: readonly HostData[],
   step: number,
-  recorder?: StepRecorder,
+  { pass = step, recorder }: PassOptions = {},
 ): StepResult {
   const result: StepResult = { exposedSeconds: 0, read: [] };
-  const now: CurrentStep = { batch, step, result, isTimed: recorder?.needsTimesOf(step + 1) === true };
+  const now: CurrentStep = { batch, step, pass, result, isTimed: recorder?.needsTimesOf(step + 1) === true };
   for (const [index, event] of events.entries()) {
     recorder?.before(event);
     try {
@@ -44,6 +51,7 @@ export function trainStep(
 interface CurrentStep {
   batch: readonly HostData[];
   step: number;
+  pass: number;
   result: StepResult;
   isTimed: boolean;
 }
@@ -51,16 +59,14 @@ interface CurrentStep {
 const handlers: {
   [K in Event['kind']]: (event: Extract<Event, { kind: K }>, context: StepContext, now: CurrentStep) => void;
 } = {
-  feed: ({ value, feed, microBatch }, context, { batch }) => {
+  feed: ({ value, feed }, context, { batch }) => {
     const data = batch[feed] as HostData;
-    if (!microBatch) checkIndices(context.graph.feeds[feed] as Feed, data);
-    if (microBatch === undefined) return upload(context, value, data);
-    const length = elementsOf((context.graph.values[value] as Value).shape);
-    upload(context, value, data.subarray(microBatch * length, (microBatch + 1) * length));
+    checkIndices(context.graph.feeds[feed] as Feed, data);
+    upload(context, value, data);
   },
-  sampleRandom: ({ value, randomInput }, context, { step }) => sampleRandomInput(context, value, randomInput, step),
-  randomKeys: ({ value, randomInputs }, context, { step }) =>
-    upload(context, value, randomKeys(context, randomInputs, step)),
+  sampleRandom: ({ value, randomInput }, context, { pass }) => sampleRandomInput(context, value, randomInput, pass),
+  randomKeys: ({ value, randomInputs }, context, { pass }) =>
+    upload(context, value, randomKeys(context, randomInputs, pass)),
   optimizerScalars: ({ value, isDeferred }, context, { step }) =>
     upload(context, value, context.optimizer.scalarsOf(isDeferred ? step - 1 : step)),
   run: ({ node: id }, { graph, engine, ledger }) => {
@@ -114,15 +120,15 @@ function upload({ graph, engine, ledger }: StepContext, id: number, data: HostDa
   ledger.hold(id, engine.upload(data, shape, dtype, storage));
 }
 
-function randomKeys({ graph, seed, rank }: StepContext, randomInputs: readonly number[], step: number): Int32Array {
+function randomKeys({ graph, seed, rank }: StepContext, randomInputs: readonly number[], pass: number): Int32Array {
   const keyOf = (randomInput: number) =>
-    uniformOf(graph.randomInputs[randomInput] as RandomInput, randomInput, { seed, step, rank })?.key;
+    uniformOf(graph.randomInputs[randomInput] as RandomInput, randomInput, { seed, pass, rank })?.key;
   return Int32Array.from(randomInputs.flatMap((randomInput) => keyOf(randomInput) ?? []));
 }
 
-function sampleRandomInput(context: StepContext, id: number, index: number, step: number): void {
+function sampleRandomInput(context: StepContext, id: number, index: number, pass: number): void {
   const { graph, seed, rank } = context;
   const numbers = new Float32Array(elementsOf(graph.values[id]!.shape));
-  sampleInto(graph.randomInputs[index]!, index, { seed, step, rank }, numbers);
+  sampleInto(graph.randomInputs[index]!, index, { seed, pass, rank }, numbers);
   upload(context, id, numbers);
 }

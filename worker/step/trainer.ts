@@ -1,37 +1,34 @@
+import { setImmediate } from 'node:timers/promises';
 import { type Counters, countersOf, type TrainingState } from '../checkpoint/state.ts';
 import { takeShards } from '../checkpoint/state-buffer.ts';
 import { type RecordedStep, recordedBuckets } from '../communication/timeline/recorded-step.ts';
 import { peakBytes } from '../compile/budget/peak.ts';
-import { globalBatchSizeOf } from '../compile/build.ts';
 import { stateLayout } from '../compile/initial-state.ts';
-import { feedSpecs } from '../data/batch.ts';
-import type { PreparedBatch } from '../data/queue.ts';
-import { streamCount } from '../data/shards/order.ts';
-import type { DataShard, StepRange } from '../data/source.ts';
+import type { Schedule } from '../memory/event.ts';
+import { passesOfStep } from '../memory/plan.ts';
 import { type AfterStep, type AfterStepInputs, afterStep } from './after-step.ts';
 import { Constraints } from './constraints.ts';
-import { DataStallDetector } from './data-stall.ts';
 import { Deviations } from './deviations.ts';
-import { LossScales, type ScaledBatch } from './loss-scales.ts';
 import type { Finished, RunRequest } from './messages.ts';
+import { MicroBatchSource } from './micro-batches.ts';
 import { StepReader } from './readers.ts';
 import { Recordings } from './recordings.ts';
 import type { Reading, StepContext } from './step-context.ts';
-import { type InFlightStep, StepReporter } from './step-reporter.ts';
+import { type InFlightPass, StepReporter } from './step-reporter.ts';
 import { StepSkipper } from './step-skipper.ts';
 import { trainStep } from './train-step.ts';
 import { openLedger, Weights } from './weights.ts';
 
-/** Tells whether validation, a checkpoint or a snapshot is due. It is called once per step, after the backward pass. */
-type DueAfter = (
-  step: number,
-  accumulates: boolean,
-) => Pick<AfterStepInputs, 'isValidationStep' | 'isCheckpointTime' | 'isSnapshotTime'>;
+/** Tells whether validation, a checkpoint or a snapshot is due. It is called once per step, after its last pass. */
+type DueAfter = (step: number) => Pick<AfterStepInputs, 'isValidationStep' | 'isCheckpointTime' | 'isSnapshotTime'>;
 
 /**
- * Runs the training steps of one rank and owns its weights. Steps are pipelined in two ways. The optimizer update of
- * step N runs during the forward pass of step N + 1. A GPU also receives step N + 1 before the host reads the loss of
- * step N. The pipeline is drained before validation, before a checkpoint or an in-memory snapshot, and at the end.
+ * Runs the training steps of one rank and owns its weights. A step is one optimizer update. It has one pass, forward
+ * and backward, for each micro-batch.
+ *
+ * Steps are pipelined in two ways. The optimizer update of step N runs during the first forward pass of step N + 1. A
+ * GPU also receives each pass before the host reads the loss of the previous pass. The pipeline is drained before
+ * validation, before a checkpoint or an in-memory snapshot, and at the end.
  */
 export class Trainer {
   readonly weights: Weights;
@@ -42,23 +39,17 @@ export class Trainer {
   drainMs: number | undefined;
   readonly #request: RunRequest;
   readonly #stepContext: StepContext;
-  readonly #batches: AsyncIterator<PreparedBatch>;
-  readonly #shard: DataShard & StepRange & { globalBatchSize: number };
-  /** If batches are padded, this mask is 1 for real samples and 0 for padding. It is an extra input of each step. */
-  readonly #sampleMask: Float32Array | undefined;
-  readonly #lossScales: LossScales | undefined;
+  readonly #microBatches: MicroBatchSource;
   readonly #losses: StepReader;
   readonly #constraints: Constraints;
   readonly #skipper: StepSkipper | undefined;
   readonly #reporter: StepReporter;
   readonly #recordings: Recordings | undefined;
-  readonly #dataStalls = new DataStallDetector();
   #completedSteps: number;
-  #dataMs = 0;
   /** The gradients of the last step have not been applied yet. */
   #hasPendingUpdate = false;
-  /** The step whose loss has not been read from the device yet. */
-  #inFlight: InFlightStep | undefined;
+  /** The pass whose loss has not been read from the device yet. */
+  #inFlight: InFlightPass | undefined;
   #stop: Pick<Finished, 'stopped' | 'stoppedEarly'> | undefined;
 
   constructor(request: RunRequest) {
@@ -66,7 +57,8 @@ export class Trainer {
     const { graph } = training;
     const { engine, seed } = training.request;
     const held = takeShards(state, stateLayout(training, { rank }));
-    const weights = new Weights(engine, graph.variables, training.optimizer, worldSize, held, steps);
+    const job = { worldSize, steps, microBatches: training.strategy.microBatches };
+    const weights = new Weights(engine, graph.variables, training.optimizer, held, job);
     const ledger = openLedger(engine, graph, weights, request);
     this.#request = request;
     this.#completedSteps = state.step;
@@ -86,10 +78,7 @@ export class Trainer {
     const deviations = new Deviations(graph, peakBytes(training), ledger);
     this.#reporter = new StepReporter({ training, reducer, weights, deviations, clock, post });
     this.#recordings = openRecordings(request);
-    this.#shard = shardOf(request);
-    this.#sampleMask = training.request.paddingSamples ? sampleMaskOf(this.#shard) : undefined;
-    this.#batches = training.data.training(feedSpecs(graph), this.#shard);
-    this.#lossScales = training.counts && new LossScales(training.counts, request, this, () => this.#load());
+    this.#microBatches = new MicroBatchSource(request, this);
     if (training.plan.prologue) trainStep(training.plan.prologue, this.context, [], state.step);
     engine.resetPeak();
   }
@@ -120,30 +109,20 @@ export class Trainer {
    */
   async step(dueAfter: DueAfter): Promise<AfterStep> {
     const { training, steps, checkpointEverySteps, stopAfter } = this.#request;
-    const { gradientAccumulationSteps = 1 } = training.optimizer;
     const step = this.#completedSteps + 1;
-    const accumulates = step < this.weights.schedule.windowEnd(step - 1);
-
-    this.#pollInFlight();
-    const { feeds, ...timing } = await this.#nextBatch();
-    const current = { step, accumulates, ...timing, ...this.#forwardBackward(feeds, accumulates) };
+    const lastPass = await this.#runPasses();
     this.#completedSteps = step;
-    this.#reportInFlight();
 
-    const position = { step, steps, accumulates, gradientAccumulationSteps, checkpointEverySteps };
-    const due = afterStep({ ...position, ...dueAfter(step, accumulates), stopAfter: stopAfter() });
+    const due = afterStep({ step, steps, checkpointEverySteps, ...dueAfter(step), stopAfter: stopAfter() });
     const { shouldStop, shouldDrain } = due;
     if (shouldStop) this.stop();
-    this.#recordings?.ended(step, shouldDrain || accumulates);
-    const exposedBefore = current.exposedSeconds;
-    if (this.#skipper !== undefined) {
-      current.exposedSeconds += this.#skipper.endStep(this.#stepContext, step, accumulates, current.loss as Reading);
-    } else if (shouldDrain) {
-      current.exposedSeconds += trainStep(training.plan.drain, this.#stepContext, [], step).exposedSeconds;
-    }
-    this.drainMs = shouldDrain ? 1000 * (current.exposedSeconds - exposedBefore) : undefined;
-    this.#hasPendingUpdate = !shouldDrain && !accumulates && this.#skipper === undefined;
-    this.#inFlight = current;
+    this.#recordings?.ended(step, shouldDrain);
+    let drainSeconds = 0;
+    if (this.#skipper !== undefined) drainSeconds = this.#skipper.endStep(this.#stepContext, step);
+    else if (shouldDrain) drainSeconds = trainStep(training.plan.drain, this.#stepContext, [], step).exposedSeconds;
+    this.drainMs = shouldDrain ? 1000 * drainSeconds : undefined;
+    this.#hasPendingUpdate = !shouldDrain && this.#skipper === undefined;
+    this.#inFlight = { ...lastPass, exposedSeconds: lastPass.exposedSeconds + drainSeconds };
     this.#pollInFlight();
     if (shouldDrain || this.#inFlight.endedMs !== undefined) this.#reportInFlight();
     return due;
@@ -151,16 +130,14 @@ export class Trainer {
 
   position(): Counters {
     const { state: start } = this.#request;
-    const { startSample, globalBatchSize, dataStreams } = this.#shard;
-    const samples = startSample + (this.#completedSteps - start.step) * globalBatchSize;
-    const { skippedSteps, schedule } = this.weights;
+    const { startSample, globalBatchSize, dataStreams } = this.#microBatches.shard;
     const step = this.#completedSteps;
-    const updates = schedule.updatesAfter(this.#completedSteps);
+    const samples = startSample + (step - start.step) * globalBatchSize;
+    const { skippedSteps } = this.weights;
     return {
       ...countersOf(start),
       step,
       samples,
-      updates,
       ...(dataStreams && { dataStreams }),
       ...(skippedSteps > 0 && { skippedSteps }),
     };
@@ -169,8 +146,7 @@ export class Trainer {
   /** Calls `finalState` to copy the state to the host, and then frees the device memory. */
   async finish(finalState: () => Promise<TrainingState>): Promise<Finished> {
     const { graph, engine, ledger } = this.context;
-    this.#lossScales?.close();
-    await this.#batches.return?.();
+    await this.#microBatches.close();
     const state = await finalState();
     const measuredPeakBytes = engine.peakBytes();
     for (const { value } of graph.constants) ledger.release(value);
@@ -180,42 +156,45 @@ export class Trainer {
     return { kind: 'finished', state, loss: this.#reporter.loss, stopped: false, ...this.#stop, measuredPeakBytes };
   }
 
-  async #nextBatch() {
-    const { clock, post } = this.#request;
-    const startedMs = clock();
-    this.#dataMs = 0;
-    const batch: ScaledBatch = (await this.#lossScales?.next()) ?? { feeds: await this.#load() };
-    const warning = this.#dataStalls.ready(startedMs, startedMs + this.#dataMs);
-    if (warning !== undefined) post({ kind: 'warning', message: warning });
-    return { ...batch, startedMs, dataSeconds: this.#dataMs / 1000 };
+  /** Runs a pass for each micro-batch of the next step. Returns the last pass, which has not been reported yet. */
+  async #runPasses(): Promise<InFlightPass> {
+    const { plan, strategy } = this.#request.training;
+    const passes = passesOfStep(plan, strategy.microBatches, this.#hasPendingUpdate ? 'steady' : 'first');
+    const schedules = passes.flatMap(({ schedule, count }) => Array<Schedule>(count).fill(schedule));
+    const lastIndex = schedules.length - 1;
+    for (let index = 0; index < lastIndex; index++) {
+      this.#inFlight = await this.#runPass(schedules[index]!, index);
+      this.#hasPendingUpdate = false;
+      this.#pollInFlight();
+      if (this.#inFlight.endedMs !== undefined) this.#reportInFlight();
+      await setImmediate(); // Yields to the event loop, so that a stop request can arrive.
+    }
+    return await this.#runPass(schedules[lastIndex]!, lastIndex);
   }
 
-  async #load(): Promise<PreparedBatch['feeds']> {
-    const { clock } = this.#request;
-    const startedMs = clock();
-    const { feeds } = (await this.#batches.next()).value as PreparedBatch;
-    this.#dataMs += clock() - startedMs;
-    return this.#sampleMask === undefined ? feeds : [...feeds, this.#sampleMask];
-  }
-
-  #forwardBackward(feeds: PreparedBatch['feeds'], accumulates: boolean) {
-    const { training } = this.#request;
+  /** Starts the pass of the micro-batch at `index`, and then reports the previous pass. */
+  async #runPass(schedule: Schedule, index: number): Promise<InFlightPass> {
+    const { strategy, sharding } = this.#request.training;
     const step = this.#completedSteps;
-    const variants = accumulates ? (training.plan.accumulating ?? training.plan) : training.plan;
-    const schedule = this.#hasPendingUpdate ? variants.steady : variants.first;
-    const recorder = this.#recordings?.recorderOf(step + 1);
-    const { exposedSeconds, read } = trainStep(schedule, this.#stepContext, feeds, step, recorder);
+    const isLast = index === strategy.microBatches - 1;
+    this.#pollInFlight();
+    const { feeds, ...microBatch } = await this.#microBatches.next(index);
+    const recorder = this.#recordings?.recorderOf(step + 1, { isFirst: index === 0, isLast });
+    const pass = step * strategy.microBatches + index;
+    const { exposedSeconds, read } = trainStep(schedule, this.#stepContext, feeds, step, { pass, recorder });
     this.#losses.next();
+    this.#reportInFlight();
     const [loss, ...statistics] = read;
-    const roundingError = training.sharding.quantizedBits === undefined ? undefined : statistics.pop();
-    return { exposedSeconds, loss, squaredNorm: statistics[0], roundingError };
+    this.#skipper?.checkLoss(this.#stepContext, loss as Reading);
+    const roundingError = sharding.quantizedBits === undefined ? undefined : statistics.pop();
+    return { step: step + 1, index, ...microBatch, exposedSeconds, loss, squaredNorm: statistics[0], roundingError };
   }
 
   #pollInFlight(): void {
-    const step = this.#inFlight;
-    if (step === undefined || step.endedMs !== undefined) return;
-    const { transfer = 0 } = step.roundingError ?? step.squaredNorm ?? step.loss ?? {};
-    if (this.context.engine.transfers?.arrived(transfer) ?? true) step.endedMs = this.#request.clock();
+    const pass = this.#inFlight;
+    if (pass === undefined || pass.endedMs !== undefined) return;
+    const { transfer = 0 } = pass.roundingError ?? pass.squaredNorm ?? pass.loss ?? {};
+    if (this.context.engine.transfers?.arrived(transfer) ?? true) pass.endedMs = this.#request.clock();
   }
 
   #reportInFlight(): void {
@@ -223,25 +202,6 @@ export class Trainer {
     this.#reporter.end(this.#inFlight, this.#hasPendingUpdate);
     this.#inFlight = undefined;
   }
-}
-
-function shardOf({ training: { request, data }, state, rank, worldSize, maxWorldSize, steps }: RunRequest) {
-  const { batchSize, seed } = request;
-  const range = { startStep: state.step, startSample: state.samples ?? 0, steps };
-  const dataStreams = data.isSharded ? streamCount(state, maxWorldSize ?? worldSize) : undefined;
-  return {
-    rank,
-    worldSize,
-    batchSize,
-    globalBatchSize: globalBatchSizeOf(request, worldSize),
-    seed,
-    dataStreams,
-    ...range,
-  };
-}
-
-function sampleMaskOf({ rank, batchSize, globalBatchSize }: DataShard & { globalBatchSize: number }): Float32Array {
-  return Float32Array.from({ length: batchSize }, (_, at) => Number(rank * batchSize + at < globalBatchSize));
 }
 
 /** Sets up step profiling on rank 0 of a multi-rank job. Jobs that skip non-finite steps are not profiled. */

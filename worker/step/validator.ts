@@ -33,11 +33,10 @@ export function openValidator(
   trainer: Trainer,
   checkpointer: Checkpointer,
 ): Validator | undefined {
-  const { validation, request, data, optimizer } = training;
+  const { validation, request, data } = training;
   const options = request.program.validation;
   if (validation === undefined || options === undefined || reportValidation === undefined) return undefined;
   const warn = (message: string) => post({ kind: 'warning', message });
-  const { gradientAccumulationSteps = 1 } = optimizer;
   const globalBatchSize = globalBatchSizeOf(request, worldSize);
   const { weights, context } = trainer;
   const evaluator = new Evaluator({
@@ -50,13 +49,7 @@ export function openValidator(
     warn,
     onNonFinite: () => weights.diagnose(trainer.completedSteps - 1),
   });
-  const isDue = validationSchedule(options, {
-    steps,
-    globalBatchSize,
-    samples: data.samples,
-    start: state,
-    gradientAccumulationSteps,
-  });
+  const isDue = validationSchedule(options, { steps, globalBatchSize, samples: data.samples, start: state });
   // Save the best model only if validation runs periodically. Otherwise only the final model is kept.
   const savesBest = checkpointer.saves && (options.everySteps !== undefined || options.everyEpochs !== undefined);
   const completions = new Completions({ training, clock, post }, evaluator);

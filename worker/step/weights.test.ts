@@ -16,7 +16,7 @@ describe('Weights', () => {
       ],
     };
     const settings = { kind: 'momentum', learningRate: 1, momentum: 1 } as const;
-    const weights = new Weights(engine, [variable], settings, 1, state, 1);
+    const weights = new Weights(engine, [variable], settings, state, { worldSize: 1, steps: 1, microBatches: 1 });
     assert.deepEqual(weights.save(0), state);
     assert.deepEqual(weights.handleOf(0).shape, shape);
     assert.deepEqual([...engine.read(weights.handleOf(0))], [1, 2, 3, 4, 5, 6]);

@@ -1,7 +1,7 @@
 import type { TrainingState } from '../checkpoint/state.ts';
 import { tensorNames } from '../compile/initial-state.ts';
+import { learningRateAt } from '../compile/optimizer/learning-rate.ts';
 import { mayDecay, type OptimizerOps, optimizerOps } from '../compile/optimizer/optimizer-steps.ts';
-import { UpdateSchedule } from '../compile/optimizer/update-schedule.ts';
 import type { CommunicationBuffer } from '../engine/computation.ts';
 import type { EagerEngine, Engine } from '../engine/engine.ts';
 import { allFinite, type Handle, type HostData, zerosOf } from '../engine/tensor.ts';
@@ -14,14 +14,22 @@ import { Ledger } from '../memory/ledger.ts';
 import type { OptimizerOptions } from '../program/define.ts';
 import { download, padded } from './state-transfer.ts';
 
+export interface JobSize {
+  worldSize: number;
+  /** The job's total step count. */
+  steps: number;
+  /** The passes of each rank in a step. */
+  microBatches: number;
+}
+
 /** Holds a model's variables and their optimizer state (slots, such as Adam's moments) in an engine's memory. */
 export class Weights {
   skippedSteps: number;
-  readonly schedule: UpdateSchedule;
   readonly #engine: Engine;
   readonly #variables: readonly Variable[];
   readonly #settings: OptimizerOptions;
-  readonly #worldSize: number;
+  readonly #job: JobSize;
+  readonly #decayShift: number | undefined;
   /** The step count of the initial state. */
   readonly #start: number;
   /** The cached optimizer operations of one step, with and without weight decay. `of` is the step's number. */
@@ -35,22 +43,21 @@ export class Weights {
   readonly #held = new Map<string, { tensor: StateTensor; handle: Handle }>();
   readonly #frozen: ReadonlyMap<string, StateTensor>;
 
-  /** Uploads `state`, which must have the tensors that `stateLayout` lists. `steps` is the job's total step count. */
+  /** Uploads `state`, which must have the tensors that `stateLayout` lists. */
   constructor(
     engine: Engine,
     variables: readonly Variable[],
     settings: OptimizerOptions,
-    worldSize: number,
     state: TrainingState,
-    steps: number,
+    job: JobSize,
   ) {
     this.#frozen = new Map(state.frozen?.map((tensor) => [tensor.name, tensor]));
     const given = new Map(state.tensors.map((tensor) => [tensor.name, tensor]));
     this.#engine = engine;
     this.#variables = variables;
     this.#settings = settings;
-    this.#worldSize = worldSize;
-    this.schedule = new UpdateSchedule(settings, state, steps);
+    this.#job = job;
+    this.#decayShift = state.decayShift;
     this.#start = state.step;
     this.skippedSteps = state.skippedSteps ?? 0;
     this.#decays = variables.map((variable) => mayDecay(settings, variable));
@@ -78,13 +85,18 @@ export class Weights {
     return this.#handles[variable]?.[slot + 1] as Handle;
   }
 
+  /** `step` is zero-based. */
+  learningRateOf(step: number): number {
+    return learningRateAt(this.#settings.learningRate, Math.max(0, step), this.#job.steps, this.#decayShift);
+  }
+
   /** The per-step inputs of a compiled optimizer update: learning rate, gradient scale and Adam's bias corrections. */
   scalarsOf(step: number): Float32Array {
-    const rate = this.schedule.learningRateOf(step);
+    const rate = this.learningRateOf(step);
     const { update } = this.#opsOf(step, rate, false);
     const corrections =
       'step' in update ? [update.beta1, update.beta2].map((beta) => 1 / (1 - beta ** update.step)) : [1, 1];
-    return Float32Array.of(rate, this.#gradientScale(step), ...corrections);
+    return Float32Array.of(rate, this.#gradientScale, ...corrections);
   }
 
   /**
@@ -95,14 +107,14 @@ export class Weights {
   update(variable: number, sum: ReducedGradient, step: number, first = 0, pass: Pass = 'update'): void {
     const [handle, ...slots] = this.#handles[variable] as [Handle, ...Handle[]];
     const op = this.#optimizerStepOf(variable, step, first, pass);
-    if (!this.#eager.update(handle, slots, sum, this.#gradientScale(step), op, first)) {
+    if (!this.#eager.update(handle, slots, sum, this.#gradientScale, op, first)) {
       throw this.#nonFinite(variable, step);
     }
   }
 
   /** Sets the variable to its mean across ranks. The arguments are as for {@link update}. */
   average(variable: number, sum: ReducedGradient, step: number, first = 0): void {
-    this.assign(variable, sum, 1 / this.#worldSize, step, first);
+    this.assign(variable, sum, 1 / this.#job.worldSize, step, first);
   }
 
   /** Applies a local gradient without an all-reduce. Throws {@link NonFiniteError}. */
@@ -144,20 +156,20 @@ export class Weights {
     return this.#engine as EagerEngine;
   }
 
-  /** Returns the factor that turns a gradient sum over ranks and accumulation steps into a mean. */
-  #gradientScale(step: number): number {
-    return 1 / (this.#worldSize * this.schedule.accumulatedSteps(step));
+  /** The factor that turns a gradient sum over ranks and micro-batches into a mean. */
+  get #gradientScale(): number {
+    return 1 / (this.#job.worldSize * this.#job.microBatches);
   }
 
   /** The optimizer operations of a step. Adam's bias correction does not count skipped updates. */
   #opsOf(step: number, learningRate: number, decays: boolean): OptimizerOps {
-    const applied = Math.max(0, this.schedule.updateOf(step) - this.skippedSteps);
+    const applied = Math.max(0, step - this.skippedSteps);
     return optimizerOps(this.#settings, applied, learningRate, decays);
   }
 
   #optimizerStepOf(variable: number, step: number, first: number, pass: Pass): OptimizerStep {
     if (this.#ops?.of !== step) {
-      const rate = this.schedule.learningRateOf(step);
+      const rate = this.learningRateOf(step);
       const [decaying, exempt] = [true, false].map((decays) => this.#opsOf(step, rate, decays));
       this.#ops = { of: step, decaying: decaying as OptimizerOps, exempt: exempt as OptimizerOps };
     }

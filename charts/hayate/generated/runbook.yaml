@@ -11,8 +11,8 @@ HayateJobFailed: |-
   - `DependencyFailed`: a job that it depends on has failed.
   - `DeadlineExceeded`: raise the `activeDeadlineSeconds` that the message names.
 HayateJobStalled: |-
-  **Meaning.** All workers are running, but none has completed a step for 15 minutes. Data loading has probably stalled,
-  since a network fault would restart the job.
+  **Meaning.** All workers are running, but none has completed a step or a micro-batch for 15 minutes. Data loading has
+  probably stalled, since a network fault would restart the job.
 
   **Mitigation.** Check the workers' logs, and restore access to the data. If the job does not continue, suspend and
   resume it:
@@ -28,7 +28,8 @@ HayateCheckpointOverdue: |-
 
   **Mitigation.** Do not delete the pods: no step is lost if the storage recovers within `checkpoint.timeoutSeconds`, or
   at any time for S3 if that is unset. A job on one node is moved to a free node after `limits.startupSeconds`, and loses
-  those steps, so raise that limit if S3 is down. If the storage is only slow, raise the timeout. The log of worker 0 has the error:
+  those steps, so raise that limit if S3 is down. If the storage is only slow, raise the timeout. The log of worker 0 has
+  the error:
 
   - `no response`: check the volume's server and mount, or the S3 endpoint.
   - `is unavailable`: check the S3 service, and any NetworkPolicy that restricts egress.

@@ -31,7 +31,6 @@ const onCpu: Prediction = {
   forecast: {
     computeSeconds: 1,
     exposedSeconds: 0,
-    gradientAccumulationSteps: 1,
     limit: 'computation',
     bitsPerSecond: 25e9,
     isBandwidthAssumed: true,

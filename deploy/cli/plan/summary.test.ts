@@ -17,12 +17,11 @@ const prediction = {
 const forecast: Forecast = {
   computeSeconds: 2,
   exposedSeconds: 10,
-  gradientAccumulationSteps: 2,
   limit: 'network',
   bitsPerSecond: 25e9,
   isBandwidthAssumed: true,
   advice: undefined,
-  fewerPods: { pods: 1, gradientAccumulationSteps: 8, updateSeconds: 8, hostBytes: 120 * gib },
+  fewerPods: { pods: 1, updateSeconds: 8, hostBytes: 120 * gib },
   strategy: 'Optimizer sharding',
   budgetBytes: 71 * gib,
   podMemoryBytes: 128 * gib,
@@ -32,17 +31,12 @@ describe('summaryLines', () => {
   it('leads with whether the job fits, its times and its limit, and names what is assumed', () => {
     assert.deepEqual(summaryLines(prediction, forecast), [
       'chat fits on 4 workers with 8 × H100 (assumed; name yours with --gpu), in 60.0 GiB of 71.0 GiB per rank',
-      '  update    about 12.0 s, of which 10.0 s waiting',
-      '  job       about 1 h 0 min for 300 updates, plus startup, validation and checkpoints',
+      '  step      about 12.0 s, of which 10.0 s waiting',
+      '  job       about 2 h 0 min for 600 steps, plus startup, validation and checkpoints',
       '  limit     the network, at 25 Gbit/s per node (assumed; set communication.bandwidth)',
-      '            1 worker would be faster (1.5×): about 8.00 s per update with globalBatchSize: 16, gradientAccumulationSteps: 8 and steps: 2400.',
+      '            1 worker would be faster (1.5×): about 8.00 s per step.',
       '  plan      Optimizer sharding',
     ]);
-  });
-
-  it('does not advise steps for a job with epochs', () => {
-    for (const length of [{ duration: { epochs: 2, steps: 600 } }, { steps: undefined }])
-      assert.match(summaryLines({ ...prediction, ...length }, forecast)[4]!, / 16 and gradientAccumulationSteps: 8\.$/);
   });
 
   it('says why it assumes a GPU', () => {
@@ -64,7 +58,7 @@ describe('summaryLines', () => {
 describe('minimumSizeText', () => {
   it('says how an elastic job fits at its minimum, or why it does not', () => {
     const text = minimumSizeText({ ...prediction, workers: 2, ranks: 16, forecast });
-    assert.match(text, /^chat fits on 2 workers with 8 × H100.* an update then takes about 12\.0 s$/);
+    assert.match(text, /^chat fits on 2 workers with 8 × H100.* a step then takes about 12\.0 s$/);
     assert.equal(minimumSizeText('no plan fits'), 'the job cannot run at workers.minReplicas: no plan fits');
   });
 });

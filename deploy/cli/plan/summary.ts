@@ -12,10 +12,10 @@ export function summaryLines(prediction: Prediction, forecast: Forecast): string
   if (prediction.steps === 0) return [...fit, row('job', 'only validation, since steps is 0')];
   return [
     ...fit,
-    row('update', `about ${formatSeconds(computeSeconds + exposedSeconds)}${waiting}`),
+    row('step', `about ${formatSeconds(computeSeconds + exposedSeconds)}${waiting}`),
     row('job', jobText(prediction, forecast)),
     row('limit', limitText(forecast)),
-    ...(fewerPods === undefined ? [] : [alternative(fewerPodsText(prediction, forecast, fewerPods), fewerPods)]),
+    ...(fewerPods === undefined ? [] : [alternative(fewerPodsText(forecast, fewerPods), fewerPods)]),
     ...(withInt4 === undefined ? [] : [alternative(int4Text(forecast, withInt4), withInt4)]),
     // Skip the first sentence of the advice, because it repeats the `limit` row above.
     ...sentencesOf(advice)
@@ -31,8 +31,8 @@ export type MinimumSize = Prediction | string;
 export function minimumSizeText(minimum: MinimumSize): string {
   if (typeof minimum === 'string') return `the job cannot run at workers.minReplicas: ${minimum}`;
   const { forecast } = minimum;
-  const updateSeconds = forecast.computeSeconds + forecast.exposedSeconds;
-  return `${verdict(minimum, forecast)}; an update then takes about ${formatSeconds(updateSeconds)}`;
+  const stepSeconds = forecast.computeSeconds + forecast.exposedSeconds;
+  return `${verdict(minimum, forecast)}; a step then takes about ${formatSeconds(stepSeconds)}`;
 }
 
 export function row(name: string, text: string): string {
@@ -55,13 +55,11 @@ function verdict(prediction: Prediction, { budgetBytes, podMemoryBytes = Infinit
   return `${name} needs ${shortage}; otherwise it fits on ${machine}${assumption}, in ${memory}`;
 }
 
-function jobText({ steps }: Prediction, forecast: Forecast): string {
-  const { computeSeconds, exposedSeconds, gradientAccumulationSteps } = forecast;
-  const timeOf = (updates: number) => formatRoundedSeconds(updates * (computeSeconds + exposedSeconds));
+function jobText({ steps }: Prediction, { computeSeconds, exposedSeconds }: Forecast): string {
+  const timeOf = (someSteps: number) => formatRoundedSeconds(someSteps * (computeSeconds + exposedSeconds));
   if (steps === undefined)
-    return `about ${timeOf(1000)} per 1,000 updates; their number depends on data that is not here`;
-  const updates = Math.ceil(steps / gradientAccumulationSteps);
-  return `about ${timeOf(updates)} for ${count(updates, 'update')}, plus startup, validation and checkpoints`;
+    return `about ${timeOf(1000)} per 1,000 steps; their number depends on data that is not here`;
+  return `about ${timeOf(steps)} for ${count(steps, 'step')}, plus startup, validation and checkpoints`;
 }
 
 function limitText({ limit, bitsPerSecond, isBandwidthAssumed }: Forecast): string {
@@ -82,24 +80,15 @@ function limitText({ limit, bitsPerSecond, isBandwidthAssumed }: Forecast): stri
 function int4Text({ computeSeconds, exposedSeconds }: Forecast, quantized: NonNullable<Forecast['withInt4']>): string {
   const seconds = quantized.computeSeconds + quantized.exposedSeconds;
   const speedup = ((computeSeconds + exposedSeconds) / seconds).toFixed(1);
-  const cost = `${formatSeconds(seconds)} per update with ${quantized.strategy.sharding} sharding, in ${formatBytes(quantized.deviceBytes)} per rank`;
+  const cost = `${formatSeconds(seconds)} per step with ${quantized.strategy.sharding} sharding, in ${formatBytes(quantized.deviceBytes)} per rank`;
   return `communication.quantization: Int4 would be faster (${speedup}×): about ${cost}. It changes the result slightly.`;
 }
 
 function fewerPodsText(
-  { workers, globalBatchSize, steps, duration }: Prediction,
   { computeSeconds, exposedSeconds }: Forecast,
-  { pods, gradientAccumulationSteps, updateSeconds }: NonNullable<Forecast['fewerPods']>,
+  { pods, updateSeconds }: NonNullable<Forecast['fewerPods']>,
 ): string {
   const speedup = ((computeSeconds + exposedSeconds) / updateSeconds).toFixed(1);
-  const batch = `globalBatchSize: ${(globalBatchSize * pods) / workers}`;
-  const accumulation = `gradientAccumulationSteps: ${gradientAccumulationSteps}`;
-  // The suggested batch is smaller, so each optimizer update takes more steps. To keep the same number of updates, also
-  // suggest a larger `steps`. A job that sets `epochs` does not need this change.
-  const hasFixedSteps = steps !== undefined && duration === undefined;
-  const settings = hasFixedSteps
-    ? `${batch}, ${accumulation} and steps: ${(steps * workers) / pods}`
-    : `${batch} and ${accumulation}`;
   const comparison = speedup === '1.0' ? 'as fast' : `faster (${speedup}×)`;
-  return `${count(pods, 'worker')} would be ${comparison}: about ${formatSeconds(updateSeconds)} per update with ${settings}.`;
+  return `${count(pods, 'worker')} would be ${comparison}: about ${formatSeconds(updateSeconds)} per step.`;
 }

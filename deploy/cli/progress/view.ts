@@ -62,6 +62,9 @@ export function plainProgress(state: JobState): string | undefined {
   return text && `${state.name}: ${text}`;
 }
 
+/** The progress within a step is shown only if a step takes longer than this. */
+const slowStepSeconds = 5;
+
 /** The fields of the progress line. The most important field comes first, because a narrow terminal cuts the end. */
 function fields(state: JobState): string[] {
   const { report } = state;
@@ -70,6 +73,9 @@ function fields(state: JobState): string[] {
   // The loss is reported a little late. Show the step that the loss belongs to, instead of the newest step.
   const step = report.lossStep ?? report.step;
   const parts = [`step ${step}/${state.totalSteps}`];
+  const { microBatches, stepSeconds } = report;
+  if (microBatches !== undefined && (stepSeconds ?? Infinity) > slowStepSeconds)
+    parts.push(`micro-batch ${microBatches.done}/${microBatches.total}`);
   if (report.saving) parts.push(`saving ${Math.floor((100 * report.saving.bytes) / report.saving.totalBytes)} %`);
   if (report.validationSeconds) parts.push(`validating for ${report.validationSeconds} s`);
   if (report.firstStepSeconds) parts.push(`first step running for ${report.firstStepSeconds} s`);
@@ -84,7 +90,7 @@ function fields(state: JobState): string[] {
   else if (report.samplesPerSecond !== undefined) parts.push(`${formatRate(report.samplesPerSecond)} samples/s`);
   if (report.remainingSeconds !== undefined) parts.push(`${formatRoundedSeconds(report.remainingSeconds)} left`);
   if (report.modelFlopsUtilization !== undefined) parts.push(`MFU ${digits(100 * report.modelFlopsUtilization)} %`);
-  const { exposedCommunicationSeconds: waited, stepSeconds } = report;
+  const { exposedCommunicationSeconds: waited } = report;
   if (waited !== undefined) {
     const share = stepSeconds ? ` (${Math.round((100 * waited) / stepSeconds)} %)` : '';
     parts.push(`exposed comm ${formatSeconds(waited)}${share}`);

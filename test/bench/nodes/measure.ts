@@ -56,20 +56,18 @@ const settings = JSON.parse(process.argv[2]!) as Settings;
 const { cases, training, steps, accumulation, gradients, runs } = settings;
 const worldSize = cases[0]!.nodes * cases[0]!.ranksPerNode;
 const network = buildNetwork(worldSize, { bitsPerSecond: 1e11 });
-// The prediction needs a recorded update, and the one after it. GPUs plan their launch order in the first six updates.
-const recordedUpdates = Math.ceil(firstRecordedStep / accumulation) + 2;
-const warmupUpdates = Math.max(training.device === 'gpu' ? 8 : 3, recordedUpdates - steps);
+// The prediction needs a recorded step, and the one after it. GPUs plan their launch order in the first six steps.
+const warmupSteps = Math.max(training.device === 'gpu' ? 8 : 3, firstRecordedStep + 2 - steps);
 const options: DistributedOptions = {
   ...training,
   engine: 'xla',
   worldSize,
   channels: cases.some(({ nodes, ranksPerNode }) => nodes > 1 && ranksPerNode > 1) ? 2 : 1,
-  steps: steps * accumulation,
-  warmupSteps: warmupUpdates * accumulation,
-  optimizer: {
-    gradientAccumulationSteps: accumulation,
-    ...(settings.clip > 0 && { clip: { globalNorm: settings.clip } }),
-  },
+  batchSize: accumulation * training.batchSize,
+  microBatchSize: training.batchSize,
+  steps,
+  warmupSteps,
+  optimizer: settings.clip > 0 ? { clip: { globalNorm: settings.clip } } : {},
   isBatchResident: true,
   isGpuShared: training.device === 'gpu',
 };
@@ -82,15 +80,14 @@ async function measure(env: NodeJS.ProcessEnv): Promise<Result[]> {
   for (const each of cases) {
     const bitsPerSecond =
       settings.bitsPerSecond ??
-      (8 * busBytes(4 * independent[0]!.parameters, worldSize)) / (each.ratio * computeSeconds);
+      (8 * busBytes(4 * independent[0]!.parameters, worldSize)) / ((each.ratio * computeSeconds) / accumulation);
     shapeLinks(each.nodes, { bitsPerSecond });
     const result: Result = { ...each, bitsPerSecond, hayate: [], pytorch: [] };
     for (const variant of [settings.sharding, ...settings.variants]) {
       // The run of Auto has measured its choice.
       if (variant === result.hayate[0]?.sharding) continue;
       const all: Result['hayate'] = [];
-      for (let run = 0; run < runs; run++)
-        all.push(await measureHayate(variant, result, accumulation * computeSeconds, env));
+      for (let run = 0; run < runs; run++) all.push(await measureHayate(variant, result, computeSeconds, env));
       result.hayate.push(all.toSorted((a, b) => a.seconds - b.seconds)[runs >> 1]!);
       console.error(JSON.stringify({ ...each, bitsPerSecond, runs: all }));
     }
@@ -152,12 +149,12 @@ async function measureHayate(
   if (!identical) throw new Error('the ranks ended with different weights');
   const { recorded } = run.ranks[0]!;
   if (recorded.length === 0) throw new Error('no step was recorded, so nothing can be predicted');
-  const updates = Math.ceil(run.ranks[0]!.seconds.length / accumulation);
+  const updates = run.ranks[0]!.seconds.length;
   return {
     variant,
     sharding: run.sharding,
     computeSeconds,
-    seconds: accumulation * windowSeconds,
+    seconds: windowSeconds,
     /** From the link's calibration and the recorded times of segments, but not of waits. */
     predictedSeconds: predictUpdate(withMeasuredTimes(run.operations, recorded), run.plan, run.constants).seconds,
     /** Per update. It includes packet headers, and a sharded job's first all-gather. */

@@ -63,7 +63,7 @@ async function inHayate(values: Values, budgetBytes: number): Promise<Largest | 
   const parametersOf = (layers: number) => JSON.stringify({ ...parametersOption(values.parameters), layers });
   const smallestPeak = async (layers: number) => {
     const training = await trainingOf(modelNamed('gpt2'), { batch, parameters: parametersOf(layers) });
-    const request = { ...training, recycling: true, singleRank: true, microBatches: 1 };
+    const request = { ...training, recycling: true, singleRank: true, microBatchSize: training.batchSize };
     const planner = await Planner.trace(request, estimatedTarget(engineSettings(values)));
     return (await planner.search.choose(0)).deviceBytes;
   };
@@ -71,8 +71,15 @@ async function inHayate(values: Values, budgetBytes: number): Promise<Largest | 
   for (let layers = estimated; layers > Math.max(0, estimated - maxAttempts); layers--) {
     console.error(`[hayate] training ${layers} layers`);
     const result = await runScript(process.execPath, '../main.ts', [
-      ...'train --model gpt2 --engine xla --micro-batches 1 --steps 3 --warm-up 3 --json'.split(' '),
-      ...flags({ batch, device, precision, parameters: parametersOf(layers), 'memory-budget': budgetBytes }),
+      ...'train --model gpt2 --engine xla --steps 3 --warm-up 3 --json'.split(' '),
+      ...flags({
+        batch,
+        'micro-batch-size': batch,
+        device,
+        precision,
+        parameters: parametersOf(layers),
+        'memory-budget': budgetBytes,
+      }),
     ]);
     if (result !== undefined && (result.allocatorPeakBytes ?? 0) <= budgetBytes) return { ...result, layers };
   }

@@ -138,7 +138,7 @@ async function build(
   isFirst: boolean,
 ): Promise<BuiltGroup> {
   const { engine, device, precision, deterministic = false, isBatchResident, worldSize } = options;
-  const { recomputation, lossChunks, microBatches, optimizer } = options;
+  const { recomputation, lossChunks, microBatchSize, optimizer } = options;
   const settings = { device, precision, deterministic };
   const built = await Promise.all(
     ranks.map((rank, r) =>
@@ -148,7 +148,7 @@ async function build(
           config: configOf(options, r),
           engine,
           settings,
-          overrides: { isBatchResident, recomputation, lossChunks, microBatches, optimizer },
+          overrides: { isBatchResident, recomputation, lossChunks, microBatchSize, optimizer },
           compiles: isFirst && r === 0,
         },
         'built',

@@ -13,7 +13,7 @@ export function withResidentBatch({ program, engine }: ProgramAndEngine): Progra
   const arrays = new Set<HostData>();
   const data: TrainingProgram['data'] = async function* (context) {
     for await (const first of openBatches(program, context)) {
-      for (const array of arraysOf(first)) arrays.add(withoutCopies(array));
+      for (const array of arraysOf(first)) register(array, arrays);
       while (true) yield first;
     }
   };
@@ -27,10 +27,22 @@ function arraysOf({ x, y = {}, sampleWeight }: Batch): HostData[] {
   );
 }
 
-/** LossScales copies each batch, which would hide its identity. This batch never changes, so it is its own copy. */
-function withoutCopies(array: HostData): HostData {
+/**
+ * Adds `array` to `arrays`. Training copies each batch and cuts it into micro-batches, which would hide its identity.
+ * This batch never changes, so it is its own copy, and each of its parts is cut only once.
+ */
+function register(array: HostData, arrays: Set<HostData>): HostData {
   const slice = array.slice.bind(array);
-  return Object.assign(array, { slice: (...range: number[]) => (range.length === 0 ? array : slice(...range)) });
+  const subarray = array.subarray.bind(array);
+  const parts = new Map<string, HostData>();
+  arrays.add(array);
+  return Object.assign(array, {
+    slice: (...range: number[]) => (range.length === 0 ? array : slice(...range)),
+    subarray(...range: number[]) {
+      if (!parts.has(range.join())) parts.set(range.join(), register(subarray(...range), arrays));
+      return parts.get(range.join());
+    },
+  });
 }
 
 function keepResident(engine: Engine, arrays: ReadonlySet<HostData>): void {

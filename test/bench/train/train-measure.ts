@@ -19,7 +19,7 @@ export type EngineChoice = 'wasm' | 'xla' | 'stock';
 
 export type PlannerChoices = Pick<
   BuildRequest,
-  'budgetBytes' | 'forwardSegments' | 'recomputation' | 'lossChunks' | 'microBatches'
+  'budgetBytes' | 'forwardSegments' | 'recomputation' | 'lossChunks' | 'microBatchSize'
 >;
 
 export interface TrainOptions extends Awaited<ReturnType<typeof trainingOf>>, EngineSettings, PlannerChoices {

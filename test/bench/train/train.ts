@@ -39,7 +39,7 @@ const commandLine = {
   'memory-budget': { type: 'string' },
   recomputation: { type: 'string' },
   'loss-chunks': { type: 'string' },
-  'micro-batches': { type: 'string' },
+  'micro-batch-size': { type: 'string' },
   profile: { type: 'boolean', default: false },
   pause: { type: 'boolean', default: false },
   'world-size': { type: 'string', default: '1' },
@@ -105,7 +105,7 @@ export async function run(argv: string[]): Promise<void> {
 /** The options besides --memory-budget fix a choice of the planner. */
 function plannerOptions(values: Values): PlannerChoices {
   const integer = (
-    name: 'forward-segments' | 'recomputation' | 'loss-chunks' | 'micro-batches',
+    name: 'forward-segments' | 'recomputation' | 'loss-chunks' | 'micro-batch-size',
     min = 1,
     max = 1000,
   ) => {
@@ -118,7 +118,7 @@ function plannerOptions(values: Values): PlannerChoices {
     forwardSegments: integer('forward-segments'),
     recomputation: integer('recomputation', 0, maxRecomputationLevel),
     lossChunks: integer('loss-chunks'),
-    microBatches: integer('micro-batches'),
+    microBatchSize: integer('micro-batch-size'),
   };
 }
 
@@ -136,7 +136,7 @@ function checkSupported(engine: EngineChoice, values: Values): void {
   }
   if (engine !== 'stock') return;
   if (values.profile) throw new RangeError(`--engine ${engine} does not support profiling; omit --profile`);
-  const unsupported = (['memory-budget', 'recomputation', 'loss-chunks', 'micro-batches', 'pause'] as const)
+  const unsupported = (['memory-budget', 'recomputation', 'loss-chunks', 'micro-batch-size', 'pause'] as const)
     .filter((name) => values[name])
     .map((name) => `--${name}`);
   if (unsupported.length > 0)

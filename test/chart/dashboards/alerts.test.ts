@@ -25,7 +25,7 @@ const healthy = (job: string): Hour => ({
   [`hayate_job_phase{${job},phase="Running"}`]: '1x60',
   [`hayate_job_progress_timestamp_seconds{${job}}`]: '0+60x60',
   [`hayate_job_step{${job}}`]: '0+100x60',
-  [`hayate_step{${job},rank="0"}`]: '0+100x60',
+  [`hayate_micro_batches_total{${job},rank="0"}`]: '0+100x60',
   [`hayate_job_steps{${job}}`]: '9000x60',
   [`hayate_job_restarts_total{${job}}`]: '7x60',
   [`hayate_step_seconds_sum{${job},rank="0"}`]: '0+60x60',
@@ -42,7 +42,7 @@ const leader = { 'hayate_leader{namespace="h",pod="a"}': '0x60', 'hayate_leader{
 /** The job `bad` has finished no step since the tenth minute. */
 const stalled = {
   [`hayate_job_progress_timestamp_seconds{${bad}}`]: '600x60',
-  [`hayate_step{${bad},rank="0"}`]: '1000x60',
+  [`hayate_micro_batches_total{${bad},rank="0"}`]: '1000x60',
 };
 
 /** Scenario for the job `bad` → the only alert that must fire. No alert may fire for the job `good`. */
@@ -67,6 +67,9 @@ const causes: Record<string, { series: Hour; fires?: string }> = {
   },
   'the operator cannot read its reports, and Prometheus sees its steps': {
     series: { [`hayate_job_progress_timestamp_seconds{${bad}}`]: '600x60' },
+  },
+  'a step takes long, and its micro-batches complete': {
+    series: { [`hayate_job_progress_timestamp_seconds{${bad}}`]: '600x60', [`hayate_job_step{${bad}}`]: '1000x60' },
   },
   'it is suspended': {
     series: { ...stalled, [`hayate_job_phase{${bad},phase="Running"}`]: '0x60' },

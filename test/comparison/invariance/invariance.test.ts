@@ -40,7 +40,7 @@ async function train(job: Job) {
     if (outcome instanceof Error) throw outcome;
     return outcome;
   });
-  const [{ losses, warnings, completions, shardedWeights }] = results as [RankResult];
+  const [{ losses, warnings, completions, microBatches, shardedWeights }] = results as [RankResult];
   const state = joined(results.map((each) => each.state));
   const savers = results.filter((each) => each.checkpoints.length > 0);
   const checkpoints = results[0]!.checkpoints.map((_, at) => joined(savers.map((each) => each.checkpoints[at]!)));
@@ -49,6 +49,7 @@ async function train(job: Job) {
     checkpoints,
     warnings,
     completions,
+    microBatches,
     shardedWeights,
     peakBytes: Math.max(...results.map(({ peakBytes }) => peakBytes)),
     weights: state.tensors.flatMap(({ data }) => [...data]),
@@ -65,8 +66,8 @@ function assertClose(actual: object, expected: object, tolerance = 1e-4): void {
   }
 }
 
-/** Ways to split 6 samples. */
-const splits = fc.constantFrom([2, 1], [3, 1], [1, 2], [1, 6], [2, 3], [3, 2]);
+/** Ways to split 6 samples: a world size and a micro-batch size. The last one pads a micro-batch. */
+const splits = fc.constantFrom([2, 3], [3, 2], [1, 3], [1, 1], [2, 1], [3, 1], [2, 2]);
 
 /** The seed is fixed, because rounding could move a score across a threshold of a metric. */
 async function checkRandomPrograms(engine: EngineName, numRuns: number): Promise<void> {
@@ -75,10 +76,10 @@ async function checkRandomPrograms(engine: EngineName, numRuns: number): Promise
     programSpecs,
     splits,
     reducers,
-    async (program, [worldSize, accumulation], reducer) => {
+    async (program, [worldSize, microBatchSize], reducer) => {
       const job = { program, samples: 6, updates: 4 };
       const whole = await train(job);
-      const split = await train({ ...job, worldSize, accumulation, reducer, engine });
+      const split = await train({ ...job, worldSize, microBatchSize, reducer, engine });
       assertClose(split.losses, whole.losses);
       assertClose(split.weights, whole.weights); // includes the momentum, and so the gradients
       assertClose(split.metrics, whole.metrics);
@@ -171,24 +172,24 @@ function testSharding(kind: keyof typeof shardings, reducer: 'host' | 'device'):
 
   it('combines with padding, micro-batches, recomputation, tied and frozen weights, validation and completions', async () => {
     const job: Job = { program: 'languageModel', samples: kind === 'Full' ? 11 : 12, updates: 2 };
-    const saving = { ...step, microBatches: worldSize === 3 ? 2 : 3, recomputation: 7, lossChunks: 2 };
+    const saving = { ...step, microBatchSize: worldSize === 3 ? 3 : 1, recomputation: 7, lossChunks: 2 };
     const [sharded, whole] = [await train({ ...job, ...setup, step: saving }), await train(job)];
     for (const key of ['losses', 'weights', 'metrics'] as const) assertClose(sharded[key], whole[key]);
     assert.equal(whole.completions.length, 1);
     assert.deepEqual([sharded.completions, sharded.warnings], [whole.completions, []]);
   });
 
-  it('resumes from a timed checkpoint at another world size, with accumulation and a skipped step', async () => {
-    const job: Job = { ...base, program: [adamw, 0], accumulation: 2, updates: 6, step: { maxSkippedSteps: 1 } };
+  it('resumes from a timed checkpoint at another world size, with micro-batches and a skipped step', async () => {
+    const job: Job = { ...base, program: [adamw, 0], microBatchSize: 2, updates: 4, step: { maxSkippedSteps: 1 } };
     const sharded = { ...job, ...setup, step: { ...job.step, ...step } };
     const state = (await train({ ...sharded, checkpointEverySeconds: 0 })).checkpoints[0]!;
-    assert.deepEqual([state.step, state.skippedSteps], [4, 1]);
-    const expected = await train({ ...job, worldSize: 2, state: (await train({ ...job, stopAfter: 4 })).state });
+    assert.deepEqual([state.step, state.skippedSteps], [2, 1]);
+    const expected = await train({ ...job, worldSize: 2, state: (await train({ ...job, stopAfter: 2 })).state });
     assertClose((await train({ ...sharded, worldSize: 2, state })).weights, expected.weights, 1e-5);
   });
 }
 
-describe('splitting the global batch over ranks, accumulation steps and validation batches', function () {
+describe('splitting the global batch over ranks, micro-batches and validation batches', function () {
   this.timeout(180_000);
   before(async () => {
     const built = new Int32Array(new SharedArrayBuffer(4));
@@ -203,11 +204,15 @@ describe('splitting the global batch over ranks, accumulation steps and validati
 
   it('does not change the losses, gradients or metrics of random programs', () => checkRandomPrograms('wasm', 5));
   it('does not change them on the XLA engine @native', () => checkRandomPrograms('xla', 4));
-  it('does not change them if the ranks do not divide the batch', async () => {
-    const property = fc.asyncProperty(programSpecs, fc.integer({ min: 2, max: 4 }), async (program, worldSize) => {
-      const job = { program, samples: 10, updates: 3 };
+  it('does not change them if the ranks or the micro-batches do not divide the batch', async () => {
+    const uneven = fc.record({
+      worldSize: fc.integer({ min: 1, max: 4 }),
+      microBatchSize: fc.integer({ min: 2, max: 4 }),
+    });
+    const property = fc.asyncProperty(programSpecs, uneven, async (program, split) => {
+      const job = { program, samples: 13, updates: 3 };
       const whole = await train(job);
-      const padded = await train({ ...job, worldSize, accumulation: 2 });
+      const padded = await train({ ...job, ...split });
       for (const key of ['losses', 'weights', 'metrics'] as const) assertClose(padded[key], whole[key]);
       assert.deepEqual(padded.warnings, []);
     });
@@ -276,7 +281,7 @@ describe('splitting the global batch over ranks, accumulation steps and validati
   for (const program of ['tokenMean', 'sumAndCount', 'kerasMask'] as const) {
     it(`weights every token equally: ${program}`, async () => {
       const entropy = -0.9 * Math.log(0.9) - 0.1 * Math.log(0.1);
-      for (const split of [{}, { worldSize: 2 }, { accumulation: 2 }]) {
+      for (const split of [{}, { worldSize: 2 }, { microBatchSize: 1 }]) {
         const { losses, metrics, warnings } = await train({ program, samples: 2, updates: 30, ...split });
         assertClose(losses.slice(-1), [entropy]);
         assertClose(metrics, { loss: entropy, p1: 0.9, accuracy: 0.9, perplexity: Math.exp(entropy) });
@@ -293,11 +298,6 @@ describe('splitting the global batch over ranks, accumulation steps and validati
     assertClose([...losses, metrics['p1']], [0, 0, 0.5], 0);
   });
 
-  it('normalizes an incomplete last accumulation window by its own count', async () => {
-    const partial = await train({ program: 'tokenMean', samples: 4, updates: 1.5, accumulation: 4 });
-    assertClose(partial.weights, (await train({ program: 'tokenMean', samples: 2, updates: 2 })).weights);
-  });
-
   for (const reducer of ['host', 'device'] as const) {
     it(`stops with counts in flight and resumes to identical weights: ${reducer} reducer${reducer === 'device' ? ' @native' : ''}`, async () => {
       const program = {
@@ -305,9 +305,9 @@ describe('splitting the global batch over ranks, accumulation steps and validati
         heads: ['tokens' as const],
         ignoredFraction: 0.5 as const,
       };
-      const job = { program, samples: 6, updates: 4, worldSize: 2, accumulation: 3, reducer };
-      const { state } = await train({ ...job, stopAfter: 4 });
-      assert.equal(state.step, 6);
+      const job = { program, samples: 6, updates: 4, worldSize: 2, microBatchSize: 1, reducer };
+      const { state } = await train({ ...job, stopAfter: 2 });
+      assert.equal(state.step, 2);
       assert.deepEqual((await train({ ...job, state })).weights, (await train(job)).weights);
     });
   }

@@ -23,11 +23,11 @@ import { languageModel, quantizedModel, shardedProgram } from './sharded-program
 
 export interface Job {
   program: ProgramSpec | keyof typeof cases | 'languageModel' | 'quantizedModel' | Parameters<typeof shardedProgram>;
-  /** Samples per optimizer update. */
+  /** Samples per step. */
   samples: number;
   updates: number;
   worldSize?: number;
-  accumulation?: number;
+  microBatchSize?: number | undefined;
   engine?: EngineName;
   reducer?: 'host' | 'device';
   stopAfter?: number;
@@ -50,13 +50,14 @@ export interface Job {
 export interface RankResult {
   state: TrainingState;
   checkpoints: TrainingState[];
-  /** One per optimizer update. */
+  /** One per step. */
   losses: number[];
   measures: readonly MetricSum[];
   /** Those of `hayate validate`, deviations from the memory plan, and the reasons of conditions. */
   warnings: string[];
   completions: string[];
   peakBytes: number;
+  microBatches: number;
   shardedWeights: string[];
 }
 
@@ -144,17 +145,18 @@ function programOf({ program, validationEverySteps: everySteps }: Job): Training
 }
 
 async function train(id: number, job: Job, opened: Engine): Promise<RankResult> {
-  const { worldSize = 1, accumulation = 1, interruption } = job;
+  const { worldSize = 1, microBatchSize, interruption } = job;
   const program = programOf(job);
   const group = new EmulatedAllReduce(worldSize);
   const engine = job.reducer === 'device' ? group.attach(opened, rank) : opened;
-  const { batchSize, paddingSamples } = splitBatch(job.samples / accumulation, worldSize);
+  const { batchSize, paddingSamples } = splitBatch(job.samples, worldSize);
   if (rank > 0) while (Atomics.load(built, 0) <= id) Atomics.wait(sleeper, 0, 0, 10);
   const training = await buildTraining({
-    program: { ...program, optimizer: () => ({ ...program.optimizer({}), gradientAccumulationSteps: accumulation }) },
+    program,
     parameters: {},
     batchSize,
     paddingSamples,
+    microBatchSize,
     seed: 1,
     recycling: true,
     engine,
@@ -167,7 +169,7 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
   }).finally(() => rank === 0 && Atomics.store(built, 0, id + 1));
   group.buckets = allBuckets(training);
   let measures: RankResult['measures'] = [];
-  const warnings = splitWarnings(training, { batchSize, globalBatchSize: job.samples / accumulation });
+  const warnings = splitWarnings(training, job.samples);
   const losses: number[] = [];
   const checkpoints: TrainingState[] = [];
   const completions: string[] = [];
@@ -179,7 +181,7 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
     state: job.state ?? initialState(training),
     rank,
     worldSize,
-    steps: job.updates * accumulation,
+    steps: job.updates,
     checkpointEverySteps: 5,
     checkpointEverySeconds: job.checkpointEverySeconds,
     clock: () => 1000 * (batches + ++clockReads * (job.clockReadSeconds ?? 0)),
@@ -189,7 +191,7 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
       if (event.kind === 'warning' && event.reason !== undefined) warnings.push(event.reason);
       if (event.kind !== 'step') return;
       batches += 1;
-      if (event.step % accumulation === 0) losses.push(event.loss ?? Number.NaN);
+      losses.push(event.loss ?? Number.NaN);
       if (event.warning !== undefined) warnings.push(event.warning);
     },
     stateLock: interruption && new StateLock(),
@@ -209,6 +211,7 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
     warnings,
     completions,
     peakBytes,
+    microBatches: training.strategy.microBatches,
     shardedWeights: [...training.sharding.weights],
   };
 }

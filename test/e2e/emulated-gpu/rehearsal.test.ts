@@ -25,8 +25,9 @@ describe('workers on emulated GPUs', function () {
     return reference;
   }
 
-  /** Steps 12 and 20 are recorded: they end an update, and no checkpoint drains them. */
-  const dense = { program: programNamed('accumulating'), globalBatchSize: 12, everySteps: 8, steps: 24 };
+  /** Each of four ranks has three micro-batches. Step 10 is recorded, so it must not save. */
+  const batch = { globalBatchSize: 24, microBatchSize: 2 };
+  const dense = { program: programNamed('accumulating'), ...batch, everySteps: 4, steps: 12 };
 
   for (const sharding of ['None', 'Optimizer', 'Hybrid', 'Full'] as const) {
     const tags = sharding === 'Hybrid' ? '@sanitized @slow @long' : '@long';
@@ -43,12 +44,12 @@ describe('workers on emulated GPUs', function () {
     await assertWeightsOfCpus(job, 1e-3);
   });
 
-  /** Kills a rank of the second pod after the checkpoint of step 8, and lets the first pod rejoin with its GPUs. */
+  /** Kills a rank of the second pod after the checkpoint of step 4, and lets the first pod rejoin with its GPUs. */
   async function killAndRejoin(job: WorkerGroupOptions): Promise<void> {
     const rejoining = await rig.onGpus({ ...job, rejoin: true });
     const [firstNode, secondNode] = rejoining.envByWorker!;
-    const workers = rig.start({ ...rejoining, envByWorker: [firstNode!, { ...secondNode, HANGS_AT_STEP: '14' }] });
-    await workers[0]!.waitForOutput(/wrote \S+step-8\./);
+    const workers = rig.start({ ...rejoining, envByWorker: [firstNode!, { ...secondNode, HANGS_AT_STEP: '7' }] });
+    await workers[0]!.waitForOutput(/wrote \S+step-4\./);
     process.kill(rankPids(workers[1]!)[1]!, 'SIGKILL');
     await workers[1]!.ended;
     rig.replace(workers, 1, { ...rejoining, attempt: 2, env: { ...rejoining.env, ...secondNode } });
@@ -66,19 +67,19 @@ describe('workers on emulated GPUs', function () {
       await killAndRejoin({ ...job, ...twoByTwo, sharding });
       const resumed = await complete(
         rig,
-        await rig.onGpus({ ...job, worldSize, sharding: resized, steps: 48, attempt: 3 }),
+        await rig.onGpus({ ...job, worldSize, sharding: resized, steps: 24, attempt: 3 }),
       );
-      assert.match(outputs(resumed.workers), /from step 24 to 48/);
-      await assertWeightsOfCpus({ ...job, worldSize: 1, steps: 48 }, 1e-5);
+      assert.match(outputs(resumed.workers), /from step 12 to 24/);
+      await assertWeightsOfCpus({ ...job, worldSize: 1, steps: 24 }, 1e-5);
     });
   }
 
   it('are bitwise identical on 2 × 2 ranks with Hybrid after repeated kills @long', async () => {
     const kills = Number(process.env['KILLS'] ?? 5);
     const options = { ...dense, ...twoByTwo, program: programNamed('interrupted'), sharding: 'Hybrid' } as const;
-    const job = await rig.onGpus({ ...options, steps: 8 * (kills + 2) });
+    const job = await rig.onGpus({ ...options, steps: 4 * (kills + 2) });
     for (const attempt of range(kills).map((at) => at + 1)) {
-      const workers = rig.start({ ...job, attempt, env: { ...job.env, HANGS_AT_STEP: String(8 * attempt + 6) } });
+      const workers = rig.start({ ...job, attempt, env: { ...job.env, HANGS_AT_STEP: String(4 * attempt + 3) } });
       // A kill hits either the first step, which loads the kernels, or the steps after a checkpoint.
       await workers[0]!.waitForOutput(attempt % 2 === 0 ? /from step [1-9]\d* to/ : /wrote \S+step-/);
       const victim = attempt % 4;
@@ -107,15 +108,15 @@ describe('workers on emulated GPUs', function () {
         lora: { targetModules: 'all-linear' },
         sequenceLength: 16,
         packing: false,
-        gradientAccumulationSteps: 2,
         learningRate: 1e-2,
-        validationEverySteps: 16,
+        validationEverySteps: 8,
         maxNewTokens: 3,
         ...parameters,
       },
-      globalBatchSize: 4,
-      steps: 24,
-      everySteps: 8,
+      globalBatchSize: 8,
+      microBatchSize: 1,
+      steps: 12,
+      everySteps: 4,
     };
   }
 

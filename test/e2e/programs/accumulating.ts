@@ -1,7 +1,7 @@
 import { defineTraining } from 'hayate';
 import small from './small.ts';
 
-/** Has the optimizer of a fine-tuning job, four micro-batches, and tensors with fewer elements than ranks. */
+/** Has the optimizer of a fine-tuning job, and tensors with fewer elements than ranks. Tests give it micro-batches. */
 export default defineTraining({
   ...small,
   model: (tf) =>
@@ -11,5 +11,5 @@ export default defineTraining({
         ...[24, 24, 2, 2, 4].map((units) => tf.layers.dense({ units, activation: 'tanh' })),
       ],
     }),
-  optimizer: () => ({ kind: 'adamw', learningRate: 0.01, clip: { globalNorm: 0.1 }, gradientAccumulationSteps: 4 }),
+  optimizer: () => ({ kind: 'adamw', learningRate: 0.01, clip: { globalNorm: 0.1 } }),
 });

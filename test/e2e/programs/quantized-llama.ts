@@ -2,6 +2,7 @@ import { defineTraining, fromPretrained } from 'hayate';
 import { fixture } from '../../../worker/models/hugging-face/testing/fine-tune.ts';
 
 const length = 8;
+const microBatches = 2;
 const { build } = await fromPretrained(fixture('llama3'));
 
 /**
@@ -17,13 +18,17 @@ export default defineTraining({
     epsilon: 1e-5,
     weightDecay: 0.1,
     clip: { globalNorm: 0.1 },
-    gradientAccumulationSteps: 2,
   }),
-  *data({ rank, batchSize, globalBatchSize, startStep }) {
+  *data({ rank, worldSize, batchSize, startStep }) {
+    const microBatchTokens = (batchSize / microBatches) * length;
     for (let step = startStep; ; step++) {
-      const first = (step * globalBatchSize + rank * batchSize) * length;
+      // The reference numbers its samples by pass, and within a pass by rank.
+      const positionOf = (at: number) => {
+        const pass = step * microBatches + Math.floor(at / microBatchTokens);
+        return (pass * worldSize + rank) * microBatchTokens + (at % microBatchTokens);
+      };
       const tokensFrom = (offset: number) =>
-        Int32Array.from({ length: batchSize * length }, (_, at) => 1 + ((first + at + offset) ** 2 % 23));
+        Int32Array.from({ length: batchSize * length }, (_, at) => 1 + ((positionOf(at) + offset) ** 2 % 23));
       yield { x: tokensFrom(0), y: tokensFrom(1) };
     }
   },

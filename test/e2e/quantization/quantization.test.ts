@@ -8,7 +8,7 @@ import { type Completed, complete, outputs, programNamed } from '../outcomes.ts'
 import { patience, range, type WorkerGroupOptions, WorkerRig } from '../worker-group.ts';
 
 const xla = { env: { ...engineEnvOf(env), HAYATE_ENGINE: 'xla' }, startupSeconds: 600, timeoutSeconds: 300 };
-const llama = { ...xla, program: programNamed('quantized-llama'), globalBatchSize: 12 };
+const llama = { ...xla, program: programNamed('quantized-llama'), globalBatchSize: 24 };
 
 /** All weights of a model, in the order of their names. */
 async function weightsIn(file: string): Promise<number[]> {
@@ -35,7 +35,7 @@ describe('communication.quantization', function () {
     const name = `${pods}x${ranksPerPod} ${settings.quantization}`;
     it(`ends with the weights of the simulation in PyTorch on all ranks: ${name}, ${settings.sharding} ${tier}`, async () => {
       const ranks = { worldSize: pods * ranksPerPod, processesPerWorker: ranksPerPod };
-      await complete(rig, { ...llama, ...settings, ...ranks, steps: 8 });
+      await complete(rig, { ...llama, ...settings, ...ranks, microBatchSize: 12 / ranks.worldSize, steps: 4 });
       const references = await readSafetensors(path.join(import.meta.dirname, 'reference.safetensors'));
       const expected = references[name]!.data;
       const moved = distance(await weightsIn(fixture('llama3/model.safetensors.index.json')), expected);
@@ -61,13 +61,19 @@ describe('communication.quantization', function () {
       data,
       sequenceLength: 32,
       packing: false,
-      gradientAccumulationSteps: 2,
       learningRate: 1e-2,
-      validationEverySteps: 8,
+      validationEverySteps: 6,
       maxNewTokens: 3,
     };
-    const job = { ...xla, ...patience, program: { builtin: 'causal-lm' }, parameters, globalBatchSize: 4 } as const;
-    const train = (options: WorkerGroupOptions) => complete(rig, { ...job, steps: 16, sharding: 'Auto', ...options });
+    const job = {
+      ...xla,
+      ...patience,
+      program: { builtin: 'causal-lm' },
+      parameters,
+      globalBatchSize: 8,
+      microBatchSize: 2,
+    } as const;
+    const train = (options: WorkerGroupOptions) => complete(rig, { ...job, steps: 12, sharding: 'Auto', ...options });
     const improvementOf = ({ workers, reports }: Completed) => {
       const initialLoss = Number(/"step":0,"metrics":\{"loss":([\d.]+)/.exec(workers[0]!.output)?.[1]);
       return initialLoss - reports[0]!.validation!.metrics['loss']!;
@@ -90,7 +96,8 @@ describe('communication.quantization', function () {
     sharding: 'Auto',
     quantization: 'Int4',
     worldSize: 2,
-    globalBatchSize: 12,
+    globalBatchSize: 48,
+    microBatchSize: 4,
     steps: 16,
     everySteps: 4,
   };
@@ -124,9 +131,9 @@ describe('communication.quantization', function () {
 
   const withNaN = { ...small, worldSize: 3, parameters: { fault: { rank: 1, step: 5, kind: 'nan' } } };
 
-  it('skips an update on all pods if one micro-batch of one rank has NaN @native @slow', async () => {
+  it('skips a step on all pods if the micro-batches of one rank have NaN @native @slow', async () => {
     const { workers, reports } = await complete(rig, { ...withNaN, maxSkippedSteps: 1 });
-    assert.match(workers[0]!.output, /skipped step 8 \(1 of at most 1\)/);
+    assert.match(workers[0]!.output, /skipped step 6 \(1 of at most 1\)/);
     assert.ok(Number.isFinite(reports[0]!.loss));
   });
 

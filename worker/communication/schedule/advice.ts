@@ -52,7 +52,7 @@ export function networkAdvice(
   const speedups = {
     'communication.quantization: Int4': int4Speedup > minQuantizationSpeedup ? int4Speedup : 1,
     'communication.gradientPrecision: BFloat16': bfloat16 ? speedupWith(2, ({ parts }) => parts.length > 0) : 1,
-    'twice the gradientAccumulationSteps': crossesOnce ? (2 * seconds) / (seconds + computeSecondsOf(passes)) : 1,
+    'twice the globalBatchSize': crossesOnce ? (2 * seconds) / (seconds + computeSecondsOf(passes)) : 1,
     'twice the bandwidth': seconds / predict({ constants: faster }).seconds,
   };
   const gains = Object.entries(speedups).flatMap(([change, speedup]) =>

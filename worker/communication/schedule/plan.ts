@@ -8,9 +8,9 @@ import { computeThreadBytes, sliceBytesFor } from './routes.ts';
  * Scheduled all-reduce: the plan for sending a step's gradients.
  *
  * Gradient buckets are sent while the backward pass runs, and the bucket that the next forward pass needs first has
- * priority. choose.ts selects the algorithm for each bucket by its size. On CPUs, a channel thread takes the most urgent
- * bucket that is ready. On GPUs, NCCL selects the algorithm and cannot be preempted, so launches.ts plans the order and
- * the interruptions in advance. See docs/design/communication.md.
+ * priority. choose.ts selects the algorithm for each bucket by its size. On CPUs, a channel thread takes the most
+ * urgent bucket that is ready. On GPUs, NCCL selects the algorithm and cannot be preempted, so launches.ts plans the
+ * order and the interruptions in advance. See docs/design/communication.md.
  */
 
 export interface AllReduceInputs {

@@ -7,7 +7,8 @@ import { planRoutes } from './routes.ts';
 /** One entry of a rank's compute queue. `layer` is 0 if the work belongs to no particular layer. */
 export type Operation =
   | { kind: 'forward' | 'backward' | 'update' | 'markReady' | 'between'; layer: number; seconds: number }
-  | { kind: 'submit' | 'await'; bucket: number };
+  /** With `repeats`, a `submit` stands for that many collectives, one after another. See {@link repeated}. */
+  | { kind: 'submit' | 'await'; bucket: number; repeats?: number };
 
 /** Timing of a bucket's last collective, in seconds since the first operation. */
 export interface PredictedBucket {
@@ -44,10 +45,7 @@ export function predictUpdate(
   constants: LinkConstants,
 ): PredictedStep {
   const order = usesPriority(plan) ? priorityOrder(operations, plan, constants) : undefined;
-  const wholes = plan.buckets.map((bucket) => ({
-    bucket: bucket.id,
-    seconds: collectiveSeconds(bucket, plan, constants),
-  }));
+  const wholeSeconds = plan.buckets.map((bucket) => collectiveSeconds(bucket, plan, constants));
   const idleAt = { withinPod: 0, betweenPods: 0 };
   const ends = new Map<number, number>();
   const simulate = (origin: number): PredictedStep => {
@@ -74,7 +72,8 @@ export function predictUpdate(
       } else {
         const bucket = plan.buckets[operation.bucket]!;
         timed.set(bucket.id, { bucket, readySeconds: now, startSeconds: Infinity, endSeconds: now, waitedSeconds: 0 });
-        if (order === undefined) launch(wholes[bucket.id]!);
+        const { repeats = 1 } = operation;
+        if (order === undefined) launch({ bucket: bucket.id, seconds: repeats * wholeSeconds[bucket.id]! });
         else while (timed.has(order[launched]?.bucket ?? -1)) launch(order[launched++]!);
       }
     }
@@ -131,6 +130,15 @@ export function computeSecondsOf(operations: readonly Operation[]): number {
 
 export function scaled(operations: readonly Operation[], factor: number): Operation[] {
   return operations.map((each) => ('seconds' in each ? { ...each, seconds: factor * each.seconds } : each));
+}
+
+/**
+ * Models `count` repetitions of `operations` as one, in which every computation and collective is `count` times as
+ * long.
+ */
+export function repeated(operations: readonly Operation[], count: number): readonly Operation[] {
+  if (count === 1) return operations;
+  return scaled(operations, count).map((each) => (each.kind === 'submit' ? { ...each, repeats: count } : each));
 }
 
 /** The costs of a layer in one step. In a list of layers, the first element is layer 1, closest to the input. */

@@ -94,7 +94,7 @@ export function recordedSeconds({ intervals }: RecordedStep): number {
 
 /**
  * Replaces the estimated times of `operations` with measured times. For each activity and layer, the estimates are
- * scaled to match the mean time in the recorded `steps`. Gradient accumulation steps use the same scale factors.
+ * scaled to match the mean time in the recorded `steps`. All micro-batches use the same scale factors.
  */
 export function withMeasuredTimes(operations: readonly Operation[], steps: readonly RecordedStep[]): Operation[] {
   const keyOf = ({ kind, layer }: Pick<Interval, 'kind' | 'layer'>) => `${kind} ${layer}`;

@@ -5,7 +5,7 @@ import { type Node, transformer } from '../../builtin/transformer.ts';
 import type { Engine } from '../../engine/engine.ts';
 import { generator } from '../../engine/random.ts';
 import { openTestEngine } from '../../engine/testing/test-engines.ts';
-import type { TrainingProgram } from '../../program/define.ts';
+import type { Loss, TrainingProgram } from '../../program/define.ts';
 import { tiedOutputHead } from '../../program/layers.ts';
 import { everything } from '../../step/testing/small-programs.ts';
 import { bits, postedOf, trainSingleRank } from '../../step/testing/train-single-rank.ts';
@@ -159,8 +159,56 @@ describe('memory budget', function () {
     assert.deepEqual((await train(wasm, deep, { budgetBytes })).training.plan, training.plan);
   });
 
-  it('says why it uses no micro-batches', async () => {
-    await assert.rejects(train(wasm, deep, { budgetBytes: 20_000 }), /because the model keeps batch statistics/);
+  it('does not split a model with batch normalization, and names the setting that does', async () => {
+    const budgetBytes = Math.floor(0.8 * (await smallestBudget(wasm, deep)));
+    const advice = /set training\.microBatchSize below 8 \(this changes the result, because the model keeps batch stat/;
+    await assert.rejects(train(wasm, deep, { budgetBytes }), advice);
+    await train(wasm, deep, { budgetBytes, microBatchSize: 2 });
+    await assert.rejects(train(wasm, deep, { microBatchSize: 3 }), /multiple of the number of ranks × training\.micro/);
+  });
+
+  const customMean: Loss = (tf, y, p) => tf.mean(tf.squaredDifference(tf.mean(p, -1), tf.cast(tf.relu(y), 'float32')));
+  const splittable: Record<string, [TrainingProgram, Partial<BuildRequest>]> = {
+    'a masked loss': [languageModel('dense'), {}],
+    'a custom loss': [{ ...languageModel('dense'), loss: customMean, validation: { data: () => tokens(11) } }, {}],
+    maxSkippedSteps: [languageModel('dense'), { maxSkippedSteps: 1 }],
+  };
+  for (const [name, [program, changes]] of Object.entries(splittable)) {
+    it(`splits a batch of 37 as far as the budget requires, with the same result: ${name}`, async () => {
+      const whole = await train(wasm, program, { ...changes, batchSize: 37 });
+      const sizes = [];
+      for (const share of [0.3, 0.14]) {
+        const budgetBytes = Math.floor(share * whole.measuredPeakBytes);
+        const split = await train(wasm, program, { ...changes, batchSize: 37, budgetBytes });
+        assert.ok(split.measuredPeakBytes <= budgetBytes);
+        assertClose(split, whole);
+        sizes.push(split.training.microBatchSize);
+      }
+      assert.ok(sizes[0]! < 37 && sizes[1]! < sizes[0]!, sizes.join());
+    });
+  }
+
+  it('splits a model with dropout, and gives each micro-batch its own mask', async () => {
+    // With inputs of 1, the gradient of a sample is its mask.
+    const program: TrainingProgram = {
+      model: (tf) =>
+        tf.sequential({
+          layers: [
+            tf.layers.dropout({ inputShape: [4096], rate: 0.5 }),
+            tf.layers.dense({ units: 1, useBias: false, kernelInitializer: 'zeros' }),
+          ],
+        }),
+      loss: (tf, _, p) => tf.mean(p),
+      optimizer: () => ({ kind: 'sgd', learningRate: 1 }),
+      data: () => ({ numSamples: 1, x: new Float32Array(4096).fill(1), y: new Float32Array(1) }),
+    };
+    const budgetBytes = await smallestBudget(wasm, program);
+    const { training, state } = await train(wasm, program, { budgetBytes });
+    assert.equal(training.strategy.microBatches, 8);
+    // A weight is −2/8 times the number of its 24 samples that kept it, which is binomial: its variance is 24/4 × 1/16.
+    const weights = [...state.tensors[0]!.data];
+    const variance = weights.reduce((sum, weight) => sum + (weight + 3) ** 2, 0) / weights.length;
+    assert.ok(Math.abs(variance / 0.375 - 1) < 0.1, `the variance is ${variance}`);
   });
 
   for (const head of ['tied', 'dense', 'frozen'] as const) {
@@ -169,8 +217,8 @@ describe('memory budget', function () {
       const expected = await train(wasm, program);
       for (const changes of [
         { lossChunks: 5 },
-        { microBatches: 4 },
-        { microBatches: 2, lossChunks: 2, singleRank: false },
+        { microBatchSize: 2 },
+        { microBatchSize: 3, lossChunks: 2, singleRank: false },
       ]) {
         const actual = await train(wasm, program, changes);
         assertClose(actual, expected);
@@ -179,26 +227,14 @@ describe('memory budget', function () {
     });
   }
 
-  /** Three steps make a whole update and a short one. */
-  const accumulating = { ...languageModel('tied'), optimizer: () => ({ ...sgd(), gradientAccumulationSteps: 2 }) };
-
-  it('gives the same losses and weights with micro-batches in steps that accumulate', async () => {
-    const expected = await train(wasm, accumulating);
-    for (const singleRank of [true, false]) {
-      const actual = await train(wasm, accumulating, { microBatches: 4, singleRank });
-      assertClose(actual, expected);
-      assert.ok(actual.training.plan.peak.bytes < expected.training.plan.peak.bytes);
-    }
-  });
-
   it('gives the same results with all techniques on XLA @native', async () => {
     const recomputing = { recomputation: maxRecomputationLevel, forwardSegments: 3 };
     const { validation: _, ...tied } = languageModel('tied');
     const cases: [TrainingProgram, Partial<BuildRequest>][] = [
       [deep, recomputing],
-      [accumulating, { microBatches: 2 }],
-      [languageModel('dense'), { lossChunks: 2, microBatches: 2 }],
-      [tied, { ...recomputing, lossChunks: 3, microBatches: 4, singleRank: false }],
+      [languageModel('tied'), { microBatchSize: 3 }],
+      [languageModel('dense'), { lossChunks: 2, microBatchSize: 4 }],
+      [tied, { ...recomputing, lossChunks: 3, microBatchSize: 2, singleRank: false }],
     ];
     const engine = await openTestEngine('xla');
     try {

@@ -2,7 +2,7 @@ import type { Graph, Node } from '../../graph/graph.ts';
 import { BestFitAllocator } from '../../memory/best-fit.ts';
 import type { Schedule } from '../../memory/event.ts';
 import { definedBy } from '../../memory/lifetimes.ts';
-import type { Plan } from '../../memory/plan.ts';
+import { type Plan, passesOfStep } from '../../memory/plan.ts';
 
 /* Replays a memory plan's allocations on a model of XLA's allocator, to predict whether fragmentation causes an OOM. */
 
@@ -20,13 +20,13 @@ interface ReplayedJob {
 
 type BytesOf = (graph: Graph) => (node: Node) => number;
 
-/** Lists a rank's allocations and releases during startup, its first update, a later update, and two validations. */
+/** Lists a rank's allocations and releases during startup, its first step, a later step, and two validations. */
 export function requestsOf({ graph, plan, evaluation }: ReplayedJob, bytesOf: BytesOf): MemoryRequest[] {
   // Permanent tensors, such as the weights, are allocated first and never freed, so one block stands for them all.
   const resident: MemoryRequest = { id: 'resident', bytes: plan.baseBytes };
-  const update = (start: 'first' | 'steady') =>
-    plan.accumulating === undefined ? [plan[start]] : [plan.accumulating[start], plan.first];
-  const schedules = [...update('first'), ...update('steady'), plan.drain];
+  // Every pass frees all that it allocates, so one pass of each kind stands for any number of micro-batches.
+  const step = (start: 'first' | 'steady') => passesOfStep(plan, 2, start).map(({ schedule }) => schedule);
+  const schedules = [...step('first'), ...step('steady'), plan.drain];
   const prologue = plan.prologue ? stepRequests(graph, [plan.prologue], bytesOf) : [];
   const validation = evaluation ? stepRequests(evaluation.graph, [evaluation.schedule], bytesOf) : [];
   return [resident, ...prologue, ...validation, ...stepRequests(graph, schedules, bytesOf), ...validation];

@@ -14,15 +14,15 @@ import { defaultForwardSegments } from '../segments/outline.ts';
 import type { ShardingOption } from './sharding-search.ts';
 
 /** Constraints on the search for a memory-saving strategy. The search varies only the options that are not set. */
-export interface SearchOptions extends Omit<StepOptions, 'sharding'> {
+export interface SearchOptions extends Omit<StepOptions, 'sharding' | 'microBatches'> {
   /** Defaults to `Auto`. */
   sharding?: ShardingKind | 'Auto' | undefined;
   /** The number of chunks that the output head and the loss are split into, to save memory. */
   lossChunks?: number | undefined;
 }
 
-/** The maximum number of loss chunks or micro-batches. More would save little memory and slow down compilation. */
-export const maxParts = 32;
+/** More chunks would save little memory and slow down compilation. */
+export const maxLossChunks = 32;
 export const maxForwardSegments = 64;
 /**
  * With sharding, the forward pass is split into at least this many segments. A rank holds the unsharded weights and
@@ -35,6 +35,8 @@ const minShardedSegments = 16;
  */
 const maxCoarsening = 4;
 const minCoarsenedSegments = 8;
+/** The search skips a micro-batch size if its padding would add more than this fraction to a rank's batch. */
+const maxPaddingShare = 0.15;
 
 /** Throws ConfigurationError if the requested sharding cannot work. */
 export function checkSharding({ sharding = 'Auto' }: SearchOptions, { compiler }: PlanTarget): void {
@@ -49,17 +51,13 @@ export function needsXla(setting: string): ConfigurationError {
 }
 
 export function shardingOptions(
-  options: SearchOptions & { batchSize: number },
-  model: { graph: Graph; optimizer: OptimizerOptions; allowsMicroBatches: boolean },
+  options: SearchOptions,
+  model: { graph: Graph; optimizer: OptimizerOptions; microBatches: readonly number[] },
   target: PlanTarget,
 ): ShardingOption[] {
-  const { graph, optimizer, allowsMicroBatches } = model;
+  const { graph, optimizer, microBatches } = model;
   const { ranks } = options;
   const unlessFixed = <T>(fixed: T | undefined, values: T[]) => (fixed === undefined ? values : [fixed]);
-  const divisors = [1];
-  for (let count = 2; count <= (allowsMicroBatches ? maxParts : 1); count++) {
-    if (options.batchSize % count === 0 && count >= 2 * divisors.at(-1)!) divisors.push(count);
-  }
   const elements = (ids: readonly { value: number }[]) =>
     ids.reduce((sum, { value }) => sum + elementsOf(graph.values[value]!.shape), 0);
   const trainedBytes = 4 * elements(graph.variables.filter(({ kind }) => kind === 'trained'));
@@ -76,14 +74,28 @@ export function shardingOptions(
         sharding: [sharding],
         recomputation: unlessFixed(options.recomputation, [...Array(maxRecomputationLevel + 1).keys()]),
         forwardSegments: unlessFixed(options.forwardSegments, segmentCounts(graph, fewestSegments)),
-        lossChunks: unlessFixed(options.lossChunks, doubling(1, maxParts)),
-        microBatches: unlessFixed(options.microBatches, divisors),
+        lossChunks: unlessFixed(options.lossChunks, doubling(1, maxLossChunks)),
+        microBatches,
         regathered: copyShards > 1 ? unlessFixed(options.regathered, [0, 0.5, 1]) : [0],
       },
       // A lower bound, which counts two bytes for each frozen parameter.
       stateBytes: ((1 + slotNamesOf(optimizer).length) * trainedBytes) / shards + (2 * frozenElements) / copyShards,
     };
   });
+}
+
+/**
+ * Lists the numbers of micro-batches that the search tries for a rank's batch. The size of a micro-batch starts at
+ * `maxSize`, and is halved until it is one sample.
+ */
+export function microBatchCounts(batchSize: number, maxSize: number): number[] {
+  const counts = [Math.ceil(batchSize / maxSize)];
+  for (let size = maxSize; size > 1; ) {
+    size = Math.ceil(size / 2);
+    const count = Math.ceil(batchSize / size);
+    if (count * size <= (1 + maxPaddingShare) * batchSize) counts.push(count);
+  }
+  return counts;
 }
 
 function doubling(first: number, max: number): number[] {

@@ -97,10 +97,7 @@ export class StrategySearch {
   async #moves(current: Candidate): Promise<Candidate[]> {
     const moves: (Candidate | undefined)[] = [];
     for (const dimension of this.#dimensions) {
-      const larger = this.#valuesFrom(current.strategy, dimension, 1);
-      moves.push(
-        await this.#move(current, dimension, dimension === 'recomputation' ? larger : larger.slice(0, lookahead)),
-      );
+      moves.push(await this.#move(current, dimension, this.#valuesFrom(current.strategy, dimension, 1)));
     }
     const [fewerSegments = Infinity] = this.#valuesFrom(current.strategy, 'forwardSegments', -1);
     if (current.strategy.recomputation > 0 && fewerSegments < this.#space.forwardSegments[0]!)
@@ -110,11 +107,15 @@ export class StrategySearch {
 
   async #move(current: Candidate, dimension: Dimension, values: readonly number[]): Promise<Candidate | undefined> {
     const { strategy, deviceBytes } = current;
+    let triesLeft = dimension === 'recomputation' ? Infinity : lookahead;
     for (const value of values) {
       const candidate = await this.estimate(this.#withCuts({ ...strategy, [dimension]: value }));
+      // A model may refuse a number of micro-batches because of its padding, and still accept a larger number.
+      if (candidate === undefined && dimension === 'microBatches') continue;
       if (candidate === undefined || candidate.deviceBytes <= (1 - minSaving) * deviceBytes) return candidate;
       // If splitting the loss into more chunks saves nothing, memory peaks elsewhere in the step, so stop trying.
       if (dimension === 'lossChunks' && candidate.deviceBytes === deviceBytes) break;
+      if (--triesLeft === 0) break;
     }
     return undefined;
   }

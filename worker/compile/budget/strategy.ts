@@ -1,6 +1,6 @@
 import type { ShardingKind } from '@hayate/crds/memory.ts';
 
-/** Settings that make a training step use less memory but more time. They affect the result only through rounding. */
+/** Settings that make a training step use less memory but more time. They affect only rounding and dropout masks. */
 export interface Strategy {
   /** The level of activation checkpointing (also called gradient checkpointing). See recomputation/select.ts. */
   recomputation: number;
@@ -10,6 +10,7 @@ export interface Strategy {
    */
   forwardSegments: number;
   lossChunks: number;
+  /** The number of forward and backward passes in a step. Their gradients are accumulated. */
   microBatches: number;
   sharding: ShardingKind;
   /** The fraction of segments that free their weights after the forward pass, like FSDP's `reshard_after_forward`. */

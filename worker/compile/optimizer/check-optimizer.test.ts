@@ -23,7 +23,6 @@ describe('checkOptimizer', () => {
         kind: 'adagrad',
         learningRate: { peak: 1, decay: 'cosine' },
         initialAccumulatorValue: 0,
-        gradientAccumulationSteps: 4,
       },
       {
         kind: 'adam',
@@ -74,10 +73,6 @@ describe('checkOptimizer', () => {
     assert.match(
       problems({ weightDecay: { rate: 1, except: 'bias' } }),
       /weightDecay.except must be a list of names of weights/,
-    );
-    assert.match(
-      problems({ gradientAccumulationSteps: 0.5 }),
-      /gradientAccumulationSteps must be an integer of at least 1, not 0.5/,
     );
   });
 

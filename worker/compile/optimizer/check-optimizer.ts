@@ -37,7 +37,6 @@ const shared = {
       : z.never(mustBe('one of { value }, { norm } and { globalNorm }')),
   ).optional(),
   weightDecay: select((decay) => (isObject(decay) ? weightDecay : nonNegative)).optional(),
-  gradientAccumulationSteps: integer(1).optional(),
 };
 const moments = { beta1: fraction, beta2: fraction, epsilon: amount };
 

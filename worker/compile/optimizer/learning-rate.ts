@@ -2,8 +2,8 @@ import { callProgram, ProgramError, textOf } from '../../errors/program-error.ts
 import type { LearningRate } from '../../program/optimizer.ts';
 
 /**
- * Returns the learning rate after `step` optimizer updates, out of `steps` in total.
- * @param decayShift moves the start of the decay by this many updates. See `TrainingState`.
+ * Returns the learning rate of the zero-based `step`, out of `steps` in total.
+ * @param decayShift moves the start of the decay by this many steps. See `TrainingState`.
  * @throws ProgramError if `rate` is a function and returns an invalid value
  */
 export function learningRateAt(rate: LearningRate, step: number, steps: number, decayShift = 0): number {
@@ -24,4 +24,16 @@ export function learningRateAt(rate: LearningRate, step: number, steps: number, 
   const share = step >= totalSteps && step > decayStart ? 1 : (step - decayStart) / (totalSteps - decayStart || 1);
   const left = decay === 'linear' ? 1 - share : (1 + Math.cos(Math.PI * share)) / 2;
   return end + (peak - end) * left;
+}
+
+/** Returns a warning if a job of `steps` steps ends before its warmup does. */
+export function warmupProblem(rate: LearningRate, steps: number): string | undefined {
+  if (typeof rate !== 'object' || steps === 0) return undefined;
+  const { warmupSteps = Math.ceil((rate.warmupRatio ?? 0) * (rate.totalSteps ?? steps)) } = rate;
+  if (warmupSteps <= steps) return undefined;
+  const highestRate = Number(learningRateAt(rate, steps - 1, steps).toPrecision(3));
+  return (
+    `the warmup takes ${warmupSteps} steps, but the job has only ${steps}, so the learning rate reaches only ` +
+    `${highestRate} of ${rate.peak}; shorten the warmup, or train for longer`
+  );
 }

@@ -25,10 +25,5 @@ describe('optimizerCosts', () => {
     assert.match(keeps!, /all gradients are kept until the end of a step: [\d.]+ KiB more at the peak$/);
     const [divided] = await costsOf({ clip: { norm: 1 } }, false);
     assert.match(divided!, /^clip\.norm: .*dense1\/kernel.* can be updated only after all its parts are reduced$/);
-    const [accumulates] = await costsOf({ gradientAccumulationSteps: 4 }, false);
-    assert.match(
-      accumulates!,
-      /gradients are all-reduced and weights updated every 4 steps; [\d.]+ KiB hold gradients/,
-    );
   });
 });

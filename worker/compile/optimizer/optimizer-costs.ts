@@ -14,7 +14,7 @@ interface CostInputs {
 }
 
 export function optimizerCosts({ optimizer, graph, buckets, sharding, extraBytes }: CostInputs): string[] {
-  const { clip = {}, gradientAccumulationSteps = 1 } = optimizer;
+  const { clip = {} } = optimizer;
   const costs: string[] = [];
   const isSingleRank = buckets.length === 0;
   if (sharding.kind !== 'None') return [describeSharding(sharding, buckets)];
@@ -30,14 +30,6 @@ export function optimizerCosts({ optimizer, graph, buckets, sharding, extraBytes
   if ('norm' in clip && split.size > 0) {
     const names = graph.variables.flatMap(({ index, name }) => (split.has(index) ? name : []));
     costs.push(`clip.norm: ${names.join(', ')} can be updated only after all its parts are reduced`);
-  }
-  if (gradientAccumulationSteps > 1) {
-    const accumulated = graph.variables.filter((variable) => variable.kind === 'accumulated');
-    const bytes = accumulated.reduce((sum, { value }) => sum + (graph.values[value]?.bytes ?? 0), 0);
-    const action = isSingleRank ? 'weights are updated' : 'gradients are all-reduced and weights updated';
-    costs.push(
-      `gradientAccumulationSteps: ${action} every ${gradientAccumulationSteps} steps; ${formatBytes(bytes)} hold gradients meanwhile`,
-    );
   }
   return costs;
 }

@@ -3,7 +3,6 @@ import type { Graph, Resident, ValueId, Variable } from '../../graph/graph.ts';
 import type { Action } from '../../memory/event.ts';
 import type { StepVariants } from '../../memory/plan.ts';
 import type { OptimizerOptions } from '../../program/define.ts';
-import { lossAccumulatorOf } from '../rewrites/micro-batches.ts';
 import { firstUse, repeatGathers, scheduleGathers, type WeightGathers } from './all-gathers.ts';
 import {
   type GradientBuffer,
@@ -40,8 +39,6 @@ export interface SegmentOptions extends OutlineOptions {
   sharding?: ShardingOptions | undefined;
   /** If true, the host skips the weight updates when a gradient is not finite. Requires `allReduce`. */
   skipsNonFinite?: boolean;
-  /** Whether to plan the actions that zero the accumulated loss. See `StepVariants.resetLoss`. */
-  resetsLoss?: boolean;
 }
 
 export interface SegmentedStep extends StepVariants {
@@ -113,7 +110,6 @@ export function segmentTraining(captured: Graph, options: SegmentOptions): Segme
   const accumulates = sharding?.hasMicroBatches || source.variables.some(({ kind }) => kind === 'accumulated');
   const accumulating = accumulates ? stepActions(parts, true) : undefined;
   const finiteCheck = skipsNonFinite ? checkFinite(outliner, exchange) : undefined;
-  const resetLoss = options.resetsLoss ? resetLossAccumulator(outliner) : undefined;
   const residents: Resident[] = [{ kind: 'loss', value: loss }, ...updates.residents, ...exchange.residents];
   const graph = { ...outliner.graph(), loss, residents };
   return {
@@ -122,7 +118,6 @@ export function segmentTraining(captured: Graph, options: SegmentOptions): Segme
     actions,
     accumulating,
     finiteCheck,
-    resetLoss,
     prologue: sharded?.prologue,
     recomputation: outliner.recomputation,
     work: outliner.work,
@@ -138,7 +133,7 @@ interface StepParts {
   skipsNonFinite: boolean;
 }
 
-/** Returns the actions of one step. If `accumulates` is true, the step only accumulates its gradients. */
+/** Returns the actions of one micro-batch. If `accumulates` is true, the pass only accumulates its gradients. */
 function stepActions({ outliner, updates, exchange, loss, skipsNonFinite }: StepParts, accumulates: boolean): Action[] {
   const { middle, source } = outliner;
   const segments = outliner.segments(2 * middle);
@@ -256,13 +251,6 @@ function deferredUpdate(
   const arrivals = followsNorm ? [] : buffers.flatMap((buffer) => waits(buffer));
   const actions = [...arrivals, outliner.addNode(segment, { role: 'update', layer })];
   return { variables: gradients.map(([{ value }]) => value), actions };
-}
-
-function resetLossAccumulator(outliner: Outliner): Action[] {
-  const { value, layer } = lossAccumulatorOf(outliner.source);
-  const segment = new SegmentBuilder(outliner.step);
-  segment.assign(value, fill(segment, [], 0));
-  return [outliner.addNode(segment, { role: 'copy', layer })];
 }
 
 function checkFinite(outliner: Outliner, exchange: GradientExchange<ShardCopies>): Action[] {

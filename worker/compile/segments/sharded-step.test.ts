@@ -37,12 +37,19 @@ function plan({ pods, ranksPerPod, accumulation, hasFrozen, ...options }: Settin
       kind: 'adamw',
       learningRate: 1,
       clip: { globalNorm: 1 },
-      gradientAccumulationSteps: accumulation,
     }),
     data,
     validation: { data },
   };
-  const request = { program, parameters: {}, batchSize: 1, seed: 1, recycling: true, ...options };
+  const request = {
+    program,
+    parameters: {},
+    batchSize: accumulation,
+    microBatchSize: 1,
+    seed: 1,
+    recycling: true,
+    ...options,
+  };
   const target = estimatedTarget({ device: 'gpu', precision: 'bfloat16' });
   return planTraining({ ...request, ranks: { worldSize: pods * ranksPerPod, ranksPerPod } }, target);
 }

@@ -82,9 +82,15 @@ export class ShardedDataset implements SampleSource {
     return { first: 0, indices: Array.from({ length: batchSize }, (_, at) => at % this.numSamples) };
   }
 
+  /** Yields this rank's micro-batches indefinitely. */
   trainingBatches(shard: DataShard & { startSample: number }): Generator<ShardedBatch> {
-    const { worldSize, batchSize, globalBatchSize = worldSize * batchSize } = shard;
-    return this.#read(trainingOrder(this.#layout, { ...shard, globalBatchSize }), batchSize);
+    const { worldSize, batchSize, globalBatchSize = worldSize * batchSize, microBatchSize = batchSize } = shard;
+    const paddingSamples = Math.ceil(batchSize / microBatchSize) * microBatchSize - batchSize;
+    const padded = trainingOrder(this.#layout, { ...shard, globalBatchSize }).flatMap((address, at) => {
+      const endsBatch = (at + 1) % batchSize === 0;
+      return Array<typeof address>(endsBatch ? 1 + paddingSamples : 1).fill(address);
+    });
+    return this.#read(padded, microBatchSize);
   }
 
   validationBatches(shard: DataShard): Generator<ShardedBatch> {

@@ -6,7 +6,7 @@ import type { Layer } from '../layers.ts';
 import { type Mask, masked, maskedLabels, maskIgnored, unmaskedCount } from './masks.ts';
 import { type Mean, maskedMean, parseMeans } from './mean.ts';
 import type { Objective, Term } from './objective.ts';
-import type { LossArguments, Padding } from './padding.ts';
+import type { CustomLossCall, LossArguments, Padding } from './padding.ts';
 
 interface TermInput {
   y: Tensor | undefined;
@@ -20,17 +20,26 @@ interface TermInput {
 /** Computes the loss of one output as a list of mean values. Only a custom loss can return more than one value. */
 export type LossOfTerm = (term: Term, input: TermInput) => Mean[];
 
+interface LossInputs {
+  scores: readonly Tensor[];
+  masks: readonly Mask[];
+  padding?: Padding | undefined;
+  /** Called before each custom loss is evaluated. */
+  onCustomLoss?: (call: CustomLossCall) => void;
+}
+
 /** Returns the weighted terms of the loss, without regularization. `fed[i]` is the tensor for `targets[i]`. */
 export function lossTerms(
   { jointLoss, terms, targets }: Objective,
   fed: readonly Tensor[],
-  { scores, masks, padding }: { scores: readonly Tensor[]; masks: readonly Mask[]; padding?: Padding | undefined },
+  inputs: LossInputs,
   ofTerm: LossOfTerm,
 ): Mean[] {
+  const { scores, masks, padding } = inputs;
   const weight = targets.at(-1)?.part === 'sampleWeight' ? fed.at(-1) : undefined;
   if (jointLoss !== undefined) {
     const { y, prediction } = jointArguments(targets, fed, scores);
-    return paddedLoss(jointLoss, { y, prediction, weight }, padding);
+    return paddedLoss(jointLoss, { y, prediction, weight }, inputs);
   }
   return terms.flatMap((term) => {
     const y = term.y === undefined ? undefined : fed[term.y];
@@ -38,15 +47,16 @@ export function lossTerms(
     const mask = y && maskIgnored(masks[term.output], y, term.ignoreIndex);
     const means =
       typeof term.fn === 'function'
-        ? paddedLoss(term.fn, { y, prediction, weight }, padding)
+        ? paddedLoss(term.fn, { y, prediction, weight }, inputs)
         : ofTerm(term, { y, scores: prediction, weight, mask: padding?.extend(mask) ?? mask });
     return means.map((mean) => scaled(mean, term.weight));
   });
 }
 
-function paddedLoss(loss: LossFunction, given: LossArguments, padding: Padding | undefined): Mean[] {
-  const call = ({ y, prediction, weight }: LossArguments) => customLoss(loss, y, prediction, weight);
-  return padding === undefined ? call(given) : padding.customLoss(call, given);
+function paddedLoss(fn: LossFunction, given: LossArguments, { padding, onCustomLoss }: LossInputs): Mean[] {
+  const loss = ({ y, prediction, weight }: LossArguments) => customLoss(fn, y, prediction, weight);
+  onCustomLoss?.({ loss, given });
+  return padding === undefined ? loss(given) : padding.customLoss({ loss, given });
 }
 
 /** Builds the arguments `y` and `prediction` for a loss or metric function that receives all outputs at once. */

@@ -1,11 +1,12 @@
 /**
- * If a global batch does not divide evenly among the ranks, it is padded. This module masks the padding out of the
- * loss. Each loss term becomes a sum and a count over the real samples, and `normalizeLoss` divides by the global
- * count. See docs/design/data-and-models.md.
+ * If a global batch does not divide evenly among the ranks and their micro-batches, it is padded. This module masks the
+ * padding out of the loss. Each loss term becomes a sum and a count over the real samples, and `normalizeLoss` divides
+ * by the global count. See docs/design/data-and-models.md.
  */
 import type { CaptureBackend } from '../../engine/capture/capture-backend.ts';
 import type { DType } from '../../engine/tensor.ts';
 import { type Tensor, tf } from '../../engine/tf.ts';
+import { GraphError } from '../../errors/graph-error.ts';
 import type { SampleMaskFeed } from '../graph.ts';
 import { Recording } from '../recording.ts';
 import { type Mask, masked } from './masks.ts';
@@ -20,6 +21,29 @@ export interface LossArguments {
 }
 
 type CustomLoss = (given: LossArguments) => Mean[];
+
+export interface CustomLossCall {
+  loss: CustomLoss;
+  given: LossArguments;
+}
+
+/** How a global batch is split. See the fields of `CaptureRequest`. */
+interface BatchSplit {
+  batchSize: number;
+  paddingSamples?: number;
+  microBatchSize?: number | undefined;
+}
+
+/**
+ * Lists the positions within a micro-batch at which padding begins, on any rank. The list is empty if no micro-batch is
+ * padded. Padding begins at the end of a rank's batch, and at the end of the global batch.
+ */
+export function paddingStartsOf({ batchSize, paddingSamples = 0, microBatchSize = batchSize }: BatchSplit): number[] {
+  const starts = new Set<number>();
+  if (batchSize % microBatchSize > 0) starts.add(batchSize % microBatchSize);
+  if (paddingSamples > 0) starts.add((batchSize - (paddingSamples % batchSize)) % microBatchSize);
+  return [...starts];
+}
 
 interface Run {
   start: number;
@@ -36,21 +60,17 @@ export class Padding {
   readonly feed: SampleMaskFeed;
   readonly #mask: Tensor;
   /**
-   * Splits a rank's batch into at most two ranges of samples. All ranks use the same ranges. On any one rank, each
-   * range holds either only real samples or only padding.
+   * Splits a micro-batch into at most three ranges of samples. All ranks use the same ranges. In any one micro-batch,
+   * each range holds either only real samples or only padding.
    */
   readonly #runs: Run[];
-  readonly #customLosses: { loss: CustomLoss; given: LossArguments }[] = [];
 
-  constructor(recording: Recording, batchSize: number, paddingSamples: number) {
-    this.#mask = recording.feed([batchSize], 'float32');
+  /** @param paddingStarts the result of {@link paddingStartsOf} */
+  constructor(recording: Recording, microBatchSize: number, paddingStarts: readonly number[]) {
+    this.#mask = recording.feed([microBatchSize], 'float32');
     this.feed = { part: 'sampleMask', name: 'sampleMask', value: recording.valueOf(this.#mask) };
-    const tail = paddingSamples % batchSize;
-    const runs = [
-      { start: 0, size: batchSize - tail },
-      { start: batchSize - tail, size: tail },
-    ];
-    this.#runs = runs.filter(({ size }) => size > 0);
+    const starts = [...new Set([0, ...paddingStarts])].sort((a, b) => a - b);
+    this.#runs = starts.map((start, at) => ({ start, size: (starts[at + 1] ?? microBatchSize) - start }));
   }
 
   extend(mask: Mask): Tensor {
@@ -58,8 +78,7 @@ export class Padding {
   }
 
   /** Evaluates a custom loss on each range in `#runs` and sums the results. Ranges of padding contribute zero. */
-  customLoss(loss: CustomLoss, given: LossArguments): Ratio[] {
-    this.#customLosses.push({ loss, given });
+  customLoss({ loss, given }: CustomLossCall): Ratio[] {
     const termsByRun = this.#runs.map((run) => {
       const isReal = tf.reshape(tf.slice(this.#mask, run.start, 1), []);
       const ratios = loss(samplesOf(given, run)).map((mean) => toRatio(mean, run.size));
@@ -72,16 +91,22 @@ export class Padding {
       })),
     );
   }
+}
 
-  /**
-   * Returns why padding cannot be masked out of a custom loss, or undefined if it can. This method starts new traces of
-   * the loss, so call it only after the trace of the training step has ended.
-   */
-  lossObstacle(backend: CaptureBackend): string | undefined {
-    const areMeans = this.#customLosses.every(({ loss, given }) =>
-      isMeanOverSamples(trace(backend, loss, given, tracedSamples), trace(backend, loss, given, 2 * tracedSamples)),
+/**
+ * Whether a custom loss is a mean over samples. Only such a loss keeps its value if its batch is padded or split. This
+ * function starts new traces of the loss, so call it only after the trace of the training step has ended.
+ */
+export function isCustomLossMean(backend: CaptureBackend, { loss, given }: CustomLossCall): boolean {
+  try {
+    return isMeanOverSamples(
+      trace(backend, loss, given, tracedSamples),
+      trace(backend, loss, given, 2 * tracedSamples),
     );
-    return areMeans ? undefined : 'the loss is no mean over samples';
+  } catch (error) {
+    // A loss that fails at another batch size has its batch size hard-coded.
+    if (error instanceof GraphError) return false;
+    throw error;
   }
 }
 

@@ -32,7 +32,7 @@ export function runGraph(
   for (const { name, value } of graph.feeds) upload(value, start.feeds[name] as HostData);
   graph.randomInputs.forEach((randomInput, index) => {
     const target = new Float32Array(elementsOf(valueAt(graph, randomInput.value).shape));
-    sampleInto(randomInput, index, { seed: start.seed ?? 0, step: 0, rank: 0 }, target);
+    sampleInto(randomInput, index, { seed: start.seed ?? 0, pass: 0, rank: 0 }, target);
     upload(randomInput.value, target);
   });
   for (const node of graph.nodes) {

@@ -235,7 +235,11 @@ export interface Heartbeat {
     | StepTotals
     | undefined;
   /** Set until the member trains. */
-  readonly startup?: RankStartup | undefined;
+  readonly startup?:
+    | RankStartup
+    | undefined;
+  /** The earliest step after which the member can still stop. Set only if a step has several micro-batches. */
+  readonly unreachedStep?: number | undefined;
 }
 
 export interface RankStartup {
@@ -2009,7 +2013,7 @@ export const Start: MessageFns<Start> = {
 };
 
 function createBaseHeartbeat(): Heartbeat {
-  return { step: 0, losses: [], totals: undefined, startup: undefined };
+  return { step: 0, losses: [], totals: undefined, startup: undefined, unreachedStep: undefined };
 }
 
 export const Heartbeat: MessageFns<Heartbeat> = {
@@ -2029,6 +2033,9 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     }
     if (message.startup !== undefined) {
       RankStartup.encode(message.startup, writer.uint32(34).fork()).join();
+    }
+    if (message.unreachedStep !== undefined) {
+      writer.uint32(40).uint32(message.unreachedStep);
     }
     return writer;
   },
@@ -2086,6 +2093,14 @@ export const Heartbeat: MessageFns<Heartbeat> = {
             }
 
             message.startup = RankStartup.decode(reader, reader.uint32());
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.unreachedStep = reader.uint32();
             continue;
           }
         }

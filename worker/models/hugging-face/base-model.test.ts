@@ -65,7 +65,7 @@ describe('a checkpoint that refers to its base model @integration', function () 
     for (const { data } of state.tensors) data.set(data.map((_, at) => Math.sin(at)));
     const handlers = { watch: <T>(_: number, write: Promise<T>) => write, onSaved() {}, onFailure: assert.ifError };
     const saver = new Saver({ directory: root, jobUid: 'job', attempt: 1, keep: 1, storage, ...handlers });
-    const schedule = { globalBatchSize: 2, batchSize: 2, accumulationSteps: 1, totalUpdates: 1 };
+    const schedule = { globalBatchSize: 2, batchSize: 2, totalUpdates: 1 };
     const baseFiles = await digestBaseFiles(await fetchWeights(source), undefined);
     const identity: JobIdentity = { aspects: {}, builtin: '', program: [], parameters: {}, schedule, baseFiles };
     await saver.begin({ ...job, uid: 'job' });

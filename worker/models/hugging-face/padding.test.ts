@@ -1,4 +1,6 @@
 import assert from 'node:assert/strict';
+import { estimatedTarget } from '../../compile/plan-target.ts';
+import { Planner } from '../../compile/planner.ts';
 import { openEngine } from '../../engine/open.ts';
 import { captureTraining } from '../../graph/capture.ts';
 import { runGraph } from '../../graph/testing/run-graph.ts';
@@ -43,4 +45,30 @@ describe('a padded batch of a language model @integration', () => {
         `weight ${at}`,
       );
   });
+});
+
+describe('the micro-batches of a Hugging Face model', function () {
+  this.timeout(600_000);
+  const target = estimatedTarget({ device: 'gpu', precision: 'bfloat16' });
+  const quick = new Set(['qwen3_moe-balanced', 'bert-classifier']);
+
+  for (const [name, given] of Object.entries(cases).filter(
+    ([, { model }]) => !/^(resnet|smollm3|mixtral)/.test(model),
+  )) {
+    it(`can have any size, down to one sample: ${name} ${quick.has(name) ? '@integration' : '@long'}`, async () => {
+      const { program } = await programOf({ ...given, model: fixture(given.model) });
+      const planner = await Planner.trace({ program, parameters: {}, seed: 0, batchSize: 7, recycling: true }, target);
+      const [space] = planner.search.spaces;
+      assert.deepEqual(space!.microBatches, [1, 2, 4, 7], planner.microBatchObstacle);
+      const strategy = {
+        sharding: 'None',
+        recomputation: 0,
+        forwardSegments: 1,
+        lossChunks: 1,
+        regathered: 0,
+      } as const;
+      for (const microBatches of space!.microBatches)
+        assert.ok(await planner.builder.traceOf({ ...strategy, microBatches }), `${microBatches} micro-batches`);
+    });
+  }
 });

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { checkEpochs, validationSchedule } from './schedule.ts';
 
-const schedule = { steps: 20, globalBatchSize: 8, samples: undefined, gradientAccumulationSteps: 1 };
+const schedule = { steps: 20, globalBatchSize: 8, samples: undefined };
 const stepsOf = (...args: Parameters<typeof validationSchedule>) =>
   Array.from({ length: 20 }, (_, at) => at + 1).filter(validationSchedule(...args));
 
@@ -15,11 +15,6 @@ describe('validationSchedule', () => {
     assert.deepEqual(stepsOf({ everyEpochs: 1 }, { ...schedule, samples: 40 }), [5, 10, 15, 20]);
     assert.deepEqual(stepsOf({ everyEpochs: 1 }, { ...schedule, samples: 44 }), [6, 11, 17, 20]);
     assert.deepEqual(stepsOf({ everyEpochs: 2 }, { ...schedule, samples: 44 }), [11, 20]);
-  });
-
-  it('waits for the next update with gradient accumulation', () => {
-    const isDue = validationSchedule({ everySteps: 5 }, { ...schedule, gradientAccumulationSteps: 4 });
-    assert.deepEqual([4, 8, 12, 16, 20].filter(isDue), [8, 12, 16, 20]);
   });
 
   it('rejects everyEpochs if the dataset size is unknown', () => {

@@ -8,8 +8,6 @@ export interface ScheduleInputs {
   samples: number | undefined;
   /** The step and sample count that training resumes from. The earlier steps may have used a different batch size. */
   start?: { step: number; samples?: number | undefined };
-  /** The number of steps per optimizer update. Validation runs only directly after an update. */
-  gradientAccumulationSteps: number;
 }
 
 /** Throws {@link ProgramError} if `everyEpochs` is set but the number of samples is not known. */
@@ -25,7 +23,7 @@ export function checkEpochs(
 /** Returns a function that tells whether to validate after a given step. Validation always runs after the last step. */
 export function validationSchedule(
   { everySteps, everyEpochs }: Pick<ValidationOptions, 'everySteps' | 'everyEpochs'>,
-  { steps, globalBatchSize, samples, start, gradientAccumulationSteps }: ScheduleInputs,
+  { steps, globalBatchSize, samples, start }: ScheduleInputs,
 ): (step: number) => boolean {
   const offset = start?.samples === undefined ? 0 : start.samples - start.step * globalBatchSize;
   const countBy = (step: number): number => {
@@ -33,5 +31,5 @@ export function validationSchedule(
     if (everyEpochs === undefined || samples === undefined) return 0;
     return Math.floor(Math.max(0, offset + step * globalBatchSize) / (everyEpochs * samples));
   };
-  return (step) => step === steps || countBy(step) > countBy(Math.max(0, step - gradientAccumulationSteps));
+  return (step) => step === steps || countBy(step) > countBy(Math.max(0, step - 1));
 }

@@ -15,7 +15,7 @@ export async function identify(
   { model, optimizer, initializers, validation: validated, request }: CompiledTraining,
   data: DataFingerprint | undefined,
 ): Promise<JobIdentity> {
-  const { learningRate, gradientAccumulationSteps: accumulationSteps = 1, ...hyperparameters } = optimizer;
+  const { learningRate, ...hyperparameters } = optimizer;
   const { pretrained, metadata } = model;
   const base = pretrained?.source && (await identifySource(pretrained.source));
   const isAdapter = pretrained?.adapterConfig !== undefined;
@@ -61,7 +61,6 @@ export async function identify(
     schedule: {
       globalBatchSize: spec.globalBatchSize,
       batchSize: request.batchSize,
-      accumulationSteps,
       totalUpdates: 0,
       ...decayStartOf(learningRate),
     },

@@ -15,8 +15,10 @@ const steps = 13;
 const cosine = { peak: 0.02, warmupSteps: 3, decay: 'cosine' } as const;
 const biases = { rate: 0.1, except: ['*/bias', '*/beta'] };
 
+type Settings = OptimizerOptions & { microBatches?: number };
+
 /** Covers the optimizer kinds, all clipping modes, and every option that changes the structure of a step. */
-const optimizers: Readonly<Record<string, OptimizerOptions>> = {
+const optimizers: Readonly<Record<string, Settings>> = {
   'momentum with step decay': {
     kind: 'momentum',
     momentum: 0.9,
@@ -31,18 +33,18 @@ const optimizers: Readonly<Record<string, OptimizerOptions>> = {
     momentum: 0.5,
     clip: { value: 0.01 },
   },
-  'adagrad with two accumulation steps': {
+  'adagrad with two micro-batches': {
     kind: 'adagrad',
     learningRate: (step) => 0.1 / (1 + step),
-    gradientAccumulationSteps: 2,
+    microBatches: 2,
   },
   'adamw with clipping by norm': { kind: 'adamw', learningRate: cosine, clip: { norm: 0.1 }, weightDecay: biases },
-  'adam with clipping by global norm and three accumulation steps': {
+  'adam with clipping by global norm and three micro-batches': {
     kind: 'adam',
     learningRate: cosine,
     clip: { globalNorm: 0.1 },
     weightDecay: biases,
-    gradientAccumulationSteps: 3,
+    microBatches: 3,
   },
 };
 
@@ -102,11 +104,15 @@ for (const name of testEngines) {
       engine = await openTestEngine(name);
     });
 
-    const build = (settings: OptimizerOptions, changes: { singleRank?: boolean; bucketSizes?: BucketSizes } = {}) =>
+    const build = (
+      { microBatches = 1, ...settings }: Settings,
+      changes: { singleRank?: boolean; bucketSizes?: BucketSizes } = {},
+    ) =>
       buildTraining({
         program: programOf(settings),
         parameters: {},
-        batchSize: 8,
+        batchSize: 8 * microBatches,
+        microBatchSize: 8,
         seed: 7,
         recycling: true,
         forwardSegments: 2,
@@ -117,9 +123,10 @@ for (const name of testEngines) {
     for (const [optimizer, settings] of Object.entries(optimizers)) {
       it(`resume exactly from a checkpoint: ${optimizer}`, async () => {
         const whole = await run(await build(settings));
-        const { gradientAccumulationSteps = 1 } = settings;
-        const first = Math.ceil(5 / gradientAccumulationSteps) * gradientAccumulationSteps;
-        assert.deepEqual(whole.snapshots.map(({ step }) => step)[0], first);
+        assert.deepEqual(
+          whole.snapshots.map(({ step }) => step),
+          [5, 10],
+        );
         for (const snapshot of whole.snapshots) {
           const resumed = await run(await build(settings), snapshot);
           assert.deepEqual(bits(resumed.state), bits(whole.state));

@@ -22,6 +22,7 @@ import {
 } from '../../compile/build.ts';
 import { forEvaluation } from '../../compile/evaluation-only.ts';
 import { stateLayout } from '../../compile/initial-state.ts';
+import { warmupProblem } from '../../compile/optimizer/learning-rate.ts';
 import { memoryOptionsOf, type PoolSizes, targetOf } from '../../compile/plan-target.ts';
 import type { BuildSummary, DeviceHandshake } from '../../compile/summary.ts';
 import { DataThread } from '../../data/data-thread.ts';
@@ -43,7 +44,7 @@ import { failureOf, withDoctorHint } from '../../program/classify.ts';
 import type { TrainingProgram } from '../../program/define.ts';
 import { programDirectory } from '../../program/directory.ts';
 import { loadProgram, moduleFile } from '../../program/load.ts';
-import { parseParameters, withValidationSchedule } from '../../program/parameters.ts';
+import { parseJobParameters, withValidationSchedule } from '../../program/parameters.ts';
 import { initialWeightsSource } from '../../program/pretrained.ts';
 import type { ValidationOutcome } from '../../program/validation/early-stopping.ts';
 import { DeviceReducer, type GradientReducer, HostReducer, singleRankReducer } from '../../step/gradient-reducer.ts';
@@ -172,7 +173,7 @@ class Compute {
     const directory = programDirectory(process.env, process.cwd());
     this.#module = moduleFile(training.program, directory);
     const defined = await loadProgram(training.program, directory, training.seed);
-    const parameters = parseParameters(defined, training.parameters);
+    const parameters = parseJobParameters(defined, config, worldSize);
     const scheduled = withValidationSchedule(defined, parameters);
     this.#onlyEvaluates = onlyEvaluates(config);
     const loaded = this.#onlyEvaluates ? forEvaluation(scheduled) : scheduled;
@@ -227,6 +228,8 @@ class Compute {
     if (truncation !== '') this.#post({ kind: 'warning', reason: 'RowsTruncated', message: truncation });
     const hostProblem = config.rank === 0 ? hostMemoryProblem(compiled, config.pod) : undefined;
     if (hostProblem !== undefined) this.#post({ kind: 'warning', reason: 'LowHostMemory', message: hostProblem });
+    const warmup = config.rank === 0 ? warmupProblem(compiled.optimizer.learningRate, this.#built.steps) : undefined;
+    if (warmup !== undefined) this.#post({ kind: 'warning', reason: 'LongWarmup', message: warmup });
     const ignored = [...engineWarnings, ...compiled.ignoredSettings].join('. ');
     if (config.rank === 0 && ignored !== '')
       this.#post({ kind: 'warning', reason: 'SettingIgnored', message: ignored });

@@ -160,7 +160,7 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
     isRestored,
     refersToBase: referenced.length > 0,
   });
-  const identityAt = (start: TrainingState) => withDuration({ ...withProgram, ...baseFiles }, start, steps(start));
+  const identityAt = (start: TrainingState) => withDuration({ ...withProgram, ...baseFiles }, steps(start));
   const { outcome, unusable, otherJob, resumedFrom } = newest;
   const {
     state: local,

@@ -39,7 +39,7 @@ describe('gracePeriodProblem', () => {
   const job = {
     graceSeconds: 120,
     stepSeconds: 44,
-    gradientAccumulationSteps: 1,
+    microBatches: 1,
     writeSeconds: 0,
     intervalSeconds: 4400,
   };
@@ -48,9 +48,14 @@ describe('gracePeriodProblem', () => {
     assert.match(gracePeriodProblem(job)!, /takes 2 min 12 s or more, .* is 2 min 0 s, .* may lose 1 h 13 min of/);
   });
 
-  it('counts the checkpoint and the rest of an accumulation', () => {
+  it('counts the checkpoint and the rest of a step of several micro-batches', () => {
     const hasProblem = (changes: object) => gracePeriodProblem({ ...job, graceSeconds: 200, ...changes }) !== undefined;
-    assert.deepEqual([{}, { writeSeconds: 70 }, { gradientAccumulationSteps: 3 }].map(hasProblem), [false, true, true]);
+    assert.deepEqual(
+      [{}, { writeSeconds: 70 }, { stepSeconds: 132, microBatches: 3 }, { stepSeconds: 132, microBatches: 12 }].map(
+        hasProblem,
+      ),
+      [false, true, true, false],
+    );
   });
 
   it('accepts a job that saves often', () => {

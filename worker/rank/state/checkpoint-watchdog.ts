@@ -38,21 +38,21 @@ export async function watchWrite<T>(write: Promise<T>, limitMs: number, onOverdu
 export interface StopTimes {
   graceSeconds: number;
   stepSeconds: number;
-  gradientAccumulationSteps: number;
+  microBatches: number;
   /** How long the latest checkpoint took to write, or 0 if none has been written. */
   writeSeconds: number;
   intervalSeconds: number;
 }
 
-/** Training continues for this many steps after a stop request, so that all ranks can agree on the same final step. */
-const stepsUntilStop = 3;
+/** After a stop request, training continues for this many passes and then to the end of a step. See `unreachedStep`. */
+const passesUntilStop = 3;
 /** A short grace period causes a warning only if stopping the job could lose more training time than this. */
 const maxLostSeconds = 1800;
 
 /** Returns a warning if the grace period is too short for a final checkpoint, and a stop would lose much training. */
 export function gracePeriodProblem(times: StopTimes): string | undefined {
-  const { graceSeconds, stepSeconds, gradientAccumulationSteps, writeSeconds, intervalSeconds } = times;
-  const stopSeconds = (stepsUntilStop + gradientAccumulationSteps - 1) * stepSeconds + writeSeconds;
+  const { graceSeconds, stepSeconds, microBatches, writeSeconds, intervalSeconds } = times;
+  const stopSeconds = ((passesUntilStop + microBatches - 1) * stepSeconds) / microBatches + writeSeconds;
   if (stopSeconds <= graceSeconds || intervalSeconds <= maxLostSeconds) return undefined;
   return (
     `stopping with a checkpoint takes ${formatSeconds(stopSeconds)} or more, but the grace period is ` +

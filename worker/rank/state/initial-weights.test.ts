@@ -107,7 +107,7 @@ describe('the files of a model on the Hub', () => {
     const attempt = attemptDirectory({ directory: folder, jobUid: 'e', attempt: 1 });
     mkdirSync(attempt, { recursive: true });
     writeFileSync(`${folder}/e/job.json`, JSON.stringify({ uid: 'e', namespace: 'default', name: 'earlier' }));
-    const schedule = { globalBatchSize: 1, batchSize: 1, accumulationSteps: 1, totalUpdates: 9 };
+    const schedule = { globalBatchSize: 1, batchSize: 1, totalUpdates: 9 };
     const identity = { aspects: {}, baseFiles: [], builtin: '', program: [], parameters: {}, schedule };
     const model = { topology: {}, weights: [], pretrained: { source: { name: 'former/llama', commit } } };
     const extras = { identity, referenced, model: model as unknown as SavedModel };

@@ -22,7 +22,6 @@ import { locateJobs } from '../../checkpoint/locate.ts';
 import { type CheckpointRequirements, type CheckpointSearch, readNewest } from '../../checkpoint/read.ts';
 import { type RunResult, readResult } from '../../checkpoint/result.ts';
 import type { Counters, TrainingState } from '../../checkpoint/state.ts';
-import { updatesAfter } from '../../compile/optimizer/update-schedule.ts';
 import type { FailureReason } from '../../errors/termination.ts';
 import type { PinRevision } from '../../io/hub/revisions.ts';
 import { isS3, joinLocation, resolveLocation } from '../../io/storage/location.ts';
@@ -262,9 +261,8 @@ export interface Resumed {
   bestReset?: string;
 }
 
-/** Adds the total number of optimizer updates and the warmup length to `identity`. `steps` is the job's last step. */
-export function withDuration(identity: JobIdentity, start: TrainingState, steps: number): JobIdentity {
-  const totalUpdates = updatesAfter(steps, start, identity.schedule.accumulationSteps);
+/** Adds the total number of optimizer updates and the warmup length to `identity`. */
+export function withDuration(identity: JobIdentity, totalUpdates: number): JobIdentity {
   const { warmupRatio } = identity.schedule;
   const warmup = warmupRatio !== undefined && { decayStart: Math.ceil(warmupRatio * totalUpdates) };
   return { ...identity, schedule: { ...identity.schedule, totalUpdates, ...warmup } };

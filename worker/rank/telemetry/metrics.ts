@@ -63,6 +63,10 @@ export function createMetrics(source: MetricsSource) {
     'cause',
   );
   const done = gauge('hayate_step', 'Number of completed steps.');
+  const microBatches = counter(
+    'hayate_micro_batches_total',
+    'Forward and backward passes that this rank has finished.',
+  );
   const samples = counter('hayate_samples_total', 'Samples that this rank has trained on.');
   const tokens = counter(
     'hayate_tokens_total',
@@ -108,7 +112,9 @@ export function createMetrics(source: MetricsSource) {
   for (const metric of scrapedMetrics(source)) registry.registerMetric(metric);
   return {
     registry,
+    microBatch: () => microBatches.inc(),
     step: (step: StepDone) => {
+      microBatches.inc();
       seconds.observe(step.seconds);
       exposed.observe(step.exposedSeconds);
       dataWait.observe(step.dataSeconds);

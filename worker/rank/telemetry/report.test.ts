@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { planBuckets } from '../../communication/schedule/buckets.ts';
 import { planAllReduce } from '../../communication/schedule/plan.ts';
 import type { Operation } from '../../communication/schedule/predict-step.ts';
-import { type Run, stepTimeBounds, withAdvice, withRecorded } from './report.ts';
+import { type Run, stepTimeBounds, unreachedStep, withAdvice, withRecorded } from './report.ts';
 
 const mib = 2 ** 20;
 const buckets = planBuckets([{ index: 0, layer: 1, elements: mib / 4 }], { bucketBytes: mib });
@@ -13,7 +13,7 @@ const trained = { steps: 10, seconds: 35 };
 function limits(worldSize: number, work = [{ forwardSeconds: 0.25, backwardSeconds: 0.75, gradientBytes: mib }]) {
   const plan = planAllReduce({ buckets, worldSize, constants, order: 'Priority', algorithm: 'OneShot' });
   return stepTimeBounds({
-    built: { work, allReducesEveryStep: true },
+    built: { work, allReducesEveryPass: true },
     agreed: { plan, constants },
     trained,
     exposedSeconds: 15,
@@ -62,12 +62,34 @@ describe('withAdvice', () => {
     return network?.advice;
   }
 
-  it('advises a job with accumulation that waits for more than a quarter of its time', () => {
+  it('advises a job with micro-batches that waits for more than a quarter of its time', () => {
     // Of 3.05 s. With four steps, twice the samples take 5.05 s.
     assert.match(
       adviceAfter(1050) ?? '',
-      /34\.4 % of its time\. Predicted throughput: 1\.21× with twice the gradientAcc/,
+      /34\.4 % of its time\. Predicted throughput: 1\.21× with twice the globalBatchSize/,
     );
     assert.equal(adviceAfter(600), undefined);
+  });
+});
+
+describe('unreachedStep', () => {
+  /** Step 8 is running, and each of its 16 micro-batches takes `seconds`. */
+  const stopStepAt = (done: number, seconds: number) =>
+    unreachedStep({
+      step: 7,
+      built: { microBatches: 16 },
+      recent: [{ seconds: 16 * seconds, exposedSeconds: 0 }],
+      microBatch: done > 0 ? { done, seconds } : undefined,
+    } as unknown as Run);
+
+  it('is the running step, or the next one during its last passes', () => {
+    assert.deepEqual(
+      [0, 1, 13, 14, 15].map((done) => stopStepAt(done, 4)),
+      [8, 8, 8, 9, 9],
+    );
+  });
+
+  it('leaves half a second for the request to arrive, if passes are short', () => {
+    assert.equal(stopStepAt(0, 0.001), 7 + Math.ceil(502 / 16));
   });
 });

@@ -29,6 +29,8 @@ export interface Run {
   /** If the job sets training.epochs, this is 0 until the size of the dataset is known. */
   totalSteps: number;
   step: number;
+  /** The finished micro-batches of the running step, and the duration of the last one. Unset if there are none. */
+  microBatch?: { done: number; seconds: number } | undefined;
   predictions?: Predictions;
   engine: EngineName;
   settings: EngineSettings;
@@ -103,6 +105,7 @@ export function withStep(run: Run, done: StepDone, nowMs = 0): Run {
   return {
     ...run,
     step,
+    microBatch: undefined,
     recent: [...run.recent, { seconds, exposedSeconds }].slice(-recentSteps),
     trained: {
       steps: run.trained.steps + 1,
@@ -182,6 +185,21 @@ export function stepSeconds(run: Run): number | undefined {
   return mean(run.recent.map(({ seconds }) => seconds));
 }
 
+/** A stop request reaches all ranks within this time. */
+const stopDelaySeconds = 0.5;
+
+/**
+ * Returns the earliest step after which this rank can still stop, if a stop is requested now. The margin is counted in
+ * passes, so a job with many micro-batches usually stops at the end of the running step. Two passes of the margin cover
+ * the pass that a GPU is running and the pass that it has queued.
+ */
+export function unreachedStep(run: Run): number {
+  const microBatches = run.built?.microBatches ?? 1;
+  const passSeconds = run.microBatch?.seconds ?? (stepSeconds(run) ?? 1) / microBatches;
+  const marginPasses = 2 + Math.ceil(stopDelaySeconds / Math.max(passSeconds, 1e-4));
+  return run.step + Math.ceil(((run.microBatch?.done ?? 0) + marginPasses) / microBatches);
+}
+
 /**
  * Estimates the remaining training time. The estimate uses the duration of recent steps, plus the mean time per step
  * for validation and checkpoints. The time already spent in the current step is subtracted, but never more than the
@@ -254,10 +272,12 @@ export function workerReport(run: Run): WorkerReport {
   const seconds = stepSeconds(run);
   const exposed = mean(run.recent.map(({ exposedSeconds }) => exposedSeconds));
   const limits = stepTimeBounds(run);
+  const microBatches = run.built?.microBatches ?? 1;
   return {
     job: run.job,
     step: run.step,
     totalSteps: run.totalSteps,
+    ...(microBatches > 1 && { microBatches: { done: run.microBatch?.done ?? 0, total: microBatches } }),
     engine: run.engine,
     ...(run.initialWeights && {
       initialWeights: [...run.initialWeights.messages],
@@ -409,7 +429,7 @@ function isFinite(value: number | undefined): value is number {
 
 /**
  * Computes a lower bound for the mean step time from the measured compute time and the measured network speed. Returns
- * undefined unless every step runs an all-reduce.
+ * undefined unless every pass runs an all-reduce.
  */
 export function stepTimeBounds({
   built,
@@ -418,9 +438,9 @@ export function stepTimeBounds({
   exposedSeconds,
 }: Pick<Run, 'agreed' | 'exposedSeconds'> & {
   trained: Pick<Run['trained'], 'steps' | 'seconds'>;
-  built?: Pick<BuildSummary, 'work' | 'allReducesEveryStep'>;
+  built?: Pick<BuildSummary, 'work' | 'allReducesEveryPass'>;
 }): FinalReport['communication']['limits'] {
-  if (!built?.allReducesEveryStep || agreed === undefined || trained.steps === 0 || agreed.plan.worldSize === 1) {
+  if (!built?.allReducesEveryPass || agreed === undefined || trained.steps === 0 || agreed.plan.worldSize === 1) {
     return undefined;
   }
   const { constants } = agreed;

@@ -64,14 +64,14 @@ const built: BuildSummary = {
   bfloat16Weights: new Set(),
   planHash: '',
   predictedPeakBytes: 10,
-  gradientAccumulationSteps: 1,
+  microBatches: 1,
   stockPeakBytes: 20,
   engine: 'xla',
   layers: 1,
   parameters: 1,
   choices: [],
   work: [],
-  allReducesEveryStep: false,
+  allReducesEveryPass: false,
   operations: [],
 };
 

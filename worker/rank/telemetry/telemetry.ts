@@ -40,7 +40,7 @@ import type { RankStartup, StepTotals } from '../../membership/generated/control
 import type { MatchSummary } from '../../models/files/initial-weights.ts';
 import type { MetricsReport } from '../../program/callbacks.ts';
 import { programDirectory } from '../../program/directory.ts';
-import type { StepDone } from '../../step/messages.ts';
+import type { MicroBatchDone, StepDone } from '../../step/messages.ts';
 import { CallbackRunner } from '../callbacks/runner.ts';
 import type { Finished } from '../compute/link.ts';
 import type { StartupProgress } from '../compute/messages.ts';
@@ -63,6 +63,7 @@ import {
   remainingSeconds,
   stepSeconds,
   throughputOf,
+  unreachedStep,
   withAdvice,
   withPoint,
   withRecorded,
@@ -279,12 +280,8 @@ export class Telemetry {
     return { ...this.#run.trained, exposedSeconds: this.#run.exposedSeconds };
   }
 
-  /**
-   * A future step number, far enough ahead that no rank will get past it within the next half second. The estimate
-   * assumes that ranks are at most one step apart.
-   */
   get unreachedStep(): number {
-    return this.#run.step + 2 + Math.ceil(0.5 / Math.max(stepSeconds(this.#run) ?? 1, 1e-4));
+    return unreachedStep(this.#run);
   }
 
   get history(): History {
@@ -388,6 +385,11 @@ export class Telemetry {
     });
   }
 
+  microBatchEnded({ done, seconds }: MicroBatchDone): void {
+    this.#run = { ...this.#run, microBatch: { done, seconds } };
+    this.#metrics.microBatch();
+  }
+
   stepped(step: StepDone): void {
     this.#run = withStep(this.#run, step, this.#context.clock());
     this.#phases.stepEnded();
@@ -410,7 +412,7 @@ export class Telemetry {
     const message = gracePeriodProblem({
       graceSeconds: gracePeriodMs(config) / 1000,
       stepSeconds: seconds,
-      gradientAccumulationSteps: built?.gradientAccumulationSteps ?? 1,
+      microBatches: built?.microBatches ?? 1,
       writeSeconds,
       intervalSeconds: Math.min(everySeconds, Math.min(everySteps, steps) * seconds),
     });

@@ -30,7 +30,7 @@ export default defineTraining({
     });
   },
   loss: 'meanSquaredError',
-  optimizer: () => ({ kind: 'adam', learningRate: 0.02, clip: { globalNorm: 0.1 }, gradientAccumulationSteps: 2 }),
+  optimizer: () => ({ kind: 'adam', learningRate: 0.02, clip: { globalNorm: 0.1 } }),
   data: (context) =>
     samples(context, (random) => {
       const x = image(random, randomInt(random, 5), pixels);
