@@ -117,10 +117,6 @@ const cleanup = z
   })
   .describe('Cleanup policy for finished jobs.');
 
-const sizeFields = z.looseObject({
-  replicas: workers.shape.replicas,
-  processesPerWorker: workers.shape.processesPerWorker,
-});
 const deviceFields = z.looseObject({ resourceName: workers.shape.resourceName, template: workers.shape.template });
 
 const whileSuspended = (path: string): CelRule => ({
@@ -175,24 +171,16 @@ export const trainingJobSpec = withRules(
     holds: (s) => s.checkpoint.volumeClaimName === undefined || !hasCheckpointVolume(s.workers.template),
   },
   {
-    rule: 'self.workers.replicas < 1 || self.workers.processesPerWorker < 1 || self.training.globalBatchSize < 1 || self.training.globalBatchSize >= self.workers.replicas * self.workers.processesPerWorker',
-    message: 'training.globalBatchSize must be at least workers.replicas × workers.processesPerWorker',
-    fieldPath: '.training.globalBatchSize',
-    holds: (s) => s.training.globalBatchSize >= worldSizeOf(s.workers),
-    reads: z.looseObject({
-      workers: sizeFields,
-      training: z.looseObject({ globalBatchSize: training.shape.globalBatchSize }),
-    }),
-  },
-  {
-    rule: '!has(self.training.microBatchSize) || (self.training.microBatchSize - 1) * self.workers.replicas * self.workers.processesPerWorker < self.training.globalBatchSize',
+    rule: 'self.workers.replicas < 1 || self.workers.processesPerWorker < 1 || self.training.globalBatchSize < 1 || self.training.globalBatchSize >= self.workers.replicas * self.workers.processesPerWorker * (has(self.training.microBatchSize) ? self.training.microBatchSize : 1)',
     message:
-      "training.microBatchSize must not exceed a rank's batch, which is training.globalBatchSize / (workers.replicas × workers.processesPerWorker)",
-    fieldPath: '.training.microBatchSize',
-    holds: ({ training: { microBatchSize = 1, globalBatchSize }, workers }) =>
-      (microBatchSize - 1) * worldSizeOf(workers) < globalBatchSize,
+      'training.globalBatchSize must be at least workers.replicas × workers.processesPerWorker, times training.microBatchSize if that is set',
+    fieldPath: '.training.globalBatchSize',
+    holds: (s) => s.training.globalBatchSize >= worldSizeOf(s.workers) * (s.training.microBatchSize ?? 1),
     reads: z.looseObject({
-      workers: sizeFields,
+      workers: z.looseObject({
+        replicas: workers.shape.replicas,
+        processesPerWorker: workers.shape.processesPerWorker,
+      }),
       training: z.looseObject({
         globalBatchSize: training.shape.globalBatchSize,
         microBatchSize: training.shape.microBatchSize,

@@ -100,6 +100,10 @@ export const validSamples: readonly Sample[] = [
   },
   { what: 'a batch size that the ranks do not divide', manifest: spec({ workers: { replicas: 3 } }) },
   { what: 'an elastic job', manifest: spec({ workers: { minReplicas: 1 } }) },
+  {
+    what: "a micro-batch of a rank's whole batch",
+    manifest: spec({ workers: { replicas: 4 }, training: { microBatchSize: 16 } }),
+  },
   { what: 'one worker', manifest: spec({ workers: { replicas: 1 }, training: { globalBatchSize: 1 } }) },
   {
     what: 'pod fields that are not in the schema',
@@ -227,6 +231,11 @@ export const invalidSamples: readonly Sample[] = [
   {
     what: 'a batch size above replicas but below the world size',
     manifest: spec({ workers: { processesPerWorker: 33 } }),
+    field: 'spec.training.globalBatchSize',
+  },
+  {
+    what: "a micro-batch beyond a rank's batch",
+    manifest: spec({ workers: { replicas: 4 }, training: { microBatchSize: 17 } }),
     field: 'spec.training.globalBatchSize',
   },
   {

@@ -183,7 +183,7 @@ function defineCommands(program: Command) {
         'measured compute time of a step of this job, for --world-size (default: estimated)',
         number('a positive number of milliseconds', (ms) => ms > 0),
       )
-      .option('--verbose', 'also show what the memory is used for, other plans, and the largest batch that fits')
+      .option('--verbose', 'also show what the memory is used for, and other plans')
       .addOption(json('job'))
       .action((_files, { worldSize }, plan) => {
         const dependent = plan.options

@@ -39,7 +39,7 @@ describe("README's job on 32 H100 @integration", function () {
   it('fits with eight times its batch, and then takes less than eight times as long', async () => {
     const job = largeJobs["README's 8B job"];
     const { seconds } = await plan({}, job);
-    const larger = await plan({}, { ...job, training: { globalBatchSize: 512 } });
+    const larger = await plan({}, largeJobs["README's 8B job with eight times its batch"]);
     assert.match(larger.sharding, /^(Optimizer|Hybrid)$/);
     assert.ok(larger.seconds < 8 * seconds, `${larger.seconds} s against ${seconds} s`);
   });

@@ -217,7 +217,7 @@ describe('compiling for a GPU without one @e2e @linux', function () {
   for (const [title, job] of Object.entries(largeJobs))
     it(`fits ${title} on H100 @long`, async () => {
       const { planned, target } = await planExample(job, (xla, gpu) => devicelessTarget(xla, gpu, withPlugin));
-      console.log(`      ${assertFitsItsPool(planned, target)}`);
+      console.log(`      ${assertFitsItsPool(planned, target)}; ${planned.strategy.microBatches} micro-batches`);
       // The count that the Hub shows for Qwen/Qwen3-8B.
       if (title.includes('8B')) assert.equal(parameterCount(planned.captured), 8_190_735_360);
     }).timeout(1_800_000);

@@ -57,6 +57,7 @@ const full30b = { example: 'chat-8b', parameters: published('qwen3-30b-a3b'), tr
 /** The jobs of which README and docs/benchmarks.md say that they fit an H100. */
 export const largeJobs = {
   "README's 8B job": chat8b,
+  "README's 8B job with eight times its batch": { ...chat8b, training: { globalBatchSize: 512 } },
   "README's 8B job with float32 gradients": { ...chat8b, ...exact },
   'Qwen3-30B-A3B with LoRA': { example: 'chat-30b-a3b', parameters: published('qwen3-30b-a3b') },
   'Qwen3-30B-A3B in full': { ...full30b, ...exact },

@@ -3,6 +3,7 @@ import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:f
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { allTensors } from '../checkpoint/state-buffer.ts';
+import type { BuildRequest } from '../compile/build.ts';
 import { createScope, withScope } from '../data/scope.ts';
 import type { EngineSettings } from '../engine/engine.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
@@ -42,10 +43,14 @@ describe('fine-tuning methods', function () {
     const program = await loadBuiltin(name);
     const parameters = parseParameters(program, { ...common, ...(name === 'dpo' && { chatTemplate }), ...more });
     const dataset = async () => (await program.data({ parameters } as never)) as IndexedDataset;
-    const startOn = async (engine: 'wasm' | 'xla', settings?: Partial<EngineSettings>) =>
-      await start(program, await openTestEngine(engine, settings), parameters);
-    const train = async (engine: 'wasm' | 'xla' = 'wasm', settings?: Partial<EngineSettings>) => {
-      const { training, state } = await startOn(engine, settings);
+    const startOn = async (engine: 'wasm' | 'xla', settings?: Partial<EngineSettings>, batch?: Partial<BuildRequest>) =>
+      await start(program, await openTestEngine(engine, settings), parameters, batch);
+    const train = async (
+      engine: 'wasm' | 'xla' = 'wasm',
+      settings?: Partial<EngineSettings>,
+      batch?: Partial<BuildRequest>,
+    ) => {
+      const { training, state } = await startOn(engine, settings, batch);
       const result = await trainSingleRank(training, { state, steps: 4 });
       return { training, state, result, losses: postedOf(result, 'step').map(({ loss }) => loss!) };
     };
@@ -84,6 +89,28 @@ describe('fine-tuning methods', function () {
     for (const [name, { rows, losses }] of Object.entries(reference.dpo))
       it(`has TRL's losses on ${name}`, async () => {
         assertClose((await (await open('dpo', 'llama3', rows, { beta: 0.5 })).train()).losses, losses);
+      });
+
+    it("has TRL's losses in micro-batches", async () => {
+      const { rows, losses } = reference.dpo['texts']!;
+      const { train } = await open('dpo', 'llama3', rows, { beta: 0.5 });
+      assertClose((await train('wasm', undefined, { microBatchSize: 1 })).losses, losses);
+    });
+
+    // Micro-batches draw other dropout masks, so the losses agree exactly only without dropout.
+    for (const [dropout, tolerance, tag] of [
+      [0.1, 2e-3, '@integration'],
+      [0, 1e-5, '@long'],
+    ] as const)
+      it(`splits a batch of 37 to meet a budget, with a LoRA dropout of ${dropout} ${tag}`, async () => {
+        const { train } = await open('dpo', 'llama3', pairs, { lora: { dropout } });
+        const whole = await train('wasm', undefined, { batchSize: 37 });
+        const budgetBytes = Math.floor(whole.result.finished.measuredPeakBytes / 8);
+        const split = await train('wasm', undefined, { batchSize: 37, budgetBytes });
+        assert.ok(split.training.strategy.microBatches > 1 && split.result.finished.measuredPeakBytes <= budgetBytes);
+        assert.ok(whole.losses.at(-1)! < Math.LN2 - 0.01, whole.losses.join());
+        const differences = whole.losses.map((loss, step) => Math.abs(loss - split.losses[step]!));
+        assert.ok(Math.max(...differences) < tolerance, differences.join());
       });
 
     it("has TRL's losses on XLA @native", async () => {

@@ -1,20 +1,16 @@
 import { sharedStorageAdvice } from '@hayate/crds/checkpoint.ts';
 import { minQuantizationSpeedup } from '../communication/schedule/advice.ts';
 import { elementsOf } from '../engine/tensor.ts';
-import { withBatchSize } from '../graph/model.ts';
 import { type Candidate, canRun, updateSeconds } from './budget/estimate.ts';
 import { smallestWorldSize } from './budget/fewest-ranks.ts';
-import { largestSize } from './budget/largest-size.ts';
 import { withAllocatorMargin, withoutAllocatorMargin } from './budget/peak.ts';
 import { describeRefusal, type Remedy } from './budget/report.ts';
-import { maxForwardSegments, maxLossChunks } from './budget/search-space.ts';
-import { ignoreUnusableBatchSize } from './plan-builder.ts';
+import { maxForwardSegments } from './budget/search-space.ts';
 import { workingShards } from './planned-sharding.ts';
-import { Planner } from './planner.ts';
-import { maxRecomputationLevel } from './recomputation/select.ts';
+import type { Planner } from './planner.ts';
 import { stepWork } from './step-work.ts';
 
-/* Estimates the memory and speed that a job would have with a different world size, batch size or other settings. */
+/* Estimates the memory and speed that a job would have with a different world size or other settings. */
 
 /**
  * Estimates how many ranks the job needs to meet its memory budget. The job must have a budget. The estimate keeps the
@@ -42,28 +38,6 @@ export async function fewestRanks(planner: Planner): Promise<number | undefined>
     return estimate!.deviceBytes + lostBytes;
   };
   return await smallestWorldSize(peakAt, { ranksPerPod, budgetBytes });
-}
-
-/** Estimates the largest batch size per rank that fits the memory budget without micro-batches, or 0 if none fits. */
-export async function largestBatchSize(planner: Planner): Promise<number> {
-  const { request, target, machine, search } = planner;
-  const smallest = await search.smallest();
-  const base = { ...smallest.strategy, microBatches: 1 };
-  const recomputing = { ...base, recomputation: maxRecomputationLevel };
-  const peakOf = async (batchSize: number) => {
-    const other =
-      batchSize === request.batchSize && request.microBatchSize === undefined
-        ? planner
-        : await Planner.trace(withBatchSize(request, batchSize), target).catch(ignoreUnusableBatchSize);
-    const chunked = await other?.search.estimate({ ...recomputing, lossChunks: maxLossChunks });
-    const candidates = [
-      chunked ?? (await other?.search.estimate({ ...recomputing, lossChunks: 1 })),
-      await other?.search.estimate(base),
-    ];
-    return Math.min(...candidates.map((candidate) => candidate?.deviceBytes ?? Infinity));
-  };
-  const sizes = { firstSize: request.batchSize, baseBytes: smallest.residentBytes, budgetBytes: machine.deviceBytes };
-  return await largestSize(peakOf, sizes);
 }
 
 /** A way to run the job on fewer pods. More micro-batches keep the global batch size the same. */

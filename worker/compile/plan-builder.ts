@@ -221,7 +221,7 @@ export class PlanBuilder {
  * Ignores the errors of a program that cannot be traced at another batch size, and rethrows any other error. A
  * GraphError means that the program hard-codes its batch size. `unevenBatch` means that it cannot be padded.
  */
-export function ignoreUnusableBatchSize(error: unknown): undefined {
+function ignoreUnusableBatchSize(error: unknown): undefined {
   const isUneven = error instanceof ConfigurationError && error.code === 'unevenBatch';
   if (!isUneven && !(error instanceof GraphError)) throw error;
 }

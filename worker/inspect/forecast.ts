@@ -1,7 +1,7 @@
 import { maxWaitedShare, networkAdvice } from '../communication/schedule/advice.ts';
 import { assumedConstants } from '../communication/schedule/cost.ts';
 import { scaled } from '../communication/schedule/predict-step.ts';
-import { fewerPods, fewestRanks, largestBatchSize, withInt4 } from '../compile/alternatives.ts';
+import { fewerPods, fewestRanks, withInt4 } from '../compile/alternatives.ts';
 import { type Candidate, describeCandidate, unmetConstraints, updateSeconds } from '../compile/budget/estimate.ts';
 import type { Strategy } from '../compile/budget/strategy.ts';
 import type { PlannedTraining } from '../compile/build.ts';
@@ -72,7 +72,7 @@ export async function predictScaling(planner: Planner, own: Forecast, options: S
   return { isMeasured: stepSeconds !== undefined, ranksPerNode, worlds };
 }
 
-/** Estimates the plans that trade speed for memory, and the largest batch size that fits the memory budget. */
+/** Estimates the plans that trade speed for memory, and the fewest ranks that meet the memory budget. */
 export async function predictTradeOff(planner: Planner, strategy: Strategy): Promise<TradeOff> {
   const { deviceBytes: budgetBytes } = planner.machine;
   const front = await planner.search.paretoFront(budgetBytes);
@@ -90,6 +90,5 @@ export async function predictTradeOff(planner: Planner, strategy: Strategy): Pro
       isChosen: candidate === chosen,
     }));
   if (budgetBytes === Infinity) return { plans };
-  const limits = { fewestRanks: await fewestRanks(planner), largestBatchSize: await largestBatchSize(planner) };
-  return { plans, budget: { bytes: budgetBytes, ...limits } };
+  return { plans, budget: { bytes: budgetBytes, fewestRanks: await fewestRanks(planner) } };
 }

@@ -4,9 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { planTraining } from '../compile/build.ts';
-import { choosePlan } from '../compile/choose-plan.ts';
 import { estimatedTarget, outputBytes, targetOf } from '../compile/plan-target.ts';
-import { Planner } from '../compile/planner.ts';
 import { hostFloat32 } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
 import { fixture, readSafetensors } from '../models/hugging-face/testing/fine-tune.ts';
@@ -14,7 +12,6 @@ import type { LossFunction, TrainingProgram } from '../program/define.ts';
 import { loadBuiltin } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';
 import { everything, plain } from '../step/testing/small-programs.ts';
-import { predictTradeOff } from './forecast.ts';
 import type { DryRun } from './local-job.ts';
 import { predict, predictMemory } from './predict.ts';
 import { splitWarnings, validateJob } from './validate.ts';
@@ -232,30 +229,6 @@ describe('predictMemory', () => {
     ];
     assert.equal(two.baseBytes - one.baseBytes, 4 * one.parameters);
     assert.ok(two.peakBytes - one.peakBytes >= 4 * one.parameters, 'a gradient buffer');
-  });
-});
-
-/** The head's gradient outweighs the logits, so a chunked loss raises the peak. */
-const program: TrainingProgram = {
-  model: (tf) => tf.sequential({ layers: [tf.layers.dense({ inputShape: [512], units: 512 })] }),
-  loss: 'sparseSoftmaxCrossEntropy',
-  optimizer: () => ({ kind: 'sgd', learningRate: 0.1 }),
-  data: () => ({ numSamples: 1, x: new Float32Array(512), y: new Int32Array(1) }),
-};
-
-describe('predictTradeOff', function () {
-  this.timeout(60_000);
-
-  it('finds the largest batch even if a chunked loss would not fit', async () => {
-    const target = estimatedTarget({ device: 'cpu', precision: 'float32' });
-    const trace = (batchSize: number) =>
-      Planner.trace({ program, parameters: {}, batchSize, seed: 1, recycling: true, singleRank: true }, target);
-    const { peakBytes: budgetBytes } = await choosePlan(await trace(64));
-    for (const batchSize of [32, 64]) {
-      const planner = (await trace(batchSize)).with({ budgetBytes });
-      const { budget } = await predictTradeOff(planner, (await choosePlan(planner)).strategy);
-      assert.equal(budget?.largestBatchSize, 64);
-    }
   });
 });
 

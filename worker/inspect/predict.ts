@@ -2,6 +2,7 @@ import { peakBytes, plannedPeakBytes } from '../compile/budget/peak.ts';
 import { hostBytes, type PlannedTraining, parameterCount, planTraining } from '../compile/build.ts';
 import { defaultCacheDirectory, openExecutableCache } from '../compile/executable-cache.ts';
 import { readAheadBytes } from '../compile/host-memory.ts';
+import { warmupWarnings } from '../compile/optimizer/learning-rate.ts';
 import { estimatedTarget, memoryOptionsOf, oncePerNode, type PlanTarget, targetOf } from '../compile/plan-target.ts';
 import { Planner } from '../compile/planner.ts';
 import { totalSteps } from '../data/epochs.ts';
@@ -34,7 +35,6 @@ import {
 } from './local-job.ts';
 import { DryRunError, type PlanOptions, type Prediction } from './prediction.ts';
 import { selectedGpu } from './selected-gpu.ts';
-import { warmupWarnings } from './validate.ts';
 
 interface Device extends Pick<Prediction, 'settings' | 'engine' | 'gpu'> {
   target: PlanTarget;
@@ -86,7 +86,7 @@ async function predictOn({ target, ...device }: Device, run: DryRun, options: Pl
     steps,
     ...(epochs !== undefined && steps !== undefined && { duration: { epochs, steps } }),
     forecast: speed,
-    warnings: [...planned.ignoredSettings, ...warmupWarnings(planned, steps)],
+    warnings: [...planned.ignoredSettings, ...warmupWarnings(planned.optimizer.learningRate, steps)],
     ...(options.isVerbose && {
       stockPeakBytes: await stockPeakBytes(ofOneMicroBatch(request)),
       tradeOff: await predictTradeOff(planner, planned.strategy),

@@ -108,8 +108,8 @@ export interface Forecast extends UpdateTime {
 export interface TradeOff {
   /** Alternative plans, sorted by decreasing peak memory. Times are relative to the first plan. */
   plans: readonly { peakBytes: number; relativeTime: number; description: string; isChosen: boolean }[];
-  /** The memory budget, the largest batch size per rank that fits it, and the fewest ranks needed to fit it. */
-  budget?: { bytes: number; largestBatchSize: number; fewestRanks?: number | undefined };
+  /** The memory budget, and the fewest ranks needed to fit it. */
+  budget?: { bytes: number; fewestRanks?: number | undefined };
 }
 
 export interface ScalingOptions {

@@ -1,7 +1,7 @@
 import { dirname } from 'node:path';
 import { describePadding } from '@hayate/crds/world-size.ts';
 import { type CompiledTraining, planTraining } from '../compile/build.ts';
-import { warmupProblem } from '../compile/optimizer/learning-rate.ts';
+import { warmupWarnings } from '../compile/optimizer/learning-rate.ts';
 import { estimatedTarget, memoryOptionsOf, targetOf } from '../compile/plan-target.ts';
 import { totalSteps } from '../data/epochs.ts';
 import { comparesSamples, hasNonlinearAggregate } from '../graph/batch-dependence.ts';
@@ -58,20 +58,14 @@ async function validateOn({ engine, settings }: WorkersEngine, run: DryRun): Pro
   const warnings = [
     ...paddingWarnings(job.context),
     ...splitWarnings(planned, job.context.globalBatchSize),
-    ...warmupWarnings(planned, data === undefined ? training.steps : totalSteps(training, data.samples)),
+    ...warmupWarnings(
+      planned.optimizer.learningRate,
+      data === undefined ? training.steps : totalSteps(training, data.samples),
+    ),
     ...(inputs.nonFinite === undefined ? [] : [inputs.nonFinite]),
     ...planned.ignoredSettings,
   ];
   return { ...inputs, warnings };
-}
-
-/** @param steps undefined if the number of steps depends on data that is not on this machine */
-export function warmupWarnings(
-  { optimizer }: Pick<CompiledTraining, 'optimizer'>,
-  steps: number | undefined,
-): string[] {
-  const problem = steps === undefined ? undefined : warmupProblem(optimizer.learningRate, steps);
-  return problem === undefined ? [] : [problem];
 }
 
 function paddingWarnings({ globalBatchSize, worldSize }: { globalBatchSize: number; worldSize: number }): string[] {

@@ -46,17 +46,17 @@ const onGpu: Prediction = { ...onCpu, engine: 'xla', settings: { device: 'gpu', 
 const text = (prediction: Prediction) => predictionLines({ tradeOff: { plans: [] }, ...prediction }).join('\n');
 
 describe('predictionLines', () => {
-  it('shows the budget, the largest batch and the chosen plan, and marks an estimate', () => {
+  it('shows the budget and the chosen plan, and marks an estimate', () => {
     const plans = [
       { peakBytes: 200 * mib, relativeTime: 1, description: 'no recomputation', isChosen: false },
       { peakBytes: 100 * mib, relativeTime: 1.1, description: '2 micro-batches', isChosen: true },
     ];
-    const tradeOff = { plans, budget: { bytes: 128 * mib, largestBatchSize: 40, fewestRanks: 2 } };
+    const tradeOff = { plans, budget: { bytes: 128 * mib, fewestRanks: 2 } };
     const shown = text({ ...onGpu, engine: undefined, sharding: 'Full', tradeOff });
     assert.match(shown, /sharding {2}Full, the fastest plan within the budget/);
     assert.match(shown, /the job needs at least 2 GPUs/);
     assert.match(shown, /predicted peak per worker \(an estimate\)/);
-    assert.match(shown, /budget {4}128 MiB, which fits about 40 samples per worker/);
+    assert.match(shown, /budget {4}128 MiB\n/);
     assert.match(shown, /\n +200 MiB {2}1\.00× {2}no recomputation\n +→ +100 MiB {2}1\.10× {2}2 micro-batches/);
   });
 

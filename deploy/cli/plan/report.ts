@@ -106,12 +106,8 @@ export function detailLines(prediction: Prediction): string[] {
 }
 
 function tradeOffLines({ plans, budget }: TradeOff, noun: string, device: 'cpu' | 'gpu'): string[] {
-  const limit =
-    budget === undefined
-      ? 'set memory.budget to choose a smaller plan and to see the largest batch that fits'
-      : `${formatBytes(budget.bytes)}, which fits about ${count(budget.largestBatchSize, 'sample')} per ${noun} without micro-batches`;
   return [
-    row('budget', limit),
+    row('budget', budget === undefined ? 'set memory.budget to choose a smaller plan' : formatBytes(budget.bytes)),
     ...(budget?.fewestRanks === undefined
       ? []
       : [

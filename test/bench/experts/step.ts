@@ -47,7 +47,7 @@ const program = defineTraining({
 });
 
 const engine = await openEngine('xla');
-const { training, state } = await start(program, engine, {}, batchSize);
+const { training, state } = await start(program, engine, {}, { batchSize });
 const losses: number[] = [];
 const cpuSecondsAfter: number[] = [];
 await trainSingleRank(training, {

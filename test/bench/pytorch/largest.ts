@@ -4,13 +4,13 @@ import { once } from 'node:events';
 import { text } from 'node:stream/consumers';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
-import { largestSize } from '../../../worker/compile/budget/largest-size.ts';
 import { estimatedTarget } from '../../../worker/compile/plan-target.ts';
 import { Planner } from '../../../worker/compile/planner.ts';
 import { formatBytes } from '../../../worker/format.ts';
 import { bytesOption, machineWith } from '../document.ts';
 import { engineSettings, xlaGpuOptions } from '../engine-options.ts';
 import { modelNamed, parametersOption, trainingOf } from '../models.ts';
+import { largestSize } from './largest-size.ts';
 import { flags, sidesOption } from './options.ts';
 
 const options = {

@@ -22,7 +22,7 @@ export interface SearchOptions extends Omit<StepOptions, 'sharding' | 'microBatc
 }
 
 /** More chunks would save little memory and slow down compilation. */
-export const maxLossChunks = 32;
+const maxLossChunks = 32;
 export const maxForwardSegments = 64;
 /**
  * With sharding, the forward pass is split into at least this many segments. A rank holds the unsharded weights and

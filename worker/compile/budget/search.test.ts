@@ -4,7 +4,6 @@ import { defaultGpu } from '../../engine/gpu-models.ts';
 import { machineOf } from '../machine.ts';
 import { smallestWorldSize } from './fewest-ranks.ts';
 import { fitBudget } from './fit.ts';
-import { largestSize } from './largest-size.ts';
 import { StrategySearch } from './search.ts';
 import { ShardingSearch } from './sharding-search.ts';
 import type { Strategy } from './strategy.ts';
@@ -162,19 +161,5 @@ describe('fitBudget', () => {
       assert.ok(compilations <= 4);
     });
     await fc.assert(property);
-  });
-});
-
-describe('largestSize', () => {
-  const largest = (peakOf: (size: number) => number, budgetBytes: number) =>
-    largestSize(async (size) => peakOf(size), { firstSize: 8, baseBytes: 100, budgetBytes });
-
-  it('is exact for a linear peak', async () => {
-    const sizes = [120, 175, 10_155].map((budgetBytes) => largest((size) => 150 + 10 * size, budgetBytes));
-    assert.deepEqual(await Promise.all(sizes), [0, 2, 1000]);
-  });
-
-  it('keeps the only size that a model accepts', async () => {
-    assert.equal(await largest((size) => (size === 8 ? 200 : Infinity), 1000), 8);
   });
 });

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { LearningRate } from '../../program/optimizer.ts';
-import { learningRateAt, warmupProblem } from './learning-rate.ts';
+import { learningRateAt, warmupWarnings } from './learning-rate.ts';
 
 describe('learningRateAt', () => {
   const ratesOf = (rate: LearningRate, steps = 8) =>
@@ -36,11 +36,14 @@ describe('learningRateAt', () => {
   });
 });
 
-describe('warmupProblem', () => {
+describe('warmupWarnings', () => {
   it('says how far the rate gets if the job ends during its warmup', () => {
-    assert.match(warmupProblem({ peak: 1, warmupSteps: 20 }, 13)!, /takes 20 steps, .* only 13, .* only 0\.6 of 1;/);
-    assert.match(warmupProblem({ peak: 1, warmupRatio: 0.5, totalSteps: 40 }, 13)!, /takes 20 steps/);
+    assert.match(
+      warmupWarnings({ peak: 1, warmupSteps: 20 }, 13).join(),
+      /takes 20 steps, .* only 13, .* only 0\.6 of 1;/,
+    );
+    assert.match(warmupWarnings({ peak: 1, warmupRatio: 0.5, totalSteps: 40 }, 13).join(), /takes 20 steps/);
     for (const rate of [1, { peak: 1, warmupSteps: 13 }, { peak: 1, warmupRatio: 1 }])
-      assert.equal(warmupProblem(rate, 13), undefined);
+      assert.deepEqual(warmupWarnings(rate, 13), []);
   });
 });

@@ -1,5 +1,5 @@
 import { callProgram, ProgramError, textOf } from '../../errors/program-error.ts';
-import type { LearningRate } from '../../program/optimizer.ts';
+import type { LearningRate, LearningRateSchedule } from '../../program/optimizer.ts';
 
 /**
  * Returns the learning rate of the zero-based `step`, out of `steps` in total.
@@ -14,8 +14,8 @@ export function learningRateAt(rate: LearningRate, step: number, steps: number, 
     const problem = `learningRate must return a number of at least 0; for step ${step} it returned ${textOf(returned)}`;
     throw new ProgramError('badOptimizer', problem);
   }
-  const { peak, decay, totalSteps = steps, end = 0, warmupRatio = 0 } = rate;
-  const { warmupSteps = Math.ceil(warmupRatio * totalSteps) } = rate;
+  const { peak, decay, totalSteps = steps, end = 0 } = rate;
+  const warmupSteps = warmupStepsOf(rate, steps);
   // A nonzero `decayShift` means that the decay has begun. Do not warm up again, even if `warmupSteps` has grown.
   if (step < warmupSteps && decayShift === 0) return (peak * step) / warmupSteps;
   if (decay === undefined) return peak;
@@ -26,14 +26,16 @@ export function learningRateAt(rate: LearningRate, step: number, steps: number, 
   return end + (peak - end) * left;
 }
 
-/** Returns a warning if a job of `steps` steps ends before its warmup does. */
-export function warmupProblem(rate: LearningRate, steps: number): string | undefined {
-  if (typeof rate !== 'object' || steps === 0) return undefined;
-  const { warmupSteps = Math.ceil((rate.warmupRatio ?? 0) * (rate.totalSteps ?? steps)) } = rate;
-  if (warmupSteps <= steps) return undefined;
+function warmupStepsOf({ warmupSteps, warmupRatio = 0, totalSteps }: LearningRateSchedule, steps: number): number {
+  return warmupSteps ?? Math.ceil(warmupRatio * (totalSteps ?? steps));
+}
+
+/** Lists a warning if a job of `steps` steps ends before its warmup does. `steps` is undefined if it is not known. */
+export function warmupWarnings(rate: LearningRate, steps: number | undefined): string[] {
+  if (typeof rate !== 'object' || !steps) return [];
+  const warmupSteps = warmupStepsOf(rate, steps);
+  if (warmupSteps <= steps) return [];
   const highestRate = Number(learningRateAt(rate, steps - 1, steps).toPrecision(3));
-  return (
-    `the warmup takes ${warmupSteps} steps, but the job has only ${steps}, so the learning rate reaches only ` +
-    `${highestRate} of ${rate.peak}; shorten the warmup, or train for longer`
-  );
+  const problem = `the warmup takes ${warmupSteps} steps, but the job has only ${steps}, so the learning rate reaches only ${highestRate} of ${rate.peak}`;
+  return [`${problem}; shorten the warmup, or train for longer`];
 }

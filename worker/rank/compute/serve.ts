@@ -22,7 +22,7 @@ import {
 } from '../../compile/build.ts';
 import { forEvaluation } from '../../compile/evaluation-only.ts';
 import { stateLayout } from '../../compile/initial-state.ts';
-import { warmupProblem } from '../../compile/optimizer/learning-rate.ts';
+import { warmupWarnings } from '../../compile/optimizer/learning-rate.ts';
 import { memoryOptionsOf, type PoolSizes, targetOf } from '../../compile/plan-target.ts';
 import type { BuildSummary, DeviceHandshake } from '../../compile/summary.ts';
 import { DataThread } from '../../data/data-thread.ts';
@@ -228,8 +228,9 @@ class Compute {
     if (truncation !== '') this.#post({ kind: 'warning', reason: 'RowsTruncated', message: truncation });
     const hostProblem = config.rank === 0 ? hostMemoryProblem(compiled, config.pod) : undefined;
     if (hostProblem !== undefined) this.#post({ kind: 'warning', reason: 'LowHostMemory', message: hostProblem });
-    const warmup = config.rank === 0 ? warmupProblem(compiled.optimizer.learningRate, this.#built.steps) : undefined;
-    if (warmup !== undefined) this.#post({ kind: 'warning', reason: 'LongWarmup', message: warmup });
+    const [warmup] = warmupWarnings(compiled.optimizer.learningRate, this.#built.steps);
+    if (config.rank === 0 && warmup !== undefined)
+      this.#post({ kind: 'warning', reason: 'LongWarmup', message: warmup });
     const ignored = [...engineWarnings, ...compiled.ignoredSettings].join('. ');
     if (config.rank === 0 && ignored !== '')
       this.#post({ kind: 'warning', reason: 'SettingIgnored', message: ignored });

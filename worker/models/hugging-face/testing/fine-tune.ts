@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { TrainingState } from '../../../checkpoint/state.ts';
 import { allocateState, allTensors } from '../../../checkpoint/state-buffer.ts';
-import { buildTraining, type CompiledTraining } from '../../../compile/build.ts';
+import { type BuildRequest, buildTraining, type CompiledTraining } from '../../../compile/build.ts';
 import type { Engine } from '../../../engine/engine.ts';
 import { elementsOf } from '../../../engine/tensor.ts';
 import { captureEvaluation } from '../../../graph/capture.ts';
@@ -66,8 +66,21 @@ export function builtInModelTypes(): string[] {
 }
 
 /** Compiles a program and loads its pretrained weights, as rank 0 does. */
-export async function start(program: TrainingProgram, engine: Engine, parameters: unknown = {}, batchSize = 2) {
-  const training = await buildTraining({ program, parameters, batchSize, seed: 0, recycling: true, engine });
+export async function start(
+  program: TrainingProgram,
+  engine: Engine,
+  parameters: unknown = {},
+  changes: Partial<BuildRequest> = {},
+) {
+  const training = await buildTraining({
+    program,
+    parameters,
+    batchSize: 2,
+    seed: 0,
+    recycling: true,
+    engine,
+    ...changes,
+  });
   const state = allocateState(training.initializers);
   const source = initialWeightsSource(program, parameters, training.model) as string;
   const context = {
