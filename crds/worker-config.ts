@@ -378,6 +378,8 @@ export const finalReport = z.object({
   rank: z.int(),
   worldSize: z.int(),
   steps: z.int(),
+  /** One sentence on where the last attempt's weights came from, and which ranks read them. */
+  weightsPlan: z.string().optional(),
   initialWeights,
   data,
   loss: z.number().optional(),

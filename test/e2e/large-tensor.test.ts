@@ -4,7 +4,7 @@ import { mkdtempDisposableSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { digestTensors } from '../../worker/checkpoint/digest.ts';
 import { encodeCheckpoint } from '../../worker/checkpoint/format.ts';
-import { readNewest } from '../../worker/checkpoint/read.ts';
+import { loadCheckpointPart } from '../../worker/checkpoint/read.ts';
 import { allocateState } from '../../worker/checkpoint/state-buffer.ts';
 import { writeCheckpoint } from '../../worker/checkpoint/write.ts';
 import { initializeState } from '../../worker/compile/initial-state.ts';
@@ -42,7 +42,7 @@ describe('a tensor above 4 GiB @long', function () {
     const model = { topology: {}, weights: [{ name: 'table', layersName: 'table' }] };
     const location = { directory: folder.path, jobUid: 'job', attempt: 1, keep: 1, storage };
     const file = await writeCheckpoint(0, encodeCheckpoint('job', state, digests, { model }), location);
-    await restores(() => readNewest(folder.path, { jobUid: 'job', initial: state, steps: 1 }, storage));
+    await restores(() => loadCheckpointPart(file, 'tensors', state, storage));
 
     await writeModel(folder.path, (await readModel(file, storage)).model, ['safetensors'], storage);
     const command = `tail -c ${data.byteLength} model.safetensors | split -b 8M --filter 'openssl sha256 -r | head -c 64'`;

@@ -11,7 +11,7 @@ describe('the startup of a fine-tuning job @e2e', function () {
   beforeEach(() => void (rig = new WorkerRig()));
   afterEach(() => rig.close());
 
-  it('loads the weights before the ranks connect, and reports its phases and the checkpoint that it resumes from', async () => {
+  it('reports its phases, its plan for the weights, and the checkpoint that it resumes from', async () => {
     const data = path.join(rig.directory, 'a.txt');
     writeFileSync(data, 'a cat\na dog\nan owl\na fox');
     const parameters = { model: fixture('llama3'), data, lora: {}, packing: false, maxNewTokens: 2 };
@@ -26,7 +26,9 @@ describe('the startup of a fine-tuning job @e2e', function () {
     };
 
     const first = await complete(rig, { ...job, steps: 2 });
-    assert.doesNotMatch(outputs(first.workers), /fetching rank 0's state/);
+    const plan = /starting from the initial weights in \S+llama3, read by rank 0, with the frozen base model read by ranks 0, 1/;
+    assert.match(outputs(first.workers), plan);
+    assert.match(first.reports[0]!.weightsPlan!, plan);
     const { timeToFirstStep = {}, resumedFrom, initialWeights } = (await first.workers[0]!.ended).termination!.report!;
     assert.equal(resumedFrom, undefined);
     assert.match(String(initialWeights), /weights of the model come from/);

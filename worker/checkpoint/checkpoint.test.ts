@@ -14,11 +14,11 @@ const state = (step: number, seed = 1): TrainingState => ({
     { name: 'scale', shape: [], data: Float32Array.of(seed / 3) },
   ],
 });
-const requirements = { jobUid: 'job-a', initial: state(0), steps: 100 };
+const expected = state(0);
 
-async function encode(of: TrainingState, jobUid = 'job-a'): Promise<Buffer> {
+async function encode(of: TrainingState): Promise<Buffer> {
   const { tensors } = await digestState(of);
-  return Buffer.concat(encodeCheckpoint(jobUid, of, tensors));
+  return Buffer.concat(encodeCheckpoint('job-a', of, tensors));
 }
 
 describe('checkpoint format', () => {
@@ -32,7 +32,7 @@ describe('checkpoint format', () => {
         fc.nat(100),
         async (tensors, step) => {
           const before = { step, tensors };
-          const read = await decodeState(await encode(before), { ...requirements, initial: before });
+          const read = await decodeState(await encode(before), before);
           assert.ok(read.ok, read.ok ? '' : read.reason);
           assert.deepEqual(await digestState(read.value), await digestState(before));
         },
@@ -46,7 +46,7 @@ describe('checkpoint format', () => {
     for (let at = 0; at < bytes.length; at += 1) {
       const flipped = Buffer.from(bytes);
       flipped[at]! ^= 1 << (at % 8);
-      const read = await decodeState(flipped, requirements);
+      const read = await decodeState(flipped, expected);
       assert.equal(read.ok, false, `byte ${at} of ${bytes.length}`);
     }
   });
@@ -54,9 +54,9 @@ describe('checkpoint format', () => {
   it('detects truncation at any position, and trailing bytes', async () => {
     const bytes = await encode(state(7));
     for (let length = 0; length < bytes.length; length += 1) {
-      assert.equal((await decodeState(bytes.subarray(0, length), requirements)).ok, false, `cut at ${length}`);
+      assert.equal((await decodeState(bytes.subarray(0, length), expected)).ok, false, `cut at ${length}`);
     }
-    assert.equal((await decodeState(Buffer.concat([bytes, Buffer.alloc(1)]), requirements)).ok, false);
+    assert.equal((await decodeState(Buffer.concat([bytes, Buffer.alloc(1)]), expected)).ok, false);
   });
 
   it('rejects arbitrary bytes with a reason', async () => {
@@ -68,7 +68,7 @@ describe('checkpoint format', () => {
     );
     await fc.assert(
       fc.asyncProperty(arbitrary, async (bytes) => {
-        const read = await decodeState(bytes, requirements);
+        const read = await decodeState(bytes, expected);
         assert.ok(!read.ok && read.reason.length > 0);
       }),
     );
@@ -76,7 +76,7 @@ describe('checkpoint format', () => {
 
   it('explains each defect', async () => {
     const bytes = await encode(state(7));
-    const reason = async (of: Uint8Array, wants = requirements) => {
+    const reason = async (of: Uint8Array, wants = expected) => {
       const read = await decodeState(of, wants);
       return read.ok ? 'fine' : read.reason;
     };
@@ -85,11 +85,9 @@ describe('checkpoint format', () => {
     const flipped = Buffer.from(bytes);
     flipped[flipped.length - 2]! ^= 4;
     assert.equal(await reason(flipped), 'checksum mismatch in tensor scale');
-    assert.equal(await reason(await encode(state(7), 'job-b')), 'it belongs to another job (job-b)');
-    assert.equal(await reason(await encode(state(101))), "it is from step 101, beyond the job's 100 steps");
     const other = { ...state(0), tensors: [{ name: 'conv/kernel', shape: [2, 5], data: new Float32Array(10) }] };
     assert.match(
-      await reason(bytes, { ...requirements, initial: other }),
+      await reason(bytes, other),
       /conv\/kernel is \[3, 5\] there and \[2, 5\] here/,
     );
   });

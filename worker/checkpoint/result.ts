@@ -28,14 +28,10 @@ export async function writeResult(directory: string, of: RunResult, training: st
   await storage.write(joinLocation(directory, resultName), [Buffer.from(text)]);
 }
 
-/** Reads an attempt's result.json. Returns undefined if it is missing or belongs to other settings or weights. */
-export async function readResult(
-  directory: string,
-  of: { training: string; weightsDigest: () => Promise<string> },
-  storage: Storage,
-): Promise<RunResult | undefined> {
+/** Reads an attempt's result.json. Returns undefined if it is missing, or if its digest of the settings differs. */
+export async function readResult(directory: string, training: string, storage: Storage): Promise<RunResult | undefined> {
   const saved = await readJson(joinLocation(directory, resultName), resultSchema, storage);
-  if (saved?.training !== of.training || saved.final.weightsDigest !== (await of.weightsDigest())) return undefined;
+  if (saved?.training !== training) return undefined;
   return { report: saved.report, final: saved.final };
 }
 

@@ -26,7 +26,7 @@ import { findBestModel, writeBest } from './best.ts';
 import { digestState } from './digest.ts';
 import { encodeCheckpoint, safetensorsHeader } from './format.ts';
 import { beginAttempt, type CheckpointFile } from './job-directory.ts';
-import { readNewest } from './read.ts';
+import { restore } from '../rank/weights/testing/restore.ts';
 import type { TrainingState } from './state.ts';
 import { superseded, type WriteOptions, writeCheckpoint } from './write.ts';
 
@@ -57,8 +57,7 @@ describe('checkpoint storage', () => {
     const { tensors } = await digestState(of);
     return await writeCheckpoint(of.step, encodeCheckpoint(location.jobUid, of, tensors), location);
   };
-  const newest = (jobUid = 'job-a', steps = 1000) =>
-    readNewest(directory, { jobUid, initial: state(0), steps }, defaultStorage);
+  const newest = (jobUid = 'job-a', storage = defaultStorage) => restore(directory, [state(0)], { jobUid, storage });
   const listFiles = (jobUid = 'job-a') =>
     readdirSync(path.join(directory, jobUid), { recursive: true, encoding: 'utf8' })
       .filter((name) => name.includes('/'))
@@ -147,7 +146,7 @@ describe('checkpoint storage', () => {
         return await systemCalls.open(...rest);
       },
     });
-    const found = await readNewest(directory, { jobUid: 'job-a', initial: state(0), steps: 1000 }, storage);
+    const found = await newest('job-a', storage);
     assert.equal(found.state?.step, 200);
   });
 
@@ -189,9 +188,7 @@ describe('checkpoint storage', () => {
     await write(state(100));
     const other = { step: 200, tensors: [{ name: 'kernel', shape: [2], data: new Float32Array(2) }] };
     await write(other);
-    const found = await newest();
-    assert.equal(found.state, undefined);
-    assert.match(found.newest?.mismatch ?? '', /kernel is \[2\] there and \[3, 5\] here/);
+    await assert.rejects(newest(), /kernel is \[2\] there and \[3, 5\] here/);
   });
 
   for (const [name, version, message] of [
@@ -253,7 +250,7 @@ describe('checkpoint storage', () => {
       if (file === at(200) && left-- > 0) throw errno(code);
       return await systemCalls.open(file, flags, mode);
     };
-    return await readNewest(directory, { jobUid: 'job-a', initial: state(0), steps: 1000 }, faultyDisk({ open }));
+    return await newest('job-a', faultyDisk({ open }));
   };
 
   it('retries a transient read error', async () => {

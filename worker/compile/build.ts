@@ -288,7 +288,6 @@ export async function describeTraining(training: CompiledTraining): Promise<Buil
     sharding: training.sharding.kind,
     layout: stateLayout(training, request),
     bfloat16Weights: bfloat16WeightsOf(training.graph),
-    hasInitialWeights: (request.program.initialWeights ?? training.model.pretrained?.source) !== undefined,
     hostBytes: hostBytes(training, training.machine.worldSize),
     planHash: planHash(training),
     predictedPeakBytes: peakBytes(training),

@@ -36,7 +36,6 @@ export interface BuildSummary {
   sharding: ShardingKind;
   layout: StateLayout;
   bfloat16Weights: ReadonlySet<string>;
-  hasInitialWeights: boolean;
   /** Host memory to request for this rank. */
   hostBytes: number;
   /** The peak memory that plain TensorFlow.js would need, for comparison. Computed only on rank 0 without XLA. */

@@ -16,12 +16,13 @@ import { explainFailure } from './fabric/diagnosis.ts';
 import { type Group, type GroupHandlers, openGroup } from './group/group.ts';
 import { saveSnapshot } from './rollback.ts';
 import type { EarlyBuild } from './start/early-build.ts';
-import { prepareWeights, transferReporter } from './start/early-load.ts';
+import { type Backend, openBackend } from './start/backend.ts';
 import { localRank0, remoteRank0 } from './start/rank0.ts';
-import { type Backend, openBackend, type RendezvousResult, rendezvous } from './start/rendezvous.ts';
+import { type RendezvousResult, rendezvous } from './start/rendezvous.ts';
 import { JobTokens, type TokenGroup } from './start/tokens.ts';
-import { withBaseModelAdvice } from './state/base-model.ts';
-import { Downloads } from './state/downloads.ts';
+import { withBaseModelAdvice } from './weights/base-model.ts';
+import { Downloads } from './weights/downloads.ts';
+import { PretrainedFiles } from './weights/pretrained-files.ts';
 import { gracePeriodMs } from './state/job-storage.ts';
 import { trainingDigest } from './state/restore.ts';
 import { allAgree, requireSharedStorage } from './state/shard-group.ts';
@@ -67,11 +68,11 @@ export async function work(
     await failure.race(group.member.join());
     void failure.watch(downloads.begin(group.member));
 
-    // Compiling takes minutes, so load the weights meanwhile. With `sharding: Full`, also check now that all ranks
+    // Compiling takes minutes, so download the weights meanwhile. With `sharding: Full`, also check now that all ranks
     // share the same storage. With `sharding: Auto`, that check must wait until compilation has chosen a sharding.
     const isFullySharded = config.memory.sharding === 'Full';
     const probed = isFullySharded ? failure.watch(requireSharedStorage(attempt, group.member)) : undefined;
-    const weights = await prepareWeights(attempt, group, downloads, build.building);
+    const pretrained = await prefetchWeights(attempt, group, downloads, build);
     const built = await failure.race(build.building);
     startupPlan.built(built);
     group.coordinator?.offerExecutables(retained.executables);
@@ -80,7 +81,7 @@ export async function work(
     telemetry.enter('connecting');
     backend = await openBackend(attempt, group, built);
     open.defer(backend.close);
-    const agreed = await failure.race(rendezvous(attempt, { group, backend, build: built, saver, probed, ...weights }));
+    const agreed = await failure.race(rendezvous(attempt, { group, backend, build: built, saver, probed, pretrained }));
 
     const trained = await train(attempt, group, agreed, rank0);
     return await finish(attempt, group, agreed, trained, gracePeriodEnd);
@@ -89,6 +90,28 @@ export async function work(
     unwind.defer(() => backend?.abort(cause.blamedRank ?? retained.announcements.latest.rank));
     throw new WorkerError(startupPlan.attachTo(withBaseModelAdvice(cause, attempt)), { cause: error });
   }
+}
+
+/** Starts to download the pretrained weights. Resolves once it is known whether the model has any. */
+async function prefetchWeights(
+  attempt: Attempt,
+  group: Group,
+  downloads: Downloads,
+  { building }: EarlyBuild,
+): Promise<PretrainedFiles> {
+  const { compute, failure } = attempt;
+  const weights = await failure.race(Promise.race([compute.pretrained, building.then(() => undefined)]));
+  const pretrained = new PretrainedFiles(attempt, weights, downloads, transferReporter(attempt, group));
+  if (weights !== undefined) pretrained.prefetch().catch(failure.fail);
+  return pretrained;
+}
+
+/** Returns a callback that reports download progress. If the attempt has failed, the callback throws to cancel. */
+function transferReporter(attempt: Attempt, group: Group): (download: Transfer) => void {
+  return (download) => {
+    if (attempt.failure.hasFailed) throw new Error('the attempt has ended');
+    reportProgress(attempt, group, { download });
+  };
 }
 
 function groupHandlers(attempt: Attempt): GroupHandlers {

@@ -20,6 +20,7 @@ import type { Tokenizer } from '../../program/tokenizer.ts';
 import { splitHashBits } from '../content-split.ts';
 import { SampleError, type SkippedSample } from '../sample-error.ts';
 import { type DataScope, dataScope, withScope } from '../scope.ts';
+import { throttled } from '../../io/progress.ts';
 import { type DataFile, emptyDataset, isRemote, mapFiles } from '../shards/files.ts';
 import {
   Cells,
@@ -85,7 +86,6 @@ const maxTokensInMemory = 2 ** 28;
 const rowsPerRequest = 128;
 /** The limit on distinct class labels. A column with more values probably holds something else, such as an id. */
 const maxClasses = 10_000;
-const progressIntervalMs = 2000;
 const waitingIntervalMs = 250;
 const maxUnusedNames = 64;
 /**
@@ -209,12 +209,7 @@ async function whileWaiting<T>(answer: Promise<T>): Promise<T> {
 
 function throttledProgress(): DataScope['progress'] {
   const { progress, host } = dataScope();
-  let reportedMs = host.clock();
-  return (done) => {
-    if (Math.abs(host.clock() - reportedMs) < progressIntervalMs) return;
-    reportedMs = host.clock();
-    progress(done);
-  };
+  return throttled(progress, host.clock);
 }
 
 /**

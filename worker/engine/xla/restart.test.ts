@@ -48,7 +48,7 @@ async function train(from?: TrainingState) {
 async function restored(state: TrainingState): Promise<TrainingState> {
   const { tensors } = await digestState(state);
   const bytes = Buffer.concat(encodeCheckpoint('job', state, tensors));
-  const read = await decodeState(bytes, { jobUid: 'job', initial: state, steps });
+  const read = await decodeState(bytes, state);
   assert.ok(read.ok);
   return read.value;
 }

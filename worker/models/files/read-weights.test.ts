@@ -14,7 +14,7 @@ import { canonicalWeightNames } from '../../graph/weight-names.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import { initialize } from '../../rank/compute/initialize.ts';
 import type { Context } from '../../rank/context.ts';
-import { initializeWeights } from '../../rank/state/initial-weights.ts';
+import { initializeWeights } from '../../rank/weights/initial-weights.ts';
 import { writeModel } from '../export/write-model.ts';
 import { matchMessages, matchWeights } from './initial-weights.ts';
 import { readWeights } from './read-weights.ts';
@@ -76,7 +76,8 @@ describe('initial weights', () => {
     const config = { rank: 0, training, checkpoint: { directory: 'checkpoints' } };
     const context = { config, environment: {}, log: { info() {} } } as unknown as Context;
     const compute = { initialize: initialize.bind(undefined, { initializers: { tensors: [] }, model: model.layers }) };
-    await initializeWeights(context, compute, state, './model.safetensors');
+    const plan = { name: './model.safetensors', refersToBase: false, shares: undefined };
+    await initializeWeights(context, compute, state, plan, { allGather: async (_, own) => [own] });
     assert.deepEqual(state.tensors, tensors);
   });
 

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { namesOf, splitFrozen } from '../../checkpoint/frozen.ts';
 import type { JobIdentity } from '../../checkpoint/identity.ts';
-import { readNewest } from '../../checkpoint/read.ts';
+import { findCheckpoints, loadCheckpointPart } from '../../checkpoint/read.ts';
 import { allocateState, allTensors } from '../../checkpoint/state-buffer.ts';
 import { openEngine } from '../../engine/open.ts';
 import { exportModel, isDamaged, loadModel, loadRemoteModel } from '../../inspect/model.ts';
@@ -183,7 +183,8 @@ describe('a checkpoint that refers to its base model @integration', function () 
     const { training, state } = await save(adapter);
     rmSync(adapterFile);
     const initial = allocateState(training.initializers);
-    const { newest } = await readNewest(root, { jobUid: 'job', initial, steps: 1 }, storage);
+    const { path, layout: newest } = (await findCheckpoints({ directory: root, jobUid: 'job' }, storage)).at(-1)!;
+    for (const part of ['frozen', 'tensors'] as const) await loadCheckpointPart(path, part, initial, storage);
     assert.equal(newest!.frozen.length, 1);
     const names = namesOf(newest!.referenced);
     await new BaseWeights(training).read({ state: { tensors: splitFrozen(initial.frozen!, names).referenced }, names });

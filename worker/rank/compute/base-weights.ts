@@ -24,7 +24,7 @@ export interface ReadBaseRequest {
   sharing?: (ReadingShare & { receivers: PieceReceivers }) | undefined;
 }
 
-/** Loads the frozen weights of the base model on the compute thread. See rank/state/base-model.ts. */
+/** Loads the frozen weights of the base model on the compute thread. See rank/weights/base-model.ts. */
 export class BaseWeights {
   readonly uploaded = new Map<string, Handle>();
   /** Host copies of the weights that the training step does not use. Validation may upload them to the device later. */

@@ -18,7 +18,7 @@ export type Finished = Extract<FromCompute, { kind: 'finished' }>;
 
 type Response = Extract<
   FromCompute,
-  { kind: 'pretrained' | 'layout' | 'built' | 'connected' | 'initialized' | 'broadcastDone' | 'baseDone' | 'finished' }
+  { kind: 'pretrained' | 'built' | 'connected' | 'initialized' | 'broadcastDone' | 'baseDone' | 'pinned' | 'finished' }
 >;
 
 const noticeKinds = ['progress', 'phase', 'dataOpened', 'reserved', 'warning'] as const;
@@ -62,8 +62,6 @@ export class ComputeLink {
   #stopAfter: number | undefined;
   /** Resolves during {@link build}, if the model starts from pretrained weights. */
   readonly pretrained = this.#next('pretrained');
-  /** The training state's layout in the first plan that the planner tries. Resolves during {@link build}. */
-  readonly firstLayout = this.#next('layout');
 
   constructor(entry: URL, handlers: ComputeHandlers) {
     this.#handlers = handlers;
@@ -103,6 +101,11 @@ export class ComputeLink {
   /** Copies base model weights to the device. The state passed to {@link train} must not contain these weights. */
   async uploadBase(tensors: readonly HostTensor[]): Promise<void> {
     await this.#request({ kind: 'uploadBase', state: { tensors } }, 'baseDone');
+  }
+
+  /** Pins the memory that checkpoints are copied to. Call before {@link train}. It may take a minute for a large state. */
+  async pin(state: TrainingState): Promise<void> {
+    await this.#request({ kind: 'pin', state }, 'pinned');
   }
 
   /** Enables in-memory snapshots. Call before {@link train}. */

@@ -23,7 +23,7 @@ export type JobToBuild = Pick<Context, 'config' | 'engine' | 'settings' | 'engin
 
 /**
  * Messages from the main thread to the compute thread. The order is `build`, `connect` (GPUs only), `initialize`,
- * rounds of `readBase` and `uploadBase` for the base model, `start`, and `stop`.
+ * rounds of `readBase` and `uploadBase` for the base model, `pin`, `start`, and `stop`.
  */
 export type ToCompute =
   | ({ kind: 'build' } & JobToBuild)
@@ -36,6 +36,8 @@ export type ToCompute =
   /** The response to `readBase` and to `uploadBase` is `baseDone`. */
   | ({ kind: 'readBase' } & ReadBaseRequest)
   | { kind: 'uploadBase'; state: StateLayout<HostTensor> }
+  /** Pin the host memory of `state`, if this rank takes checkpoints. The response is `pinned`. */
+  | { kind: 'pin'; state: TrainingState }
   /**
    * Tells the compute thread that the checkpoint writer has finished reading the training state. Sent once after each
    * `start`, `checkpoint` and `best` message.
@@ -78,8 +80,6 @@ export interface StartupProgress {
 export interface PretrainedWeights {
   kind: 'pretrained';
   source: PretrainedSource;
-  /** The names of the model's weights to look for in the files of `source`. */
-  names: ReadonlySet<string>;
   /** Whether a new job's checkpoints should refer to the source's files instead of storing the frozen weights. */
   isReferenced?: boolean;
   /**
@@ -100,15 +100,11 @@ export type FromCompute =
   | PretrainedWeights
   /** The sizes of the GPU memory pool. Sent before the training step is compiled, even if the pool is too small. */
   | ({ kind: 'reserved' } & PoolSizes)
-  /**
-   * Describes the tensors of the training state. Sent before the training step is compiled. If the compiled step does
-   * not fit in memory, this message may be sent again with a different layout.
-   */
-  | { kind: 'layout'; layout: StateLayout }
   | IdentifiedBuild
   | Connected
   | { kind: 'broadcastDone' }
   | { kind: 'baseDone' }
+  | { kind: 'pinned' }
   | Initialized
   | TrainingEvent
   | Finished

@@ -34,6 +34,7 @@ import type { DeviceAllReduce, Engine, EngineName, EngineSettings, ExecutableSto
 import { openEngine } from '../../engine/open.ts';
 import type { ComputeFailure } from '../../errors/termination.ts';
 import type { HostTensor, StateTensor } from '../../graph/saved-model.ts';
+import { throttled } from '../../io/progress.ts';
 import { StorageError } from '../../io/storage/storage-error.ts';
 import { Caller } from '../../io/thread-calls.ts';
 import type { ValidationReport } from '../../membership/generated/control.ts';
@@ -83,8 +84,6 @@ export function serveCompute(
 
 type Connect = Extract<ToCompute, { kind: 'connect' }>;
 type Start = Extract<ToCompute, { kind: 'start' }>;
-
-const progressIntervalMs = 2000;
 
 class Compute {
   readonly #port: MessagePort;
@@ -146,6 +145,9 @@ class Compute {
       case 'uploadBase':
         this.#base!.upload(message.state.tensors);
         return this.#post({ kind: 'baseDone' });
+      case 'pin':
+        this.#pin(message.state);
+        return this.#post({ kind: 'pinned' });
       case 'release':
         return this.#stateLock.release();
       case 'keepSnapshots':
@@ -202,10 +204,6 @@ class Compute {
         this.#traced = traced;
         if (initialWeightsSource(opened.program, parameters, {}) === undefined) this.#offerToLoad(traced);
       },
-      onCompile: (sharding) => {
-        const { initializers } = this.#traced!;
-        this.#post({ kind: 'layout', layout: stateLayout({ initializers, sharding }, config) });
-      },
       planCache: this.#store,
       onEstimate: () => report({ estimatedPlans: ++estimatedPlans }),
       compilation: { store: this.#store, onProgress: (compilation) => this.#post({ kind: 'progress', compilation }) },
@@ -255,12 +253,10 @@ class Compute {
   #offerToLoad({ initializers, model: { pretrained } }: TracedTraining): void {
     if (pretrained?.source === undefined) return;
     checkDeclaredSize(pretrained, initializers);
-    const names = new Set(pretrained.weights.flatMap(({ name, role }) => (role === 'adapter' ? [] : name)));
     const isReferenced = isWorthReferring(pretrained, initializers);
     this.#post({
       kind: 'pretrained',
       source: pretrained.source,
-      names,
       isReferenced,
       copiedFrom: pretrained.copiedFrom,
     });
@@ -274,12 +270,7 @@ class Compute {
   }
 
   #throttledProgress(): (progress: StartupProgress) => void {
-    let reportedMs = performance.now();
-    return (progress) => {
-      if (performance.now() - reportedMs < progressIntervalMs) return;
-      reportedMs = performance.now();
-      this.#post({ kind: 'progress', ...progress });
-    };
+    return throttled((progress) => this.#post({ kind: 'progress', ...progress }));
   }
 
   #connect({ uniqueId, watch }: Connect): void {
@@ -309,7 +300,6 @@ class Compute {
     this.#stateLock.acquire();
     const isLarge = totalBytes(state.tensors) > smallStateBytes;
     const isSharded = shardCount(stateLayout(training)) !== undefined;
-    if (isLarge && (config.rank === 0 || isSharded)) this.#pin(state);
     const base = this.#base!;
     base.close();
     const finished = await runTraining({
@@ -339,9 +329,12 @@ class Compute {
 
   /** Pins the host memory that each checkpoint is copied to, for faster copies from the device. */
   #pin({ tensors }: Start['state']): void {
+    const { training, config } = this.#requireBuilt();
+    const takesCheckpoints = config.rank === 0 || shardCount(stateLayout(training)) !== undefined;
+    if (!takesCheckpoints || totalBytes(tensors) <= smallStateBytes) return;
     const memory = new Uint8Array((tensors[0] as StateTensor).data.buffer, 0, totalBytes(tensors));
     try {
-      this.#requireBuilt().training.request.engine.compiler?.pin(memory);
+      training.request.engine.compiler?.pin(memory);
     } catch (error) {
       // Pinning failed. Touch every page, so that page faults happen now and not during the first checkpoint.
       for (let at = 0; at < memory.length; at += 4096) Atomics.or(memory, at, 0);

@@ -7,9 +7,8 @@ import type { Context } from '../context.ts';
 import { checkpointDirectory } from '../state/restore.ts';
 
 /*
- * Only rank 0 compiles a job's executables, and it caches them. The other ranks fetch the executables from rank 0, and
- * may load pretrained weights while they wait (see early-load.ts). Each `ExecutableStore` lives on the main thread,
- * which stays responsive while the compute thread is blocked.
+ * Only rank 0 compiles a job's executables, and it caches them. The other ranks fetch the executables from rank 0. Each
+ * `ExecutableStore` lives on the main thread, which stays responsive while the compute thread is blocked.
  */
 
 /** Returns the directory of the job's compilation cache. By default, it is inside the job's checkpoint directory. */

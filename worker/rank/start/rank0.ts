@@ -5,7 +5,7 @@ import { RecoveryPeer } from '../../membership/recovery/service.ts';
 import { describeFolder } from '../../models/hugging-face/folder-description.ts';
 import { answerListWeights } from '../../models/hugging-face/weight-files.ts';
 import type { Attempt } from '../attempt.ts';
-import { earlierModelRequest } from '../state/initial-weights.ts';
+import { earlierModelRequest } from '../weights/initial-weights.ts';
 import { openPinnedRevisions } from '../state/restore.ts';
 import { cacheDirectory, openPeerStore, openRank0Store } from './executables.ts';
 

@@ -1,27 +1,16 @@
 import { createHash } from 'node:crypto';
-import path from 'node:path';
+import { basename } from 'node:path';
 import type { ReportedWarning, Warning } from '@hayate/crds/warnings.ts';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
-import { digestWeights } from '../../checkpoint/digest.ts';
 import { readJson } from '../../checkpoint/file.ts';
-import { namesOf } from '../../checkpoint/frozen.ts';
 import type { History } from '../../checkpoint/history.ts';
-import { type JobIdentity, parameterChanges, planResume } from '../../checkpoint/identity.ts';
+import { type JobIdentity, planResume } from '../../checkpoint/identity.ts';
 import { jobDirectory } from '../../checkpoint/job-directory.ts';
-import {
-  awaitedUid,
-  earlierJob,
-  goneResultMessage,
-  isNamedBy,
-  isUid,
-  missingJobMessage,
-  readJob,
-} from '../../checkpoint/jobs.ts';
+import { awaitedUid, earlierJob, isNamedBy, isUid, readJob } from '../../checkpoint/jobs.ts';
 import { locateJobs } from '../../checkpoint/locate.ts';
-import { type CheckpointRequirements, type CheckpointSearch, readNewest } from '../../checkpoint/read.ts';
-import { type RunResult, readResult } from '../../checkpoint/result.ts';
-import type { Counters, TrainingState } from '../../checkpoint/state.ts';
+import type { RunResult } from '../../checkpoint/result.ts';
+import type { TrainingState } from '../../checkpoint/state.ts';
 import type { FailureReason } from '../../errors/termination.ts';
 import type { PinRevision } from '../../io/hub/revisions.ts';
 import { isS3, joinLocation, resolveLocation } from '../../io/storage/location.ts';
@@ -35,8 +24,7 @@ export function checkpointDirectory({ config, environment }: Pick<Context, 'conf
   return resolveLocation(environment.volume ?? '.', config.checkpoint.directory);
 }
 
-type Requirements = Omit<CheckpointRequirements, 'jobUid'> & { onRead: (bytes: number) => void };
-
+/** The state that an attempt has loaded. Only rank 0 has its counters, identity and history. */
 export interface Restored {
   state: TrainingState;
   /** Set on rank 0 if an earlier attempt already finished training. */
@@ -44,161 +32,49 @@ export interface Restored {
   /** Checkpoint files of this job that cannot be resumed from. */
   unusable: readonly string[];
   /** The newest checkpoint that was skipped. It may belong to this job or to the job in checkpoint.resumeFrom. */
-  skipped?: CheckpointSearch['skipped'][number] | undefined;
+  skipped?: { step: number; reason: string } | undefined;
   /**
    * If `state` comes from another job's checkpoint, this field identifies that job. The current job then saves its own
    * copy of `state` immediately, because the other job's checkpoint may be deleted.
    */
-  otherJob?: { directory: string; jobUid: string } | undefined;
-  /** Describes the checkpoint or in-memory snapshot that `state` came from, for messages to the user. */
-  resumedFrom?: string | undefined;
+  otherJob?: { name: string; directory: string; jobUid: string } | undefined;
   /** The model, program and schedule that `state` was saved with. Used to detect changes on resume. */
   identity?: JobIdentity | undefined;
   /** The digests of the frozen weights. Set only if this job has already saved these weights in an intact file. */
   storedFrozen?: readonly string[] | undefined;
-  /** The names of the frozen weights that are not in the checkpoint. They must still be loaded from the base model. */
-  referenced?: readonly string[] | undefined;
   history?: History | undefined;
-}
-
-/**
- * Finds this rank's initial state. Tries the job's newest valid checkpoint, then the checkpoint of
- * checkpoint.resumeFrom, and then `requirements.initial`. If the result differs from rank 0's state, the rank later
- * fetches rank 0's state. Rank 0 throws WorkerError if it refuses the checkpoint, or if resumeFrom has no checkpoint.
- */
-export async function restore(context: Context, requirements: Requirements, identity: JobIdentity): Promise<Restored> {
-  const { config, log } = context;
-  const own = await findCheckpoint(context, requirements, config.job);
-  const unusable = own.skipped.map(({ file }) => file);
-  const { resumeFrom } = config.checkpoint;
-  const isOwn = own.newest !== undefined || resumeFrom === undefined;
-  const { found, otherJob } = isOwn
-    ? { found: own, otherJob: undefined }
-    : await findInEarlierJob(context, requirements, resumeFrom);
-  const { state, newest } = found;
-  const outcome = isOwn ? await outcomeOf(context, found, requirements) : undefined;
-  const isFrozenStored = isOwn && found.frozenProblem === undefined;
-  const storedFrozen = isFrozenStored ? newest?.frozen.map(({ sha256 }) => sha256) : undefined;
-  const referenced = newest && namesOf(newest.referenced);
-  if (state !== undefined && outcome !== undefined) return { state, unusable, storedFrozen, referenced, outcome };
-
-  const passedOver = [...own.skipped, ...found.skipped].sort((a, b) => b.step - a.step);
-  const job = isOwn ? config.job.name : resumeFrom;
-  if (config.rank === 0) {
-    const beyond = passedOver.find(({ isBeyondEnd }) => isBeyondEnd);
-    if (beyond !== undefined) {
-      const problem = `${path.basename(beyond.file)}: ${beyond.reason}`;
-      throw refusal(
-        { reason: 'CheckpointBeyondEnd', problem, undo: 'more training.steps or training.epochs' },
-        job,
-        newStageAdvice(config, job),
-      );
-    }
-    if (newest !== undefined) checkResumable(context, newest, identity, job);
-  }
-  if (state === undefined || newest === undefined)
-    return { state: requirements.initial, unusable, skipped: passedOver[0] };
-  const origin = `the checkpoint of step ${state.step}${isOwn ? '' : ` of job ${resumeFrom}`}`;
-  log.info(`resuming from ${origin}`);
-  const history = newest.history && (isOwn ? newest.history : { ...newest.history, warnings: undefined });
-  const resumedFrom = `${origin} (${newest.path})`;
-  return {
-    state,
-    unusable,
-    skipped: passedOver[0],
-    otherJob,
-    storedFrozen,
-    referenced,
-    history,
-    resumedFrom,
-    identity: newest.identity,
-  };
-}
-
-/**
- * Throws WorkerError if the job must not continue from a checkpoint or in-memory snapshot.
- * @param job the name of the job that saved the state
- */
-export function checkResumable(
-  { config }: Context,
-  stored: Counters & { identity?: JobIdentity | undefined; path?: string; mismatch?: string },
-  identity: JobIdentity,
-  job = config.job.name,
-): void {
-  const before = stored.identity ?? identity;
-  const refused = planResume(before, identity, stored, config.checkpoint.acceptChangedProgram === true).refusal;
-  // Prefer `stored.mismatch` to a general ModelChanged refusal, because it names the first weight that differs.
-  if (stored.mismatch !== undefined && (refused === undefined || refused.reason === 'ModelChanged')) {
-    const mismatch = `checkpoint ${stored.path} does not fit the model: ${stored.mismatch}`;
-    const problem = [mismatch, ...parameterChanges(before, identity)].join('; ');
-    throw refusal(
-      { reason: 'ModelChanged', problem, undo: 'the old model' },
-      job,
-      newStageAdvice(config, job, stored.path),
-    );
-  }
-  if (refused === undefined) return;
-  throw refusal(
-    refused,
-    job,
-    refused.reason === 'ProgramChanged' ? newStageAdvice(config, job, stored.path) : undefined,
-  );
 }
 
 export const resumeAdvice = (job: string, undo: string) =>
   `To resume, delete the job and apply it again with checkpoint.resumeFrom: ${job}, and with ${undo}`;
 
-/** Builds the error for a refused resume. The error is permanent, so its message explains how a new job can resume. */
+/** Why a job must not start. `reason` becomes the reason of the job's failure. */
+export interface Refusal {
+  reason: FailureReason;
+  message: string;
+}
+
+/** A refused resume fails the job for good, so the message explains how a new job can resume. */
 export function refusal(
   { reason, problem, undo }: { reason: FailureReason; problem: string; undo: string },
   job: string,
   alternative?: string,
-): WorkerError {
+): Refusal {
   const choices = [
     resumeAdvice(job, undo),
     'to start from scratch, omit resumeFrom',
     ...(alternative === undefined ? [] : [alternative]),
   ];
-  return configurationError({ reason, message: `${problem}. ${choices.join('; ')}` });
+  return { reason, message: `${problem}. ${choices.join('; ')}` };
 }
 
-/** If an earlier attempt finished training at this checkpoint, returns its result, even if the code has changed. */
-async function outcomeOf(
-  context: Context,
-  { state, newest }: CheckpointSearch,
-  { onPeers }: Requirements,
-): Promise<RunResult | undefined> {
-  const { config } = context;
-  if (config.rank !== 0 || newest === undefined || state === undefined) return undefined;
-  const gather = async (own: string) => [own, ...((await onPeers?.({ kind: 'digest', part: 'weights' })) ?? [])];
-  return await readResult(
-    path.dirname(newest.path),
-    { training: trainingDigest(config), weightsDigest: () => digestWeights(state, gather) },
-    jobStorage(context),
-  );
+export function refusalError({ reason, message }: Refusal): WorkerError {
+  return new WorkerError({ class: 'configuration', reason, message, blamedRank: 0 });
 }
 
 /** Hashes spec.training. All ranks must have the same hash. A saved result is reused only if it has this hash. */
 export function trainingDigest(config: WorkerConfig): string {
   return createHash('sha256').update(JSON.stringify(config.training)).digest('hex');
-}
-
-async function findCheckpoint(
-  context: Context,
-  requirements: Requirements,
-  { uid: jobUid, directory = checkpointDirectory(context) }: { uid: string; directory?: string },
-): Promise<CheckpointSearch> {
-  const storage = jobStorage(context);
-  const read: typeof storage.read = async (...range) => {
-    const bytes = await storage.read(...range);
-    requirements.onRead(bytes);
-    return bytes;
-  };
-  const found = await readNewest(directory, { ...requirements, jobUid }, { ...storage, read });
-  for (const { file, reason } of found.skipped) context.log.warn(`checkpoint ${file} is not used: ${reason}`);
-  if (found.frozenProblem !== undefined)
-    context.log.warn(`restored the checkpoint's frozen weights from the initial weights: ${found.frozenProblem}`);
-  return found;
 }
 
 /** Finds the job named by checkpoint.resumeFrom. Returns undefined if there is no such job. Throws StorageError. */
@@ -208,7 +84,7 @@ export async function findResumedJob(context: Context): Promise<{ directory: str
   if (name === undefined) return undefined;
   const directory = checkpointDirectory(context);
   const storage = jobStorage(context);
-  const uid = awaitedUid(context.config, path.basename(name));
+  const uid = awaitedUid(context.config, basename(name));
   if (isS3(name)) {
     const latest = (await locateJobs(name, storage)).find((stored) => isNamedBy(stored, name));
     return uid !== undefined && latest?.namespace === job.namespace ? { directory: latest.directory, uid } : latest;
@@ -217,40 +93,6 @@ export async function findResumedJob(context: Context): Promise<{ directory: str
   const withUid = isUid(name) ? await readJob(jobDirectory({ directory, jobUid: name }), storage) : undefined;
   const earlier = withUid ?? (await earlierJob(directory, { ...job, name }, storage));
   return earlier?.namespace === job.namespace ? { directory, uid: earlier.uid } : undefined;
-}
-
-/** Finds a checkpoint of the job named by resumeFrom. If there is no usable checkpoint, rank 0 throws WorkerError. */
-async function findInEarlierJob(
-  context: Context,
-  requirements: Requirements,
-  name: string,
-): Promise<{ found: CheckpointSearch } & Pick<Restored, 'otherJob'>> {
-  const { namespace } = context.config.job;
-  const directory = checkpointDirectory(context);
-  const job = await findResumedJob(context);
-  const found: CheckpointSearch =
-    job === undefined ? { state: undefined, skipped: [] } : await findCheckpoint(context, requirements, job);
-  const isRefusedLater = found.skipped.some(({ isBeyondEnd }) => isBeyondEnd);
-  if (found.newest !== undefined || isRefusedLater || context.config.rank !== 0)
-    return { found, otherJob: job && { directory: job.directory, jobUid: job.uid } };
-  // A job that was found by its name has checkpoints, so only a job from spec.dependsOn can lack them.
-  if (job !== undefined && found.skipped.length === 0) {
-    const message = goneResultMessage(job.directory, { name, uid: job.uid });
-    throw configurationError({ reason: 'NothingToResume', message });
-  }
-  const missing = isS3(name)
-    ? `${name} has no checkpoint, or is neither DIRECTORY/models/NAMESPACE/NAME nor DIRECTORY/UID`
-    : missingJobMessage(directory, { namespace, name });
-  const why =
-    job === undefined
-      ? missing
-      : `no checkpoint of job ${name} can be used: ${found.skipped.map(({ file, reason }) => `${path.basename(file)}: ${reason}`).join(', ')}`;
-  const advice = 'correct checkpoint.resumeFrom or checkpoint.directory, or omit resumeFrom to start from scratch';
-  throw configurationError({ reason: 'NothingToResume', message: `${why}; ${advice}` });
-}
-
-function configurationError(problem: { reason: FailureReason; message: string }): WorkerError {
-  return new WorkerError({ class: 'configuration', ...problem, blamedRank: 0 });
 }
 
 export interface Resumed {
@@ -270,7 +112,7 @@ export function withDuration(identity: JobIdentity, totalUpdates: number): JobId
 
 /**
  * Adapts a restored state to the job's changes, using {@link planResume}, and warns about lost progress. Call this only
- * after {@link checkResumable} has accepted the state.
+ * after `planWeights` has accepted the state.
  * @param steps the last step of this job
  */
 export function applyResume(
@@ -284,10 +126,7 @@ export function applyResume(
   const lost = lostSteps(config, restored);
   if (restored.identity === undefined) return { state, history, warnings: lost };
   const { bestReset, decayShift, newStageWarning, ...planned } = planResume(restored.identity, identity, state, true);
-  const advice = newStageAdvice(
-    config,
-    restored.otherJob === undefined ? config.job.name : config.checkpoint.resumeFrom!,
-  );
+  const advice = newStageAdvice(config, restored.otherJob?.name ?? config.job.name);
   const left = `Steps left: ${Math.max(0, steps - state.step)} of ${steps}, with the old optimizer state; ${advice}`;
   const warnings = planned.warnings.map((warning) =>
     warning.reason === newStageWarning ? { ...warning, message: `${warning.message}. ${left}` } : warning,
@@ -304,7 +143,7 @@ export function applyResume(
  * the old step counters, learning rate schedule and DPO reference model.
  * @param checkpoint a checkpoint file to suggest as the initial weights, in case `job` has not finished
  */
-function newStageAdvice({ training }: Pick<WorkerConfig, 'training'>, job: string, checkpoint?: string): string {
+export function newStageAdvice({ training }: Pick<WorkerConfig, 'training'>, job: string, checkpoint?: string): string {
   const isFineTuning = training.program.builtin !== undefined && 'model' in training.parameters;
   const source = isS3(job) ? job : `job:${isUid(job) ? 'NAME' : job}`;
   const setting = isFineTuning ? `model: ${source}` : `initialWeights: '${checkpoint ?? source}' in the program`;

@@ -3,8 +3,6 @@ import { globSync, mkdtempSync, readFileSync, rmSync, statSync, truncateSync, wr
 import { tmpdir } from 'node:os';
 import { basename } from 'node:path';
 import * as fc from 'fast-check';
-import { distribute, type Peers } from '../../checkpoint/pieces.ts';
-import { readNewest, runShardTask, type ShardTask } from '../../checkpoint/read.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { allocateState, allTensors, blockBytes, mapTensors, type StateLayout } from '../../checkpoint/state-buffer.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
@@ -12,6 +10,7 @@ import type { Storage } from '../../io/storage/storage.ts';
 import { readModel } from '../../models/files/read-model.ts';
 import { readWeights } from '../../models/files/read-weights.ts';
 import { materialize } from '../../models/files/testing/materialize.ts';
+import { restore } from '../weights/testing/restore.ts';
 import { Saver } from './saver.ts';
 
 const layoutOf = (elements: number): StateLayout => ({
@@ -94,26 +93,9 @@ describe('checkpoints of a sharded state', function () {
     return { save, saver: savers[0]! };
   }
 
-  function restore(states: TrainingState[], storage = defaultStorage, initialize?: () => Promise<unknown>) {
-    const [initial, ...others] = states as [TrainingState, ...TrainingState[]];
-    const peersOf = (rank: number): Peers => ({
-      rank,
-      worldSize: states.length,
-      send: (to, piece) =>
-        distribute(piece, allTensors(states[to]!).find(({ name }) => name === piece.name)!, peersOf(to)),
-    });
-    const onPeers = (task: ShardTask) =>
-      Promise.all(others.map((state, at) => runShardTask(task, state, storage, peersOf(at + 1))));
-    return readNewest(
-      directory,
-      { jobUid: 'job', initial, steps: 99, onPeers, peers: peersOf(0), initialize },
-      storage,
-    );
-  }
-
   async function assertRestores(layout: StateLayout, count: number, step: number, storage = defaultStorage) {
     const states = buffers(layout, count);
-    const found = await restore(states, storage);
+    const found = await restore(directory, states, { storage });
     assert.equal(found.state?.step, step);
     for (const [at, { name, shape }] of allTensors(layout).entries()) {
       const parts = states.slice(0, name === 'bias' ? 1 : count).map((state) => allTensors(state)[at]!.data);
@@ -241,8 +223,9 @@ describe('checkpoints of a sharded state', function () {
     await (await openSavers(buffers(layout, 3))).save(1);
     rmSync(files('frozen.shard-1-*')[0]!);
     const states = buffers(layout, 3);
-    assert.equal((await restore(states, defaultStorage, async () => {})).state, undefined);
-    const { state, frozenProblem } = await restore(states, defaultStorage, async () => filled(states, 0));
+    assert.equal((await restore(directory, states)).state, undefined);
+    const initialize = (rank: number) => filled([states[rank]!], 0);
+    const { state, frozenProblem } = await restore(directory, states, { initialize });
     assert.equal(state?.step, 1);
     assert.match(frozenProblem ?? '', /^shard frozen\.shard-1-of-3\./);
   });

@@ -1,7 +1,6 @@
 import assert from 'node:assert/strict';
 import { globSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
-import { readNewest } from '../../checkpoint/read.ts';
 import { allocateState, allTensors } from '../../checkpoint/state-buffer.ts';
 import { defaultStorage as storage } from '../../io/storage/open-storage.ts';
 import { faultyDisk } from '../../io/storage/testing/faulty-disk.ts';
@@ -10,6 +9,7 @@ import { readModel } from '../../models/files/read-model.ts';
 import { readWeights } from '../../models/files/read-weights.ts';
 import { packMessage, unpackMessage } from '../compute/pack.ts';
 import { terminationOf } from '../termination.ts';
+import { restore } from '../weights/testing/restore.ts';
 import { Saver, type SaverOptions } from './saver.ts';
 
 const layout = { tensors: [{ name: 'head', shape: [5_000_000] }], frozen: [{ name: 'stem', shape: [3] }] };
@@ -80,7 +80,7 @@ describe('Saver with a state buffer', function () {
       (await readWeights(find('step'), '/')).map(({ name }) => name),
       ['head', 'stem'],
     );
-    const search = () => readNewest(directory, { jobUid: 'job', initial: allocateState(layout), steps: 9 }, storage);
+    const search = () => restore(directory, [allocateState(layout)]);
     assert.equal((await search()).state?.step, 4);
     corrupt(find('frozen'));
     assert.equal((await search()).skipped[0]?.reason, 'checksum mismatch in tensor stem');
@@ -93,7 +93,7 @@ describe('Saver with a state buffer', function () {
     const search = (value: number) => {
       const initial = allocateState(layout);
       const initialize = async () => allTensors(initial).map(({ data }) => data.fill(value));
-      return readNewest(directory, { jobUid: 'job', initial, steps: 9, initialize }, storage);
+      return restore(directory, [initial], { initialize });
     };
     assert.equal((await search(0)).frozenProblem, undefined);
     for (const damage of [corrupt, rmSync]) {

@@ -38,6 +38,7 @@ export interface Run {
   /** The all-reduce plan and the network measurements that the ranks agreed on. Set after rendezvous. */
   agreed?: { plan: AllReducePlan; constants: LinkConstants };
   timeToFirstStep?: WorkerReport['timeToFirstStep'];
+  weightsPlan?: string | undefined;
   resumedFrom?: string | undefined;
   /** Mean over all ranks. */
   loss?: number;
@@ -332,6 +333,7 @@ export function finalReport(
     steps: run.step,
     ...(run.built?.data && { data: run.built.data }),
     ...(run.initialWeights && { initialWeights: [...run.initialWeights.messages] }),
+    ...(run.weightsPlan !== undefined && { weightsPlan: run.weightsPlan }),
     ...(isFinite(run.loss) ? { loss: run.loss } : {}),
     ...validationsOf(run),
     ...(run.mlflowRun !== undefined && { mlflowRun: run.mlflowRun }),

@@ -59,7 +59,6 @@ const built: BuildSummary = {
   layout: { tensors: [] },
   awaitsAll: false,
   sharding: 'None',
-  hasInitialWeights: false,
   hostBytes: 0,
   bfloat16Weights: new Set(),
   planHash: '',

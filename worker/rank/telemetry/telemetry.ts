@@ -77,6 +77,7 @@ interface RestoredRun {
   outcome?: RunResult | undefined;
   history?: History | undefined;
   warnings?: readonly ReportedWarning[];
+  weightsPlan?: string | undefined;
   resumedFrom?: string | undefined;
   initialWeights?: MatchSummary | undefined;
 }
@@ -297,7 +298,7 @@ export class Telemetry {
     earlier: RestoredRun = {},
     rank0?: Rank0Questions,
   ): void {
-    const { outcome, history, initialWeights, resumedFrom, warnings = [] } = earlier;
+    const { outcome, history, initialWeights, weightsPlan, resumedFrom, warnings = [] } = earlier;
     const { spans = [], validations = [], timeline, predictions } = history ?? {};
     const { network } = this.#run;
     const { job } = this.#context.config;
@@ -312,6 +313,7 @@ export class Telemetry {
       lossStep: step,
       spans,
       validations,
+      weightsPlan,
       resumedFrom,
       firstJobUid,
       resizes: resizesAfter(history, step, this.#run.worldSize),

@@ -3,17 +3,16 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { encodeCheckpoint } from '../../checkpoint/format.ts';
 import { attemptDirectory, checkpointName } from '../../checkpoint/job-directory.ts';
-import type { TrainingState } from '../../checkpoint/state.ts';
 import type { SavedModel, TensorSpec } from '../../graph/saved-model.ts';
 import { openRepository } from '../../models/hugging-face/repository.ts';
 import { fixture } from '../../models/hugging-face/testing/fine-tune.ts';
 import { commit, HubServer } from '../../models/hugging-face/testing/hub-server.ts';
 import type { Context } from '../context.ts';
 import { Downloads } from './downloads.ts';
-import { PretrainedFiles } from './initial-weights.ts';
+import { PretrainedFiles } from './pretrained-files.ts';
 
 describe('the files of a model on the Hub', () => {
-  const weights = { kind: 'pretrained', source: { name: 'test/llama', commit }, names: new Set(['w']) } as const;
+  const weights = { kind: 'pretrained', source: { name: 'test/llama', commit } } as const;
   const before = process.env;
   let [hub, folder] = [new HubServer(''), ''];
   beforeEach(async () => {
@@ -53,23 +52,18 @@ describe('the files of a model on the Hub', () => {
     return files;
   }
   const downloaded = () => hub.downloads.filter((name) => name.endsWith('.safetensors')).sort();
-  const stateOf = (name: string): TrainingState => ({
-    step: 0,
-    tensors: [{ name, shape: [2], shard: { index: 1, count: 2 }, data: new Float32Array(1) }],
-  });
 
-  it('are downloaded once, by rank 0, and read by the ranks that have its cache and need them', async () => {
+  it('are downloaded once, by rank 0, and read by the ranks that have its cache', async () => {
     jobState = JSON.stringify({ isNew: true });
     const peer = await prefetch(1);
-    assert.deepEqual(downloaded(), []);
+    assert.deepEqual([downloaded(), peer.hasBaseModel], [[], false]);
     await prefetch(0);
     const names = downloaded();
-    const files = await (await prefetch(0)).fetch();
-    assert.deepEqual([files.map(({ name }) => name).sort(), downloaded(), names.length], [names, names, 2]);
-    assert.equal(peer.canShareReading(files, stateOf('w')), true);
-    assert.equal(peer.canShareReading(files, stateOf('adapter')), false);
+    await (await prefetch(0)).fetch();
+    assert.deepEqual([downloaded(), names.length], [names, 2]);
+    assert.equal(peer.hasBaseModel, true);
     process.env['HF_HUB_CACHE'] = `${folder}/of-another-pod`;
-    assert.equal(peer.canShareReading(files, stateOf('w')), false);
+    assert.equal(peer.hasBaseModel, false);
   });
 
   it('are downloaded by the other pods too if they have a copy of the frozen weights', async () => {
@@ -99,7 +93,8 @@ describe('the files of a model on the Hub', () => {
     writeFileSync(`${attempt}/${checkpointName(5)}`, '');
     const files = await prefetch(0);
     assert.deepEqual(downloaded(), []);
-    assert.deepEqual((await files.fetch()).map(({ name }) => name).sort(), downloaded());
+    await files.fetch();
+    assert.equal(downloaded().length, 2);
   });
 
   /** Writes a checkpoint of the job named `earlier`, with or without a reference to a base model that has moved. */

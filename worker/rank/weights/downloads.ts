@@ -1,14 +1,11 @@
-import { withFile } from '../../checkpoint/file.ts';
-import { type AttemptLocation, listCheckpoints } from '../../checkpoint/job-directory.ts';
-import { readLayout } from '../../checkpoint/tensor-file.ts';
 import { ProgramError } from '../../errors/program-error.ts';
 import type { Member } from '../../membership/member.ts';
 import type { DownloadProgress } from '../../models/hugging-face/repository.ts';
 import { fetchWeights, type WeightsKind } from '../../models/hugging-face/weight-files.ts';
 import type { ModelLocation } from '../../program/pretrained.ts';
 import type { Context } from '../context.ts';
-import { jobStorage } from './job-storage.ts';
-import { checkpointDirectory, findResumedJob } from './restore.ts';
+import type { StoredJob } from './plan.ts';
+import { findStoredFacts } from './stored-facts.ts';
 
 /** What rank 0 finds in the job's storage when an attempt begins. */
 interface JobState {
@@ -133,23 +130,15 @@ export class Downloads {
 }
 
 async function readJobState(context: Context): Promise<JobState> {
-  const { job, checkpoint } = context.config;
-  const own = await readNewest(context, { directory: checkpointDirectory(context), jobUid: job.uid });
-  if (own !== undefined) return { isNew: false, referenced: own.referenced };
-  const resumed = await findResumedJob(context);
-  const inherited = resumed && (await readNewest(context, { directory: resumed.directory, jobUid: resumed.uid }));
-  return { isNew: checkpoint.resumeFrom === undefined, inheritsReference: inherited?.referenced !== undefined };
+  const { job, earlierJob } = await findStoredFacts(context);
+  const referenced = baseModelOf(job);
+  const isNew = job.checkpoints.length === 0 && context.config.checkpoint.resumeFrom === undefined;
+  return { isNew, referenced, inheritsReference: earlierJob !== undefined && baseModelOf(earlierJob) !== undefined };
 }
 
-/** Reads the header of a job's newest checkpoint. Undefined if the job has no checkpoint. */
-async function readNewest(
-  context: Context,
-  job: Pick<AttemptLocation, 'directory' | 'jobUid'>,
-): Promise<Pick<JobState, 'referenced'> | undefined> {
-  const storage = jobStorage(context);
-  const [newest] = (await listCheckpoints(job, storage)).toSorted((a, b) => b.step - a.step);
-  if (newest === undefined) return undefined;
-  const layout = await withFile(newest.path, storage, readLayout);
-  const source = layout.ok && layout.value.referenced.length > 0 ? layout.value.model?.pretrained?.source : undefined;
-  return { referenced: source && { name: source.name, commit: source.commit } };
+/** The base model that the job's newest checkpoint refers to. */
+function baseModelOf({ checkpoints }: StoredJob): ModelLocation | undefined {
+  const layout = checkpoints.toSorted((a, b) => b.step - a.step).find((file) => file.layout)?.layout;
+  const source = layout?.referenced.length ? layout.model?.pretrained?.source : undefined;
+  return source && { name: source.name, commit: source.commit };
 }

@@ -1,0 +1,137 @@
+import type { JobIdentity } from '../../checkpoint/identity.ts';
+import { splitFrozen } from '../../checkpoint/frozen.ts';
+import type { TrainingState } from '../../checkpoint/state.ts';
+import type { BuildSummary } from '../../compile/summary.ts';
+import type { TensorSpec } from '../../graph/saved-model.ts';
+import type { FileAccess } from '../../io/storage/storage.ts';
+import type { PeerInfo } from '../../membership/generated/control.ts';
+import type { MatchSummary } from '../../models/files/initial-weights.ts';
+import { type Attempt, reportProgress } from '../attempt.ts';
+import type { ComputeLink } from '../compute/link.ts';
+import type { Group } from '../group/group.ts';
+import { decodeMetadata } from '../group/metadata.ts';
+import { fetchSnapshot, isBestModelLost } from '../rollback.ts';
+import { jobStorage } from '../state/job-storage.ts';
+import type { Restored } from '../state/restore.ts';
+import type { ShardGroup } from '../state/shard-group.ts';
+import { checkBaseFiles, identifyBaseFiles, loadBaseModel } from './base-model.ts';
+import { findReaders } from './readers.ts';
+import { findStoredFacts } from './stored-facts.ts';
+import { fillState, type Loader } from './fill-state.ts';
+import { initializeWeights } from './initial-weights.ts';
+import type { ModelFiles, WeightsPlan } from './plan.ts';
+import type { PretrainedFiles } from './pretrained-files.ts';
+
+export interface WeightsRequest {
+  built: BuildSummary;
+  identity: JobIdentity;
+  buffer: TrainingState;
+  group: Group;
+  ranks: readonly PeerInfo[];
+  shards: ShardGroup | undefined;
+  pretrained: PretrainedFiles;
+  /** Set if the ranks have NCCL. */
+  broadcast: ComputeLink['broadcast'] | undefined;
+  /** Called with the bytes of each read from a checkpoint. */
+  onRead: (bytes: number) => void;
+}
+
+export interface LoadedWeights extends Restored {
+  plan: WeightsPlan;
+  /** The frozen weights that come from the base model's files. They are on the device, and not in `state`. */
+  referenced: TensorSpec[];
+  baseFiles: Pick<JobIdentity, 'baseFiles' | 'copiedFiles'>;
+  /** How the initial weights match the model. Set on rank 0 if the job has no checkpoint. */
+  match: MatchSummary | undefined;
+}
+
+/**
+ * Loads this rank's weights as rank 0 plans it (see plan.ts): first the state buffer, and then the base model. All ranks
+ * must call it concurrently.
+ * @throws WorkerError, StorageError or AllReduceError
+ */
+export async function loadWeights(attempt: Attempt, request: WeightsRequest): Promise<LoadedWeights> {
+  const { built, buffer, group, shards, pretrained } = request;
+  const isRank0 = attempt.config.rank === 0;
+  let initial: MatchSummary | undefined;
+  const { plan, restored } = await fillState({
+    ...loaderOf(attempt, request),
+    initialize: async (planned) => {
+      if (isRank0) await download(attempt, pretrained, 'initialWeights');
+      const readers = { allGather: group.member.allGather.bind(group.member), receivers: shards?.receivers };
+      initial = await initializeWeights(attempt, attempt.compute, buffer, planned, readers);
+    },
+  });
+  const match = isRank0 && plan.checkpoint === undefined ? initial : undefined;
+  if (match !== undefined) await pretrained.checkAdapterBase();
+
+  const names = plan.checkpoint?.referenced ?? initial?.referenced ?? [];
+  const { stored, referenced } = splitFrozen(buffer.frozen ?? [], names);
+  const weights = referenced.map(({ data: _, ...spec }) => ({
+    ...spec,
+    isBfloat16: built.bfloat16Weights.has(spec.name),
+  }));
+  if (plan.baseModel !== undefined) {
+    if (isRank0) await download(attempt, pretrained, 'baseModel');
+    if (isRank0 && restored.identity !== undefined) await checkBaseFiles(attempt, pretrained, restored);
+    const onProgress = (fraction: number) =>
+      reportProgress(attempt, group, { loading: { fraction, total: weights.length } });
+    await loadBaseModel(attempt, { ...request, onProgress }, plan.baseModel, weights);
+  }
+  const baseFiles = await identifyBaseFiles(attempt, pretrained, restored, weights.length > 0);
+  const state = weights.length === 0 ? restored.state : { ...restored.state, frozen: stored };
+  return { ...restored, state, plan, referenced: weights, baseFiles, match };
+}
+
+function loaderOf(attempt: Attempt, request: WeightsRequest): Omit<Loader, 'initialize'> {
+  const { config, log, retained } = attempt;
+  const { built, identity, buffer, ranks, shards, pretrained } = request;
+  const { member } = request.group;
+  const { layout, datasetSize, initialWeights } = built;
+  const metadataOf = (rank: number) => decodeMetadata(ranks[rank]!.snapshot!.metadata);
+  let bestStep: number | undefined;
+  return {
+    rank: config.rank,
+    log,
+    buffer,
+    files: countingReads(shards?.files ?? jobStorage(attempt), request.onRead),
+    peers: shards?.peers,
+    allGather: (value) => member.allGather('weights', value),
+    gatherFacts: async (damage) => {
+      const stored = await findStoredFacts(attempt, damage);
+      bestStep = stored.bestStep;
+      const snapshots = ranks.flatMap(({ snapshot }, rank) => (snapshot ? { rank, metadata: metadataOf(rank) } : []));
+      const hasNccl = request.broadcast !== undefined;
+      const program = { identity, layout, datasetSize, initialWeights, refersToBase: pretrained.isReferenced };
+      return { config, ...program, ...stored, snapshots, hasNccl };
+    },
+    findReaders: async (files) => {
+      await download(attempt, pretrained, files);
+      return await findReaders(attempt, files, { member, pretrained, initialWeights, isRemote: !!shards?.isRemote });
+    },
+    fetchSnapshot: async (rank) => {
+      const metadata = metadataOf(rank);
+      if (isBestModelLost(metadata, bestStep))
+        log.warn(`the best model, of step ${metadata.earlyStopping?.best.step}, was lost with rank 0`);
+      await fetchSnapshot(attempt, retained, { rank, ...ranks[rank]! }, buffer);
+    },
+  };
+}
+
+/** Waits for the downloads that this pod has begun. Rank 0 also downloads what it still lacks of `files`. */
+async function download({ config, telemetry }: Attempt, pretrained: PretrainedFiles, files: ModelFiles): Promise<void> {
+  if (pretrained.source === undefined) return;
+  telemetry.enter('downloading');
+  await pretrained.downloads.settled();
+  if (config.rank === 0) await (files === 'baseModel' ? pretrained.paths() : pretrained.fetch());
+  telemetry.enter('loading');
+}
+
+function countingReads(files: FileAccess, onRead: (bytes: number) => void): FileAccess {
+  const read: FileAccess['read'] = async (...range) => {
+    const bytes = await files.read(...range);
+    onRead(bytes);
+    return bytes;
+  };
+  return { ...files, read };
+}
