@@ -26,7 +26,8 @@ describe('the startup of a fine-tuning job @e2e', function () {
     };
 
     const first = await complete(rig, { ...job, steps: 2 });
-    const plan = /starting from the initial weights in \S+llama3, read by rank 0, with the frozen base model read by ranks 0, 1/;
+    const plan =
+      /starting from the initial weights in \S+llama3, read by rank 0, with the frozen base model read by ranks 0, 1/;
     assert.match(outputs(first.workers), plan);
     assert.match(first.reports[0]!.weightsPlan!, plan);
     const { timeToFirstStep = {}, resumedFrom, initialWeights } = (await first.workers[0]!.ended).termination!.report!;

@@ -1,8 +1,9 @@
 import path from 'node:path';
 import { joinLocation } from '../io/storage/location.ts';
+import { type ReadableFile, readBytes } from '../io/storage/readable-file.ts';
 import type { Content, Storage } from '../io/storage/storage.ts';
 import { storageError } from '../io/storage/storage-error.ts';
-import { modifiedMs, openFile, type ReadableFile, readBytes, withFile } from './file.ts';
+import { modifiedMs, openFile, withFile } from './file.ts';
 import { headBytes, prefixBytes, withFrozenDigests } from './format.ts';
 import {
   type AttemptLocation,

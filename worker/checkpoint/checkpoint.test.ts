@@ -86,10 +86,7 @@ describe('checkpoint format', () => {
     flipped[flipped.length - 2]! ^= 4;
     assert.equal(await reason(flipped), 'checksum mismatch in tensor scale');
     const other = { ...state(0), tensors: [{ name: 'conv/kernel', shape: [2, 5], data: new Float32Array(10) }] };
-    assert.match(
-      await reason(bytes, other),
-      /conv\/kernel is \[3, 5\] there and \[2, 5\] here/,
-    );
+    assert.match(await reason(bytes, other), /conv\/kernel is \[3, 5\] there and \[2, 5\] here/);
   });
 });
 

@@ -1,6 +1,7 @@
 import path from 'node:path';
 import type { z } from 'zod';
 import { parseBoundedJson } from '../io/json.ts';
+import { type ReadableFile, readBytes } from '../io/storage/readable-file.ts';
 import type { FileAccess, Storage } from '../io/storage/storage.ts';
 import { isAbsent, storageError } from '../io/storage/storage-error.ts';
 
@@ -10,12 +11,6 @@ export interface UnusableFile {
   reason: string;
   /** The file was removed after its directory was listed. */
   isGone?: boolean;
-}
-
-export interface ReadableFile {
-  bytes: number;
-  /** Reads from `offset` into `target`. Returns the byte count, which is short only at EOF. Throws StorageError. */
-  read: (offset: number, target: Uint8Array) => Promise<number>;
 }
 
 /**
@@ -51,21 +46,6 @@ export async function withFile<T>(
     if (isAbsent(error)) return gone;
     throw error;
   }
-}
-
-export function memoryFile(content: Uint8Array): ReadableFile {
-  const read = async (offset: number, target: Uint8Array) => {
-    const part = content.subarray(offset, offset + target.length);
-    target.set(part);
-    return part.length;
-  };
-  return { bytes: content.length, read };
-}
-
-/** Reads up to `length` bytes at `offset`. Returns fewer only at end of file. */
-export async function readBytes(file: ReadableFile, offset = 0, length = file.bytes): Promise<Buffer> {
-  const bytes = Buffer.alloc(length);
-  return bytes.subarray(0, await file.read(offset, bytes));
 }
 
 const maxJsonBytes = 16 << 20;

@@ -29,7 +29,11 @@ export async function writeResult(directory: string, of: RunResult, training: st
 }
 
 /** Reads an attempt's result.json. Returns undefined if it is missing, or if its digest of the settings differs. */
-export async function readResult(directory: string, training: string, storage: Storage): Promise<RunResult | undefined> {
+export async function readResult(
+  directory: string,
+  training: string,
+  storage: Storage,
+): Promise<RunResult | undefined> {
   const saved = await readJson(joinLocation(directory, resultName), resultSchema, storage);
   if (saved?.training !== training) return undefined;
   return { report: saved.report, final: saved.final };

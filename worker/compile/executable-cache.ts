@@ -1,12 +1,13 @@
 import { createHash, randomUUID } from 'node:crypto';
 import { mkdir, readdir, readFile, rm, stat, utimes, writeFile } from 'node:fs/promises';
 import path from 'node:path';
-import { readBytes, withFile } from '../checkpoint/file.ts';
+import { withFile } from '../checkpoint/file.ts';
 import type { ExecutableStore } from '../engine/engine.ts';
 import { cacheRoot } from '../engine/install/cache.ts';
 import { createByRename } from '../io/create-once.ts';
 import { isS3, joinLocation } from '../io/storage/location.ts';
 import { defaultStorage } from '../io/storage/open-storage.ts';
+import { readBytes } from '../io/storage/readable-file.ts';
 import type { Storage } from '../io/storage/storage.ts';
 import { codeOf } from '../io/storage/storage-error.ts';
 

@@ -3,6 +3,7 @@ import type * as proto from './generated/control.ts';
 
 export type MemberMessage = NonNullable<proto.MemberMessage['body']>;
 export type CoordinatorMessage = NonNullable<proto.CoordinatorMessage['body']>;
+export type Question = NonNullable<proto.Question['body']>;
 
 /** Enough for the addresses of a few thousand ranks. Larger messages are rejected before they are read. */
 const maxMessageBytes = 1 << 20;

@@ -108,7 +108,7 @@ describe('Coordinator', () => {
   it('does not count a rank as the slowest while it waits for the tokens of rank 0', async () => {
     const job = { jobUid: 'job', attempt: 1, worldSize: 2 };
     const asked = Promise.withResolvers<void>();
-    const tokenized = Promise.withResolvers<undefined>();
+    const tokenized = Promise.withResolvers<[]>();
     const coordinator = await listenAsRank0({
       group: { ...job, startDeadlineMs: 1, startupMs: 1, heartbeatTimeoutMs: 1, mergeConstants },
       heartbeatMs: 60_000,
@@ -116,7 +116,7 @@ describe('Coordinator', () => {
       clock: () => 0,
       stopStep: () => 0,
       decide: (step, metrics) => ({ step, metrics, isBest: false }),
-      readTokens: () => (asked.resolve(), tokenized.promise),
+      answer: () => (asked.resolve(), tokenized.promise),
     });
     const link = grpcLink(`127.0.0.1:${coordinator.port}`, credentials, { onMessage: () => {}, onClosed: () => {} });
     try {
@@ -127,10 +127,13 @@ describe('Coordinator', () => {
         receive({ $case: 'heartbeat', value: { step: 0, losses: [], startup: { phase, advances: 0 } } });
         return hello;
       });
-      const fetching = link.fetchTokens({ hello: hellos[1], id: 'id', name: 'tokens.bin', offset: 0, bytes: 1 });
+      const fetching = link.ask(hellos[1]!, {
+        $case: 'tokens',
+        value: { id: 'id', name: 'tokens.bin', offset: 0, bytes: 1 },
+      });
       await asked.promise;
       assert.equal(coordinator.startup.slowestRank, 0);
-      tokenized.resolve(undefined);
+      tokenized.resolve([]);
       await fetching;
       assert.equal(coordinator.startup.slowestRank, 1);
     } finally {

@@ -1,19 +1,16 @@
 import * as grpc from '@grpc/grpc-js';
 import type { GroupStartup, Straggler } from '@hayate/crds/worker-config.ts';
 import { aggregateConfusionMatrix, aggregateMetrics, MeanLoss } from './aggregate.ts';
-import { type CoordinatorMessage, type MemberMessage } from './channel.ts';
+import { type CoordinatorMessage, type MemberMessage, type Question } from './channel.ts';
 import {
   type Chunk,
   type ControlServer,
   ControlService,
-  type ExecutableRequest,
-  type FolderRequest,
   type Gather,
   type Hello,
   type MetricSum,
+  type Question as QuestionMessage,
   type Rejection,
-  type Revision,
-  type TokenRequest,
   type ValidationDecision,
   type ValidationReport,
   type Warning,
@@ -44,22 +41,12 @@ export interface CoordinatorOptions {
   /** Called before `decide`, if validation computes a confusion matrix. */
   onConfusionMatrix?: ((matrix: number[][]) => void) | undefined;
   onStraggler?: ((straggler: Straggler | undefined) => void) | undefined;
-  /**
-   * Receives the Hub commit that a rank proposes for a model, and returns the commit that all ranks must use. If this
-   * option is unset, each rank uses the commit that it proposed.
-   */
-  pinRevision?: ((name: string, commit: string | undefined) => Promise<string | undefined>) | undefined;
-  /** Answers another rank with a JSON description of a model's folder. Must not reject. */
-  describeFolder?: ((name: string) => Promise<string>) | undefined;
-  /** Answers another rank with a JSON list of a model's weights. Must not reject. */
-  listWeights?: ((request: string) => Promise<string>) | undefined;
-  readTokens?: ((range: TokenRange) => Promise<AsyncIterable<Uint8Array> | undefined>) | undefined;
+  /** Answers another rank. Until it resolves, that rank counts as waiting for rank 0, and not as late. */
+  answer?: ((question: Question) => Promise<Answer>) | undefined;
   onWarning?: ((warning: Warning) => void) | undefined;
 }
 
-export type ModelQuestion = 'describeFolder' | 'listWeights';
-
-export type TokenRange = Omit<TokenRequest, 'hello'>;
+export type Answer = Iterable<Uint8Array> | AsyncIterable<Uint8Array>;
 
 interface Connection {
   send: (message: CoordinatorMessage) => void;
@@ -92,10 +79,7 @@ export class Coordinator {
   #validation: { step: number; byRank: Map<number, readonly MetricSum[]> } = { step: -1, byRank: new Map() };
   /** The values received so far for each unfinished all-gather, by channel name and then by rank. */
   readonly #gathers = new Map<string, Map<number, string>>();
-  /**
-   * The unanswered requests for rank 0's tokenized data or compiled executables. Each request is stored as its hello
-   * message, which identifies the requesting rank.
-   */
+  /** The hello message of each unanswered question, which identifies the rank that asks. */
   readonly #blockedCalls = new Set<Hello>();
   #advances = 0;
   /** The latest of the steps that the ranks have reported as their earliest chance to stop. */
@@ -106,7 +90,6 @@ export class Coordinator {
   /** Resolves when {@link offerState} is called. Requests for rank 0's state can arrive earlier, and wait for this. */
   readonly #stateOffered = Promise.withResolvers<void>();
   readonly #stateSent = Promise.withResolvers<void>();
-  readonly #executables = Promise.withResolvers<ReadonlyMap<string, Uint8Array>>();
   #group: Group;
 
   /** Registers the gRPC Control service on `server`. {@link close} removes the service. */
@@ -119,12 +102,7 @@ export class Coordinator {
     const service: ControlServer = {
       join: (call) => this.#join(call),
       fetchState: (call) => void this.#fetchState(call),
-      fetchExecutable: (call) => void this.#fetchExecutable(call),
-      describeFolder: (call) => void this.#describeModel('describeFolder', call),
-      listWeights: (call) => void this.#describeModel('listWeights', call),
-      fetchTokens: (call) => void this.#fetchTokens(call).catch((error: unknown) => call.emit('error', error)),
-      pinRevision: ({ request }, callback) =>
-        void this.#pinRevision(request).then((pinned) => callback(null, pinned), callback),
+      ask: (call) => void this.#answer(call).catch((error: unknown) => call.emit('error', error)),
     };
     this.#server.addService({ ...ControlService, join: { ...ControlService.join, responseSerialize } }, service);
     this.#lastTickMs = options.clock();
@@ -136,11 +114,6 @@ export class Coordinator {
     this.#state = { chunks, pendingRanks: new Set(ranks), onSent };
     this.#stateOffered.resolve();
     return this.#stateSent.promise;
-  }
-
-  /** Lets other ranks fetch rank 0's compiled executables by key. Also answers the requests that are waiting. */
-  offerExecutables(entries: ReadonlyMap<string, Uint8Array>): void {
-    this.#executables.resolve(entries);
   }
 
   /**
@@ -215,16 +188,6 @@ export class Coordinator {
   #waitingRanks(): number[] {
     const gathering = [...this.#gathers.values()].flatMap((byRank) => [...byRank.keys()]);
     return [...gathering, ...this.#blockedCalls.values().map(({ rank }) => rank)];
-  }
-
-  /** Awaits `result`. Meanwhile, the rank that sent `hello` is counted as waiting for rank 0. */
-  async #blockOn<T>(hello: Hello, result: T): Promise<Awaited<T>> {
-    this.#blockedCalls.add(hello);
-    try {
-      return await result;
-    } finally {
-      this.#blockedCalls.delete(hello);
-    }
   }
 
   /** Passes `event` to the state machine and performs the resulting actions. Returns false if `sender` is rejected. */
@@ -313,36 +276,17 @@ export class Coordinator {
     if (pendingRanks.has(call.request.rank)) await stream(call, chunks, onSent);
     if (!call.cancelled) pendingRanks.delete(call.request.rank);
     if (pendingRanks.size === 0) this.#stateSent.resolve();
-    await this.#stateSent.promise;
     call.end();
   }
 
-  async #fetchExecutable(call: FetchCall<ExecutableRequest>): Promise<void> {
+  async #answer(call: FetchCall<QuestionMessage>): Promise<void> {
     call.on('error', () => {});
-    if (!this.#isOfAttempt(call.request.hello)) return refuse(call, 'executables');
-    const entry = (await this.#blockOn(call.request.hello, this.#executables.promise)).get(call.request.key);
-    await stream(call, entry === undefined ? [] : [entry]);
-    call.end();
-  }
-
-  async #fetchTokens(call: FetchCall<TokenRequest>): Promise<void> {
-    call.on('error', () => {});
-    if (!this.#isOfAttempt(call.request.hello)) return refuse(call, 'tokens');
-    const chunks = await this.#blockOn(call.request.hello, this.#options.readTokens?.(call.request));
-    for await (const chunk of chunks ?? []) await stream(call, [chunk]);
-    call.end();
-  }
-
-  async #pinRevision({ hello, name, commit }: Revision): Promise<Revision> {
-    if (!this.#isOfAttempt(hello)) throw new Error('no revisions for this job and attempt');
-    return { hello, name, commit: (await this.#options.pinRevision?.(name, commit)) ?? commit };
-  }
-
-  async #describeModel(question: ModelQuestion, call: FetchCall<FolderRequest>): Promise<void> {
-    call.on('error', () => {});
-    const answer = this.#options[question];
-    if (!this.#isOfAttempt(call.request.hello) || answer === undefined) return refuse(call, 'models');
-    await stream(call, [Buffer.from(await answer(call.request.name))]);
+    const { hello, body } = call.request;
+    const { answer } = this.#options;
+    if (!this.#isOfAttempt(hello) || body === undefined || answer === undefined) return refuse(call, 'answers');
+    this.#blockedCalls.add(hello);
+    const chunks = await answer(body).finally(() => this.#blockedCalls.delete(hello));
+    for await (const chunk of chunks) await stream(call, [chunk]);
     call.end();
   }
 

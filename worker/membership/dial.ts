@@ -2,28 +2,15 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type * as grpc from '@grpc/grpc-js';
 import type { Credentials } from '@hayate/crds/credentials.ts';
 import { describeCallError, tlsChannel } from '../communication/auth/mutual-tls.ts';
-import { type CoordinatorMessage, channelOptions, type MemberMessage } from './channel.ts';
-import type { Coordinator, ModelQuestion } from './coordinator.ts';
-import {
-  type Chunk,
-  ControlClient,
-  type ExecutableRequest,
-  type FolderRequest,
-  type Hello,
-  type Rejection,
-  type Revision,
-  type TokenRequest,
-} from './generated/control.ts';
+import { type CoordinatorMessage, channelOptions, type MemberMessage, type Question } from './channel.ts';
+import type { Coordinator } from './coordinator.ts';
+import { type Chunk, ControlClient, type Hello, type Rejection } from './generated/control.ts';
 
 export interface Link {
   send: (message: MemberMessage) => void;
   /** Copies rank 0's training state into `targets`, in order. Rejects if the total sizes differ. */
   fetchState: (hello: Hello, targets: readonly Uint8Array[]) => Promise<void>;
-  /** Fetches a compiled executable from rank 0. The result is empty if rank 0 does not have the executable. */
-  fetchExecutable: (request: ExecutableRequest) => Promise<Uint8Array>;
-  describeModel: (question: ModelQuestion, request: FolderRequest) => Promise<Uint8Array>;
-  fetchTokens: (request: TokenRequest) => Promise<Uint8Array>;
-  pinRevision: (request: Revision) => Promise<Revision>;
+  ask: (hello: Hello, question: Question) => Promise<Uint8Array>;
   close: () => void;
 }
 
@@ -40,20 +27,14 @@ export function localLink(coordinator: Coordinator, owner: LinkOwner): Link {
   return {
     send: end.receive,
     fetchState: () => Promise.reject(new Error('rank 0 cannot fetch state from itself')),
-    fetchExecutable: () => Promise.reject(new Error('rank 0 cannot fetch executables from itself')),
-    describeModel: () => Promise.reject(new Error('rank 0 reads models itself')),
-    fetchTokens: () => Promise.reject(new Error('rank 0 cannot fetch tokens from itself')),
-    pinRevision: () => Promise.reject(new Error('rank 0 pins revisions itself')),
+    ask: () => Promise.reject(new Error('rank 0 answers its own questions')),
     close: () => end.lost('ended'),
   };
 }
 
 const connectMs = 5000;
-/** The size limit of a protocol buffer, and therefore of a serialized executable. */
-export const maxExecutableBytes = 2 ** 31;
-
-/** The size limit for rank 0's description of a model folder, which includes the folder's small files in base64. */
-const maxFolderBytes = 256 << 20;
+/** The size limit of an answer. The largest is an executable, which is a protocol buffer and so has this limit. */
+const maxAnswerBytes = 2 ** 31;
 
 /** Connects to rank 0 at `address` (ip:port) over mutual TLS. Calls `onClosed` on failure. */
 export function grpcLink(address: string, credentials: Credentials, owner: LinkOwner): Link {
@@ -80,13 +61,7 @@ export function grpcLink(address: string, credentials: Credentials, owner: LinkO
       if (!closed) call.write({ body });
     },
     fetchState: (hello, targets) => scatter(client.fetchState(hello), targets),
-    fetchExecutable: (request) => collect(client.fetchExecutable(request), 'executable', maxExecutableBytes),
-    describeModel: (question, request) => collect(client[question](request), 'model folder', maxFolderBytes),
-    fetchTokens: (request) => collect(client.fetchTokens(request), 'range of tokens', request.bytes),
-    pinRevision: (request) =>
-      new Promise((resolve, reject) =>
-        client.pinRevision(request, (error, pinned) => (error ? reject(error) : resolve(pinned))),
-      ),
+    ask: (hello, body) => collect(client.ask({ hello, body }), body.$case),
     close: () => {
       closed = true;
       call.end();
@@ -117,18 +92,14 @@ export async function scatter(call: grpc.ClientReadableStream<Chunk>, targets: r
   if (bytes < expectedBytes) throw new Error(`the state is smaller than ${expectedBytes} bytes`);
 }
 
-export async function collect(
-  call: grpc.ClientReadableStream<Chunk>,
-  what: string,
-  maxBytes: number,
-): Promise<Uint8Array> {
+export async function collect(call: grpc.ClientReadableStream<Chunk>, what: string): Promise<Uint8Array> {
   const chunks: Uint8Array[] = [];
   let bytes = 0;
   for await (const { data } of call as AsyncIterable<Chunk>) {
     bytes += data.length;
-    if (bytes > maxBytes) {
+    if (bytes > maxAnswerBytes) {
       call.cancel();
-      throw new Error(`the ${what} is larger than ${maxBytes} bytes`);
+      throw new Error(`the ${what} is larger than ${maxAnswerBytes} bytes`);
     }
     chunks.push(data);
   }

@@ -32,10 +32,7 @@ function withFakeRank0() {
       if (message.$case === 'hello') setImmediate(() => owner.onMessage({ $case: 'welcome', value: {} }));
     },
     fetchState: () => assert.fail('unexpected fetchState'),
-    describeModel: () => assert.fail(),
-    fetchTokens: () => assert.fail(),
-    pinRevision: () => assert.fail(),
-    fetchExecutable: async () => Uint8Array.of(1),
+    ask: async () => Uint8Array.of(1),
     close: () => {},
   });
   return { sent, member: new Member({ ...options, reach: () => Promise.resolve(open) }) };
@@ -69,7 +66,7 @@ describe('Member', () => {
 
   it('holds questions and warnings until it has joined, and forever if it never does', async () => {
     const { member, sent } = withFakeRank0();
-    const fetching = member.fetchExecutable('key');
+    const fetching = member.ask({ $case: 'executable', value: 'key' });
     member.warn({ reason: 'Early', message: '' });
     await member.join();
     assert.deepEqual([await fetching, sent.map(({ $case }) => $case)], [Uint8Array.of(1), ['hello', 'warning']]);
@@ -77,7 +74,7 @@ describe('Member', () => {
     await member.abort(cause, 0);
 
     const late = withFakeRank0().member;
-    const unanswered = late.fetchExecutable('key');
+    const unanswered = late.ask({ $case: 'executable', value: 'key' });
     await late.abort(cause, 0);
     assert.equal(await Promise.race([unanswered, sleep(0, 'pending')]), 'pending');
   });

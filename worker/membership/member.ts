@@ -2,8 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import type { FailureClass } from '@hayate/crds/exit-codes.ts';
 import type { LinkConstants } from '../communication/types.ts';
 import { linkCheckMs } from './blame.ts';
-import type { CoordinatorMessage } from './channel.ts';
-import type { ModelQuestion, TokenRange } from './coordinator.ts';
+import type { CoordinatorMessage, Question } from './channel.ts';
 import { type DialOptions, type DialResult, dial, type Link } from './dial.ts';
 import type {
   Abort,
@@ -66,14 +65,14 @@ const maxCharacters = 2048;
 const maxBlameMs = 3000;
 
 /**
- * The client that a rank uses to talk to rank 0. Call the methods in the order in which they are declared. A request
- * such as `fetchExecutable` may be made early, and then waits until `join` has succeeded.
+ * The client that a rank uses to talk to rank 0. Call the methods in the order in which they are declared. `ask` may
+ * be called early, and then waits until `join` has succeeded.
  */
 export class Member {
   readonly #options: MemberOptions;
   /**
-   * Resolves once this rank has joined. It never rejects, even if joining fails. A rejection would make
-   * `fetchExecutable` fail, and this rank would then needlessly compile the training step itself.
+   * Resolves once this rank has joined. It never rejects, even if joining fails. A rejection would make a
+   * question for an executable fail, and this rank would then needlessly compile the training step itself.
    */
   readonly #joined = Promise.withResolvers<Link>();
   readonly #table = Promise.withResolvers<readonly PeerInfo[]>();
@@ -136,35 +135,13 @@ export class Member {
     this.#timer = setInterval(() => this.#tick(), this.#options.heartbeatMs);
   }
 
-  /** Proposes a commit for a Hugging Face Hub revision. Resolves to the commit that rank 0 has pinned for the job. */
-  async pinRevision(name: string, commit: string | undefined): Promise<string | undefined> {
+  /** Resolves to rank 0's answer, once rank 0 has it. The answer is empty if rank 0 will never have it. */
+  async ask(question: Question): Promise<Uint8Array> {
     const link = await this.#joined.promise;
-    return (await this.orEnd(link.pinRevision({ hello: this.#options.hello, name, commit }))).commit;
-  }
-
-  /** Resolves to rank 0's description of a model's folder or of its weights, as JSON. */
-  async describeModel(question: ModelQuestion, name: string): Promise<string> {
-    const link = await this.#joined.promise;
-    const reading = link.describeModel(question, { hello: this.#options.hello, name }).catch(({ message }: Error) => {
-      throw new MembershipError('peerLost', `could not fetch the files of ${name} from rank 0: ${message}`, 0);
+    const asking = link.ask(this.#options.hello, question).catch(({ message }: Error) => {
+      throw new MembershipError('peerLost', `could not fetch the ${question.$case} from rank 0: ${message}`, 0);
     });
-    return new TextDecoder().decode(await this.orEnd(reading));
-  }
-
-  /** Fetches part of a dataset once rank 0 has tokenized it. The result is empty if rank 0 never opens the dataset. */
-  async fetchTokens(range: TokenRange): Promise<Uint8Array> {
-    const link = await this.#joined.promise;
-    return await this.orEnd(link.fetchTokens({ hello: this.#options.hello, ...range }));
-  }
-
-  /**
-   * Waits until rank 0 has compiled its training step, then fetches the executable with the given `key`. Resolves to
-   * undefined if rank 0 does not have that executable.
-   */
-  async fetchExecutable(key: string): Promise<Uint8Array | undefined> {
-    const link = await this.#joined.promise;
-    const entry = await this.orEnd(link.fetchExecutable({ hello: this.#options.hello, key }));
-    return entry.length === 0 ? undefined : entry;
+    return await this.orEnd(asking);
   }
 
   /** Sends this rank's device and endpoint. If all ranks are compatible, resolves to the PeerInfo of every rank. */
@@ -188,7 +165,7 @@ export class Member {
     return start;
   }
 
-  /** Copies rank 0's training state into `targets`. Resolves once rank 0 has sent it to every rank that needs it. */
+  /** Copies rank 0's training state into `targets`. */
   async fetchState(targets: readonly Uint8Array[]): Promise<void> {
     if (this.#link === undefined) throw new Error('fetchState before join');
     const fetching = this.#link.fetchState(this.#options.hello, targets).catch(({ message }: Error) => {

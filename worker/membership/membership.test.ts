@@ -243,7 +243,7 @@ describe('membership over gRPC', () => {
     const first = members[1]!.member.done({ step: 5, weightsDigest: 'w' }).then(() => {
       completed = true;
     });
-    await members[2]!.member.describeModel('describeFolder', 'any').catch(() => {});
+    await members[2]!.member.ask({ $case: 'folder', value: 'any' }).catch(() => {});
     assert.equal(completed, false);
     await Promise.all([first, ...[0, 2].map((r) => members[r]!.member.done({ step: 5, weightsDigest: 'w' }))]);
     assert.equal(completed, true);
@@ -344,20 +344,16 @@ describe('membership over gRPC', () => {
       members.map((m, r) => m.member.ready(r === 1 ? { ...ready, stateDigest: 'ee' } : ready)),
     );
     assert.deepEqual(starts[0]?.fetching, [1]);
-    const barrier = members[2]!.member.fetchState([]);
-    assert.equal(
-      await Promise.race([sent, barrier, new Promise((resolve) => setTimeout(resolve, 50, 'waiting'))]),
-      'waiting',
-    );
+    assert.equal(await Promise.race([sent, new Promise((resolve) => setTimeout(resolve, 50, 'waiting'))]), 'waiting');
     const targets = [Buffer.alloc(7), Buffer.alloc(1_300_003)];
-    await Promise.all([members[1]!.member.fetchState(targets), sent, barrier]);
+    await Promise.all([members[1]!.member.fetchState(targets), sent]);
     assert.deepEqual(Buffer.concat(targets), Buffer.concat(chunks));
     void coordinator.offerState(chunks, [1, 2]);
     await assert.rejects(members[1]!.member.fetchState([Buffer.alloc(1000)]), /larger than 1000 bytes/);
     await assert.rejects(members[2]!.member.fetchState([Buffer.alloc(2 << 20)]), /smaller than 2097152 bytes/);
   });
 
-  it('lets a rank wait for a state that rank 0 has yet to offer, as it may after the broadcast of NCCL', async () => {
+  it('lets a rank wait for a state that rank 0 has yet to offer', async () => {
     const { coordinator } = await listen();
     const members = group(coordinator);
     await start(members);

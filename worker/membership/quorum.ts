@@ -40,7 +40,7 @@ import { findPeerMismatch } from './mismatch.ts';
  */
 
 /** The version of the control messages. Rank 0 rejects a rank that has another version. */
-export const protocolVersion = 16;
+export const protocolVersion = 17;
 
 /**
  * The time between heartbeats, in both directions. Every heartbeat costs rank 0 CPU time, so larger groups use a longer

@@ -15,19 +15,19 @@ import { type Context, times } from './context.ts';
 import { explainFailure } from './fabric/diagnosis.ts';
 import { type Group, type GroupHandlers, openGroup } from './group/group.ts';
 import { saveSnapshot } from './rollback.ts';
-import type { EarlyBuild } from './start/early-build.ts';
 import { type Backend, openBackend } from './start/backend.ts';
-import { localRank0, remoteRank0 } from './start/rank0.ts';
+import type { EarlyBuild } from './start/early-build.ts';
+import { answersOf, localRank0, remoteRank0 } from './start/rank0.ts';
 import { type RendezvousResult, rendezvous } from './start/rendezvous.ts';
 import { JobTokens, type TokenGroup } from './start/tokens.ts';
-import { withBaseModelAdvice } from './weights/base-model.ts';
-import { Downloads } from './weights/downloads.ts';
-import { PretrainedFiles } from './weights/pretrained-files.ts';
 import { gracePeriodMs } from './state/job-storage.ts';
 import { trainingDigest } from './state/restore.ts';
 import { allAgree, requireSharedStorage } from './state/shard-group.ts';
 import { withFiniteMetrics } from './telemetry/report.ts';
 import { afterGroupFailure, mayBeSecondary, terminated, terminationOf, WorkerError } from './termination.ts';
+import { withBaseModelAdvice } from './weights/base-model.ts';
+import { Downloads } from './weights/downloads.ts';
+import { PretrainedFiles } from './weights/pretrained-files.ts';
 
 /**
  * Runs one attempt of a rank. When this is called, the rank's compute thread is already building the model.
@@ -51,7 +51,9 @@ export async function work(
     const ownAnswers = config.rank === 0 ? localRank0(attempt) : undefined;
     const tokens = new JobTokens(attempt);
     open.defer(() => tokens.close());
-    group = openGroup(attempt, retained, { ...groupHandlers(attempt), ...ownAnswers, readTokens: tokens.read });
+    const compiled = build.building.then(() => retained.executables);
+    const answer = ownAnswers && answersOf(ownAnswers, tokens, compiled);
+    group = openGroup(attempt, retained, { ...groupHandlers(attempt), answer });
     open.defer(group.close);
     telemetry.follow(group.coordinator);
     const rank0 = ownAnswers ?? remoteRank0(attempt, group.member);
@@ -75,7 +77,6 @@ export async function work(
     const pretrained = await prefetchWeights(attempt, group, downloads, build);
     const built = await failure.race(build.building);
     startupPlan.built(built);
-    group.coordinator?.offerExecutables(retained.executables);
     log.info('joined the process group and built the model');
 
     telemetry.enter('connecting');
@@ -141,7 +142,7 @@ function groupHandlers(attempt: Attempt): GroupHandlers {
 
 function tokenGroup(attempt: Attempt, group: Group): TokenGroup {
   return {
-    fetchFromRank0: (range) => group.member.fetchTokens(range),
+    fetchFromRank0: (range) => group.member.ask({ $case: 'tokens', value: range }),
     onProgress: () => attempt.telemetry.progressed({}),
     onNotStored: (message) => reportWarning(attempt, group, { reason: 'TokensNotStored', message }),
   };

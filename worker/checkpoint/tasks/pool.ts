@@ -2,8 +2,8 @@ import { randomUUID } from 'node:crypto';
 import { availableParallelism } from 'node:os';
 import type { Floats } from '../../engine/tensor.ts';
 import type { HostTensor } from '../../graph/saved-model.ts';
+import type { ReadableFile } from '../../io/storage/readable-file.ts';
 import { Thread } from '../../io/thread-calls.ts';
-import type { ReadableFile } from '../file.ts';
 import { chunkBytes, type PackedTensor, packTensor, smallStateBytes, totalBytes } from '../state-buffer.ts';
 import { runTask, type Task, type TaskResults } from './task.ts';
 

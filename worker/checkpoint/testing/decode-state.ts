@@ -1,5 +1,5 @@
 import { defaultStorage } from '../../io/storage/open-storage.ts';
-import { memoryFile } from '../file.ts';
+import { memoryFile } from '../../io/storage/readable-file.ts';
 import type { Decoded } from '../format.ts';
 import { modelMismatch } from '../read.ts';
 import { countersOf, type TrainingState } from '../state.ts';

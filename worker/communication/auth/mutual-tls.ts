@@ -24,6 +24,12 @@ export interface TlsListener {
 /** The ALPN name of a connection that carries a plain byte stream instead of gRPC. */
 const streamProtocol = 'hayate-stream';
 
+/**
+ * The server's first byte on a stream that it has accepted. In TLS 1.3, the client ends its handshake before the server
+ * does. A busy server may still close the connection as unauthenticated, so the client must wait for this byte.
+ */
+const greeting = Uint8Array.of(1);
+
 /** Both ends of a connection present the job's certificate, and trust no other certificate. */
 function contextOptions({ certificate, privateKey }: Credentials): SecureContextOptions {
   return { ca: certificate, cert: certificate, key: privateKey, minVersion: 'TLSv1.3' };
@@ -57,7 +63,9 @@ export async function listenWithTls(
     if (socket.alpnProtocol !== streamProtocol) return injector.injectConnection(socket);
     streams.add(socket);
     const end = () => streams.delete(socket.destroy());
-    void (serveStream?.(socket) ?? Promise.resolve()).then(end, end);
+    if (serveStream === undefined) return void end();
+    socket.write(greeting);
+    void serveStream(socket).then(end, end);
   });
   const closeStreams = () => {
     serveStream = undefined;
@@ -78,7 +86,7 @@ export async function listenWithTls(
   };
 }
 
-/** Opens a byte stream, which a {@link listenWithTls} server receives through `acceptStreams`. */
+/** Opens a byte stream. Resolves once a {@link listenWithTls} server has accepted it through `acceptStreams`. */
 export async function connectWithTls(
   address: { host: string; port: number },
   credentials: Credentials,
@@ -92,8 +100,13 @@ export async function connectWithTls(
     ALPNProtocols: [streamProtocol],
   });
   try {
-    await once(socket, 'secureConnect', { signal });
-    return socket.setNoDelay().on('error', () => {});
+    await once(
+      socket.on('error', () => {}),
+      'readable',
+      { signal },
+    );
+    if (socket.read(greeting.length) === null) throw new Error('the connection was closed');
+    return socket.setNoDelay();
   } catch (error) {
     socket.destroy();
     throw signal.aborted ? new Error('connecting timed out') : error;

@@ -10,6 +10,7 @@ import { confine } from '../../io/local-files.ts';
 import { HttpFile } from '../../io/storage/http-file.ts';
 import { isS3 } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
+import { rangesOf } from '../../io/storage/readable-file.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
 import { S3File } from './s3-file.ts';
 
@@ -166,11 +167,7 @@ function filesBelow(directory: string, extensions: RegExp): string[] {
 /** Throws if the file does not have the whole range. */
 export async function readRange(file: DataFile, start: number, end: number): Promise<Uint8Array<ArrayBuffer>> {
   const bytes = new Uint8Array(end - start);
-  let filled = 0;
-  for await (const chunk of file.stream(start, end)) {
-    bytes.set(chunk, filled);
-    filled += chunk.length;
-  }
+  const filled = await rangesOf(file, end).read(start, bytes);
   if (filled < bytes.length) throw new Error(`the file ends before byte ${end}`);
   return bytes;
 }

@@ -16,11 +16,11 @@ import { version } from '@hayate/crds/version.ts';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
 import { ProgramError, textOf } from '../../errors/program-error.ts';
 import { askRank0 } from '../../io/hub/rank0.ts';
+import { throttled } from '../../io/progress.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { splitHashBits } from '../content-split.ts';
 import { SampleError, type SkippedSample } from '../sample-error.ts';
 import { type DataScope, dataScope, withScope } from '../scope.ts';
-import { throttled } from '../../io/progress.ts';
 import { type DataFile, emptyDataset, isRemote, mapFiles } from '../shards/files.ts';
 import {
   Cells,

@@ -1,7 +1,6 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { open } from 'node:fs/promises';
 import { join } from 'node:path';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { configVariable } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
@@ -9,8 +8,15 @@ import { ProgramError, textOf } from '../../errors/program-error.ts';
 import { nameOf, readAtMost } from '../http.ts';
 import { parseBoundedJson } from '../json.ts';
 import { RequestError, settingsAdvice } from '../network.ts';
-import { HttpFile, HttpStatusError, isTransientStatus, rateLimitMs, TimedRequests } from '../storage/http-file.ts';
-import { enforceDeadline } from '../storage/retry.ts';
+import {
+  HttpFile,
+  HttpStatusError,
+  isTransientStatus,
+  TimedRequests,
+  TransientStatusError,
+} from '../storage/http-file.ts';
+import { type ReadableFile, rangesOf } from '../storage/readable-file.ts';
+import { enforceDeadline, withRetries } from '../storage/retry.ts';
 import { type Env, type HubFile, huggingFaceHome } from './cache.ts';
 import { isCommit } from './revisions.ts';
 
@@ -99,19 +105,8 @@ export class HubClient {
    *   of the Hub. If false, the call fails quickly, so that the caller can use the cache.
    */
   async listModel(revision: string, waits: boolean): Promise<{ commit: string; files: HubFile[] }> {
-    const retries = waits ? rateLimitRetries : 0;
-    const waitsMs = waits && this.#isWorker && !this.#isOffline ? [...outageWaitsMs] : [];
-    const get = async <T>(route: string, at: string, schema: z.ZodType<T>): Promise<T> => {
-      try {
-        return await this.#get(route, at, schema, retries);
-      } catch (error) {
-        const waitMs = waitsMs.shift();
-        if (!(error instanceof DataUnavailableError) || waitMs === undefined) throw error;
-        console.error(`retrying in ${waitMs / 1000} s: ${error.message}`);
-        await sleep(waitMs);
-        return await get(route, at, schema);
-      }
-    };
+    const get = <T>(route: string, at: string, schema: z.ZodType<T>) =>
+      waits ? this.#withRetries(() => this.#get(route, at, schema)) : this.#get(route, at, schema);
     const commit = isCommit(revision) ? revision : (await get('revision', revision, modelInfo)).sha;
     const entries = (await get('tree', commit, tree)).filter(({ path }) => !path.includes('/'));
     return {
@@ -160,21 +155,10 @@ export class HubClient {
     await output.sync();
   }
 
-  /**
-   * Opens a file of a model without downloading it. Each call of the returned `read` function sends one HTTP range
-   * request, and writes the response into the `target` array.
-   */
-  openRanges(commit: string, { name, bytes }: HubFile) {
+  /** Opens a file of a model without downloading it. Each read sends one HTTP range request. */
+  openRanges(commit: string, { name, bytes }: HubFile): ReadableFile {
     const file = this.file(commit, name, () => {});
-    const read = async (offset: number, target: Uint8Array) => {
-      let filled = 0;
-      for await (const chunk of this.#stream(file, offset, Math.min(bytes, offset + target.length))) {
-        target.set(chunk, filled);
-        filled += chunk.length;
-      }
-      return filled;
-    };
-    return { bytes, read };
+    return rangesOf({ stream: (start, end) => this.#stream(file, start, end) }, bytes);
   }
 
   async *#stream(file: HttpFile, start?: number, end?: number): AsyncGenerator<Uint8Array> {
@@ -206,10 +190,31 @@ export class HubClient {
     return new HttpFile(new URL(`${this.#url}/${path}`), { headers: this.#headers, warn });
   }
 
-  async #get<T>(route: string, revision: string, schema: z.ZodType<T>, retries: number): Promise<T> {
+  #withRetries<T>(request: () => Promise<T>): Promise<T> {
+    const rateLimitOf = ({ cause }: Error) =>
+      cause instanceof TransientStatusError && cause.isRateLimit ? cause : undefined;
+    return withRetries(request, {
+      shouldRetry: (error, failures) => {
+        if (!(error instanceof DataUnavailableError) || this.#isOffline) return false;
+        if (this.#isWorker) return failures <= outageWaitsMs.length;
+        return rateLimitOf(error) !== undefined && failures <= rateLimitRetries;
+      },
+      waitMs: (error, failures) => {
+        const limit = rateLimitOf(error);
+        return limit === undefined ? outageWaitsMs[failures - 1]! : limit.retryAfterMs || apiTimeoutMs;
+      },
+      // Log to the console instead of the data loader's logger. That logger is available only inside a program's `data`
+      // function, and a program may open a model elsewhere.
+      onRetry: (error, _, waitMs) => {
+        const limited = `waiting ${waitMs / 1000} s for the rate limit of ${this.#endpoint}; ${this.#limitAdvice}`;
+        console.error(rateLimitOf(error) ? limited : `retrying in ${waitMs / 1000} s: ${error.message}`);
+      },
+    });
+  }
+
+  async #get<T>(route: string, revision: string, schema: z.ZodType<T>): Promise<T> {
     const url = new URL(`${this.#url}/${this.#apiPath(route, revision)}`);
     let status: number | undefined;
-    let waitMs = 0;
     try {
       if (this.#isOffline) throw new Error('HF_HUB_OFFLINE is set');
       using requests = new TimedRequests(apiTimeoutMs);
@@ -221,8 +226,8 @@ export class HubClient {
         if (data === undefined) throw new Error('its response is not that of the Hub');
         return data;
       }
-      if (status === 429 && retries > 0) waitMs = rateLimitMs(response) || apiTimeoutMs;
-      else if (isTransientStatus(status) || status === 407) throw new Error(`HTTP ${status}`);
+      if (isTransientStatus(status)) throw new TransientStatusError(response);
+      if (status === 407) throw new Error(`HTTP ${status}`);
     } catch (cause) {
       const why = `${this.#endpoint} is unavailable: ${textOf(cause)}`;
       const first = status === 429 ? this.#limitAdvice : 'allow egress to it or set HTTPS_PROXY';
@@ -232,13 +237,6 @@ export class HubClient {
       const isOutage = !isMisconfigured && settingsAdvice(cause) === undefined;
       const message = `${this.#name} is not in the cache, and ${why}; ${advice}`;
       throw new DataUnavailableError(message, { cause, isOutage });
-    }
-    if (waitMs > 0) {
-      // Log to the console instead of the data loader's logger. That logger is available only inside a program's `data`
-      // function, and a program may open a model elsewhere.
-      console.error(`waiting ${waitMs / 1000} s for the rate limit of ${this.#endpoint}; ${this.#limitAdvice}`);
-      await sleep(waitMs);
-      return await this.#get(route, revision, schema, retries - 1);
     }
     const problem = `has no revision ${revision}, does not exist on ${this.#endpoint}, or is private (HTTP ${status})`;
     throw this.#denied(`${problem}; check the name (a folder's path starts with / or ./)`);

@@ -194,7 +194,9 @@ export class FileSystemStorage implements Storage {
   #retry<T>(location: string, operation: () => Promise<T>): Promise<T> {
     return withRetries(operation, {
       shouldRetry: (error, failures) => failures < maxTries && transientCodes.has(codeOf(error) ?? ''),
-      onFirstRetry: (error) => this.#options.onRetry?.(`${location} is unavailable (${codeOf(error)}); retrying`),
+      onRetry: (error, failures) => {
+        if (failures === 1) this.#options.onRetry?.(`${location} is unavailable (${codeOf(error)}); retrying`);
+      },
     });
   }
 }

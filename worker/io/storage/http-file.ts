@@ -1,9 +1,8 @@
-import { setTimeout as sleep } from 'node:timers/promises';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
 import { ProgramError, textOf } from '../../errors/program-error.ts';
 import { type Headers, type HttpResponse, httpGet, nameOf, type Redirect } from '../http.ts';
 import { RequestError } from '../network.ts';
-import { enforceDeadline } from './retry.ts';
+import { enforceDeadline, withRetries } from './retry.ts';
 
 export interface RetryPolicy {
   /** How many consecutive requests may fail without progress. */
@@ -19,7 +18,7 @@ export interface RetryPolicy {
 /** Random numbers for retry jitter. Math.random may be seeded, which would make all ranks retry at the same moment. */
 const unseeded = () => crypto.getRandomValues(new Uint32Array(1))[0]! / 2 ** 32;
 export const defaultRetry: RetryPolicy = { attempts: 8, backoffMs: 250, timeoutMs: 15_000, random: unseeded };
-const maxRetryAfterMs = 30_000;
+const maxRetryAfterSeconds = 30;
 
 interface HttpOptions {
   headers?: Headers | undefined;
@@ -36,11 +35,19 @@ export function isTransientStatus(status: number): boolean {
 /** The longest wait after a 429 response. The Hugging Face Hub resets its rate limits every five minutes. */
 const maxRateLimitSeconds = 300;
 
-/** For a 429 response, how long the server asks to wait (draft-ietf-httpapi-ratelimit-headers). Otherwise 0. */
-export function rateLimitMs({ status, headers }: HttpResponse): number {
-  if (status !== 429) return 0;
-  const seconds = /\br=0;\s*t=(\d+)/.exec(String(headers['ratelimit']))?.[1] ?? headers['retry-after'];
-  return 1000 * Math.min(maxRateLimitSeconds, Math.max(1, Number(seconds)) || 0);
+/** A response with a status for which {@link isTransientStatus} is true. */
+export class TransientStatusError extends Error {
+  readonly isRateLimit: boolean;
+  /** How long the server asks to wait (RFC 9110, and draft-ietf-httpapi-ratelimit-headers). 0 if it does not say. */
+  readonly retryAfterMs: number;
+
+  constructor({ status, headers }: HttpResponse) {
+    super(`HTTP ${status}`);
+    this.isRateLimit = status === 429;
+    const seconds = /\br=0;\s*t=(\d+)/.exec(String(headers['ratelimit']))?.[1] ?? headers['retry-after'];
+    const maxSeconds = this.isRateLimit ? maxRateLimitSeconds : maxRetryAfterSeconds;
+    this.retryAfterMs = 1000 * Math.min(maxSeconds, Math.max(this.isRateLimit ? 1 : 0, Number(seconds)) || 0);
+  }
 }
 
 /** Sends HTTP requests, which fail with ETIMEDOUT after `timeoutMs` of silence. Disposing it aborts all requests. */
@@ -106,49 +113,66 @@ export class HttpFile {
 
   /** Streams the bytes from `start` to `end`. After a network error, resumes at the first missing byte. */
   async *stream(start = 0, end = Infinity): AsyncGenerator<Uint8Array> {
-    const { attempts, backoffMs, timeoutMs, random } = this.#options.retry ?? defaultRetry;
     let offset = start;
-    let failures = 0;
-    while (offset < Math.min(end, this.#sizeBytes ?? Infinity)) {
-      let retryAfterMs = 0;
-      try {
-        using requests = new TimedRequests(timeoutMs);
-        const headers = { ...this.#options.headers, range: `bytes=${offset}-${end === Infinity ? '' : end - 1}` };
-        const response = await this.#get(requests, headers);
-        retryAfterMs = Math.min(maxRetryAfterMs, 1000 * Number(response.headers['retry-after']) || 0);
-        retryAfterMs = Math.max(retryAfterMs, rateLimitMs(response));
-        let position = this.#accept(response, offset);
-        if (response.status === 416) return;
-        // Read the response to its end, so that the connection can be reused.
-        for await (const value of response.body) {
-          if (position + value.length > (this.#sizeBytes ?? Infinity))
-            throw this.#invalid('the server sends more bytes than the file has');
-          const chunk = value.subarray(offset - position, end - position);
-          position += value.length;
-          offset += chunk.length;
-          if (chunk.length > 0) {
-            failures = 0;
-            yield chunk;
-          }
-          if (position > end) break;
-        }
-        if (offset >= Math.min(end, this.#sizeBytes ?? 0)) return;
-        throw new Error('the response ended early');
-      } catch (error) {
-        if (error instanceof ProgramError) throw error;
-        if (error instanceof RequestError) throw this.#invalid(error.message);
+    let chunks: AsyncGenerator<Uint8Array> | undefined;
+    const next = async () => {
+      chunks ??= this.#request(offset, end);
+      return await chunks.next().catch((error: unknown) => {
+        chunks = undefined;
         this.#redirect = undefined;
-        const reason = textOf(error);
-        if (++failures >= attempts)
-          throw new DataUnavailableError(
-            `cannot read ${this.name} (byte ${offset}) in ${attempts} attempts: ${reason}`,
-            { cause: error, isOutage: true },
-          );
-        this.#options.warn(`retrying requests to ${this.#url.origin}: ${reason}`);
+        throw error instanceof RequestError ? this.#invalid(error.message) : error;
+      });
+    };
+    try {
+      // Each chunk has its own retries, so only failures without progress count.
+      for (;;) {
+        const chunk = await this.#withRetries(next, offset);
+        if (chunk.done) return;
+        offset += chunk.value.length;
+        yield chunk.value;
       }
-      // Jitter keeps the ranks from retrying in lockstep.
-      await sleep(Math.max(retryAfterMs, backoffMs * 2 ** (failures - 1) * (0.75 + random() / 2)));
+    } finally {
+      await chunks?.return(undefined);
     }
+  }
+
+  async #withRetries<T>(read: () => Promise<T>, offset: number): Promise<T> {
+    const { attempts, backoffMs, random } = this.#options.retry ?? defaultRetry;
+    try {
+      return await withRetries(read, {
+        shouldRetry: (error, failures) => !(error instanceof ProgramError) && failures < attempts,
+        waitMs: (error, failures) => {
+          // Jitter keeps the ranks from retrying in lockstep.
+          const jitteredMs = backoffMs * 2 ** (failures - 1) * (0.75 + random() / 2);
+          return Math.max(error instanceof TransientStatusError ? error.retryAfterMs : 0, jitteredMs);
+        },
+        onRetry: (error) => this.#options.warn(`retrying requests to ${this.#url.origin}: ${textOf(error)}`),
+      });
+    } catch (cause) {
+      if (cause instanceof ProgramError) throw cause;
+      const message = `cannot read ${this.name} (byte ${offset}) in ${attempts} attempts: ${textOf(cause)}`;
+      throw new DataUnavailableError(message, { cause, isOutage: true });
+    }
+  }
+
+  /** Yields the bytes from `offset` to `end` that one request delivers. Throws if the response ends before `end`. */
+  async *#request(offset: number, end: number): AsyncGenerator<Uint8Array> {
+    if (offset >= Math.min(end, this.#sizeBytes ?? Infinity)) return;
+    using requests = new TimedRequests((this.#options.retry ?? defaultRetry).timeoutMs);
+    const headers = { ...this.#options.headers, range: `bytes=${offset}-${end === Infinity ? '' : end - 1}` };
+    const response = await this.#get(requests, headers);
+    let position = this.#accept(response, offset);
+    if (response.status === 416) return;
+    // Read the response to its end, so that the connection can be reused.
+    for await (const value of response.body) {
+      if (position + value.length > (this.#sizeBytes ?? Infinity))
+        throw this.#invalid('the server sends more bytes than the file has');
+      const chunk = value.subarray(Math.max(0, offset - position), end - position);
+      position += value.length;
+      if (chunk.length > 0) yield chunk;
+      if (position > end) break;
+    }
+    if (position < Math.min(end, this.#sizeBytes ?? 0)) throw new Error('the response ended early');
   }
 
   /**
@@ -163,8 +187,9 @@ export class HttpFile {
   }
 
   /** Checks a response, and returns the file offset of its body. Any error other than a ProgramError is retried. */
-  #accept({ status, headers }: HttpResponse, offset: number): number {
-    if (isTransientStatus(status)) throw new Error(`HTTP ${status}`);
+  #accept(response: HttpResponse, offset: number): number {
+    const { status, headers } = response;
+    if (isTransientStatus(status)) throw new TransientStatusError(response);
     if (![200, 206, 416].includes(status)) throw new HttpStatusError(this.name, status);
     const [, first = 0, total] = /^bytes (?:(\d+)-\d+|\*)\/(\d+)?/.exec(headers['content-range'] ?? '') ?? [];
     const length = headers['content-encoding'] === undefined ? headers['content-length'] : undefined;

@@ -24,22 +24,27 @@ export async function enforceDeadline<T>(operation: Promise<T>, timeoutMs: () =>
   }
 }
 
-interface RetryPolicy {
+interface RetryRules {
   /** @param failures the number of failures so far, including `error` */
-  shouldRetry: (error: unknown, failures: number, elapsedMs: number) => boolean;
-  onFirstRetry: (error: Error) => void;
+  shouldRetry: (error: Error, failures: number, elapsedMs: number) => boolean;
+  /** Default: exponential backoff from 0.1 s to 2 s. */
+  waitMs?: (error: Error, failures: number) => number;
+  /** Called before each wait. */
+  onRetry: (error: Error, failures: number, waitMs: number) => void;
 }
 
-/** Retries with exponential backoff from 0.1 s to 2 s. */
-export async function withRetries<T>(operation: () => Promise<T>, policy: RetryPolicy): Promise<T> {
+/** Calls `operation` until it succeeds, or until `rules` give up. Then it throws the last error. */
+export async function withRetries<T>(operation: () => Promise<T>, rules: RetryRules): Promise<T> {
   const startMs = performance.now();
   for (let failures = 1; ; failures++) {
     try {
       return await operation();
-    } catch (error) {
-      if (!policy.shouldRetry(error, failures, performance.now() - startMs)) throw error;
-      if (failures === 1) policy.onFirstRetry(error as Error);
-      await sleep(Math.min(50 * 2 ** failures, 2000));
+    } catch (thrown) {
+      const error = thrown as Error;
+      if (!rules.shouldRetry(error, failures, performance.now() - startMs)) throw error;
+      const waitMs = rules.waitMs?.(error, failures) ?? Math.min(50 * 2 ** failures, 2000);
+      rules.onRetry(error, failures, waitMs);
+      await sleep(waitMs);
     }
   }
 }

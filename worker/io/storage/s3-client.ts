@@ -54,7 +54,9 @@ export class S3Requests {
     return await withRetries(attempt, {
       shouldRetry: (error, _, elapsedMs) =>
         (error as S3Error).isTransient && (elapsedMs < timeoutMs() || outlastsOutage?.() === true),
-      onFirstRetry: ({ message }) => onRetry?.(`${location} is unavailable (${message}); retrying`),
+      onRetry: ({ message }, failures) => {
+        if (failures === 1) onRetry?.(`${location} is unavailable (${message}); retrying`);
+      },
     });
   }
 }

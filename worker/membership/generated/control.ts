@@ -54,26 +54,35 @@ export interface Announcement {
   readonly rank0?: string | undefined;
 }
 
-export interface Revision {
-  readonly hello:
-    | Hello
+/** Asks for something that all ranks must share. The answer is empty if rank 0 does not have it. */
+export interface Question {
+  readonly hello: Hello | undefined;
+  readonly body:
+    | //
+    /** A key in the compilation cache. The answer is the executable with its checksum. */
+    { readonly $case: "executable"; readonly value: string }
+    | //
+    /** The answer is the commit that the job uses. */
+    { readonly $case: "revision"; readonly value: Revision }
+    | //
+    /** job:NAME, an s3:// URL or an absolute path. The answer has the folder's listing and its small files. */
+    { readonly $case: "folder"; readonly value: string }
+    | //
+    /** The location of a model or an adapter, as JSON. The answer has the names, shapes and types of its tensors. */
+    { readonly $case: "weights"; readonly value: string }
+    | { readonly $case: "tokens"; readonly value: TokenRange }
     | undefined;
+}
+
+/** Proposes a commit for a revision of a model or dataset on the Hub. */
+export interface Revision {
   /** owner/name@branch */
   readonly name: string;
   readonly commit?: string | undefined;
 }
 
-export interface FolderRequest {
-  readonly hello:
-    | Hello
-    | undefined;
-  /** For DescribeFolder: job:NAME, an s3:// URL or an absolute path. For ListWeights: the location, as JSON. */
-  readonly name: string;
-}
-
-/** See rank/start/tokens.ts. */
-export interface TokenRequest {
-  readonly hello: Hello | undefined;
+/** A range of a file of a tokenized dataset. See rank/start/tokens.ts. */
+export interface TokenRange {
   readonly id: string;
   readonly name: string;
   readonly offset: number;
@@ -202,7 +211,7 @@ export interface Ready {
   readonly stateDigest: string;
   /** An earlier attempt has finished training. Set by rank 0 only. */
   readonly finished: boolean;
-  /** The early-stopping state and history, which the other snapshot holder continues. Set by rank 0 only. */
+  /** The counters, identity and history, which all members adopt. Set by rank 0 only. */
   readonly metadata?: string | undefined;
 }
 
@@ -218,7 +227,7 @@ export interface PlanPart {
 export interface Start {
   readonly step: number;
   readonly stateDigest: string;
-  /** Ranks whose state differs from rank 0's. If there are any, all ranks but rank 0 must call FetchState first. */
+  /** Ranks whose state differs from rank 0's. On CPUs, they must call FetchState first. */
   readonly fetching: readonly number[];
   /** There is nothing left to train. */
   readonly finished: boolean;
@@ -354,9 +363,6 @@ export interface Completed {
 }
 
 export interface ExecutableRequest {
-  readonly hello:
-    | Hello
-    | undefined;
   /** Key in the compilation cache. */
   readonly key: string;
 }
@@ -591,20 +597,120 @@ export const Announcement: MessageFns<Announcement> = {
   },
 };
 
+function createBaseQuestion(): Question {
+  return { hello: undefined, body: undefined };
+}
+
+export const Question: MessageFns<Question> = {
+  encode(message: Question, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.hello !== undefined) {
+      Hello.encode(message.hello, writer.uint32(10).fork()).join();
+    }
+    switch (message.body?.$case) {
+      case "executable":
+        writer.uint32(18).string(message.body.value);
+        break;
+      case "revision":
+        Revision.encode(message.body.value, writer.uint32(26).fork()).join();
+        break;
+      case "folder":
+        writer.uint32(34).string(message.body.value);
+        break;
+      case "weights":
+        writer.uint32(42).string(message.body.value);
+        break;
+      case "tokens":
+        TokenRange.encode(message.body.value, writer.uint32(50).fork()).join();
+        break;
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): Question {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQuestion() as any;
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.hello = Hello.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.body = { $case: "executable", value: reader.string() };
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.body = { $case: "revision", value: Revision.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.body = { $case: "folder", value: reader.string() };
+            continue;
+          }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.body = { $case: "weights", value: reader.string() };
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.body = { $case: "tokens", value: TokenRange.decode(reader, reader.uint32()) };
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
 function createBaseRevision(): Revision {
-  return { hello: undefined, name: "", commit: undefined };
+  return { name: "", commit: undefined };
 }
 
 export const Revision: MessageFns<Revision> = {
   encode(message: Revision, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.hello !== undefined) {
-      Hello.encode(message.hello, writer.uint32(10).fork()).join();
-    }
     if (message.name !== "") {
-      writer.uint32(18).string(message.name);
+      writer.uint32(10).string(message.name);
     }
     if (message.commit !== undefined) {
-      writer.uint32(26).string(message.commit);
+      writer.uint32(18).string(message.commit);
     }
     return writer;
   },
@@ -627,19 +733,11 @@ export const Revision: MessageFns<Revision> = {
               break;
             }
 
-            message.hello = Hello.decode(reader, reader.uint32());
+            message.name = reader.string();
             continue;
           }
           case 2: {
             if (tag !== 18) {
-              break;
-            }
-
-            message.name = reader.string();
-            continue;
-          }
-          case 3: {
-            if (tag !== 26) {
               break;
             }
 
@@ -659,88 +757,28 @@ export const Revision: MessageFns<Revision> = {
   },
 };
 
-function createBaseFolderRequest(): FolderRequest {
-  return { hello: undefined, name: "" };
+function createBaseTokenRange(): TokenRange {
+  return { id: "", name: "", offset: 0, bytes: 0 };
 }
 
-export const FolderRequest: MessageFns<FolderRequest> = {
-  encode(message: FolderRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.hello !== undefined) {
-      Hello.encode(message.hello, writer.uint32(10).fork()).join();
+export const TokenRange: MessageFns<TokenRange> = {
+  encode(message: TokenRange, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
     }
     if (message.name !== "") {
       writer.uint32(18).string(message.name);
     }
-    return writer;
-  },
-
-  decode(input: BinaryReader | Uint8Array, length?: number): FolderRequest {
-    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
-    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
-    if (previousRecursionDepth >= 100) {
-      throw new globalThis.Error("protobuf decode recursion limit exceeded");
-    }
-    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
-    try {
-      const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseFolderRequest() as any;
-      while (reader.pos < end) {
-        const tag = reader.uint32();
-        switch (tag >>> 3) {
-          case 1: {
-            if (tag !== 10) {
-              break;
-            }
-
-            message.hello = Hello.decode(reader, reader.uint32());
-            continue;
-          }
-          case 2: {
-            if (tag !== 18) {
-              break;
-            }
-
-            message.name = reader.string();
-            continue;
-          }
-        }
-        if ((tag & 7) === 4 || tag === 0) {
-          break;
-        }
-        reader.skip(tag & 7);
-      }
-      return message;
-    } finally {
-      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
-    }
-  },
-};
-
-function createBaseTokenRequest(): TokenRequest {
-  return { hello: undefined, id: "", name: "", offset: 0, bytes: 0 };
-}
-
-export const TokenRequest: MessageFns<TokenRequest> = {
-  encode(message: TokenRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.hello !== undefined) {
-      Hello.encode(message.hello, writer.uint32(10).fork()).join();
-    }
-    if (message.id !== "") {
-      writer.uint32(18).string(message.id);
-    }
-    if (message.name !== "") {
-      writer.uint32(26).string(message.name);
-    }
     if (message.offset !== 0) {
-      writer.uint32(32).uint64(message.offset);
+      writer.uint32(24).uint64(message.offset);
     }
     if (message.bytes !== 0) {
-      writer.uint32(40).uint64(message.bytes);
+      writer.uint32(32).uint64(message.bytes);
     }
     return writer;
   },
 
-  decode(input: BinaryReader | Uint8Array, length?: number): TokenRequest {
+  decode(input: BinaryReader | Uint8Array, length?: number): TokenRange {
     const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
     const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
     if (previousRecursionDepth >= 100) {
@@ -749,44 +787,36 @@ export const TokenRequest: MessageFns<TokenRequest> = {
     (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
     try {
       const end = length === undefined ? reader.len : reader.pos + length;
-      const message = createBaseTokenRequest() as any;
+      const message = createBaseTokenRange() as any;
       while (reader.pos < end) {
         const tag = reader.uint32();
         switch (tag >>> 3) {
           case 1: {
             if (tag !== 10) {
-              break;
-            }
-
-            message.hello = Hello.decode(reader, reader.uint32());
-            continue;
-          }
-          case 2: {
-            if (tag !== 18) {
               break;
             }
 
             message.id = reader.string();
             continue;
           }
-          case 3: {
-            if (tag !== 26) {
+          case 2: {
+            if (tag !== 18) {
               break;
             }
 
             message.name = reader.string();
             continue;
           }
-          case 4: {
-            if (tag !== 32) {
+          case 3: {
+            if (tag !== 24) {
               break;
             }
 
             message.offset = longToNumber(reader.uint64());
             continue;
           }
-          case 5: {
-            if (tag !== 40) {
+          case 4: {
+            if (tag !== 32) {
               break;
             }
 
@@ -3128,16 +3158,13 @@ export const Completed: MessageFns<Completed> = {
 };
 
 function createBaseExecutableRequest(): ExecutableRequest {
-  return { hello: undefined, key: "" };
+  return { key: "" };
 }
 
 export const ExecutableRequest: MessageFns<ExecutableRequest> = {
   encode(message: ExecutableRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
-    if (message.hello !== undefined) {
-      Hello.encode(message.hello, writer.uint32(10).fork()).join();
-    }
     if (message.key !== "") {
-      writer.uint32(18).string(message.key);
+      writer.uint32(10).string(message.key);
     }
     return writer;
   },
@@ -3157,14 +3184,6 @@ export const ExecutableRequest: MessageFns<ExecutableRequest> = {
         switch (tag >>> 3) {
           case 1: {
             if (tag !== 10) {
-              break;
-            }
-
-            message.hello = Hello.decode(reader, reader.uint32());
-            continue;
-          }
-          case 2: {
-            if (tag !== 18) {
               break;
             }
 
@@ -3243,10 +3262,7 @@ export const ControlService = {
     responseSerialize: (value: CoordinatorMessage): Buffer => Buffer.from(CoordinatorMessage.encode(value).finish()),
     responseDeserialize: (value: Buffer): CoordinatorMessage => CoordinatorMessage.decode(value),
   },
-  /**
-   * Streams rank 0's training state to a member whose state differs, and nothing to other members. All streams end
-   * together, so the call is also a barrier.
-   */
+  /** Streams rank 0's replicated tensors to a member whose state differs. */
   fetchState: {
     path: "/hayate.membership.v1.Control/FetchState" as const,
     requestStream: false as const,
@@ -3256,59 +3272,13 @@ export const ControlService = {
     responseSerialize: (value: Chunk): Buffer => Buffer.from(Chunk.encode(value).finish()),
     responseDeserialize: (value: Buffer): Chunk => Chunk.decode(value),
   },
-  /**
-   * Waits until rank 0 has compiled its step, then streams an executable with its checksum. The stream is empty if rank
-   * 0 does not have it.
-   */
-  fetchExecutable: {
-    path: "/hayate.membership.v1.Control/FetchExecutable" as const,
+  /** Streams the answer to a question, once rank 0 has it. See rank/start/rank0.ts. */
+  ask: {
+    path: "/hayate.membership.v1.Control/Ask" as const,
     requestStream: false as const,
     responseStream: true as const,
-    requestSerialize: (value: ExecutableRequest): Buffer => Buffer.from(ExecutableRequest.encode(value).finish()),
-    requestDeserialize: (value: Buffer): ExecutableRequest => ExecutableRequest.decode(value),
-    responseSerialize: (value: Chunk): Buffer => Buffer.from(Chunk.encode(value).finish()),
-    responseDeserialize: (value: Buffer): Chunk => Chunk.decode(value),
-  },
-  /** Proposes a commit for a revision of a Hub model, and returns the one that the job uses. */
-  pinRevision: {
-    path: "/hayate.membership.v1.Control/PinRevision" as const,
-    requestStream: false as const,
-    responseStream: false as const,
-    requestSerialize: (value: Revision): Buffer => Buffer.from(Revision.encode(value).finish()),
-    requestDeserialize: (value: Buffer): Revision => Revision.decode(value),
-    responseSerialize: (value: Revision): Buffer => Buffer.from(Revision.encode(value).finish()),
-    responseDeserialize: (value: Buffer): Revision => Revision.decode(value),
-  },
-  /** Streams the listing and the small files of a model's folder, which perhaps only rank 0 can read. */
-  describeFolder: {
-    path: "/hayate.membership.v1.Control/DescribeFolder" as const,
-    requestStream: false as const,
-    responseStream: true as const,
-    requestSerialize: (value: FolderRequest): Buffer => Buffer.from(FolderRequest.encode(value).finish()),
-    requestDeserialize: (value: Buffer): FolderRequest => FolderRequest.decode(value),
-    responseSerialize: (value: Chunk): Buffer => Buffer.from(Chunk.encode(value).finish()),
-    responseDeserialize: (value: Buffer): Chunk => Chunk.decode(value),
-  },
-  /** Streams the names, shapes and types of the tensors in the files of a model or an adapter. */
-  listWeights: {
-    path: "/hayate.membership.v1.Control/ListWeights" as const,
-    requestStream: false as const,
-    responseStream: true as const,
-    requestSerialize: (value: FolderRequest): Buffer => Buffer.from(FolderRequest.encode(value).finish()),
-    requestDeserialize: (value: Buffer): FolderRequest => FolderRequest.decode(value),
-    responseSerialize: (value: Chunk): Buffer => Buffer.from(Chunk.encode(value).finish()),
-    responseDeserialize: (value: Buffer): Chunk => Chunk.decode(value),
-  },
-  /**
-   * Waits until rank 0 has tokenized a dataset, then streams a range of one of its files. The stream is empty if rank 0
-   * has opened its data without that dataset.
-   */
-  fetchTokens: {
-    path: "/hayate.membership.v1.Control/FetchTokens" as const,
-    requestStream: false as const,
-    responseStream: true as const,
-    requestSerialize: (value: TokenRequest): Buffer => Buffer.from(TokenRequest.encode(value).finish()),
-    requestDeserialize: (value: Buffer): TokenRequest => TokenRequest.decode(value),
+    requestSerialize: (value: Question): Buffer => Buffer.from(Question.encode(value).finish()),
+    requestDeserialize: (value: Buffer): Question => Question.decode(value),
     responseSerialize: (value: Chunk): Buffer => Buffer.from(Chunk.encode(value).finish()),
     responseDeserialize: (value: Buffer): Chunk => Chunk.decode(value),
   },
@@ -3317,27 +3287,10 @@ export const ControlService = {
 export interface ControlServer extends UntypedServiceImplementation {
   /** One stream per member, open for the whole attempt. If it breaks, each end considers the other lost. */
   join: handleBidiStreamingCall<MemberMessage, CoordinatorMessage>;
-  /**
-   * Streams rank 0's training state to a member whose state differs, and nothing to other members. All streams end
-   * together, so the call is also a barrier.
-   */
+  /** Streams rank 0's replicated tensors to a member whose state differs. */
   fetchState: handleServerStreamingCall<Hello, Chunk>;
-  /**
-   * Waits until rank 0 has compiled its step, then streams an executable with its checksum. The stream is empty if rank
-   * 0 does not have it.
-   */
-  fetchExecutable: handleServerStreamingCall<ExecutableRequest, Chunk>;
-  /** Proposes a commit for a revision of a Hub model, and returns the one that the job uses. */
-  pinRevision: handleUnaryCall<Revision, Revision>;
-  /** Streams the listing and the small files of a model's folder, which perhaps only rank 0 can read. */
-  describeFolder: handleServerStreamingCall<FolderRequest, Chunk>;
-  /** Streams the names, shapes and types of the tensors in the files of a model or an adapter. */
-  listWeights: handleServerStreamingCall<FolderRequest, Chunk>;
-  /**
-   * Waits until rank 0 has tokenized a dataset, then streams a range of one of its files. The stream is empty if rank 0
-   * has opened its data without that dataset.
-   */
-  fetchTokens: handleServerStreamingCall<TokenRequest, Chunk>;
+  /** Streams the answer to a question, once rank 0 has it. See rank/start/rank0.ts. */
+  ask: handleServerStreamingCall<Question, Chunk>;
 }
 
 export interface ControlClient extends Client {
@@ -3345,51 +3298,12 @@ export interface ControlClient extends Client {
   join(): ClientDuplexStream<MemberMessage, CoordinatorMessage>;
   join(options: Partial<CallOptions>): ClientDuplexStream<MemberMessage, CoordinatorMessage>;
   join(metadata: Metadata, options?: Partial<CallOptions>): ClientDuplexStream<MemberMessage, CoordinatorMessage>;
-  /**
-   * Streams rank 0's training state to a member whose state differs, and nothing to other members. All streams end
-   * together, so the call is also a barrier.
-   */
+  /** Streams rank 0's replicated tensors to a member whose state differs. */
   fetchState(request: Hello, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
   fetchState(request: Hello, metadata?: Metadata, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
-  /**
-   * Waits until rank 0 has compiled its step, then streams an executable with its checksum. The stream is empty if rank
-   * 0 does not have it.
-   */
-  fetchExecutable(request: ExecutableRequest, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
-  fetchExecutable(
-    request: ExecutableRequest,
-    metadata?: Metadata,
-    options?: Partial<CallOptions>,
-  ): ClientReadableStream<Chunk>;
-  /** Proposes a commit for a revision of a Hub model, and returns the one that the job uses. */
-  pinRevision(request: Revision, callback: (error: ServiceError | null, response: Revision) => void): ClientUnaryCall;
-  pinRevision(
-    request: Revision,
-    metadata: Metadata,
-    callback: (error: ServiceError | null, response: Revision) => void,
-  ): ClientUnaryCall;
-  pinRevision(
-    request: Revision,
-    metadata: Metadata,
-    options: Partial<CallOptions>,
-    callback: (error: ServiceError | null, response: Revision) => void,
-  ): ClientUnaryCall;
-  /** Streams the listing and the small files of a model's folder, which perhaps only rank 0 can read. */
-  describeFolder(request: FolderRequest, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
-  describeFolder(
-    request: FolderRequest,
-    metadata?: Metadata,
-    options?: Partial<CallOptions>,
-  ): ClientReadableStream<Chunk>;
-  /** Streams the names, shapes and types of the tensors in the files of a model or an adapter. */
-  listWeights(request: FolderRequest, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
-  listWeights(request: FolderRequest, metadata?: Metadata, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
-  /**
-   * Waits until rank 0 has tokenized a dataset, then streams a range of one of its files. The stream is empty if rank 0
-   * has opened its data without that dataset.
-   */
-  fetchTokens(request: TokenRequest, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
-  fetchTokens(request: TokenRequest, metadata?: Metadata, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
+  /** Streams the answer to a question, once rank 0 has it. See rank/start/rank0.ts. */
+  ask(request: Question, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
+  ask(request: Question, metadata?: Metadata, options?: Partial<CallOptions>): ClientReadableStream<Chunk>;
 }
 
 export const ControlClient = makeGenericClientConstructor(

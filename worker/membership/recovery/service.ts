@@ -3,7 +3,7 @@ import type { Credentials } from '@hayate/crds/credentials.ts';
 import { tlsChannel } from '../../communication/auth/mutual-tls.ts';
 import { channelOptions } from '../channel.ts';
 import { stream } from '../coordinator.ts';
-import { collect, maxExecutableBytes, scatter } from '../dial.ts';
+import { collect, scatter } from '../dial.ts';
 import {
   type Announcement,
   type Chunk,
@@ -64,9 +64,7 @@ export class RecoveryPeer {
 
   fetchExecutable(key: string): Promise<Uint8Array> {
     const options = { deadline: Date.now() + executableTimeoutMs };
-    return this.#call((client) =>
-      collect(client.fetchExecutable({ hello: undefined, key }, options), 'executable', maxExecutableBytes),
-    );
+    return this.#call((client) => collect(client.fetchExecutable({ key }, options), 'executable'));
   }
 
   #call<T>(request: (client: RecoveryClient) => Promise<T>): Promise<T> {

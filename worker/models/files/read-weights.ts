@@ -2,7 +2,6 @@ import { basename } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { redactUrls } from '@hayate/crds/redact.ts';
 import { z } from 'zod';
-import { type ReadableFile, readBytes } from '../../checkpoint/file.ts';
 import { decodeLayout } from '../../checkpoint/format.ts';
 import { openFrozen } from '../../checkpoint/frozen.ts';
 import type { ElementRange } from '../../checkpoint/shards.ts';
@@ -18,10 +17,11 @@ import { canonicalWeightNames } from '../../graph/weight-names.ts';
 import { parseBoundedJson } from '../../io/json.ts';
 import { resolveLocation } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
+import { concatenate, type ReadableFile, readBytes } from '../../io/storage/readable-file.ts';
 import { StorageError } from '../../io/storage/storage-error.ts';
 import { baseOf, type OpenBase, streamed } from './read-model.ts';
 import type { FileTensor, StreamedTensor } from './source-tensor.ts';
-import { concatenate, isHttp, ModelFiles } from './weights-file.ts';
+import { isHttp, ModelFiles } from './weights-file.ts';
 
 const manifestEntry = z.object({
   name: z.string(),

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
-import { readBytes } from '../../checkpoint/file.ts';
 import { DataServer } from '../../data/testing/data-server.ts';
+import { readBytes } from '../../io/storage/readable-file.ts';
 import { ModelFiles } from './weights-file.ts';
 
 describe('ModelFiles', () => {

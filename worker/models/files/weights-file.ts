@@ -1,5 +1,5 @@
 import path from 'node:path';
-import { memoryFile, openFile, type ReadableFile } from '../../checkpoint/file.ts';
+import { openFile } from '../../checkpoint/file.ts';
 import { ProgramError, textOf } from '../../errors/program-error.ts';
 import { formatBytes } from '../../format.ts';
 import { nameOf } from '../../io/http.ts';
@@ -8,6 +8,7 @@ import { RequestError } from '../../io/network.ts';
 import { defaultRetry, HttpFile, isTransientStatus, TimedRequests } from '../../io/storage/http-file.ts';
 import { isS3, joinLocation } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
+import { concatenate, memoryFile, type ReadableFile, rangesOf } from '../../io/storage/readable-file.ts';
 import { StorageError } from '../../io/storage/storage-error.ts';
 
 export function isHttp(location: string): boolean {
@@ -91,27 +92,6 @@ async function openHttp(url: string, timeoutMs: number, buffered: { bytes: numbe
   // A 429 response (rate limit) lacks the file size. The server is reachable, so request the size again, with retries.
   const bytes = status === 429 ? await file.size().catch(unavailable) : Number(headers['content-range']?.split('/')[1]);
   if (!Number.isSafeInteger(bytes)) throw new Error('the server does not report its size');
-  const read = async (offset: number, target: Uint8Array) => {
-    let done = 0;
-    for await (const chunk of file.stream(offset, Math.min(bytes, offset + target.length))) {
-      target.set(chunk, done);
-      done += chunk.length;
-    }
-    return done;
-  };
+  const { read } = rangesOf(file, bytes);
   return { bytes, read: (offset, target) => read(offset, target).catch(unavailable) };
-}
-
-export function concatenate(files: readonly ReadableFile[]): ReadableFile {
-  const read = async (offset: number, target: Uint8Array) => {
-    let start = 0;
-    let done = 0;
-    for (const file of files) {
-      const at = offset + done - start;
-      if (done < target.length && at >= 0 && at < file.bytes) done += await file.read(at, target.subarray(done));
-      start += file.bytes;
-    }
-    return done;
-  };
-  return { bytes: files.reduce((sum, { bytes }) => sum + bytes, 0), read };
 }

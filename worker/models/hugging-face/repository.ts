@@ -1,6 +1,5 @@
 import { readdirSync, type Stats, statSync } from 'node:fs';
 import { basename, isAbsolute, join, resolve } from 'node:path';
-import type { ReadableFile } from '../../checkpoint/file.ts';
 import { wholeTensor } from '../../checkpoint/shards.ts';
 import { drainConcurrently } from '../../checkpoint/tasks/pool.ts';
 import { asUnavailable, DataUnavailableError } from '../../errors/data-unavailable.ts';
@@ -11,6 +10,7 @@ import { type Env, HubCache } from '../../io/hub/cache.ts';
 import { HubClient } from '../../io/hub/client.ts';
 import { openPinned, pinRevision } from '../../io/hub/revisions.ts';
 import { confine } from '../../io/local-files.ts';
+import type { ReadableFile } from '../../io/storage/readable-file.ts';
 import type { PretrainedSource } from '../../program/pretrained.ts';
 
 export interface DownloadProgress {

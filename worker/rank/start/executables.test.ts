@@ -11,6 +11,7 @@ import { type ListeningCoordinator, listenAsRank0 } from '../../membership/testi
 import { times } from '../context.ts';
 import { readEnvironment } from '../environment.ts';
 import { cacheDirectory, openPeerStore, openRank0Store, withMemoryCache } from './executables.ts';
+import { answersOf, type Rank0 } from './rank0.ts';
 
 const hello = { jobUid: 'job', attempt: 1, worldSize: 2, rank: 1, protocolVersion };
 const ignore = () => {};
@@ -21,21 +22,24 @@ describe('sharing executables between ranks', () => {
   let member: Member;
   let ended: PromiseWithResolvers<Error>;
   let warnings: string[];
+  let compiled: PromiseWithResolvers<Map<string, Uint8Array>>;
   const peerStore = () => openPeerStore(member, (message) => warnings.push(message));
   const offer = async (executables: readonly Uint8Array[]) => {
     const offered = new Map<string, Uint8Array>();
     const store = withMemoryCache(offered, Promise.resolve(openRank0Store('/dev/null/unwritable', ignore)));
     for (const [key, executable] of executables.entries()) await store.put(String(key), executable);
-    coordinator.offerExecutables(offered);
+    compiled.resolve(offered);
     return offered;
   };
 
   beforeEach(async () => {
     [nowMs, warnings, ended] = [0, [], Promise.withResolvers()];
+    compiled = Promise.withResolvers();
     const timing = { ...times, clock: () => nowMs, heartbeatMs: 5, heartbeatTimeoutMs: Infinity, startupMs: 60_000 };
     coordinator = await listenAsRank0({
       ...timing,
       group: { ...hello, ...timing, startDeadlineMs: timing.startupMs, mergeConstants },
+      answer: answersOf({} as Rank0, { read: () => assert.fail() }, compiled.promise),
       stopStep: () => 0,
       decide: () => assert.fail(),
     });
@@ -82,7 +86,10 @@ describe('sharing executables between ranks', () => {
     await offer([Buffer.alloc(100)]);
     const link = grpcLink(`127.0.0.1:${coordinator.port}`, credentials, { onMessage: ignore, onClosed: ignore });
     for (const other of [{ jobUid: 'other' }, { attempt: 2 }]) {
-      await assert.rejects(link.fetchExecutable({ hello: { ...hello, ...other }, key: '0' }), /FAILED_PRECONDITION/);
+      await assert.rejects(
+        link.ask({ ...hello, ...other }, { $case: 'executable', value: '0' }),
+        /FAILED_PRECONDITION/,
+      );
     }
     link.close();
   });

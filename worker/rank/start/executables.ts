@@ -70,8 +70,8 @@ export function openPeerStore(member: Member, warn: (message: string) => void): 
   return {
     async get(key) {
       try {
-        const entry = await member.fetchExecutable(key);
-        if (entry === undefined) return undefined;
+        const entry = await member.ask({ $case: 'executable', value: key });
+        if (entry.length === 0) return undefined;
         const executable = verifyChecksum(key, entry);
         if (executable === undefined) warn('an executable from rank 0 is corrupt, so this rank compiles it');
         return executable;

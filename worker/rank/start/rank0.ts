@@ -1,13 +1,16 @@
 import type { ExecutableStore } from '../../engine/engine.ts';
 import type { Rank0Questions } from '../../io/hub/rank0.ts';
+import type { Question } from '../../membership/channel.ts';
+import type { Answer } from '../../membership/coordinator.ts';
 import type { Member } from '../../membership/member.ts';
 import { RecoveryPeer } from '../../membership/recovery/service.ts';
 import { describeFolder } from '../../models/hugging-face/folder-description.ts';
 import { answerListWeights } from '../../models/hugging-face/weight-files.ts';
 import type { Attempt } from '../attempt.ts';
-import { earlierModelRequest } from '../weights/initial-weights.ts';
 import { openPinnedRevisions } from '../state/restore.ts';
+import { earlierModelRequest } from '../weights/initial-weights.ts';
 import { cacheDirectory, openPeerStore, openRank0Store } from './executables.ts';
+import type { JobTokens } from './tokens.ts';
 
 /** What rank 0 provides to all ranks for building the model: pinned revisions, file descriptions and executables. */
 export interface Rank0 extends Rank0Questions {
@@ -29,6 +32,32 @@ export function localRank0(attempt: Attempt): Rank0 {
   };
 }
 
+/**
+ * Answers the questions of the other ranks, which {@link remoteRank0} asks.
+ * @param compiled resolves to rank 0's executables, by cache key, once it has compiled its step
+ */
+export function answersOf(
+  rank0: Rank0Questions,
+  tokens: Pick<JobTokens, 'read'>,
+  compiled: Promise<ReadonlyMap<string, Uint8Array>>,
+): (question: Question) => Promise<Answer> {
+  const text = (answer = '') => [Buffer.from(answer)];
+  return async ({ $case: kind, value }) => {
+    switch (kind) {
+      case 'executable':
+        return [(await compiled).get(value) ?? new Uint8Array()];
+      case 'revision':
+        return text(await rank0.pinRevision(value.name, value.commit));
+      case 'folder':
+        return text(await rank0.describeFolder(value));
+      case 'weights':
+        return text(await rank0.listWeights(value));
+      case 'tokens':
+        return (await tokens.read(value)) ?? [];
+    }
+  };
+}
+
 /** Memoizes `answer`. All ranks then get the same answer, even if the model's files change in the meantime. */
 function answeredOnce(answer: (question: string) => Promise<string>): typeof answer {
   const answers = new Map<string, Promise<string>>();
@@ -43,10 +72,11 @@ function answeredOnce(answer: (question: string) => Promise<string>): typeof ans
  * has joined the job.
  */
 export function remoteRank0({ log, failure }: Attempt, member: Member): Rank0 {
+  const ask = async (question: Question) => new TextDecoder().decode(await failure.race(member.ask(question)));
   return {
-    pinRevision: (revision, proposed) => failure.race(member.pinRevision(revision, proposed)),
-    describeFolder: (name) => failure.race(member.describeModel('describeFolder', name)),
-    listWeights: (request) => failure.race(member.describeModel('listWeights', request)),
+    pinRevision: async (name, commit) => (await ask({ $case: 'revision', value: { name, commit } })) || undefined,
+    describeFolder: (value) => ask({ $case: 'folder', value }),
+    listWeights: (value) => ask({ $case: 'weights', value }),
     executables: openPeerStore(member, (message) => log.warn(message)),
   };
 }

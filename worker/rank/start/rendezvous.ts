@@ -132,7 +132,11 @@ async function meetRanks({ retained }: Attempt, { group, backend, build }: Parts
 }
 
 /** Connects the ranks, measures their links, and plans the all-reduce for the measured speeds. */
-async function connect({ config }: Attempt, { group, backend }: Parts, ranks: readonly PeerInfo[]): Promise<Connection> {
+async function connect(
+  { config }: Attempt,
+  { group, backend }: Parts,
+  ranks: readonly PeerInfo[],
+): Promise<Connection> {
   group.links.connecting(ranks);
   const { built, constants: measured } = await backend.connect(ranks);
   group.links.connected();

@@ -11,7 +11,7 @@ import type { TokenQuestions } from '../../io/hub/rank0.ts';
 import { joinLocation } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import type { Storage } from '../../io/storage/storage.ts';
-import type { TokenRange } from '../../membership/coordinator.ts';
+import type { TokenRange } from '../../membership/generated/control.ts';
 import type { Context } from '../context.ts';
 import { checkpointDirectory, findResumedJob } from '../state/restore.ts';
 

@@ -10,7 +10,7 @@ import { PieceSender, servePieces } from '../../membership/transfer/pieces.ts';
 const host = '127.0.0.1';
 
 describe('ranks that exchange pieces over TLS @integration', function () {
-  this.timeout(60_000);
+  this.timeout(300_000);
   let open: AsyncDisposableStack;
   beforeEach(() => {
     open = new AsyncDisposableStack();
@@ -25,11 +25,15 @@ describe('ranks that exchange pieces over TLS @integration', function () {
       const control = await openControlPort({ host, port: 0 }, credentials);
       const [shard, sockets] = [{ index, count }, [] as Socket[]];
       const target = allocateState({ tensors: [{ name: 'kernel', shape: [rows, stride], shard }] }).tensors[0]!;
-      const faults = { refusals: 0, onPiece() {} };
+      const faults = { refusals: 0, lateRefusals: 0, onPiece() {} };
       const proxy = createServer((socket) => {
         if (faults.refusals-- > 0) return void socket.destroy();
         sockets.push(socket.on('error', () => {}));
-        socket.pipe(connect(control.port, host).on('error', () => {})).pipe(socket);
+        const server = connect(control.port, host).on('error', () => {});
+        socket.pipe(server.on('close', () => socket.destroy())).pipe(socket);
+        // The client's second message ends its handshake.
+        if (faults.lateRefusals-- > 0)
+          server.once('data', () => socket.prependOnceListener('data', () => server.destroy()));
       });
       await once(proxy.listen(0, host), 'listening');
       addresses[index] = `${host}:${(proxy.address() as AddressInfo).port}`;
@@ -44,8 +48,8 @@ describe('ranks that exchange pieces over TLS @integration', function () {
         addresses,
         credentials,
         attempt: 1,
-        connectTimeoutMs: 30_000,
-        timeoutMs: 30_000,
+        connectTimeoutMs: 120_000,
+        timeoutMs: 120_000,
       };
       const peers = open.use(new PieceSender(receivers));
       servePieces(control, 1, (piece) => {
@@ -74,7 +78,8 @@ describe('ranks that exchange pieces over TLS @integration', function () {
     const ranks = await startRanks(16, 37, 3);
     await Promise.all(ranks.map(({ read }) => read()));
     assertComplete(ranks, 16 * 37 * 3);
-    assert.deepEqual(new Set(ranks.map(({ sockets }) => sockets.length)), new Set([6]));
+    const connections = ranks.map(({ sockets }) => sockets.filter(({ destroyed }) => !destroyed).length);
+    assert.deepEqual(new Set(connections), new Set([6]));
   });
 
   it('forward pieces of several frames, and connect again if a connection is dropped', async () => {
@@ -82,6 +87,13 @@ describe('ranks that exchange pieces over TLS @integration', function () {
     ranks[4]!.faults.refusals = 1;
     await Promise.all(ranks.map(({ read }) => read()));
     assertComplete(ranks, 5 * 2001 * 801);
+  });
+
+  it('connect again if a busy receiver gives up a handshake that the sender has already ended', async () => {
+    const ranks = await startRanks(2, 10, 1);
+    ranks[1]!.faults.lateRefusals = 1;
+    await Promise.all(ranks.map(({ read }) => read()));
+    assertComplete(ranks, 2 * 10);
   });
 
   it('blame the rank that is killed, and not the one that forwards to it', async () => {

@@ -115,7 +115,9 @@ function reportProblems(facts: Facts, { log }: Loader, warned: Set<string>): voi
   const ofFrozen = facts.damage.filter(({ path, part }) => path === checkpoint?.path && part === 'frozen');
   const messages = [
     ...skipped.map(({ path, reason }) => `checkpoint ${path} is not used: ${reason}`),
-    ...ofFrozen.map(({ reason }) => `the frozen weights are initialized again, since their file is unusable: ${reason}`),
+    ...ofFrozen.map(
+      ({ reason }) => `the frozen weights are initialized again, since their file is unusable: ${reason}`,
+    ),
   ];
   for (const message of messages) if (!warned.has(message)) log.warn(message);
   for (const message of messages) warned.add(message);

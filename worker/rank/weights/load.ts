@@ -1,5 +1,5 @@
-import type { JobIdentity } from '../../checkpoint/identity.ts';
 import { splitFrozen } from '../../checkpoint/frozen.ts';
+import type { JobIdentity } from '../../checkpoint/identity.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
 import type { TensorSpec } from '../../graph/saved-model.ts';
@@ -15,12 +15,12 @@ import { jobStorage } from '../state/job-storage.ts';
 import type { Restored } from '../state/restore.ts';
 import type { ShardGroup } from '../state/shard-group.ts';
 import { checkBaseFiles, identifyBaseFiles, loadBaseModel } from './base-model.ts';
-import { findReaders } from './readers.ts';
-import { findStoredFacts } from './stored-facts.ts';
 import { fillState, type Loader } from './fill-state.ts';
 import { initializeWeights } from './initial-weights.ts';
 import type { ModelFiles, WeightsPlan } from './plan.ts';
 import type { PretrainedFiles } from './pretrained-files.ts';
+import { findReaders } from './readers.ts';
+import { findStoredFacts } from './stored-facts.ts';
 
 export interface WeightsRequest {
   built: BuildSummary;

@@ -35,7 +35,11 @@ function checkpointOf(jobUid: string, step: number, header: Partial<Layout> = {}
   return { path: `/c/${jobUid}/1/step-${step}.safetensors`, attempt: 1, step, layout };
 }
 
-const stored = (uid: string, checkpoints: StoredJob['checkpoints']): StoredJob => ({ directory: '/c', uid, checkpoints });
+const stored = (uid: string, checkpoints: StoredJob['checkpoints']): StoredJob => ({
+  directory: '/c',
+  uid,
+  checkpoints,
+});
 
 function factsOf(changes: Partial<Facts>, { worldSize = 1, resumeFrom = undefined as string | undefined } = {}): Facts {
   const training = { steps: lastStep, program: {}, parameters: {} };
@@ -88,7 +92,8 @@ function settle(world: World) {
   const conditions = new Map<string, string>();
   const jobOf = (uid: string, found: World['own']) => {
     const checkpoints = found.map(({ step, condition }) => {
-      const frozen = world.frozen === 'none' ? {} : { [world.frozen === 'stored' ? 'frozen' : 'referenced']: layout.frozen };
+      const frozen =
+        world.frozen === 'none' ? {} : { [world.frozen === 'stored' ? 'frozen' : 'referenced']: layout.frozen };
       const file = checkpointOf(uid, step, { ...frozen, ...(condition === 'foreign' && { jobUid: 'foreign' }) });
       conditions.set(file.path, condition);
       return condition === 'header' ? { ...file, layout: undefined, problem: 'truncated' } : file;
