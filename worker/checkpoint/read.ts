@@ -42,8 +42,8 @@ export async function findCheckpoints(
 }
 
 /**
- * Fills the trained tensors or the stored frozen weights of `state` from a checkpoint, and verifies them. If `state` has
- * shards, all ranks must call it concurrently. See {@link loadTensors}.
+ * Fills the trained tensors or the stored frozen weights of `state` from a checkpoint, and verifies them. If `state`
+ * has shards, all ranks must call it concurrently. See {@link loadTensors}.
  * @returns the reason if a file is missing or corrupt
  * @throws StorageError
  */

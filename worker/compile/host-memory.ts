@@ -4,6 +4,7 @@ import { type Bucket, gradientBuckets } from '../communication/types.ts';
 import { feedSpecs } from '../data/batch.ts';
 import { queueSize } from '../data/queue.ts';
 import type { Graph } from '../graph/graph.ts';
+import { readBufferBytes } from '../models/files/sharded-reading.ts';
 import { planRounds, stagingBytes } from './base-weights.ts';
 import { communicationBytes } from './budget/peak.ts';
 import type { Strategy } from './budget/strategy.ts';
@@ -28,7 +29,7 @@ interface State {
 
 /**
  * Estimates the host memory for the runtime ({@link runtimeBytes}), the training state, an in-memory snapshot of that
- * state, and the buffers for loading or exporting weights.
+ * state, XLA's pinned pool, and the buffers for loading or exporting weights.
  */
 export function stateHostBytes(state: State, { worldSize, ranksPerPod, device, precision }: Machine): number {
   const layout = stateLayout(state);
@@ -36,14 +37,22 @@ export function stateHostBytes(state: State, { worldSize, ranksPerPod, device, p
   // At most two ranks hold the in-memory snapshot. Count it for every rank anyway, since all pods request equal memory.
   const snapshotBytes = worldSize === 1 || shardCount(layout) ? 0 : totalBytes(layout.tensors);
   const typed = referenced.map((each) => ({ ...each, isBfloat16: precision === 'bfloat16' && each.shape.length > 1 }));
-  // On a GPU, count the buffer for loading weights twice, because XLA copies it into page-locked memory for the upload.
-  const loadBytes = (device === 'gpu' ? 2 : 1) * stagingBytes(planRounds(typed));
+  const stagedBytes = stagingBytes(planRounds(typed));
+  // The buffers for reading other initial weights are not counted. They are in use before the optimizer state is.
+  const loadBytes = stagedBytes + Math.min(readBufferBytes, 2 * totalBytes(referenced));
+  const held = [...layout.tensors, ...stored];
+  const largestUploadBytes = held.reduce((most, each) => Math.max(most, totalBytes([each])), stagedBytes);
+  const poolBytes = device === 'gpu' ? pinnedPoolBytes(largestUploadBytes) : 0;
   // To export sharded weights, rank 0 holds one whole tensor at a time. A pod needs that memory only once, and this
   // estimate is per rank, so divide by the ranks per pod.
   const largestBytes = allTensors(state.initializers).reduce((most, each) => Math.max(most, totalBytes([each])), 0);
   const exportBytes = hasShardedWeights(layout) ? Math.ceil(largestBytes / ranksPerPod) : 0;
-  const heldBytes = totalBytes([...layout.tensors, ...stored]);
-  return runtimeBytes[device] + heldBytes + snapshotBytes + Math.max(loadBytes, exportBytes);
+  return runtimeBytes[device] + totalBytes(held) + snapshotBytes + poolBytes + Math.max(loadBytes, exportBytes);
+}
+
+/** XLA copies each upload to a GPU through a pool of pinned memory, which grows in powers of two and never shrinks. */
+function pinnedPoolBytes(largestUploadBytes: number): number {
+  return 2 ** Math.ceil(Math.log2(largestUploadBytes));
 }
 
 interface Step {

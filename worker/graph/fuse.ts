@@ -48,9 +48,9 @@ function readerCounts(graph: Graph): Map<ValueId, number> {
 
 const fusedKernel: Readonly<Record<string, string>> = { Conv2D: 'FusedConv2D', BatchMatMul: '_FusedMatMul' };
 
-/** Conv2D or BatchMatMul, followed by Add of a bias. */
+/** Conv2D or BatchMatMul, followed by Add of a bias. A sum that must be float32 stays apart from a bfloat16 matmul. */
 const bias: FusionRule = (graph, node, soleProducer) => {
-  if (node.kernel !== 'Add') return undefined;
+  if (node.kernel !== 'Add' || node.attrs['isFloat32']) return undefined;
   const a = node.inputs['a'] as ValueId;
   const b = node.inputs['b'] as ValueId;
   const replaced = soleProducer(a);

@@ -49,6 +49,7 @@ const named: readonly Item[] = [
   tests('two-levels', /shard in two levels/, 420, { minMemoryGiB: 20 }),
   tests('experts', /mixture of experts/, 420),
   tests('sinks-and-latent', /^sinks and latent attention/, 120),
+  tests('bfloat16', /^BFloat16 against autocast/, 600, peft),
   tests('sharded-qlora', /^the chat example.* with sharded-qlora on/, 300),
   tests('five-kills', /despite five kills/, 420, { minMemoryGiB: 70 }),
   tests('cut-link', /whose link is cut/, 300, { minMemoryGiB: 20 }),

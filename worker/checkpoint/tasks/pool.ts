@@ -8,7 +8,7 @@ import { chunkBytes, type PackedTensor, packTensor, smallStateBytes, totalBytes 
 import { runTask, type Task, type TaskResults } from './task.ts';
 
 /** More threads would not help, because 8 threads already hash data faster than most storage can write it. */
-const maxThreads = 8;
+export const maxThreads = 8;
 const minBytesPerThread = 256 << 20;
 const idleTimeoutMs = 5000;
 /** The size of one read while hashing a file. S3 splits a read of this size into concurrent requests. */

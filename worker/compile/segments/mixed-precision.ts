@@ -26,6 +26,7 @@ const activationOutputs: Readonly<Record<string, number>> = {
  * - Frozen matrices and filters are stored in bf16, since no small update has to be added to them. The `gathered`
  *   copies of sharded matrices are also bf16. Packed NF4 weights keep the type f32, which preserves their bits.
  * - A matmul with the attribute `isFloat32` has f32 weights and results. MoE routers use this attribute.
+ * - An Add with that attribute has an f32 result. Recurrent layers use it for their states and time steps.
  * - Other weights, reductions, softmax and sums of weight gradients are f32.
  * - All ops between the model's last matmul or convolution and that op's gradient are f32. These ops include the loss.
  */
@@ -46,7 +47,9 @@ export function assignElementTypes(
     ),
   );
   const ofRouters = new Set(
-    graph.nodes.flatMap((node) => (node.attrs['isFloat32'] ? inputsOf(node).map((id) => rootOf(graph, id)) : [])),
+    graph.nodes
+      .filter((node) => node.attrs['isFloat32'] && isContraction(node))
+      .flatMap((node) => inputsOf(node).map((id) => rootOf(graph, id))),
   );
   const frozen = graph.constants.flatMap(({ value, weight }) =>
     weight === undefined || exact.has(weight) ? [] : value,
@@ -82,7 +85,8 @@ export function isMatrix({ shape, dtype }: Value): boolean {
  * Whether a node converts bf16 inputs to float32 first. Loss nodes do, because losses such as SSIM subtract nearly
  * equal products, which bf16 turns into noise. The fused cross-entropy is exempt: it converts the logits internally.
  */
-export function computesInFloat32({ isLoss, kernel }: Node): boolean {
+export function computesInFloat32({ isLoss, kernel, attrs }: Node): boolean {
+  if (kernel === 'Add' && attrs['isFloat32']) return true;
   return isLoss === true && !/^(Reshape|SoftmaxCrossEntropy)/.test(kernel);
 }
 

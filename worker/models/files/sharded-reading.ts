@@ -1,7 +1,7 @@
 import { distribute, type Peers, type Piece, pieceOf, type RankRange } from '../../checkpoint/pieces.ts';
 import { type ElementRange, rangeOf } from '../../checkpoint/shards.ts';
 import { chunkBytes, floatsIn } from '../../checkpoint/state-buffer.ts';
-import { drainConcurrently, poolFor, type RunTask } from '../../checkpoint/tasks/pool.ts';
+import { drainConcurrently, maxThreads, poolFor, type RunTask } from '../../checkpoint/tasks/pool.ts';
 import { isStack, nf4BlockSize, nf4Runs } from '../../engine/nf4.ts';
 import { elementsOf, type Floats } from '../../engine/tensor.ts';
 import type { HostTensor, Shard } from '../../graph/saved-model.ts';
@@ -65,6 +65,9 @@ function rangesOf(group: readonly SourceTensor[], maxElements: number): readonly
 
 /** The limit on the total buffer size of concurrent reads. A single read may exceed the limit. */
 const maxBufferBytes = 512 << 20;
+
+/** The size of the read buffers of a rank with eight cores or more. Each thread has two buffers. */
+export const readBufferBytes = 2 * maxThreads * chunkBytes;
 
 export interface LoadOptions {
   targets: readonly HostTensor[];

@@ -103,7 +103,7 @@ export class ComputeLink {
     await this.#request({ kind: 'uploadBase', state: { tensors } }, 'baseDone');
   }
 
-  /** Pins the memory that checkpoints are copied to. Call before {@link train}. It may take a minute for a large state. */
+  /** Pins the memory that checkpoints are copied to. Call before {@link train}. */
   async pin(state: TrainingState): Promise<void> {
     await this.#request({ kind: 'pin', state }, 'pinned');
   }

@@ -28,8 +28,8 @@ export interface Backend {
   connect: (ranks: readonly PeerInfo[]) => Promise<ConnectResult>;
   open: (plan: AllReducePlan, constants: LinkConstants) => Promise<GradientAllReduce>;
   /**
-   * Overwrites tensors with rank 0's values. All ranks must call it, but they may arrive at any time: the collective and
-   * its timeout begin only when the last rank has called. If unset, tensors are sent over gRPC.
+   * Overwrites tensors with rank 0's values. All ranks must call it, but they may arrive at any time: the collective
+   * and its timeout begin only when the last rank has called. If unset, tensors are sent over gRPC.
    */
   broadcast?: ComputeLink['broadcast'];
   /** Called when `rank` is lost. Wakes all threads that are blocked waiting for a peer. */

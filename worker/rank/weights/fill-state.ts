@@ -28,7 +28,7 @@ export interface Loader {
   files: FileAccess;
   /** Set if the state is sharded. */
   peers: Peers | undefined;
-  /** Resolves to every rank's `value` once all ranks have called it. It has no timeout while any rank makes progress. */
+  /** Resolves to every rank's `value` once all ranks have called it. It waits as long as a rank makes progress. */
   allGather: (value: string) => Promise<readonly string[]>;
   /** Called on rank 0 only. */
   gatherFacts: (damage: readonly Damage[]) => Promise<Omit<Facts, 'damage' | 'readers'>>;

@@ -46,8 +46,8 @@ export interface LoadedWeights extends Restored {
 }
 
 /**
- * Loads this rank's weights as rank 0 plans it (see plan.ts): first the state buffer, and then the base model. All ranks
- * must call it concurrently.
+ * Loads this rank's weights as rank 0 plans it (see plan.ts): first the state buffer, and then the base model. All
+ * ranks must call it concurrently.
  * @throws WorkerError, StorageError or AllReduceError
  */
 export async function loadWeights(attempt: Attempt, request: WeightsRequest): Promise<LoadedWeights> {

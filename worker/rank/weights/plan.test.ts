@@ -70,7 +70,7 @@ const files = fc.uniqueArray(
   { maxLength: 4, selector: ({ step }) => step },
 );
 
-/** What is true of a job. The planner learns of corrupt tensors and of the ranks' files only by asking or by failing. */
+/** What is true of a job. The planner learns of the ranks' files by asking, and of corrupt tensors by failing. */
 const worlds = fc.record({
   own: files,
   earlier: fc.option(files, { nil: undefined, freq: 2 }),

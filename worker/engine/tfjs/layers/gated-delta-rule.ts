@@ -1,7 +1,7 @@
 import * as tf from '@tensorflow/tfjs-core';
 import { initializers, type LayerVariable, type Shape } from '@tensorflow/tfjs-layers';
 import { ConfiguredLayer, type Initializer, type LayerOptions } from './configured-layer.ts';
-import { Chunks, causalConvolution, squareMask, zeroForPadding } from './recurrence.ts';
+import { addInFloat32, Chunks, causalConvolution, squareMask, zeroForPadding } from './recurrence.ts';
 import { silu } from './swi-glu.ts';
 
 export interface GatedDeltaRuleOptions extends LayerOptions {
@@ -47,7 +47,7 @@ export class GatedDeltaRule extends ConfiguredLayer<GatedDeltaRuleOptions> {
       const factor = tf.mul(tf.rsqrt(tf.add(tf.sum(tf.square(rows), -1, true), 1e-6)), scale);
       return heads(tf.tile(tf.mul(rows, factor), [1, b.shape[2]! / numKeyHeads, 1]));
     };
-    const logDecay = tf.mul(tf.softplus(tf.add(a, this.stepBias.read())), tf.neg(tf.exp(this.logRate.read())));
+    const logDecay = tf.mul(tf.softplus(addInFloat32(a, this.stepBias.read())), tf.neg(tf.exp(this.logRate.read())));
     const chunks = new Chunks(zeroForPadding(logDecay), positions);
     const tokens = [normalized(q, keyHeadDim ** -0.5), normalized(k, 1), heads(v), zeroForPadding(tf.sigmoid(b))];
     return chunks.join(deltaRule(chunks, tokens.map((x) => chunks.split(x)) as [...Three, tf.Tensor]));

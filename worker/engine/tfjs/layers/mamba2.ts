@@ -1,7 +1,7 @@
 import * as tf from '@tensorflow/tfjs-core';
 import { initializers, type LayerVariable, type Shape } from '@tensorflow/tfjs-layers';
 import { ConfiguredLayer, type Initializer, type LayerOptions } from './configured-layer.ts';
-import { Chunks, causalConvolution, zeroForPadding } from './recurrence.ts';
+import { addInFloat32, Chunks, causalConvolution, zeroForPadding } from './recurrence.ts';
 import { silu } from './swi-glu.ts';
 
 export interface Mamba2Options extends LayerOptions {
@@ -79,7 +79,7 @@ export class Mamba2 extends ConfiguredLayer<Mamba2Options> {
 
   private timeSteps(dt: tf.Tensor): tf.Tensor {
     const { minTimeStep = 0, maxTimeStep } = this.options;
-    const steps = tf.softplus(tf.add(dt, this.stepBias.read()));
+    const steps = tf.softplus(addInFloat32(dt, this.stepBias.read()));
     const raised = minTimeStep > 0 ? tf.maximum(steps, minTimeStep) : steps;
     return maxTimeStep === undefined ? raised : tf.minimum(raised, maxTimeStep);
   }

@@ -34,6 +34,14 @@ export function zeroForPadding(x: tf.Tensor): tf.Tensor {
 }
 
 /**
+ * A sum that stays in float32 under mixed precision, even if a term is bfloat16. States and time steps need it. A state
+ * in bfloat16 would ignore a decay above 0.998, and a time step would be off by up to 1.6 %.
+ */
+export function addInFloat32(a: tf.Tensor, b: tf.Tensor): tf.Tensor {
+  return tf.engine().runKernel<tf.Tensor>('Add', { a, b }, { isFloat32: true });
+}
+
+/**
  * The same chunk length as in the flash-linear-attention library. Longer chunks need more memory per chunk, but there
  * are fewer chunks to process.
  */
@@ -152,7 +160,7 @@ function mapUpdate({ decay, matrix, offset }: Update, map: (x: tf.Tensor) => tf.
 
 function applyUpdate({ decay, matrix, offset }: Update, state: tf.Tensor): tf.Tensor {
   const decayed = tf.mul(state, decay);
-  return tf.addN(matrix ? [decayed, tf.matMul(matrix, state), offset] : [decayed, offset]);
+  return addInFloat32(matrix ? addInFloat32(decayed, tf.matMul(matrix, state)) : decayed, offset);
 }
 
 /**

@@ -217,6 +217,8 @@ describe('the choice of an attention kernel', () => {
     [{ headSize: 256, computeCapability: 12 }, /at most 128/],
     [{ queries: 32, causal: true, window: 4 }, /as many keys as queries/],
     [{ keys: 25, masked: true, computeCapability: 8 }, /must be even, but are 16 and 25/],
+    [{ keys: 64, masked: true }, /NaN for the sequence length 64/],
+    [{ queries: 192, keys: 192, causal: true, packed: true }, /NaN for the sequence length 192/],
     [{ cudnnRefusal: 'no engine' }, /cuDNN refused it: no engine/],
     [{ queries: 1 }, /more than one query/],
     [{ precision: 'tf32' }, /BFloat16/],
