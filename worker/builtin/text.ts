@@ -8,6 +8,7 @@ import type { Corpus } from '../data/text/corpus.ts';
 import { planPairs } from '../data/text/packing.ts';
 import { packedShape, type SampleOptions, type SampleShape } from '../data/text/samples.ts';
 import { openCorpus } from '../data/text/text-dataset.ts';
+import { mayReturnNanWithMask } from '../engine/attention-choice.ts';
 import { DataUnavailableError } from '../errors/data-unavailable.ts';
 import { causalModelTypes } from '../models/hugging-face/config.ts';
 import type { IndexedDataset } from '../program/define.ts';
@@ -166,14 +167,15 @@ function commonShape(
 const tokensOf = ({ ends }: Corpus) => ends.at(-1) ?? 0;
 const hasPairs = ({ formats }: Corpus) => formats[0] === 'preference';
 
-/** The length of the longest sequence or preference pair, rounded up to a multiple that suits tensor cores. */
+/** The length of the longest sequence or preference pair, rounded up to suit tensor cores and cuDNN. */
 function paddedLengthOf(corpus: Corpus): number {
   const { ends } = corpus;
   const longest = hasPairs(corpus)
     ? sharedAcrossThreads(`longest pair ${corpus.checksum}`, () => planPairs(corpus, everything).longest)
     : ends.reduce((most, end, at) => Math.max(most, end - (ends[at - 1] ?? 0) - 1), 0);
   const multiple = longest > 256 ? 64 : 8;
-  return multiple * Math.max(1, Math.ceil(longest / multiple));
+  const length = multiple * Math.max(1, Math.ceil(longest / multiple));
+  return mayReturnNanWithMask(length) ? length + multiple : length;
 }
 
 const everything = { sequenceLength: Infinity, includes: () => true };

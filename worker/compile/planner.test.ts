@@ -349,9 +349,11 @@ describe('Planner', function () {
   it('predicts host memory for a share of a sharded state, one tensor of the export, and no snapshot', async () => {
     const [sharded, replicated] = [await plan({ sharding: 'Optimizer' }), await plan({})];
     assert.equal(hostBytes(replicated, worldSize) - hostBytes(replicated, 1), 3 * weightBytes);
+    // XLA's pinned pool holds a shard of one layer instead of the layer.
+    const smallerPool = (1 - 1 / worldSize) / layers;
     assert.equal(
       hostBytes(sharded, worldSize) - hostBytes(replicated, 1),
-      (3 / worldSize - 3 + 1 / layers) * weightBytes,
+      (3 / worldSize - 3 + 1 / layers - smallerPool) * weightBytes,
     );
   });
 });

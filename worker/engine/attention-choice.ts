@@ -68,11 +68,17 @@ export function chooseAttention(
   // JAX requires even sequence lengths with a bias. Hopper is exempt, because odd lengths pass tests on an H200.
   if (!isHopper && (queries % 2 !== 0 || keys % 2 !== 0))
     return plain(`with a mask or packing, the sequence lengths must be even, but are ${queries} and ${keys}`);
-  // With a bias, Hopper's backward kernel does not mask the padding of a half-filled last tile of 128 keys. The
-  // gradient of the queries is then NaN if all scores of a query are below -88.7 (pytorch/pytorch#196678).
-  if (isHopper && keys % 128 === 64)
+  if (isHopper && mayReturnNanWithMask(keys))
     return plain(`with a mask or packing, cuDNN can return NaN for the sequence length ${keys}; use ${keys + 8}`);
   return { kernel: 'cudnn', masking: 'bias' };
+}
+
+/**
+ * With a bias, cuDNN's backward kernel for Hopper does not mask the padding of a half-filled last tile of 128 keys. The
+ * gradient of a query is then NaN if all its scores are below -88.7 (pytorch/pytorch#196678).
+ */
+export function mayReturnNanWithMask(keys: number): boolean {
+  return keys % 128 === 64;
 }
 
 /**

@@ -285,7 +285,10 @@ function nothingToResume({ config, job, earlierJob }: Facts, skipped: readonly S
   const name = config.checkpoint.resumeFrom!;
   // A job that was found by its name has checkpoints, so only a job from spec.dependsOn can lack them.
   if (earlierJob?.checkpoints.length === 0)
-    return { reason: 'NothingToResume', message: goneResultMessage(earlierJob.directory, { name, uid: earlierJob.uid }) };
+    return {
+      reason: 'NothingToResume',
+      message: goneResultMessage(earlierJob.directory, { name, uid: earlierJob.uid }),
+    };
   const missing = isS3(name)
     ? `${name} has no checkpoint, or is neither DIRECTORY/models/NAMESPACE/NAME nor DIRECTORY/UID`
     : missingJobMessage(job.directory, { namespace: config.job.namespace, name });
