@@ -138,7 +138,7 @@ export class Checkpointer {
   #vote(isWanted: boolean): boolean {
     if (this.#voteBucket === undefined) return isWanted;
     if (this.#endVote()) return true;
-    this.#request.reducer.submitCounts(this.#voteBucket, Float32Array.of(Number(isWanted)));
+    this.#request.reducer.submitValues(this.#voteBucket, Float32Array.of(Number(isWanted)));
     this.#isVoting = true;
     return false;
   }
@@ -146,6 +146,6 @@ export class Checkpointer {
   #endVote(): boolean {
     const wasVoting = this.#isVoting;
     this.#isVoting = false;
-    return wasVoting && this.#request.reducer.awaitCounts(this.#voteBucket!)[0] !== 0;
+    return wasVoting && this.#request.reducer.awaitValues(this.#voteBucket!)[0] !== 0;
   }
 }

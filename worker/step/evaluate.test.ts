@@ -7,11 +7,11 @@ function withPeer(peerVote: () => readonly number[]) {
   const buckets = withVotes([{ id: 0, layer: 1, elements: 16, parts: [], phase: 'all-gather' }]);
   const votes: number[][] = [];
   const reducer = {
-    submitCounts(bucket: number, counts: Float32Array) {
+    submitValues(bucket: number, counts: Float32Array) {
       assert.equal(counts.length, buckets[bucket]!.elements);
       votes.push([...counts]);
     },
-    awaitCounts: () => Float32Array.from(peerVote(), (vote, at) => vote + votes.at(-1)![at]!),
+    awaitValues: () => Float32Array.from(peerVote(), (vote, at) => vote + votes.at(-1)![at]!),
   };
   const options = { training: { gathers: {}, buckets }, evaluation: { batchSize: 4 }, context: { reducer } };
   return { evaluator: new Evaluator(options as unknown as EvaluatorOptions), votes };

@@ -154,8 +154,8 @@ export class Evaluator {
   #sumVotes({ hasBatch = false, isStopped = false, isCompiling = false }) {
     const { training, context } = this.#options;
     const { validationVote } = shardingOf(training.buckets)!;
-    context.reducer.submitCounts(validationVote, Float32Array.from([hasBatch, isStopped, isCompiling], Number));
-    const [batches, stops, compilations] = context.reducer.awaitCounts(validationVote);
+    context.reducer.submitValues(validationVote, Float32Array.from([hasBatch, isStopped, isCompiling], Number));
+    const [batches, stops, compilations] = context.reducer.awaitValues(validationVote);
     return { hasBatch: batches !== 0, isStopped: stops !== 0, isCompiling: compilations !== 0 };
   }
 

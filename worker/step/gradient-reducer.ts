@@ -18,7 +18,8 @@ export interface BucketRegion {
 /**
  * All-reduces gradients, like the `Reducer` of PyTorch DDP. `HostReducer` works in host memory, and `DeviceReducer`
  * between GPUs. For each bucket, call `markReady` for every part and then `submit`. In the next step, call `await` and
- * then `reducedGradient` or `copyBack`. All ranks must submit buckets in the same order.
+ * then `copyBack`, or with an eager engine {@link HostReducer.reducedGradient}. All ranks must submit buckets in the
+ * same order.
  */
 export interface GradientReducer {
   /** The clock that times both the computation and the all-reduces of {@link transferOf}. */
@@ -37,14 +38,15 @@ export interface GradientReducer {
    * bucket was submitted with `isTimed`.
    */
   transferOf(bucket: number): Transfer | undefined;
-  /** Returns a part of the reduced bucket. Only an eager engine calls it, after `await`. */
-  reducedGradient(part: BucketRegion): Float32Array;
   /** Ensures that `buffer` holds these consecutive reduced buckets. Only the XLA engine calls it, after `await`. */
   copyBack(buckets: readonly number[], buffer: Handle): void;
-  /** Starts the all-reduce of the loss terms' denominators, such as the number of unmasked tokens. */
-  submitCounts(bucket: number, counts: Float32Array): void;
-  /** Blocks until the counts are summed over all ranks. Throws AllReduceError. */
-  awaitCounts(bucket: number): Float32Array;
+  /**
+   * Starts summing a few values of the host over all ranks, such as the denominators of the loss, votes or timings.
+   * Each kind of values has its own bucket.
+   */
+  submitValues(bucket: number, values: Float32Array): void;
+  /** Blocks until the values are summed, and returns the sums. Throws AllReduceError. */
+  awaitValues(bucket: number): Float32Array;
   /**
    * Throws AllReduceError if an all-reduce failed. After reading data from a GPU, call this method to confirm that the
    * data is valid.
@@ -95,6 +97,7 @@ export class HostReducer implements GradientReducer {
     return this.#allReduce.transfer(bucket);
   }
 
+  /** Returns a part of a reduced bucket, without copying it. Call it after `await`. */
   reducedGradient({ bucket, offset, length }: BucketRegion): Float32Array {
     return this.#allReduce.reduced(bucket).subarray(offset, offset + length) as Float32Array;
   }
@@ -107,12 +110,12 @@ export class HostReducer implements GradientReducer {
     }
   }
 
-  submitCounts(bucket: number, counts: Float32Array): void {
-    this.#allReduce.outgoing(bucket).set(counts);
+  submitValues(bucket: number, values: Float32Array): void {
+    this.#allReduce.outgoing(bucket).set(values);
     this.submit(bucket);
   }
 
-  awaitCounts(bucket: number): Float32Array {
+  awaitValues(bucket: number): Float32Array {
     this.await(bucket);
     return this.#allReduce.reduced(bucket).slice() as Float32Array;
   }
@@ -122,6 +125,12 @@ export class HostReducer implements GradientReducer {
   waitedSeconds(): number {
     return 0;
   }
+}
+
+/** Returns the reducer of an eager engine, whose gradients are always reduced in host memory. */
+export function asHostReducer(reducer: GradientReducer): HostReducer {
+  if (reducer instanceof HostReducer) return reducer;
+  throw new Error('the reduced gradients are not in host memory: the plan is wrong');
 }
 
 /**
@@ -140,7 +149,7 @@ export interface DeviceSchedule {
  * All-reduces gradient buffers in place, directly between GPUs. At first, each bucket's all-reduce starts as soon as
  * the bucket is ready. After a few backward passes, the ranks average the times at which each bucket became ready. From
  * then on, the ranks use the order that `planLaunches` derives from these times. The host blocks only while it collects
- * these times, and in `awaitCounts`.
+ * these times, and in `awaitValues`.
  */
 export class DeviceReducer implements GradientReducer {
   readonly clock: StepClock;
@@ -197,20 +206,16 @@ export class DeviceReducer implements GradientReducer {
     return launches && { started: launches[0]!.started, ended: launches.at(-1)!.ended, launches };
   }
 
-  reducedGradient(): never {
-    throw new Error('reduced gradients stay on the GPU: the plan is wrong');
-  }
-
   copyBack(): void {} // reduced in place
 
-  submitCounts(bucket: number, counts: Float32Array): void {
-    this.#allReduce.startFromHost(bucket, counts);
+  submitValues(bucket: number, values: Float32Array): void {
+    this.#allReduce.startFromHost(bucket, values);
   }
 
-  awaitCounts(bucket: number): Float32Array {
-    const counts = this.#allReduce.awaitOnHost(bucket);
+  awaitValues(bucket: number): Float32Array {
+    const sums = this.#allReduce.awaitOnHost(bucket);
     this.check();
-    return counts;
+    return sums;
   }
 
   check(): void {
@@ -266,8 +271,8 @@ export class DeviceReducer implements GradientReducer {
     const medians = gradients.map(
       (_, at) => this.#readySeconds.map((pass) => pass[at]!).toSorted((a, b) => a - b)[timedPasses.count >> 1]!,
     );
-    this.submitCounts(this.#buckets.length, Float32Array.from(medians));
-    const sums = this.awaitCounts(this.#buckets.length);
+    this.submitValues(this.#buckets.length, Float32Array.from(medians));
+    const sums = this.awaitValues(this.#buckets.length);
     const buckets = gradients.map((bucket, at) => ({ ...bucket, readySeconds: sums[at]! / plan.worldSize }));
     return planLaunches({ buckets, ...linkInputs(plan, constants) });
   }

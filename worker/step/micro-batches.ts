@@ -131,13 +131,13 @@ export class MicroBatchSource {
       microBatches.push({ data, firstCount: ownCounts[0]! });
       counts = counts.map((count, term) => count + ownCounts[term]!);
     }
-    if (plan.bucket !== undefined) reducer.submitCounts(plan.bucket.id, counts);
+    if (plan.bucket !== undefined) reducer.submitValues(plan.bucket.id, counts);
     return { microBatches, counts };
   }
 
   #globalCounts({ counts }: CountedBatch): Float32Array {
     const { bucket } = this.#request.training.counts!;
-    return bucket === undefined ? counts : this.#request.reducer.awaitCounts(bucket.id);
+    return bucket === undefined ? counts : this.#request.reducer.awaitValues(bucket.id);
   }
 
   #count({ graph, schedule }: CountPlan, feeds: Feeds): Float32Array {

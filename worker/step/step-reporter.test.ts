@@ -54,7 +54,7 @@ describe("a rank's own loss", () => {
       engine,
     });
     // Of the 10 tokens of each step, this rank has 3 and then 4.
-    const reducer = Object.assign(singleRankReducer(training), { awaitCounts: () => Float32Array.of(10) });
+    const reducer = Object.assign(singleRankReducer(training), { awaitValues: () => Float32Array.of(10) });
     const steps = postedOf(await trainSingleRank(training, { steps: 2, worldSize: 2, reducer }), 'step');
     const relative = (loss = Number.NaN) => Number((loss / Math.log(3)).toFixed(5));
     assert.deepEqual(

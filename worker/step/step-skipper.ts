@@ -2,6 +2,7 @@ import { gradientBuckets } from '../communication/types.ts';
 import { allFinite, elementsOf } from '../engine/tensor.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
 import type { Event, Schedule } from '../memory/event.ts';
+import { asHostReducer } from './gradient-reducer.ts';
 import type { RunRequest } from './messages.ts';
 import { readNow } from './readers.ts';
 import type { Reading, StepContext } from './step-context.ts';
@@ -70,8 +71,8 @@ export class StepSkipper {
     const { reducer } = context;
     const { exposedSeconds } = trainStep(this.#waits, context, [], step);
     const hasFiniteGradients = this.#checkGradients(context, step);
-    reducer.submitCounts(this.#voteBucket, Float32Array.of(Number(this.#foundNonFinite || !hasFiniteGradients)));
-    if (reducer.awaitCounts(this.#voteBucket)[0] === 0) {
+    reducer.submitValues(this.#voteBucket, Float32Array.of(Number(this.#foundNonFinite || !hasFiniteGradients)));
+    if (reducer.awaitValues(this.#voteBucket)[0] === 0) {
       trainStep(this.#updates, context, [], step);
       this.#averages = this.#copyAverages();
     } else {
@@ -87,7 +88,7 @@ export class StepSkipper {
       return Boolean(read[0]?.data[0]);
     }
     const sums = gradientBuckets(buckets).map(({ id, elements }) =>
-      context.reducer.reducedGradient({ bucket: id, offset: 0, length: elements }),
+      asHostReducer(context.reducer).reducedGradient({ bucket: id, offset: 0, length: elements }),
     );
     const nonFinite = sums.filter((sum) => !allFinite(sum));
     // Fill each bucket that contains NaN or infinity with zeros. Later steps overwrite the gradients in a bucket, but

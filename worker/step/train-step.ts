@@ -4,6 +4,7 @@ import type { Feed, Node, RandomInput, Value } from '../graph/graph.ts';
 import { sampleInto, uniformOf } from '../graph/random-input.ts';
 import type { Event, Schedule } from '../memory/event.ts';
 import { withEvent } from '../memory/explain.ts';
+import { asHostReducer } from './gradient-reducer.ts';
 import type { StepRecorder } from './recorder.ts';
 import type { Reading, StepContext } from './step-context.ts';
 
@@ -87,9 +88,9 @@ const handlers: {
     result.exposedSeconds += reducer.await(bucket, timesWaits);
   },
   update: (event, { optimizer, reducer }, { step }) =>
-    optimizer.update(event.variable, reducer.reducedGradient(event), step - 1, event.first, event.pass),
+    optimizer.update(event.variable, asHostReducer(reducer).reducedGradient(event), step - 1, event.first, event.pass),
   average: (event, { optimizer, reducer }, { step }) =>
-    optimizer.average(event.variable, reducer.reducedGradient(event), step - 1, event.first),
+    optimizer.average(event.variable, asHostReducer(reducer).reducedGradient(event), step - 1, event.first),
   copyBack: ({ value, buckets }, { reducer, ledger }) => reducer.copyBack(buckets, ledger.handleOf(value)),
   constrain: ({ variable }, context, { step }) => context.constrain(variable, step),
 

@@ -60,10 +60,9 @@ async function stubbedReducer({ buckets, request: { engine } }: CompiledTraining
     },
     await: () => 0,
     transferOf: () => undefined,
-    reducedGradient: () => new Float32Array(),
     copyBack: () => {},
-    submitCounts: (bucket, values) => void counts.set(bucket, values.slice()),
-    awaitCounts: (bucket) => counts.get(bucket)!,
+    submitValues: (bucket, values) => void counts.set(bucket, values.slice()),
+    awaitValues: (bucket) => counts.get(bucket)!,
     check: () => {},
     waitedSeconds: () => 0,
   };

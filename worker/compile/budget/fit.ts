@@ -19,7 +19,8 @@ export async function fitBudget<Result extends { peakBytes: number }>(
   compile: (strategy: Strategy) => Promise<Result>,
   limitBytes = budgetBytes,
 ): Promise<Result & { chosen: Candidate }> {
-  for (let [attempt, targetBytes] = [1, budgetBytes]; ; attempt++) {
+  let targetBytes = budgetBytes;
+  for (let attempt = 1; ; attempt++) {
     const chosen = await search.choose(targetBytes);
     const result = await compile(chosen.strategy);
     if (result.peakBytes <= limitBytes || chosen.deviceBytes > targetBytes) return { ...result, chosen };

@@ -156,7 +156,8 @@ const isAttention = ({ kernel }: Call) => kernel.startsWith('Attention');
 /** Estimates the temporaries of an attention kernel or its gradient: cuDNN's workspace and the score matrices. */
 function attentionBytes(call: Call, typeOf: (id: number) => TensorType, gpu: AttentionTarget | undefined) {
   const shapes = mapInputs(call, typeOf) as AttentionShapes;
-  const [[batch, queries, heads], [, keys]] = [shapes.q.shape, shapes.k.shape] as [Axes, Axes];
+  const [batch, queries, heads] = shapes.q.shape as Axes;
+  const [, keys] = shapes.k.shape as Axes;
   const choice = gpu && chooseAttention(shapes, call.attrs, call.isFloat32 ? { ...gpu, precision: 'float32' } : gpu);
   const isGradient = call.kernel === 'AttentionGrad';
   // Without cuDNN, the scores and probabilities are stored in float32. The backward pass also stores their gradients.
