@@ -193,11 +193,11 @@ describe('a job that resumes @e2e', function () {
     const [stopped] = next.rig.start({ ...patience, ...job, jobUid, steps: 1e6 });
     await stopped!.waitForOutput(/wrote .*step-/);
     stopped!.signal('SIGTERM');
-    const { step } = (await stopped!.ended).termination!;
+    const { step } = (await stopped!.ended).termination!.report!;
     const { warnings } = await next.run({ jobUid: 'uid-2', steps: 2 });
     assert.equal(warnings[0]!.reason, 'EarlierJobUnfinished');
     assert.match(warnings[0]!.message, new RegExp(`checkpoint of step ${step}, .*checkpoint.resumeFrom=${jobUid}`));
-    const resumed = await next.run({ jobUid: 'uid-3', steps: step! + 1, checkpoint: { resumeFrom: jobUid } });
+    const resumed = await next.run({ jobUid: 'uid-3', steps: step + 1, checkpoint: { resumeFrom: jobUid } });
     assert.match(resumed.report!.resumedFrom!, new RegExp(`step ${step} of job ${jobUid}`));
     assert.doesNotMatch(JSON.stringify(resumed.warnings), /EarlierJobUnfinished/);
   });

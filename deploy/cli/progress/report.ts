@@ -245,9 +245,12 @@ function row(name: string, text: string): string {
   return `  ${name.padEnd(12)}${text}`;
 }
 
-/** Whether a job has stored a best model that is not its last. The initial model, of step 0, is not always stored. */
-const hasEarlierBest = ({ best, validation }: Partial<FinalReport> = {}) =>
-  best !== undefined && best.step > 0 && best.step !== validation?.step;
+/**
+ * Whether a job has stored a best model that is not its last. A program that validates only before and after training
+ * stores no best model, so step 0 counts only for fine-tuning, which validates periodically.
+ */
+const hasEarlierBest = ({ best, validation, fineTuned }: Partial<FinalReport> = {}) =>
+  best !== undefined && best.step !== validation?.step && (best.step > 0 || fineTuned !== undefined);
 
 /**
  * Returns the command that exports a job's best model. For a causal language model, adds a command that serves it.

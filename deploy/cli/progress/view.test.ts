@@ -347,6 +347,7 @@ describe('nextSteps', () => {
       return nextSteps('run', 'runs/a', [result({ ranks })]).join('\n');
     };
     assert.match(printed(10), /npx hayate export mnist --merge --best\n.*of step 10/);
+    assert.match(printed(0), /--best\n.*of step 0/);
     assert.match(printed(30), /npx hayate export mnist --merge\n/);
   });
 
