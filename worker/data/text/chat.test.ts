@@ -217,10 +217,13 @@ describe('Chats and completions', () => {
     const start = "{% set s = 'a' * 9000000 %}{% set t = 'a' * 9000000 %}{% set l = range(99999) %}";
     const onTexts = ['s.upper()', 's | lower', "'b' in s", '[s] == [t]', "'a'.startswith(s)", 's is upper'];
     const onContainers = ["[s] | map('upper')", '[s] | unique', 'l + []', '{s: 1}[t]', "[s] ~ ''", '[s] | tojson'];
-    for (const operation of [...onTexts, ...onContainers]) {
-      const render = compileJinja(`${start}{% for i in range(9999) %}{% set x = ${operation} %}{% endfor %}`);
-      assert.throws(() => render({}), /more than 10000000 steps/, operation);
-    }
+    // A fast search uses up most steps first, since the slow operations would take many seconds for all of them.
+    const searches = "{% for i in range(31) %}{% set x = 'b' in s %}{% endfor %}";
+    const repeat = (operation: string) =>
+      compileJinja(`${start}${searches}{% for i in range(9999) %}{% set x = ${operation} %}{% endfor %}`)({});
+    assert.equal(repeat('[s, t, l]'), '');
+    for (const operation of [...onTexts, ...onContainers])
+      assert.throws(() => repeat(operation), /more than 10000000 steps/, operation);
   }).timeout(60_000);
 
   it('count each item of a slice as a step @integration', () => {

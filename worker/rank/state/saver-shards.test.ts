@@ -3,6 +3,7 @@ import { globSync, mkdtempSync, readFileSync, rmSync, statSync, truncateSync, wr
 import { tmpdir } from 'node:os';
 import { basename } from 'node:path';
 import * as fc from 'fast-check';
+import { digestWeights } from '../../checkpoint/digest.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { allocateState, allTensors, blockBytes, mapTensors, type StateLayout } from '../../checkpoint/state-buffer.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
@@ -10,7 +11,7 @@ import type { Storage } from '../../io/storage/storage.ts';
 import { readModel } from '../../models/files/read-model.ts';
 import { readWeights } from '../../models/files/read-weights.ts';
 import { materialize } from '../../models/files/testing/materialize.ts';
-import { restore } from '../weights/testing/restore.ts';
+import { openAllGather, restore } from '../weights/testing/restore.ts';
 import { Saver } from './saver.ts';
 
 const layoutOf = (elements: number): StateLayout => ({
@@ -228,6 +229,19 @@ describe('checkpoints of a sharded state', function () {
     const { state, frozenProblem } = await restore(directory, states, { initialize });
     assert.equal(state?.step, 1);
     assert.match(frozenProblem ?? '', /^shard frozen\.shard-1-of-3\./);
+  });
+
+  it('end a finished job only if its result is of the same weights', async () => {
+    const states = buffers(layoutOf(20), 3);
+    await (await openSavers(states)).save(1);
+    const allGather = openAllGather(3);
+    const [digest] = await Promise.all(
+      states.map((state, rank) => digestWeights(state, (own) => allGather(rank, own))),
+    );
+    const resume = (finishedWith: string) => restore(directory, buffers(layoutOf(20), 3), { finishedWith });
+    assert.equal((await resume(digest!)).isFinished, true);
+    const { state, isFinished } = await resume('other');
+    assert.deepEqual([state?.step, isFinished], [1, undefined]);
   });
 
   it('keep one best model, which is also usable as initial weights', async () => {

@@ -49,7 +49,7 @@ export class Downloads {
     };
     this.#state.resolve(agree());
     const { referenced } = await this.#state.promise;
-    if (referenced !== undefined) this.prefetchBaseModel(referenced);
+    if (referenced !== undefined) await this.prefetch(referenced, 'model', true);
   }
 
   async isNewJob(): Promise<boolean> {
@@ -72,29 +72,19 @@ export class Downloads {
    * custom program, does nothing, because such a program may never load the weights.
    */
   opened(location: ModelLocation, kind: WeightsKind): void {
-    if (this.#context.config.training.program.builtin === undefined) return;
-    void this.prefetchInitialWeights(location, kind);
-    if (kind === 'model') void this.prefetchFrozenBase(location);
-  }
-
-  /** In rank 0's pod of a new job, starts downloading the initial weights. A later {@link fetch} reports any error. */
-  async prefetchInitialWeights(location: ModelLocation, kind: WeightsKind): Promise<void> {
-    const isNeeded = location.commit !== undefined && this.isInFirstPod && (await this.isNewJob().catch(() => false));
-    if (isNeeded) void this.fetch(location, kind);
-  }
-
-  prefetchBaseModel(location: ModelLocation): void {
-    if (location.commit !== undefined && this.downloadsBaseModel) void this.fetch(location, 'model');
+    const { program, parameters } = this.#context.config.training;
+    if (program.builtin !== undefined) void this.prefetch(location, kind, parameters['lora'] !== undefined);
   }
 
   /**
-   * Calls {@link prefetchBaseModel} if the base model is already known to be frozen. That is the case in a new job with
-   * LoRA, and if the checkpoint in `checkpoint.resumeFrom` refers to a base model.
+   * Starts a download if this pod is certain to need the files. A later {@link fetch} reports any error.
+   * @param isFrozen whether a new job leaves its frozen weights in these files
    */
-  async prefetchFrozenBase(location: ModelLocation): Promise<void> {
+  async prefetch(location: ModelLocation, kind: WeightsKind, isFrozen: boolean): Promise<void> {
     const state = await this.#state.promise.catch(() => undefined);
-    const hasLora = this.#context.config.training.parameters['lora'] !== undefined;
-    if ((state?.isNew && hasLora) || state?.inheritsReference) this.prefetchBaseModel(location);
+    if (state === undefined || location.commit === undefined) return;
+    const isBaseModel = kind === 'model' && (state.isNew ? isFrozen : state.referenced || state.inheritsReference);
+    if (isBaseModel ? this.downloadsBaseModel : state.isNew && this.isInFirstPod) void this.fetch(location, kind);
   }
 
   /** Whether this pod downloads a base model, instead of getting its weights from other pods. */

@@ -3,10 +3,11 @@ import type { Peers } from '../../checkpoint/pieces.ts';
 import { hasFrozenWeightsOf, loadCheckpointPart } from '../../checkpoint/read.ts';
 import { sharded } from '../../checkpoint/shards.ts';
 import { countersOf, type TrainingState } from '../../checkpoint/state.ts';
-import { shardCount } from '../../checkpoint/state-buffer.ts';
+import { shardCount, withoutSlots } from '../../checkpoint/state-buffer.ts';
 import type { FileAccess } from '../../io/storage/storage.ts';
 import { StorageError } from '../../io/storage/storage-error.ts';
 import type { Context } from '../context.ts';
+import { isBestModelLost } from '../rollback.ts';
 import { type Restored, refusalError } from '../state/restore.ts';
 import {
   chooseCheckpoint,
@@ -98,7 +99,11 @@ async function execute(plan: WeightsPlan, loader: Loader, facts: Facts | undefin
     return await agreeOn('tensors', isSame ? undefined : corruption);
   };
   const compareResult = async () => {
-    const digest = await digestWeights({ step: plan.step, tensors: own.tensors }, allGather);
+    const weights = withoutSlots(buffer.tensors);
+    const digest = await digestWeights(
+      { step: plan.step, tensors: rank === 0 ? weights : sharded(weights) },
+      allGather,
+    );
     const isSame = chosen === undefined || chosen.result?.final.weightsDigest === digest;
     return await agreeOn('result', isSame ? undefined : 'the result is of other weights');
   };
@@ -109,18 +114,24 @@ async function execute(plan: WeightsPlan, loader: Loader, facts: Facts | undefin
   return damage;
 }
 
-/** Logs each unusable file once. Throws StorageError if checkpoints keep disappearing. */
+/** Logs each lost or unusable file once. Throws StorageError if checkpoints keep disappearing. */
 function reportProblems(facts: Facts, { log }: Loader, warned: Set<string>): void {
   const { checkpoint, skipped } = chooseCheckpoint(facts);
   const ofFrozen = facts.damage.filter(({ path, part }) => path === checkpoint?.path && part === 'frozen');
+  const withoutBest = facts.snapshots.filter(({ metadata }) => isBestModelLost(metadata, facts.bestStep));
   const messages = [
+    ...withoutBest.map(
+      ({ metadata }) => `the best model, of step ${metadata.earlyStopping?.best.step}, was lost with rank 0`,
+    ),
     ...skipped.map(({ path, reason }) => `checkpoint ${path} is not used: ${reason}`),
     ...ofFrozen.map(
       ({ reason }) => `the frozen weights are initialized again, since their file is unusable: ${reason}`,
     ),
   ];
-  for (const message of messages) if (!warned.has(message)) log.warn(message);
-  for (const message of messages) warned.add(message);
+  for (const message of new Set(messages).difference(warned)) {
+    log.warn(message);
+    warned.add(message);
+  }
 
   const listed = new Set([...facts.job.checkpoints, ...(facts.earlierJob?.checkpoints ?? [])].map(({ path }) => path));
   const vanished = facts.damage.filter(({ path }) => !listed.has(path));

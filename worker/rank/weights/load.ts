@@ -10,7 +10,7 @@ import { type Attempt, reportProgress } from '../attempt.ts';
 import type { ComputeLink } from '../compute/link.ts';
 import type { Group } from '../group/group.ts';
 import { decodeMetadata } from '../group/metadata.ts';
-import { fetchSnapshot, isBestModelLost } from '../rollback.ts';
+import { fetchSnapshot } from '../rollback.ts';
 import { jobStorage } from '../state/job-storage.ts';
 import type { Restored } from '../state/restore.ts';
 import type { ShardGroup } from '../state/shard-group.ts';
@@ -88,8 +88,11 @@ function loaderOf(attempt: Attempt, request: WeightsRequest): Omit<Loader, 'init
   const { built, identity, buffer, ranks, shards, pretrained } = request;
   const { member } = request.group;
   const { layout, datasetSize, initialWeights } = built;
-  const metadataOf = (rank: number) => decodeMetadata(ranks[rank]!.snapshot!.metadata);
-  let bestStep: number | undefined;
+  const snapshots = ranks.flatMap(({ snapshot }, rank) =>
+    snapshot === undefined ? [] : { rank, metadata: decodeMetadata(snapshot.metadata) },
+  );
+  const program = { config, identity, layout, datasetSize, initialWeights, refersToBase: pretrained.isReferenced };
+  const hasNccl = request.broadcast !== undefined;
   return {
     rank: config.rank,
     log,
@@ -97,24 +100,12 @@ function loaderOf(attempt: Attempt, request: WeightsRequest): Omit<Loader, 'init
     files: countingReads(shards?.files ?? jobStorage(attempt), request.onRead),
     peers: shards?.peers,
     allGather: (value) => member.allGather('weights', value),
-    gatherFacts: async (damage) => {
-      const stored = await findStoredFacts(attempt, damage);
-      bestStep = stored.bestStep;
-      const snapshots = ranks.flatMap(({ snapshot }, rank) => (snapshot ? { rank, metadata: metadataOf(rank) } : []));
-      const hasNccl = request.broadcast !== undefined;
-      const program = { identity, layout, datasetSize, initialWeights, refersToBase: pretrained.isReferenced };
-      return { config, ...program, ...stored, snapshots, hasNccl };
-    },
+    gatherFacts: async (damage) => ({ ...program, snapshots, hasNccl, ...(await findStoredFacts(attempt, damage)) }),
     findReaders: async (files) => {
       await download(attempt, pretrained, files);
       return await findReaders(attempt, files, { member, pretrained, initialWeights, isRemote: !!shards?.isRemote });
     },
-    fetchSnapshot: async (rank) => {
-      const metadata = metadataOf(rank);
-      if (isBestModelLost(metadata, bestStep))
-        log.warn(`the best model, of step ${metadata.earlyStopping?.best.step}, was lost with rank 0`);
-      await fetchSnapshot(attempt, retained, { rank, ...ranks[rank]! }, buffer);
-    },
+    fetchSnapshot: (rank) => fetchSnapshot(attempt, retained, { rank, ...ranks[rank]! }, buffer),
   };
 }
 

@@ -52,10 +52,8 @@ export class PretrainedFiles {
    */
   async prefetch(): Promise<void> {
     const { config } = this.#context;
-    if (!(await this.downloads.isNewJob())) return await this.downloads.prefetchFrozenBase(this.source!);
-    for (const { location, kind } of this.#onHub) await this.downloads.prefetchInitialWeights(location, kind);
-    if (this.isReferenced) this.downloads.prefetchBaseModel(this.source!);
-    if (config.rank > 0) return;
+    for (const { location, kind } of this.#onHub) await this.downloads.prefetch(location, kind, this.isReferenced);
+    if (config.rank > 0 || !(await this.downloads.isNewJob())) return;
     await this.fetch();
     if (!onlyEvaluates(config)) await (this.isReferenced ? this.digests() : this.digestsOfCopies());
   }

@@ -1,5 +1,6 @@
 import type { JobIdentity } from '../../../checkpoint/identity.ts';
 import { distribute, type Peers } from '../../../checkpoint/pieces.ts';
+import type { RunResult } from '../../../checkpoint/result.ts';
 import type { TrainingState } from '../../../checkpoint/state.ts';
 import { allTensors } from '../../../checkpoint/state-buffer.ts';
 import { defaultStorage } from '../../../io/storage/open-storage.ts';
@@ -35,6 +36,8 @@ export function openAllGather(worldSize: number): (rank: number, value: string) 
 interface Options {
   jobUid?: string;
   storage?: Storage;
+  /** The digest of the weights in a result that is stored beside every checkpoint. */
+  finishedWith?: string;
   /** Fills a rank's buffer with the state of step 0. By default, its values are those of no checkpoint. */
   initialize?: ((rank: number) => unknown) | undefined;
 }
@@ -60,6 +63,8 @@ export async function restore(directory: string, buffers: readonly TrainingState
   let facts!: Facts;
   const gatherFacts: Loader['gatherFacts'] = async (damage) => {
     const stored = await findStoredFacts(context, damage, storage);
+    const result = options.finishedWith ? ({ final: { weightsDigest: options.finishedWith } } as RunResult) : undefined;
+    stored.job.checkpoints = stored.job.checkpoints.map((file) => ({ ...file, result }));
     const program = { identity: anyIdentity, layout: buffers[0]!, datasetSize: undefined, initialWeights: undefined };
     const others = { refersToBase: false, hasNccl: false, snapshots: [], readers: {} };
     facts = { config: context.config, ...program, ...stored, ...others, damage };
@@ -82,6 +87,7 @@ export async function restore(directory: string, buffers: readonly TrainingState
   const { plan, restored } = (await Promise.all(filling))[0]!;
   return {
     state: plan.checkpoint && restored.state,
+    ...(restored.outcome && { isFinished: true }),
     skipped: chooseCheckpoint(facts).skipped.map(({ path, reason }) => ({ file: path, reason })),
     ...(plan.checkpoint?.frozen === 'compare' && { frozenProblem: facts.damage[0]!.reason }),
   };
