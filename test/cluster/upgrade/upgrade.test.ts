@@ -9,11 +9,11 @@ import { nodeBinaries } from '../binaries.ts';
 import { cacheDirectory } from '../cache.ts';
 import type * as Release from '../release.ts';
 
-/** The commit of the previous minor version, 0.5. */
-const previous = '3bc355447eb838e09c1011cffbbdff36d5d374c9';
+/** A commit of the previous minor version. Until 0.8, it is an earlier commit of 0.7, the first published version. */
+const previous = '0e9a6ee247fd2e28372d041ec0b0774338760c2f';
 const root = path.resolve(import.meta.dirname, '../../..');
 
-describe('an upgrade from the previous minor version @long @linux', () => {
+describe('an upgrade from an earlier version @long @linux', () => {
   it('keeps its running jobs, which survive a killed worker and succeed', async function () {
     this.timeout(7_200_000);
     if (spawnSync('git', ['cat-file', '-e', previous], { cwd: root }).status !== 0)
