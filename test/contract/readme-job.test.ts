@@ -7,13 +7,13 @@ import { assertFitsItsPool, largeJobs, type PublishedJob, planExample } from '..
 describe("README's job on 32 H100 @integration", function () {
   this.timeout(600_000);
 
-  /** Asserts that it fits the GPU, and that a pod's request for 74Gi is enough. Its time is that at 25 Gbit/s. */
+  /** Asserts that it fits the GPU, and that a pod's request for 80Gi is enough. Its time is that at 25 Gbit/s. */
   async function plan(more: object, job: PublishedJob = largeJobs["README's 8B job with float32 gradients"]) {
     const { planned, target } = await planExample({ ...job, parameters: { ...job.parameters, ...more } });
     assertFitsItsPool(planned, target);
     const { update, machine, memoryAccount } = planned;
     const podGiB = (8 * hostBytes(planned, 32)) / 2 ** 30;
-    assert.ok(podGiB < 74, `${podGiB} GiB of host memory`);
+    assert.ok(podGiB < 80, `${podGiB} GiB of host memory`);
     const seconds = updateSeconds(timeOfUpdate([{ weight: 1, update }], machine));
     return { ...update, seconds, podGiB, shareOfBudget: memoryAccount!.peakBytes / machine.deviceBytes };
   }
@@ -49,7 +49,8 @@ describe("README's job on 32 H100 @integration", function () {
     // Each GPU holds them all. Gathering them between the nodes once would take 3.9 s.
     assert.equal(sharding, 'Optimizer');
     assert.ok(seconds < 1.5, `${seconds} s`);
-    // The runtime has 48 GiB, and each of eight ranks stages the embedding twice. A copy of the model has 15 GiB.
-    assert.ok(podGiB < 48 + 8 * 2 * 1.2, `${podGiB} GiB of host memory`);
+    // The runtime has 48 GiB. Each of eight ranks stages the embedding of 1.2 GiB, and has a pinned pool of 2 GiB and
+    // its read buffers. A copy of the model has 15 GiB.
+    assert.ok(podGiB < 48 + 8 * (1.2 + 2 + 0.3), `${podGiB} GiB of host memory`);
   });
 });

@@ -14,7 +14,7 @@ spec:
         terminationGracePeriodSeconds: 120 # for a last checkpoint
         containers:
           - name: worker
-            resources: { requests: { cpu: 32, memory: 74Gi, ephemeral-storage: 20Gi } }
+            resources: { requests: { cpu: 32, memory: 80Gi, ephemeral-storage: 20Gi } }
             envFrom: [{ secretRef: { name: s3 } }]
   training:
     program: { builtin: causal-lm }
