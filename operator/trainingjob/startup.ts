@@ -228,8 +228,8 @@ function startupTimeout(observed: Observed, job: Job, members: readonly Member[]
   }
   // The pull, the sandbox, a volume or an init container hangs. A pod compares with this one only if it had to do all
   // of that too, and at the same time. For example, rank 0 may be alone in mounting the checkpoint volume.
-  const volumeCount = ({ spec }: Pod) => spec.volumes?.length ?? 0;
-  const isComparable = (other: Pod) => attemptOf(other) === attemptOf(pod) && volumeCount(other) >= volumeCount(pod);
+  const claimCount = ({ spec }: Pod) => spec.volumes?.filter((volume) => volume.persistentVolumeClaim).length ?? 0;
+  const isComparable = (other: Pod) => attemptOf(other) === attemptOf(pod) && claimCount(other) >= claimCount(pod);
   const witness = members.find((other) => areApart(pod, other.pod) && hasRun(other.pod) && isComparable(other.pod));
   const isAvoided = status.avoidedNodes?.names.includes(pod.spec.nodeName!);
   if (witness !== undefined && stuck === undefined && !isAvoided) return unfitNode(termination, witness.pod);

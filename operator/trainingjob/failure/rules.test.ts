@@ -230,10 +230,21 @@ describe('a node that cannot run a worker', () => {
   }
 
   it('is blamed at the startup timeout if only its pod has no sandbox, which costs no restart', () => {
-    const cluster = new SimulatedNodes(4, fixed, { failurePolicy: { maxRestarts: 0 } });
-    cluster.breakNode('n1', 'noSandbox');
-    assertRecovers(cluster, limitsSeconds.noSandbox);
-    assert.deepEqual(cluster.status.avoidedNodes?.names, ['n1']);
+    for (const node of ['n0', 'n1']) {
+      const spec = { failurePolicy: { maxRestarts: 0 }, limits: { startupSeconds: 100 } };
+      const cluster = new SimulatedNodes(4, fixed, spec);
+      cluster.breakNode(node, 'noSandbox');
+      assertRecovers(cluster, 105);
+      assert.deepEqual(cluster.status.avoidedNodes?.names, [node]);
+    }
+  });
+
+  it('is not blamed if its pod alone mounts the checkpoint volume, which may fail on any node', () => {
+    const spec = { checkpoint: { volumeClaimName: 'saved' }, limits: { startupSeconds: 100 } };
+    const cluster = new SimulatedNodes(4, fixed, spec);
+    cluster.breakNode('n0', 'noSandbox');
+    assertRecovers(cluster, 105);
+    assert.equal(cluster.status.avoidedNodes, undefined);
   });
 
   it('is not mistaken for a node that pulls slowly', () => {
