@@ -189,7 +189,7 @@ describe('dryRunJob @integration', () => {
     };
     const [sized, endless] = [await tryEpochs('mnist'), await tryEpochs('alexnet')];
     assert.ok(sized.ok && !endless.ok);
-    assert.match(predictionLines(sized.report).join('\n'), /for 170 updates/);
+    assert.match(predictionLines(sized.report).join('\n'), /for 170 steps/);
     assert.match(detailLines(sized.report).join('\n'), /2 epochs in 170 steps/);
     assert.match(endless.problem, /training.epochs needs the size of the dataset/);
   });

@@ -151,7 +151,7 @@ describe('worker processes @e2e', function () {
     assert.ok(termination.startupPlan.peakBytes > 2 ** 31);
     assert.match(
       termination?.message ?? '',
-      /^out of memory while running (\w+); set a lower memory\.budget, lower globalBatchSize, or use more workers \(at \1 → \[\d+, \d+\] \(layer 1, forward\), event \d+ of/,
+      /^out of memory while running (\w+); set a lower memory\.budget or training\.microBatchSize, or use more workers \(at \1 → \[\d+, \d+\] \(layer 1, forward\), event \d+ of/,
     );
     assert.deepEqual(rig.checkpoints(), []);
   });

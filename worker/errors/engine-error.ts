@@ -11,7 +11,7 @@ export class EngineError extends Error {
   }
 }
 
-export const outOfMemoryAdvice = 'set a lower memory.budget, lower globalBatchSize, or use more workers';
+export const outOfMemoryAdvice = 'set a lower memory.budget or training.microBatchSize, or use more workers';
 
 export function outOfMemory(operation: string, cause: unknown): EngineError {
   const message = `out of memory while running ${operation}; ${outOfMemoryAdvice}`;

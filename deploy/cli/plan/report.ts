@@ -51,7 +51,7 @@ function scalingLines({ isMeasured, ranksPerNode, worlds }: Scaling, batchSize: 
     `  With ${count(batchSize, 'sample')} per ${noun} and ${count(ranksPerNode, noun)} per node; compute times are ${source}:`,
     '',
     ...table([
-      [`${noun}s`, 'update', 'waiting', 'samples/s', 'sharding'],
+      [`${noun}s`, 'step', 'waiting', 'samples/s', 'sharding'],
       ...worlds.map(({ worldSize, computeSeconds, exposedSeconds, samplesPerSecond, sharding }) => [
         worldSize.toLocaleString('en'),
         formatSeconds(computeSeconds + exposedSeconds),

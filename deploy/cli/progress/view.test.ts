@@ -175,7 +175,7 @@ describe('observeJob', () => {
     assert.deepEqual(
       events.flatMap((h) => eventLines(h, state)),
       [
-        'mnist: rank 2 failed in attempt 1 at step 41 (outOfMemory, exit code 12): ran out of device memory; set a lower memory.budget, lower globalBatchSize, or use more workers',
+        'mnist: rank 2 failed in attempt 1 at step 41 (outOfMemory, exit code 12): ran out of device memory; set a lower memory.budget or training.microBatchSize, or use more workers',
         '  conv1 needs 3 GiB more',
         'mnist: restarting',
       ],

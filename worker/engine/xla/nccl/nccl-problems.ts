@@ -59,7 +59,7 @@ const problems: readonly Problem[] = [
     pattern: /out of memory|Failed to CUDA [cm]alloc/,
     code: 'outOfMemory',
     summary: "has too little GPU memory left for NCCL's buffers",
-    advice: 'set a lower memory.budget, lower globalBatchSize, or set NCCL_BUFFSIZE to less than 4194304',
+    advice: 'set a lower memory.budget, or set NCCL_BUFFSIZE to less than 4194304',
   },
   {
     pattern: /Mismatched NCCL/,

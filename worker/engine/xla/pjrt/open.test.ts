@@ -73,7 +73,7 @@ describe(`openPjrtClient ${device === 'gpu' ? '@gpu' : '@native'}`, function () 
     const input = client.upload(scalar, { type: 'f32', shape: [] });
     assert.throws(() => client.wait(client.download(run(negate, run(text, input)), scalar)), {
       code: 'outOfMemory',
-      message: /lower globalBatchSize/,
+      message: /lower memory\.budget or training\.microBatchSize/,
     });
     client.dispose();
   });
