@@ -14,7 +14,7 @@ spec:
         terminationGracePeriodSeconds: 120 # for a last checkpoint
         containers:
           - name: worker
-            resources: { requests: { cpu: 32, memory: 57Gi, ephemeral-storage: 64Gi } }
+            resources: { requests: { cpu: 32, memory: 61Gi, ephemeral-storage: 64Gi } }
             envFrom: [{ secretRef: { name: s3 } }]
   training:
     program: { builtin: causal-lm }

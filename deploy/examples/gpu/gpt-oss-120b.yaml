@@ -15,7 +15,7 @@ spec:
         terminationGracePeriodSeconds: 120 # for a last checkpoint
         containers:
           - name: worker
-            resources: { requests: { cpu: 32, memory: 57Gi, ephemeral-storage: 68Gi } }
+            resources: { requests: { cpu: 32, memory: 61Gi, ephemeral-storage: 68Gi } }
             envFrom: [{ secretRef: { name: s3 } }]
   training:
     program: { builtin: causal-lm }
