@@ -11,11 +11,16 @@ export function splitBatch(globalBatchSize: number, worldSize: number): { batchS
   return { batchSize, paddingSamples: batchSize * worldSize - globalBatchSize };
 }
 
+/** The padding of one step. Every rank runs the same number of micro-batches, and each micro-batch is full. */
+export function paddingOfStep(globalBatchSize: number, worldSize: number, microBatchSize = 1): number {
+  return splitBatch(globalBatchSize, worldSize * microBatchSize).paddingSamples;
+}
+
 /** Describes how much computation is wasted on padding the batch. Returns undefined if there is no padding. */
-export function describePadding(globalBatchSize: number, worldSize: number): string | undefined {
-  const { batchSize, paddingSamples } = splitBatch(globalBatchSize, worldSize);
+export function describePadding(globalBatchSize: number, worldSize: number, microBatchSize = 1): string | undefined {
+  const paddingSamples = paddingOfStep(globalBatchSize, worldSize, microBatchSize);
   if (paddingSamples === 0) return undefined;
-  const places = batchSize * worldSize;
+  const places = globalBatchSize + paddingSamples;
   const percent = Number(((100 * paddingSamples) / places).toPrecision(2));
   return `fills ${paddingSamples} of the ${places} places of a step, which wastes ${percent}% of the computation`;
 }

@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import { codeFieldOf } from '@hayate/crds/program.ts';
 import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
-import { describePadding, splitBatch } from '@hayate/crds/world-size.ts';
+import { describePadding, paddingOfStep } from '@hayate/crds/world-size.ts';
 import { sharedStorageProblem } from '@hayate/operator/trainingjob/desired/checkpoint-volume.ts';
 import { dryRunAtSize, dryRunJob } from './dry-run.ts';
 import { count } from './format.ts';
@@ -71,13 +71,14 @@ async function reducedSizeWarnings(
   const { replicas, minReplicas = replicas, processesPerWorker } = workers;
   if (minReplicas === replicas) return [];
   const sizes = Array.from({ length: replicas - minReplicas }, (_, at) => minReplicas + at);
-  const paddingAt = (size: number) => splitBatch(training.globalBatchSize, size * processesPerWorker).paddingSamples;
+  const { globalBatchSize, microBatchSize } = training;
+  const paddingAt = (size: number) => paddingOfStep(globalBatchSize, size * processesPerWorker, microBatchSize);
   const maxPaddingSize = sizes.reduce((max, size) => (paddingAt(size) > paddingAt(max) ? size : max));
   const warnings: string[] = [];
   for (const size of new Set([minReplicas, maxPaddingSize])) {
     const tried = await dryRunAtSize(size, job, configuration, { kind: 'validate' }, signal);
     const atSize = `on ${count(size, 'worker')}, which workers.minReplicas allows`;
-    const waste = describePadding(training.globalBatchSize, size * processesPerWorker);
+    const waste = describePadding(globalBatchSize, size * processesPerWorker, microBatchSize);
     if (!tried.ok) warnings.push(`the job cannot run ${atSize}: ${tried.problem}`);
     else if (waste !== undefined) warnings.push(`${atSize}, padding ${waste}`);
   }

@@ -58,6 +58,12 @@ describe('predict, for a fine-tuning job whose data is not on this machine @inte
     assert.match((await validateJob(run)).warnings.join(), /^padding fills 1 of the 4 places/);
   });
 
+  it('warns of the padding that training.microBatchSize causes', async () => {
+    const run = jobOf('text-classification', 'bert');
+    Object.assign(run.job.spec.training, { globalBatchSize: 10, microBatchSize: 4 });
+    assert.match((await validateJob(run)).warnings.join(), /^padding fills 6 of the 16 places.* a multiple of 8\b/);
+  });
+
   it('checks and counts the validation data too', async () => {
     const write = (name: string, labels: number[]) => {
       writeFileSync(join(folder, name), labels.map((label) => JSON.stringify({ text: 'a', label })).join('\n'));

@@ -79,6 +79,7 @@ async function predictOn({ target, ...device }: Device, run: DryRun, options: Pl
     workers: workers.replicas,
     ranks: context.worldSize,
     batchSize: context.batchSize,
+    microBatchSize: planned.microBatchSize,
     globalBatchSize: context.globalBatchSize,
     ...device,
     requestedSharding: memory.sharding,

@@ -38,6 +38,8 @@ export interface Prediction {
   workers: number;
   ranks: number;
   batchSize: number;
+  /** The samples per rank and pass. */
+  microBatchSize: number;
   globalBatchSize: number;
   /** Set if the job has training.epochs and its data is on this machine. */
   duration?: { epochs: number; steps: number };

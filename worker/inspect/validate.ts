@@ -56,7 +56,7 @@ async function validateOn({ engine, settings }: WorkersEngine, run: DryRun): Pro
   const inputs = await checkInputs({ ...job, data, places, skipsSteps, onRunning: run.onRunning }, planned);
   run.onRunning(undefined);
   const warnings = [
-    ...paddingWarnings(job.context),
+    ...paddingWarnings(job.context, training.microBatchSize),
     ...splitWarnings(planned, job.context.globalBatchSize),
     ...warmupWarnings(
       planned.optimizer.learningRate,
@@ -68,11 +68,14 @@ async function validateOn({ engine, settings }: WorkersEngine, run: DryRun): Pro
   return { ...inputs, warnings };
 }
 
-function paddingWarnings({ globalBatchSize, worldSize }: { globalBatchSize: number; worldSize: number }): string[] {
-  const waste = describePadding(globalBatchSize, worldSize);
+function paddingWarnings(
+  { globalBatchSize, worldSize }: { globalBatchSize: number; worldSize: number },
+  microBatchSize = 1,
+): string[] {
+  const waste = describePadding(globalBatchSize, worldSize, microBatchSize);
   return waste === undefined
     ? []
-    : [`padding ${waste}; to avoid that, make training.globalBatchSize a multiple of ${worldSize}`];
+    : [`padding ${waste}; to avoid that, make training.globalBatchSize a multiple of ${worldSize * microBatchSize}`];
 }
 
 /**

@@ -9,6 +9,7 @@ const onCpu: Prediction = {
   workers: 2,
   ranks: 2,
   batchSize: 64,
+  microBatchSize: 64,
   globalBatchSize: 128,
   settings: { device: 'cpu', precision: 'float32' },
   engine: 'wasm',
@@ -82,6 +83,7 @@ describe('predictionLines', () => {
 
   it('shows what the padding wastes', () => {
     assert.match(text({ ...onCpu, globalBatchSize: 127 }), /^ {2}padding {3}fills 1 of the 128 places .* 0\.78% /m);
+    assert.match(text({ ...onCpu, microBatchSize: 48 }), /^ {2}padding {3}fills 64 of the 192 places .* 33% /m);
   });
 
   it('counts frozen parameters separately', () => {
@@ -122,7 +124,7 @@ describe('predictionLines', () => {
   });
 
   it('shows the world size if workers have several ranks', () => {
-    const nodes = text({ ...onGpu, ranks: 16, batchSize: 8 });
+    const nodes = text({ ...onGpu, ranks: 16, batchSize: 8, microBatchSize: 8 });
     assert.match(nodes, /request 10Gi of memory per pod/);
     assert.match(
       nodes,
@@ -173,6 +175,7 @@ describe('predictionEvent', () => {
       sharding: 'None',
       requestedSharding: 'Auto',
       batchSize: 64,
+      microBatchSize: 64,
       globalBatchSize: 128,
       device: 'gpu',
       precision: 'tf32',

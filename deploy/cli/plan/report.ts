@@ -11,7 +11,7 @@ import { type MinimumSize, minimumSizeText, podRequestBytes, row, summaryLines }
 export function predictionLines(prediction: Prediction, keep = 0, minimum?: MinimumSize): string[] {
   const { forecast, scaling, tradeOff, batchSize, ranks, workers } = prediction;
   const noun = ranks === workers ? 'worker' : 'rank';
-  const padding = describePadding(prediction.globalBatchSize, ranks);
+  const padding = describePadding(prediction.globalBatchSize, ranks, prediction.microBatchSize);
   // When an elastic job shrinks, its pods' memory request stays the same. So it must also suffice at `minReplicas`.
   const sizes = typeof minimum === 'object' ? [prediction, minimum] : [prediction];
   const requestBytes = Math.max(...sizes.map(podRequestBytes));
