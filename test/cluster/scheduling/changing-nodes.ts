@@ -94,9 +94,10 @@ const oneOfTwoGrows =
     for (const job of jobs) await tenant.submit(job, 8, spec, labels);
     await untilSizes('2/2,2/2');
     const nodesOf = (job: string) => tenant.pods(job).flatMap((pod) => (indexOf(pod) < 0 ? [] : pod.spec.nodeName!));
-    const kept = jobs.map((job) => nodesOf(job)[0]!);
     for (const job of jobs) await nodes.delete(nodesOf(job)[1]!);
     await untilSizes('1/2,1/2');
+    // Jobs that shrink at the same time may have swapped their nodes.
+    const kept = jobs.map((job) => nodesOf(job)[0]!);
     const attempts = jobs.map((job) => tenant.status(job).attempt!);
     return async () => {
       await apply(nodes.manifest(`fake-${tenant.name}-new`, { pool: tenant.name }));
