@@ -3,8 +3,8 @@ const maxSize = 2 ** 20;
 const trustedRange = 0.2;
 
 /**
- * Estimates the largest size, such as a number of layers, whose peak memory is within the budget. Returns 0 if no size fits.
- * Each call of `peakOf` traces the model, which is slow. Peak memory is nearly linear in the size, so the search
+ * Estimates the largest size, such as a number of layers, whose peak memory is within the budget. Returns 0 if no size
+ * fits. Each call of `peakOf` traces the model, which is slow. Peak memory is nearly linear in the size, so the search
  * interpolates, which needs fewer calls than bisection.
  * @param baseBytes the memory that does not depend on the size
  */

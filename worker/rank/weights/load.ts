@@ -67,10 +67,10 @@ export async function loadWeights(attempt: Attempt, request: WeightsRequest): Pr
 
   const names = plan.checkpoint?.referenced ?? initial?.referenced ?? [];
   const { stored, referenced } = splitFrozen(buffer.frozen ?? [], names);
-  const weights = referenced.map(({ data: _, ...spec }) => ({
-    ...spec,
-    isBfloat16: built.bfloat16Weights.has(spec.name),
-  }));
+  const weights = referenced.map((tensor) => {
+    const { data: _, ...spec } = tensor;
+    return { ...spec, isBfloat16: built.bfloat16Weights.has(spec.name) };
+  });
   if (plan.baseModel !== undefined) {
     if (isRank0) await download(attempt, pretrained, 'baseModel');
     if (isRank0 && restored.identity !== undefined) await checkBaseFiles(attempt, pretrained, restored);
