@@ -6,6 +6,7 @@ import { smallestWorldSize } from './budget/fewest-ranks.ts';
 import { withAllocatorMargin, withoutAllocatorMargin } from './budget/peak.ts';
 import { describeRefusal, type Remedy } from './budget/report.ts';
 import { maxForwardSegments } from './budget/search-space.ts';
+import type { Strategy } from './budget/strategy.ts';
 import { workingShards } from './planned-sharding.ts';
 import type { Planner } from './planner.ts';
 import { stepWork } from './step-work.ts';
@@ -89,7 +90,7 @@ export async function explainRefusal(planner: Planner, best: Candidate, isEstima
     const problem = 'the job fits only with memory.sharding: Full, but its pods do not share checkpoint.directory';
     return `${problem}; ${sharedStorageAdvice}`;
   }
-  const remedies = [...(await shardingRemedies(planner)), ...modelRemedies(planner, best)];
+  const remedies = [...(await shardingRemedies(planner)), ...(await modelRemedies(planner, best))];
   const isLimited = capacityBytes === planner.target.memory?.limitBytes;
   return describeRefusal({ smallest: best, budgetBytes, capacityBytes, isLimited, isEstimate, remedies });
 }
@@ -120,7 +121,7 @@ async function shardingRemedies(planner: Planner): Promise<Remedy[]> {
 const nf4Bytes = 0.57;
 
 /** Lists changes to the program that would save memory, each with an estimate of its largest possible saving. */
-function modelRemedies(planner: Planner, smallest: Candidate): Remedy[] {
+async function modelRemedies(planner: Planner, smallest: Candidate): Promise<Remedy[]> {
   const { target, traces, machine, builder } = planner;
   const { graph, described } = traces.training;
   const { strategy, residentBytes, deviceBytes } = smallest;
@@ -153,7 +154,7 @@ function modelRemedies(planner: Planner, smallest: Candidate): Remedy[] {
     remedies.push({ advice: 'lower sequenceLength', savedBytes: activationBytes });
   const samples = builder.microBatchSizeOf(strategy);
   if (samples > 1) {
-    const advice = microBatchAdvice(planner, samples);
+    const advice = await microBatchAdvice(planner, strategy);
     remedies.push({ advice, savedBytes: activationBytes * (1 - 1 / samples) });
   }
   return remedies.map(({ advice, savedBytes }) => ({
@@ -162,10 +163,11 @@ function modelRemedies(planner: Planner, smallest: Candidate): Remedy[] {
   }));
 }
 
-function microBatchAdvice({ request, microBatchObstacle }: Planner, samples: number): string {
+async function microBatchAdvice({ request, traces, builder }: Planner, strategy: Strategy): Promise<string> {
   if (request.microBatchSize !== undefined) return 'lower training.microBatchSize';
-  const advice = `set training.microBatchSize below ${samples}`;
-  return microBatchObstacle === undefined
-    ? advice
-    : `${advice} (this changes the result, because ${microBatchObstacle})`;
+  const advice = `set training.microBatchSize below ${builder.microBatchSizeOf(strategy)}`;
+  const { splitObstacle } = traces.training;
+  if (splitObstacle !== undefined) return `${advice} (this changes the result, because ${splitObstacle})`;
+  const ofOneSample = await builder.traceOf({ ...strategy, microBatches: request.batchSize });
+  return ofOneSample === undefined ? `${advice} (this changes the result if the model mixes samples)` : advice;
 }

@@ -2,7 +2,6 @@ import { capacityOf } from '../engine/device-memory.ts';
 import { defaultGpu } from '../engine/gpu-models.ts';
 import { callProgram } from '../errors/program-error.ts';
 import { formatBytes } from '../format.ts';
-import { microBatchObstacle } from '../graph/batch-dependence.ts';
 import { captureTraining } from '../graph/capture.ts';
 import { ofOneMicroBatch, withBatchSize } from '../graph/model.ts';
 import { withRepeats } from '../graph/partition.ts';
@@ -33,8 +32,6 @@ export class Planner {
   readonly builder: PlanBuilder;
   readonly estimator: Estimator;
   readonly search: ShardingSearch;
-  /** Why the planner must not split the batch into micro-batches by itself. Undefined if it may. */
-  readonly microBatchObstacle: string | undefined;
   readonly ignoredSettings: readonly string[];
   readonly #requested: PlanRequest;
 
@@ -69,8 +66,7 @@ export class Planner {
     this.builder = new PlanBuilder(request, target, traces, this.machine);
     this.estimator = new Estimator(this.builder);
     const { training, optimizer, samples } = traces;
-    this.microBatchObstacle = training.splitObstacle ?? microBatchObstacle(training.graph);
-    const maySplit = request.microBatchSize === undefined && this.microBatchObstacle === undefined;
+    const maySplit = request.microBatchSize === undefined && training.splitObstacle === undefined;
     const counts = microBatchCounts(request.batchSize, samples);
     const microBatches = maySplit ? counts : counts.slice(0, 1);
     const options = shardingOptions(request, { graph: training.graph, optimizer, microBatches }, target);

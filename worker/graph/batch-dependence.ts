@@ -62,25 +62,30 @@ export function paddingObstacle(graph: Graph, batchSize: number): string | undef
   return mixesSamples(graph, batchSize) ? dependentSamples : undefined;
 }
 
-/** Finds the reasons against micro-batches that {@link sampleDependence} does not find. */
-export function microBatchObstacle(graph: Graph): string | undefined {
-  const runsAlongBatch = activationNodes(graph).some(
-    ({ kernel, attrs }) => /^(Cum|Reverse)/.test(kernel) && [attrs['axis'] ?? attrs['dims'] ?? 0].flat().includes(0),
-  );
-  return runsAlongBatch ? dependentSamples : undefined;
-}
-
 /** A traced graph, and the batch size that it was traced with. */
 interface SizedGraph {
   graph: Graph;
   samples: number;
 }
 
-/** Whether every activation's size is proportional to the batch size. If so, the model never reduces over the batch. */
+/**
+ * Whether every activation's size is proportional to the batch size, and no axis that is scanned or reversed grows with
+ * it. If so, the model never reduces, scans or reverses the batch.
+ */
 export function scalesWithBatch(a: SizedGraph, b: SizedGraph): boolean {
   const sizes = (graph: Graph, factor: number) =>
     activationNodes(graph).flatMap(({ outputs }) => outputs.map((id) => factor * elementsOf(shapeOf(graph, id))));
-  return sizes(a.graph, b.samples).join() === sizes(b.graph, a.samples).join();
+  const areProportional = sizes(a.graph, b.samples).join() === sizes(b.graph, a.samples).join();
+  return areProportional && scannedLengths(a.graph).join() === scannedLengths(b.graph).join();
+}
+
+/** The length of each axis along which the model scans or reverses an activation. */
+function scannedLengths(graph: Graph): number[] {
+  const scans = activationNodes(graph).filter(({ kernel }) => /^(Cum|Reverse)/.test(kernel));
+  return scans.flatMap(({ attrs, outputs }) => {
+    const axes = [attrs['axis'] ?? attrs['dims'] ?? 0].flat() as number[];
+    return axes.map((axis) => shapeOf(graph, outputs[0]).at(axis)!);
+  });
 }
 
 /** The nodes of the model's forward pass that depend on the batch, without views and without the loss. */

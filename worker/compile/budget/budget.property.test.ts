@@ -5,6 +5,8 @@ import { type Node, transformer } from '../../builtin/transformer.ts';
 import type { Engine } from '../../engine/engine.ts';
 import { generator } from '../../engine/random.ts';
 import { openTestEngine } from '../../engine/testing/test-engines.ts';
+import type { Tensor } from '../../engine/tf.ts';
+import type { Layer } from '../../graph/layers.ts';
 import type { Loss, TrainingProgram } from '../../program/define.ts';
 import { tiedOutputHead } from '../../program/layers.ts';
 import { everything } from '../../step/testing/small-programs.ts';
@@ -165,6 +167,32 @@ describe('memory budget', function () {
     await assert.rejects(train(wasm, deep, { budgetBytes }), advice);
     await train(wasm, deep, { budgetBytes, microBatchSize: 2 });
     await assert.rejects(train(wasm, deep, { microBatchSize: 3 }), /multiple of the number of ranks × training\.micro/);
+  });
+
+  const sequenceModel = (layerOf: (tf: Parameters<TrainingProgram['model']>[0]) => Layer): TrainingProgram => ({
+    model: (tf) =>
+      tf.sequential({
+        layers: [tf.layers.dense({ inputShape: [2, 1], units: 256 }), layerOf(tf), tf.layers.flatten()],
+      }),
+    loss: (tf, _, p) => tf.mean(tf.square(p)),
+    optimizer: sgd,
+    data: () => ({ numSamples: 8, x: Float32Array.from({ length: 16 }, (_, at) => at / 16), y: new Float32Array(8) }),
+  });
+
+  it('splits a model that reverses its time axis', async () => {
+    const program = sequenceModel((tf) => tf.layers.simpleRNN({ units: 1, goBackwards: true, returnSequences: true }));
+    const split = await train(wasm, program, { budgetBytes: await smallestBudget(wasm, program) });
+    assert.ok(split.training.strategy.microBatches > 1);
+    assertClose(split, await train(wasm, program));
+  });
+
+  it('does not split a model that sums along its batch axis, and warns of the setting that does', async () => {
+    const program = sequenceModel((tf) => {
+      const layer = tf.layers.activation({ activation: 'linear' });
+      return Object.assign(layer, { call: (x: Tensor | Tensor[]) => tf.cumsum([x].flat()[0]!, 0) });
+    });
+    const budgetBytes = Math.floor(0.8 * (await smallestBudget(wasm, program)));
+    await assert.rejects(train(wasm, program, { budgetBytes }), /microBatchSize below 8 \(this changes the result/);
   });
 
   const customMean: Loss = (tf, y, p) => tf.mean(tf.squaredDifference(tf.mean(p, -1), tf.cast(tf.relu(y), 'float32')));

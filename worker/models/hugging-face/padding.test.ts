@@ -59,7 +59,7 @@ describe('the micro-batches of a Hugging Face model', function () {
       const { program } = await programOf({ ...given, model: fixture(given.model) });
       const planner = await Planner.trace({ program, parameters: {}, seed: 0, batchSize: 7, recycling: true }, target);
       const [space] = planner.search.spaces;
-      assert.deepEqual(space!.microBatches, [1, 2, 4, 7], planner.microBatchObstacle);
+      assert.deepEqual(space!.microBatches, [1, 2, 4, 7], planner.traces.training.splitObstacle);
       const strategy = {
         sharding: 'None',
         recomputation: 0,
