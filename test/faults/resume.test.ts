@@ -200,6 +200,9 @@ describe('a job that resumes @e2e', function () {
     const resumed = await next.run({ jobUid: 'uid-3', steps: step + 1, checkpoint: { resumeFrom: jobUid } });
     assert.match(resumed.report!.resumedFrom!, new RegExp(`step ${step} of job ${jobUid}`));
     assert.doesNotMatch(JSON.stringify(resumed.warnings), /EarlierJobUnfinished/);
+    // The name would now refer to the job that gets the warning, and not to the job whose model it replaces.
+    const replaced = resumed.warnings.find(({ reason }) => reason === 'ModelReplaced');
+    assert.match(replaced!.message, /continue it with checkpoint.resumeFrom: uid-2$/);
   });
 
   it('reports a start from step 0, and exports the weights that it ends with', async () => {

@@ -94,6 +94,14 @@ export async function resultOf(directory: string, jobUid: string, storage: Stora
   return undefined;
 }
 
+/** Finds the job that has last exported a model under the name of `job`, other than `job`. Throws StorageError. */
+export function earlierExporter(directory: string, job: JobFile, storage: Storage): Promise<JobFile | undefined> {
+  return earlierJob(directory, job, storage, async (_, jobUid) => {
+    const result = await resultOf(directory, jobUid, storage);
+    return result?.hasModel ? result.finishedMs : undefined;
+  });
+}
+
 async function hasChangedSince(folder: string, sinceMs: number, storage: Storage): Promise<boolean> {
   const files = await storage.list(folder);
   const timesMs = await Promise.all(files.map((file) => modifiedMs(joinLocation(folder, file), storage)));

@@ -82,6 +82,6 @@ export function overlapProblem({ validatedHashes }: ContentSplit, lowestTrainedB
   const rows = `${formatInteger(count)} of the ${formatInteger(validatedHashes.length)} validation rows or images`;
   const problem = `${rows} may have been trained on, because the model's earlier training held out a smaller share`;
   const advice =
-    'If that training had the same data, validation looks too good; lower validationSplit or set validationData';
+    'If that training had the same data, validation looks too good; lower validationSplit, or set validationData to new rows';
   return `${problem}. ${advice}`;
 }

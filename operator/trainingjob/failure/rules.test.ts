@@ -60,15 +60,18 @@ describe('every wait has a name and a bound', () => {
   });
 
   it('for a job that resumes from a deleted one, whose rank 0 still saves', () => {
-    const cluster = training(6, fixed, { checkpoint: { directory: 's3://models/vgg', resumeFrom: 'vgg' } });
-    cluster.breakNode('n0', 'apiCut');
-    cluster.applyAgain();
-    cluster.advance(29);
-    assert.partialDeepStrictEqual(cluster.status, { phase: 'Pending', waiting: { for: 'Pod' } });
-    // `kubectl get -o wide` and `hayate submit` show this condition.
-    assert.equal(cluster.condition('Running'), 'False PodTerminating');
-    cluster.advance(3);
-    assert.equal(cluster.status.phase, 'Starting');
+    const deleted = { name: 'vgg', uid: 'job-1' };
+    for (const resumeFrom of [deleted.name, deleted.uid]) {
+      const cluster = training(6, fixed, { checkpoint: { directory: 's3://models/vgg', resumeFrom } });
+      cluster.breakNode('n0', 'apiCut');
+      cluster.applyAgain();
+      cluster.advance(29);
+      assert.partialDeepStrictEqual(cluster.status, { phase: 'Pending', waiting: { for: 'Pod' } });
+      // `kubectl get -o wide` and `hayate submit` show this condition.
+      assert.equal(cluster.condition('Running'), 'False PodTerminating');
+      cluster.advance(3);
+      assert.equal(cluster.status.phase, 'Starting');
+    }
   });
 
   for (const [service, error] of [

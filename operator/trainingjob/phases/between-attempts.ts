@@ -2,6 +2,7 @@ import { timestamp } from '@hayate/crds/object-meta.ts';
 import { groupAttemptOf } from '@hayate/crds/recovery.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { hasEnded, type Pod } from '../../kube/core.ts';
+import { controllerOf } from '../../kube/object.ts';
 import {
   accepted,
   conditionOf,
@@ -42,8 +43,9 @@ export function prepareAttempt(observed: Observed, job: Job, workerImage: string
   const nextMs = nextTime === undefined ? nowMs : Date.parse(nextTime);
   const waitMs = observed.timeLeft('next attempt', delayMs, nextMs - delayMs);
   // If the job resumes from a deleted job of the same name, wait for that job's rank 0 to save its final checkpoint.
-  const savers =
-    job.spec.checkpoint.resumeFrom === job.name ? observed.orphans.filter((pod) => indexOf(pod) === 0) : [];
+  const { resumeFrom } = job.spec.checkpoint;
+  const isResumed = (pod: Pod) => resumeFrom === job.name || resumeFrom === controllerOf(pod)?.uid;
+  const savers = resumeFrom === undefined ? [] : observed.orphans.filter((pod) => indexOf(pod) === 0 && isResumed(pod));
   const blocker = [...pods, ...savers.filter(isTerminating)].find((pod) =>
     isAwaited(observed, pod, recovery !== undefined),
   );

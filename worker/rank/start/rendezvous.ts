@@ -25,7 +25,7 @@ import { type Attempt, openSaver, reportProgress } from '../attempt.ts';
 import type { GradientAllReduce } from '../compute/messages.ts';
 import type { Group } from '../group/group.ts';
 import { decodeMetadata, encodeMetadata } from '../group/metadata.ts';
-import { reviewEarlierWork } from '../state/earlier-work.ts';
+import { inheritedWarnings, reviewEarlierWork } from '../state/earlier-work.ts';
 import { applyResume, trainingDigest, withDuration, withEarlier } from '../state/restore.ts';
 import type { FrozenWeights, Saver } from '../state/saver.ts';
 import { openShardGroup, type Probed, type ShardGroup } from '../state/shard-group.ts';
@@ -185,7 +185,7 @@ async function resume(
   const isReplacing = state.step === 0 || (loaded.otherJob !== undefined && loaded.otherJob.name !== config.job.name);
   if (isReplacing) warnings.push(...((await saver?.warnOfEarlierModel(config.job)) ?? []));
   for (const { message } of warnings) log.warn(message);
-  return { state, identity, history, warnings: withEarlier(warnings, history?.warnings) };
+  return { state, identity, history, warnings: withEarlier(warnings, inheritedWarnings(loaded)) };
 }
 
 /** Tells the saver what checkpoints record. The state of another job is saved at once, as that job may be deleted. */

@@ -1,4 +1,4 @@
-import type { Warning } from '@hayate/crds/warnings.ts';
+import type { ReportedWarning, Warning } from '@hayate/crds/warnings.ts';
 import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
 import { keepBest } from '../../checkpoint/best.ts';
 import { resultOf } from '../../checkpoint/earlier-model.ts';
@@ -28,6 +28,18 @@ export async function reviewEarlierWork(
   const unfinished = isFirstStart ? await unfinishedJob(context, restored).catch(() => []) : [];
   const kept = bestReset === undefined ? [] : [await keepEarlierBest(context, restored, bestReset)];
   return [...unfinished, ...kept, ...validationOverlap(built, restored)];
+}
+
+/**
+ * Returns the warnings of earlier attempts that still apply. {@link reviewEarlierWork} counts the overlap anew at each
+ * start, and its advice about an unfinished job is meant only for the job that got that advice.
+ */
+export function inheritedWarnings({ history, otherJob, outcome }: Restored): ReportedWarning[] {
+  const earlier = history?.warnings ?? [];
+  if (outcome !== undefined) return earlier;
+  const isOutdated = ({ reason }: ReportedWarning) =>
+    reason === 'ValidationOverlap' || (reason === 'EarlierJobUnfinished' && otherJob !== undefined);
+  return earlier.filter((warning) => !isOutdated(warning));
 }
 
 /** Warns if the latest job of the same name has a checkpoint but no result, and this job does not continue it. */

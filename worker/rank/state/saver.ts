@@ -1,6 +1,6 @@
 import type { Warning } from '@hayate/crds/warnings.ts';
 import { copyBest, findBestModel, inspectBestModel, relinkBest, writeBest } from '../../checkpoint/best.ts';
-import { modelDirectory } from '../../checkpoint/earlier-model.ts';
+import { earlierExporter, modelDirectory } from '../../checkpoint/earlier-model.ts';
 import { encodeCheckpoint } from '../../checkpoint/format.ts';
 import { writeFrozen } from '../../checkpoint/frozen.ts';
 import type { History } from '../../checkpoint/history.ts';
@@ -12,6 +12,7 @@ import {
   checkpointName,
   listCheckpoints,
 } from '../../checkpoint/job-directory.ts';
+import type { JobFile } from '../../checkpoint/jobs.ts';
 import { checkFreeSpace } from '../../checkpoint/preflight.ts';
 import { type RunResult, writeResult } from '../../checkpoint/result.ts';
 import { type ShardWriters, writeShards } from '../../checkpoint/shard-files.ts';
@@ -134,10 +135,15 @@ export class Saver {
   }
 
   /** Warns if this job's export will overwrite the model of an earlier job with the same name. */
-  async warnOfEarlierModel(job: JobName): Promise<Warning[]> {
-    const files = await this.#options.storage.list(this.#modelPath(job)).catch(() => []);
-    const message = `when this job finishes, it replaces the model in ${this.#modelPath(job)}, including best/, even if that is better; to keep it, copy it or rename the job, or continue it with checkpoint.resumeFrom: ${job.name}`;
-    return files.length > 0 ? [{ reason: 'ModelReplaced', message }] : [];
+  async warnOfEarlierModel(job: JobFile): Promise<Warning[]> {
+    const { directory, storage } = this.#options;
+    const files = await storage.list(this.#modelPath(job)).catch(() => []);
+    if (files.length === 0) return [];
+    // Name the earlier job by its UID, because its name refers to this job as soon as this job has a checkpoint.
+    const earlier = await earlierExporter(directory, job, storage).catch(() => undefined);
+    const resumption = earlier === undefined ? '' : `, or continue it with checkpoint.resumeFrom: ${earlier.uid}`;
+    const message = `when this job finishes, it replaces the model in ${this.#modelPath(job)}, including best/, even if that is better; to keep it, copy it or rename the job${resumption}`;
+    return [{ reason: 'ModelReplaced', message }];
   }
 
   /**
