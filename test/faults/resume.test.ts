@@ -195,8 +195,8 @@ describe('a job that resumes @e2e', function () {
     stopped!.signal('SIGTERM');
     const { step } = (await stopped!.ended).termination!.report!;
     const { warnings } = await next.run({ jobUid: 'uid-2', steps: 2 });
-    assert.equal(warnings[0]!.reason, 'EarlierJobUnfinished');
-    assert.match(warnings[0]!.message, new RegExp(`checkpoint of step ${step}, .*checkpoint.resumeFrom=${jobUid}`));
+    const unfinished = warnings.find(({ reason }) => reason === 'EarlierJobUnfinished');
+    assert.match(unfinished!.message, new RegExp(`checkpoint of step ${step}, .*checkpoint.resumeFrom=${jobUid}`));
     const resumed = await next.run({ jobUid: 'uid-3', steps: step + 1, checkpoint: { resumeFrom: jobUid } });
     assert.match(resumed.report!.resumedFrom!, new RegExp(`step ${step} of job ${jobUid}`));
     assert.doesNotMatch(JSON.stringify(resumed.warnings), /EarlierJobUnfinished/);
@@ -211,7 +211,7 @@ describe('a job that resumes @e2e', function () {
     const { warnings } = await next.run({ attempt: 2, steps: 4 });
     assert.deepEqual(
       warnings.map(({ reason }) => reason),
-      ['StepsLost', 'ModelReplaced'],
+      ['LongWarmup', 'StepsLost', 'ModelReplaced'],
     );
     const [latest] = findCheckpoints(next.path('checkpoints'), undefined);
     assert.equal((await loadModel(latest!.files[0]!)).step, 4);
