@@ -7,14 +7,14 @@ import { DataThread } from '../data-thread.ts';
 
 /**
  * On a loader thread, `x` counts the samples since the last event loop turn. On the data thread it is 0, and loading
- * is slow after the first batch: a second batch would take 100 s.
+ * is slow after the 32 samples of the example batch: a whole batch would take 100 s.
  */
 const program = `import { threadName } from 'node:worker_threads';
   const lock = new Int32Array(new SharedArrayBuffer(4));
   let calls = 0;
   function getItem() {
     const isLoader = threadName === 'loader';
-    if (++calls > 10_000 || isLoader) Atomics.wait(lock, 0, 0, isLoader ? 0.1 : 10);
+    if (++calls > 32 || isLoader) Atomics.wait(lock, 0, 0, isLoader ? 0.1 : 10);
     if (isLoader && calls === 1) setImmediate(() => (calls = 0));
     return { x: Float32Array.of(isLoader ? calls : 0) };
   }

@@ -12,7 +12,7 @@ import { materialize } from '../files/testing/materialize.ts';
 import { indexName, type SafetensorsOptions, safetensorsFile, shardedSafetensors } from './safetensors-format.ts';
 import { trainedModel, writeModel } from './write-model.ts';
 
-function modelOf(values: readonly (readonly number[])[], { isFrozen = false, config = {} } = {}) {
+function modelOf(values: readonly (readonly number[])[], { isFrozen = false, info = {} } = {}) {
   const tensors = values.map((data, at) => ({ name: `w${at}`, shape: [data.length], data: Float32Array.from(data) }));
   const weights = tensors.map(({ name }) => ({ name, layersName: name }));
   const mappings = tensors.map(({ name }) => ({
@@ -22,11 +22,12 @@ function modelOf(values: readonly (readonly number[])[], { isFrozen = false, con
     layout: 'same' as const,
   }));
   const pretrained = {
-    config: { dtype: 'float32', ...config },
+    config: { dtype: 'float32' },
     weights: mappings,
     files: {},
     source: undefined,
     adapterConfig: undefined,
+    ...info,
   };
   return trainedModel(
     { topology: {}, weights, pretrained },
@@ -123,11 +124,19 @@ describe('a Hugging Face export', () => {
     assert.deepEqual(await read(folder.path), special);
   });
 
-  it('is merged in the dtype of text_config, except for frozen weights that need float32', async () => {
+  it('is merged in the dtype of text_config if the model had no weight files', async () => {
     await using folder = await temporary();
-    const config = { model_type: 'qwen3_5', dtype: undefined, text_config: { dtype: 'bfloat16' } };
+    const config = { model_type: 'qwen3_5', text_config: { dtype: 'bfloat16' } };
+    const model = modelOf([[Math.fround(Math.PI)]], { isFrozen: true, info: { config } });
+    await writeModel(folder.path, model, ['huggingface'], defaultStorage, { merge: true });
+    assert.deepEqual(await read(folder.path), [[3.140625]]);
+  });
+
+  it('is merged in the dtype that each weight had in its file', async () => {
+    await using folder = await temporary();
+    const dtypes = { usual: 'bfloat16', others: { w1: 'float32' } };
     const weights = [[1.5, 3, 4], [Math.fround(Math.PI)]];
-    const model = modelOf(weights, { isFrozen: true, config });
+    const model = modelOf(weights, { isFrozen: true, info: { dtypes } });
     await writeModel(folder.path, model, ['huggingface'], defaultStorage, { merge: true });
     assert.deepEqual(await read(folder.path), weights.toReversed());
     const header = await readFile(path.join(folder.path, 'model.safetensors'), 'latin1');
