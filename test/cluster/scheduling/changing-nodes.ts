@@ -93,7 +93,12 @@ const oneOfTwoGrows =
     await apply(...['a', 'b'].map((each) => nodes.manifest(`fake-${tenant.name}-${each}`, { pool: tenant.name })));
     for (const job of jobs) await tenant.submit(job, 8, spec, labels);
     await untilSizes('2/2,2/2');
-    const nodesOf = (job: string) => tenant.pods(job).flatMap((pod) => (indexOf(pod) < 0 ? [] : pod.spec.nodeName!));
+    const nodesOf = (job: string) => {
+      // Only the current attempt counts, because a pod on a deleted node stays until the garbage collector removes it.
+      const suffix = `-a${tenant.status(job).attempt}`;
+      const workers = tenant.pods(job).filter((pod) => indexOf(pod) >= 0 && pod.metadata.name.endsWith(suffix));
+      return workers.map((pod) => pod.spec.nodeName!);
+    };
     for (const job of jobs) await nodes.delete(nodesOf(job)[1]!);
     await untilSizes('1/2,1/2');
     // Jobs that shrink at the same time may have swapped their nodes.
