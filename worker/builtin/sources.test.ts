@@ -168,7 +168,7 @@ describe('the sources of a built-in program', function () {
     assert.deepEqual(equalsFirst(await digestsOf('ab', 'd')), [true, false]);
   });
 
-  it('keep the digest of the held-out rows if rows are reordered, moved or trained in addition', async () => {
+  it('keep the digest of the validation rows if rows are reordered, moved or trained in addition', async () => {
     const first = await open({ data: write('a.jsonl', texts('abcdefghi')) });
     const edited = await open({ data: [write('a.jsonl', texts('kib')), write('b.jsonl', texts('le'))] });
     assert.equal(edited.digests.validationRows, first.digests.validationRows);

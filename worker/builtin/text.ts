@@ -96,7 +96,7 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
         const hashes = selected.map(({ corpus, options }) =>
           corpus.rowHashes.filter((_, row) => options.includes(row)),
         );
-        // Held-out rows remain the same validation data if they are reordered, or moved to another source.
+        // The validation data remains the same if its rows are reordered, or moved to another source.
         if (selected[0]!.options.isHeldOut) return checksumOf(sortedHashes(hashes));
         return selected.map(({ weight }, at) => [checksumOf(hashes[at]!), weight]);
       });

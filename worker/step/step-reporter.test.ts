@@ -53,7 +53,7 @@ describe("a rank's own loss", () => {
       recycling: true,
       engine,
     });
-    // Of the 10 tokens of each step, this rank has 3 and then 4.
+    // Each step has 10 tokens, of which this rank has 3 and then 4.
     const reducer = Object.assign(singleRankReducer(training), { awaitValues: () => Float32Array.of(10) });
     const steps = postedOf(await trainSingleRank(training, { steps: 2, worldSize: 2, reducer }), 'step');
     const relative = (loss = Number.NaN) => Number((loss / Math.log(3)).toFixed(5));

@@ -274,8 +274,8 @@ function refuseChanges(
   const newStage = newStageAdvice(config, job, checkpoint?.path);
   // Prefer `mismatch` to a general ModelChanged refusal, because it names the first weight that differs.
   if (mismatch !== undefined && (refused === undefined || refused.reason === 'ModelChanged')) {
-    const misfit = `checkpoint ${checkpoint!.path} does not fit the model: ${mismatch}`;
-    const problem = [misfit, ...parameterChanges(before, identity)].join('; ');
+    const mismatchMessage = `checkpoint ${checkpoint!.path} does not fit the model: ${mismatch}`;
+    const problem = [mismatchMessage, ...parameterChanges(before, identity)].join('; ');
     return refusal({ reason: 'ModelChanged', problem, undo: 'the old model' }, job, newStage);
   }
   return refused && refusal(refused, job, refused.reason === 'ProgramChanged' ? newStage : undefined);
