@@ -44,7 +44,7 @@ describe('ncclProblem', () => {
         'engineMissing',
         /same worker image/,
       ],
-      [[cuda, "Cuda failure 2 'out of memory'"], 'outOfMemory', /memory\.budget.*globalBatchSize/],
+      [[cuda, "Cuda failure 2 'out of memory'"], 'outOfMemory', /memory\.budget.*NCCL_BUFFSIZE/],
       [[cuda, 'Failed to CUDA malloc 6291456 bytes'], 'outOfMemory', /memory\.budget/],
       [
         [
