@@ -27,6 +27,20 @@ export function hasTrained({ progress, recovery }: TrainingJobStatus): boolean {
   return (progress?.step ?? 0) > 0 || recovery !== undefined;
 }
 
+/** When the job last began or stopped to train, in ms since the epoch. NaN before the first reconcile. */
+export function runningChangedMs(status: TrainingJobStatus): number {
+  return Date.parse(conditionOf(status, 'Running')?.lastTransitionTime ?? '');
+}
+
+/** Whether the job trains, or has trained after the RFC 3339 timestamp `time`. */
+export function hasTrainedSince(status: TrainingJobStatus, time = ''): boolean {
+  return isTrue(status, 'Running') || runningChangedMs(status) > Date.parse(time);
+}
+
+export function usesKueue(status: TrainingJobStatus): boolean {
+  return conditionOf(status, 'Admitted') !== undefined;
+}
+
 export function isBetweenAttempts(status: TrainingJobStatus): boolean {
   return (status.attempt ?? 0) === 0 || isTrue(status, 'Suspended') || status.restarts?.nextTime !== undefined;
 }
@@ -52,13 +66,6 @@ export interface DesiredCondition {
   reason: ConditionReason;
   message: string;
 }
-
-export const accepted: DesiredCondition = {
-  type: 'Accepted',
-  status: true,
-  reason: 'Valid',
-  message: 'the spec is valid',
-};
 
 export function startMessage(attempt: number, workers: number): string {
   return `attempt ${attempt} starts with ${workers === 1 ? '1 worker' : `${workers} workers`}`;

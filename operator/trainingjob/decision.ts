@@ -86,6 +86,10 @@ export function withRequeue(plan: Plan, afterMs: number): Plan {
   return { ...plan, requeueAfterMs: Math.min(afterMs, plan.requeueAfterMs ?? afterMs) };
 }
 
+export function withActions(plan: Plan, actions: Action[]): Plan {
+  return { ...plan, actions: [...plan.actions, ...actions] };
+}
+
 export interface PlanSettings {
   /** The operator's own service account, as `namespace/name`. Jobs must not use it. */
   serviceAccount?: string | undefined;

@@ -5,7 +5,7 @@ import { isManagedExternally } from '@hayate/crds/managed-by.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { keyOf } from '../kube/object.ts';
 import type { Cache, Change } from '../kube/store.ts';
-import { accepted, conditionOf, isFinished, isTrue, normal, statusOf, warning } from './conditions.ts';
+import { conditionOf, isFinished, isTrue, normal, statusOf, warning } from './conditions.ts';
 import type { Plan } from './decision.ts';
 import type { Job } from './desired/labels.ts';
 import type { Observed, StoredJob } from './observe.ts';
@@ -42,7 +42,7 @@ export function planDependencies(observed: Observed, job: Job): Plan | undefined
   );
   const recorded = { ...observed.status, succeededDependencies, workers: countWorkers(observed, job) };
   const met = { type: 'DependenciesMet', status: reason === 'DependenciesSucceeded', ...verdict } as const;
-  const withVerdict = { ...observed, status: completeStatus(observed, recorded, [accepted, met]) };
+  const withVerdict = { ...observed, status: completeStatus(observed, recorded, [met]) };
   if (reason === 'DependencyFailed') return fail(withVerdict, reason, message);
   if (job.spec.suspend) return suspend(withVerdict, job);
 

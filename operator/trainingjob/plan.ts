@@ -1,7 +1,7 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
-import { type TrainingJobStatus, unobserved } from '@hayate/crds/trainingjob.ts';
+import { unobserved } from '@hayate/crds/trainingjob.ts';
 import type { ApiError } from '../kube/errors.ts';
-import { conditionOf, isBetweenAttempts, isFinished, isTrue, maxMessageLength, warning } from './conditions.ts';
+import { isBetweenAttempts, isFinished, maxMessageLength } from './conditions.ts';
 import { type Plan, type PlanSettings, withRequeue } from './decision.ts';
 import { awaitsDependencies, planDependencies, withTtlDeferred } from './dependencies.ts';
 import { sharedStorageProblem } from './desired/checkpoint-volume.ts';
@@ -28,7 +28,7 @@ import { deleteOrphans } from './removal.ts';
 import { serviceAccountProblem } from './service-account.ts';
 import { succeed, withLostNodesExcused } from './status/end-attempt.ts';
 import { reportLostNodes } from './status/lost-nodes.ts';
-import { withGoodput, workerWarningEvents } from './status/status.ts';
+import { warningEvents, withGoodput } from './status/status.ts';
 
 /** What a job with a valid spec is doing. If several states apply, {@link stateOf} decides their precedence. */
 type JobState = 'Finished' | 'FinishedWhileStopping' | 'Suspended' | 'BetweenAttempts' | 'InAttempt';
@@ -57,10 +57,6 @@ const stages: Readonly<Record<string, Stage>> = {
     amend: (plan, { observed, job, settings: { gangs = [] } }) =>
       gangs.reduce((joined, gang) => joinGang(observed, job, joined, gang), plan),
   },
-  overdueCheckpoint: {
-    states: ['InAttempt'],
-    amend: (plan, { observed }) => warnOfOverdueCheckpoint(plan, observed.status),
-  },
   deadline: {
     states: ['BetweenAttempts', 'InAttempt'],
     amend: (plan, { observed, job }) => enforceDeadline(observed, job, plan),
@@ -80,7 +76,7 @@ const stages: Readonly<Record<string, Stage>> = {
 const cleanupStages = [keepRank0Pod, deleteStaleStandbyPods, deleteOrphans];
 
 /** These stages run after the plan's actions were executed, and change only the status and the events. */
-const outcomeStages = [yieldUnlessShrinking, reportLostNodes, reportWorkerWarnings, reportWait, countGoodput];
+const outcomeStages = [yieldUnlessShrinking, reportLostNodes, reportWarnings, reportWait, countGoodput];
 
 /**
  * Plans the next actions for a TrainingJob, without side effects. The status records an attempt's start before pods are
@@ -157,18 +153,12 @@ function firstPlan(state: JobState, { observed, job, settings }: Planning): Plan
   }
 }
 
-function warnOfOverdueCheckpoint(plan: Plan, before: TrainingJobStatus): Plan {
-  const overdue = conditionOf(plan.status, 'CheckpointOverdue');
-  if (overdue?.status !== 'True' || isTrue(before, 'CheckpointOverdue')) return plan;
-  return { ...plan, events: [warning('CheckpointOverdue', overdue.message), ...plan.events] };
-}
-
 function yieldUnlessShrinking(observed: Observed, plan: Plan): Plan {
   return yieldIfBlocking(observed, plan, isShrinking({ ...observed, status: plan.status }));
 }
 
-function reportWorkerWarnings(observed: Observed, plan: Plan): Plan {
-  return { ...plan, events: [...workerWarningEvents(observed.status, plan.status), ...plan.events] };
+function reportWarnings(observed: Observed, plan: Plan): Plan {
+  return { ...plan, events: [...plan.events, ...warningEvents(observed.status, plan.status)] };
 }
 
 /** Copies `plan.wait` to `status.waiting`. `waiting.since` changes only if the job waits for something new. */

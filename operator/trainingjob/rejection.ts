@@ -1,7 +1,7 @@
 import { podSpecProblems, unknownFields } from '@hayate/crds/pod-template.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import type { ApiError } from '../kube/errors.ts';
-import { accepted, isFinished, isTrue, warning } from './conditions.ts';
+import { isFinished, isTrue, warning } from './conditions.ts';
 import { type Plan, withRequeue } from './decision.ts';
 import { isQuotaExceeded, namesPod, withAdvice } from './kubernetes-messages.ts';
 import type { Observed } from './observe.ts';
@@ -39,7 +39,7 @@ export function afterRejection(observed: Observed, planned: Plan, rejection: Api
   const reason = isQuota ? 'QuotaExceeded' : 'Rejected';
   const waits: Plan = {
     ...plan,
-    status: completeStatus(observed, plan.status, [accepted, { type: 'Running', status: false, reason, message }]),
+    status: completeStatus(observed, plan.status, [{ type: 'Running', status: false, reason, message }]),
     events: [...plan.events, warning(reason, message)],
     wait: { for: isQuota ? 'Quota' : 'APIServer', message },
   };

@@ -1,7 +1,7 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import { hasEnded, type Pod } from '../kube/core.ts';
 import { type DesiredCondition } from './conditions.ts';
-import { type DeletePod, type Plan, type Wait, withRequeue } from './decision.ts';
+import { type DeletePod, type Plan, type Wait, withActions, withRequeue } from './decision.ts';
 import type { Job } from './desired/labels.ts';
 import { hasSilentKubelet } from './failure/lost-nodes.ts';
 import type { Observed } from './observe.ts';
@@ -60,7 +60,7 @@ export function deleteOrphans(observed: Observed, plan: Plan): Plan {
   const terminating = observed.orphans.filter(isTerminating);
   if (observed.job === undefined || terminating.length === 0) return plan;
   const { actions, requeueAfterMs } = removePods(observed, observed.job, terminating);
-  const amended = { ...plan, actions: [...plan.actions, ...actions] };
+  const amended = withActions(plan, actions);
   return requeueAfterMs === undefined ? amended : withRequeue(amended, requeueAfterMs);
 }
 

@@ -1,6 +1,7 @@
 import { labels } from '@hayate/crds/worker-config.ts';
 import { portsOf } from '@hayate/crds/worker-ports.ts';
 import type { Service } from '../../kube/core.ts';
+import { mergeDiff } from '../../kube/merge-diff.ts';
 import { type Job, labelsOf, ownerOf } from './labels.ts';
 
 /** The headless Service for worker DNS names. It lists unready pods, since workers connect before they are ready. */
@@ -35,13 +36,8 @@ export function desiredService(job: Job): Service {
 
 /** Returns a merge patch that resets the Service fields that the operator manages, or undefined if none differ. */
 export function serviceRepair(actual: Service, job: Job): object | undefined {
-  const { publishNotReadyAddresses, selector, ports = [] } = desiredService(job).spec;
-  const has = actual.spec;
-  const samePorts =
-    has.ports?.length === ports.length &&
-    ports.every((port, i) => has.ports?.[i]?.name === port.name && has.ports?.[i]?.port === port.port);
-  const sameSelector = has.selector?.[labels.job] === job.name && Object.keys(has.selector).length === 1;
-  if (has.publishNotReadyAddresses === true && samePorts && sameSelector) return undefined;
-  const removed = Object.fromEntries(Object.keys(has.selector ?? {}).map((key) => [key, null]));
-  return { spec: { publishNotReadyAddresses, ports, selector: { ...removed, ...selector } } };
+  const managed = ({ spec: { publishNotReadyAddresses, selector, ports } }: Service) => ({
+    spec: { publishNotReadyAddresses, selector, ports },
+  });
+  return mergeDiff(managed(actual), managed(desiredService(job)));
 }

@@ -2,7 +2,7 @@
 import type { ExcludedSize } from '@hayate/crds/elastic.ts';
 import type { Failure, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { hasEnded, hostnameLabel, type Pod } from '../../kube/core.ts';
-import { conditionOf, isBetweenAttempts, isTrue } from '../conditions.ts';
+import { conditionOf, isBetweenAttempts, isTrue, runningChangedMs, statusOf, usesKueue } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
 import { podName } from '../desired/pod.ts';
 import { usableSizes } from '../desired/size.ts';
@@ -10,7 +10,7 @@ import { movesSinceTraining, suspectedNodeOf } from '../failure/avoided-nodes.ts
 import { lossOfNode, lossOfPodNode, nodeLossDetectionMs } from '../failure/lost-nodes.ts';
 import { isOlder, waitsToGrow } from '../gang/waiting-jobs.ts';
 import { schedulingFailureOf } from '../kubernetes-messages.ts';
-import type { Observed, StoredJob } from '../observe.ts';
+import type { Observed } from '../observe.ts';
 import { capacityFor, withoutPinnedNode } from '../placement/competition.ts';
 import { isActive } from '../placement/membership.ts';
 import { strandedClaimOf } from '../placement/volumes.ts';
@@ -67,19 +67,13 @@ function startupMsOf(status: TrainingJobStatus): number | undefined {
   const phases = status.progress?.timeToFirstStep;
   if (phases !== undefined) return 1000 * Object.values(phases).reduce((sum, seconds) => sum + Number(seconds), 0);
   if (!isTrue(status, 'Running')) return undefined;
-  return (
-    Date.parse(conditionOf(status, 'Running')!.lastTransitionTime) - Date.parse(status.attemptStartTime ?? '') || 0
-  );
+  return runningChangedMs(status) - Date.parse(status.attemptStartTime ?? '') || 0;
 }
 
 function abortedStartMsOf({ failures, startTime = '' }: TrainingJobStatus): number | undefined {
   const first = failures?.at(-1);
   // A failure due to a lost node is recorded late. Subtract the time that Kubernetes takes to notice the loss.
   return first && (Date.parse(first.time) - nodeLossDetectionMs - Date.parse(startTime) || 0);
-}
-
-export function usesKueue(status: TrainingJobStatus): boolean {
-  return conditionOf(status, 'Admitted') !== undefined;
 }
 
 /** Whether the checkpoints are lost when rank 0's pod is deleted. Every resize deletes that pod. */
@@ -123,7 +117,7 @@ function hasReturnedInVain({ job, status }: Observed, pod: Pod): boolean {
   const [latest] = moves;
   if (latest?.attempt !== attemptOf(pod) - 1 || latest.pod !== podName(job!, indexOf(pod), latest.attempt))
     return false;
-  const idleMs = Date.parse(latest.time) - Date.parse(conditionOf(status, 'Running')!.lastTransitionTime);
+  const idleMs = Date.parse(latest.time) - runningChangedMs(status);
   const isAlwaysHere = moves.every((move) => suspectedNodeOf(move) === pod.spec.nodeName);
   return isAlwaysHere && idleMs >= 1000 * job!.spec.limits.startupSeconds;
 }
@@ -133,9 +127,10 @@ export function canShrinkInstead(observed: Observed, job: Job, members: readonly
   const { status } = observed;
   if (job.maxReplicas === undefined || hasEphemeralCheckpoints(status)) return false;
   const { replicas, minReplicas = replicas } = job.spec.workers;
-  const [smallest = replicas] = usableSizes(minReplicas, job.maxReplicas, status.elastic?.excluded);
   const unschedulable = members.filter((pod) => schedulingFailureOf(pod) !== undefined);
-  return replicas - unschedulable.length >= smallest && unschedulable.every((pod) => isReasonToShrink(pod, observed));
+  return (
+    replicas - unschedulable.length >= minReplicas && unschedulable.every((pod) => isReasonToShrink(pod, observed))
+  );
 }
 
 /** Whether a pending pod is unschedulable, and the job could run without it. */
@@ -189,14 +184,13 @@ export function hasNewNodes(observed: Observed): boolean {
 /** Whether the nodes have room for one more worker. False if another Kueue job is growing and may take that room. */
 function hasUnclaimedRoom(observed: Observed): boolean {
   const { pods, otherPods, jobs, nowMs } = observed;
-  const isGrowing = ({ status }: StoredJob) => {
-    const other = (status ?? {}) as TrainingJobStatus;
+  const isGrowing = (other: TrainingJobStatus) => {
     const [latest] = other.elastic?.resizes ?? [];
     const isRecent = latest !== undefined && latest.to > latest.from && nowMs - Date.parse(latest.time) < maxGrowthMs;
     return isRecent && usesKueue(other) && isTrue(other, 'Restarting');
   };
   const tenants = [...pods, ...otherPods()].filter((pod) => !hasEnded(pod));
-  return (nodeCapacityOf(observed, tenants) ?? 0) > 0 && !jobs.list().some(isGrowing);
+  return (nodeCapacityOf(observed, tenants) ?? 0) > 0 && !jobs.list().map(statusOf).some(isGrowing);
 }
 
 /** How many of the job's workers would fit on the healthy nodes, assuming that `tenants` are the only pods there. */

@@ -1,10 +1,10 @@
 import type { ExcludedSize } from '@hayate/crds/elastic.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
-import { withConditions } from '../conditions.ts';
+import { usesKueue, withConditions } from '../conditions.ts';
 import type { Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import type { Observed } from '../observe.ts';
-import { hasEphemeralCheckpoints, nodeCapacityOf, usesKueue } from './facts.ts';
+import { hasEphemeralCheckpoints, nodeCapacityOf } from './facts.ts';
 
 const fullSizeOf = (job: Job) => job.maxReplicas ?? job.spec.workers.replicas;
 

@@ -11,26 +11,21 @@ import {
   conditionOf,
   endedForLackOfPods,
   hasTrained,
+  hasTrainedSince,
   isBetweenAttempts,
   isFinished,
   isTrue,
   normal,
+  usesKueue,
   warning,
 } from '../conditions.ts';
 import { type Plan, withRequeue } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { movesSinceTraining, suspectedNodeOf } from '../failure/avoided-nodes.ts';
 import type { Observed } from '../observe.ts';
-import { restartUncounted, waitForNextAttempt } from '../status/end-attempt.ts';
+import { restart, waitForNextAttempt } from '../status/end-attempt.ts';
 import { decideSize, minPatienceMs, type SizeChange } from './decide.ts';
-import {
-  exclusionAfter,
-  hasEphemeralCheckpoints,
-  nodeCapacityOf,
-  type QueueOffer,
-  sizeFacts,
-  usesKueue,
-} from './facts.ts';
+import { exclusionAfter, hasEphemeralCheckpoints, nodeCapacityOf, type QueueOffer, sizeFacts } from './facts.ts';
 import { describeExclusion, withFinalSize, withSizeReported } from './report.ts';
 import { endStandbyPause, releaseStandbyPods } from './standby.ts';
 
@@ -148,10 +143,7 @@ function resize(observed: Observed, job: Job, { state, to }: SizeChange): Plan {
   const events = [eventOf(state === 'Excluded' ? 'SizeExcluded' : 'Resized', message)];
   if (isBetweenAttempts(status))
     return { actions: [], status: { ...status, elastic }, events, wait: waitForNextAttempt(status, 0) };
-  const { status: ended, wait } = restartUncounted(observed, job, 'Resized', message);
-  // Keep the restart counts unchanged, and update only the time of the next attempt.
-  const restarts = { counted: 0, ...status.restarts, nextTime: ended.restarts!.nextTime! };
-  return { actions: [], status: { ...ended, restarts, elastic }, events, wait };
+  return { ...restart({ ...observed, status: { ...status, elastic } }, job, 'Resized', message), events };
 }
 
 const stepsLostWarning =
@@ -188,9 +180,4 @@ function resizesWith(status: TrainingJobStatus, entry: Resize): Resize[] {
   const from = isCorrection ? latest.from : entry.from;
   const added = { ...entry, from, message: entry.message.slice(0, maxMessageLength) };
   return [added, ...(isCorrection ? earlier : resizes)].slice(0, maxElasticEntries);
-}
-
-function hasTrainedSince(status: TrainingJobStatus, time: string): boolean {
-  const stoppedMs = Date.parse(conditionOf(status, 'Running')?.lastTransitionTime ?? '');
-  return isTrue(status, 'Running') || stoppedMs > Date.parse(time);
 }

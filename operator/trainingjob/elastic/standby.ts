@@ -7,8 +7,8 @@ import { standbyVariable } from '@hayate/crds/elastic.ts';
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import { configVariable, labels } from '@hayate/crds/worker-config.ts';
 import { type Container, hasEnded, type Pod } from '../../kube/core.ts';
-import { isFinished, isResizing, normal, statusOf } from '../conditions.ts';
-import { type Action, type Plan, withRequeue } from '../decision.ts';
+import { isFinished, isResizing, normal, statusOf, usesKueue } from '../conditions.ts';
+import { type Action, type Plan, withActions, withRequeue } from '../decision.ts';
 import { type Job, labelsOf } from '../desired/labels.ts';
 import { desiredPod } from '../desired/pod.ts';
 import { nodesToAvoid, withAvoidedNodes } from '../failure/avoided-nodes.ts';
@@ -18,7 +18,7 @@ import { mayTakeNodeOf } from '../placement/competition.ts';
 import { isActive } from '../placement/membership.ts';
 import { removePods } from '../removal.ts';
 import { attemptOf } from '../restart.ts';
-import { canGrow, hasNewNodes, isFinishing, usesKueue } from './facts.ts';
+import { canGrow, hasNewNodes, isFinishing } from './facts.ts';
 
 const avoidedAnnotation = 'hayate.dev/avoided-nodes';
 /** The delay before a failed standby pod is replaced. It prevents a busy loop if a node rejects every new pod. */
@@ -40,7 +40,7 @@ export function createStandbyPods(observed: Observed, job: Job, plan: Plan, imag
   const creations = pods.flatMap((pod): Action[] =>
     existing.has(pod.metadata.name) || isHeldBack(observed, pod) ? [] : [{ kind: 'createPod', pod }],
   );
-  return { ...plan, actions: [...plan.actions, ...creations] };
+  return withActions(plan, creations);
 }
 
 /**

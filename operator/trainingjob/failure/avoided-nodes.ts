@@ -1,7 +1,7 @@
 import { linkDown } from '@hayate/crds/exit-codes.ts';
 import type { Failure, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { Pod } from '../../kube/core.ts';
-import { conditionOf } from '../conditions.ts';
+import { conditionOf, runningChangedMs } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
 import { schedulingFailureOf } from '../kubernetes-messages.ts';
 import type { CauseClass, Termination } from '../restart.ts';
@@ -87,7 +87,7 @@ export function awayFromSuspects(pod: Pod, status: TrainingJobStatus, nowMs: num
 
 /** The failures that have moved a worker since the job last trained, newest first. */
 export function movesSinceTraining(status: TrainingJobStatus): Failure[] {
-  const stoppedMs = Date.parse(conditionOf(status, 'Running')?.lastTransitionTime ?? '');
+  const stoppedMs = runningChangedMs(status);
   const isMove = ({ class: kind }: Failure) => kind === 'stuck' || kind === 'dataUnavailable';
   return (status.failures ?? []).filter((failure) => isMove(failure) && Date.parse(failure.time) >= stoppedMs);
 }

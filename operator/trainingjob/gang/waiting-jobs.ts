@@ -2,13 +2,14 @@ import { isManagedExternally } from '@hayate/crds/managed-by.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { type KubeObject, keyOf } from '../../kube/object.ts';
 import type { Cache } from '../../kube/store.ts';
+import { statusOf } from '../conditions.ts';
 
 type JobWithStatus = KubeObject & { spec?: unknown; status?: unknown };
 export type Shortage = NonNullable<NonNullable<TrainingJobStatus['scheduling']>['waitingFor']>;
 
 /** Indexes the job cache by what each job waits for, so that {@link waitingJobs} need not scan all jobs. */
 export function shortageIndex(job: JobWithStatus): string | undefined {
-  const shortage = statusOf(job)?.scheduling?.waitingFor;
+  const shortage = statusOf(job).scheduling?.waitingFor;
   if (shortage === undefined || job.metadata.deletionTimestamp || isManagedExternally(job.spec)) return undefined;
   return indexKey(shortage, job.metadata.namespace);
 }
@@ -24,17 +25,16 @@ export function isOlder(a: KubeObject, b: KubeObject): boolean {
 }
 
 export function isBackingOff(job: JobWithStatus): boolean {
-  return statusOf(job)?.restarts?.nextTime !== undefined;
+  return statusOf(job).restarts?.nextTime !== undefined;
 }
 
 /** Whether an elastic job waits for new nodes in order to grow, without using idle standby pods to reserve them. */
 export function waitsToGrow(job: JobWithStatus): boolean {
-  return statusOf(job)?.elastic?.nodeCapacity !== undefined;
+  return statusOf(job).elastic?.nodeCapacity !== undefined;
 }
 
 export function hasPods(job: JobWithStatus): boolean {
-  return (statusOf(job)?.replicas ?? 0) > 0;
+  return (statusOf(job).replicas ?? 0) > 0;
 }
 
-const statusOf = ({ status }: JobWithStatus) => status as TrainingJobStatus | undefined;
 const indexKey = (shortage: Shortage, namespace = '') => (shortage === 'Quota' ? `Quota/${namespace}` : shortage);

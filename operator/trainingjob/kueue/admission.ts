@@ -13,17 +13,17 @@ import {
   workloadCondition,
 } from '../../kube/kueue.ts';
 import {
-  accepted,
   conditionOf,
   endedForLackOfPods,
   isBetweenAttempts,
   isFinished,
   isTrue,
   normal,
+  usesKueue,
   warning,
   withConditions,
 } from '../conditions.ts';
-import { type Action, type Patch, type Plan, withRequeue } from '../decision.ts';
+import { type Action, type Patch, type Plan, withActions, withRequeue } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { nodesWithRecurringFaults } from '../failure/avoided-nodes.ts';
 import type { Observed } from '../observe.ts';
@@ -127,7 +127,7 @@ function finishWorkload(observed: Observed, workload: Workload | undefined): Act
  */
 export function obeyKueueWhileIgnored(observed: Observed, plan: Plan, kueue: KueueCaches, cause: string): Plan {
   const { identity, status, pods, nowMs } = observed;
-  if (conditionOf(status, 'Admitted') === undefined || kueue.workloads.availability !== 'served') return plan;
+  if (!usesKueue(status) || kueue.workloads.availability !== 'served') return plan;
   const workload = kueue.workloads.store.get(`${identity.namespace}/${workloadName(identity)}`);
   const active = pods.filter(isActive);
   const isAdmitted = workload && trueCondition(workload, 'Admitted') && !trueCondition(workload, 'Evicted');
@@ -196,7 +196,7 @@ function mayChangeQueue(
 
 /** If the job has left Kueue, deletes its Workload and then removes its Admitted condition. */
 function withoutQueue(observed: Observed, plan: Plan, workload: Workload | undefined): Plan {
-  if (conditionOf(plan.status, 'Admitted') === undefined) return plan;
+  if (!usesKueue(plan.status)) return plan;
   const leaving = { for: 'Queue', message: 'the job is leaving its queue' } as const;
   if (workload !== undefined)
     return { actions: [deletion(workload)], status: observed.status, events: [], wait: leaving };
@@ -348,7 +348,7 @@ function wait(queueing: Queueing, problem: Problem): Plan {
   const { status, pods, nowMs } = observed;
   const inQueue = { events: [], wait: { for: 'Queue', message: problem.message } } satisfies Partial<Plan>;
   if (!isBetweenAttempts(status)) {
-    const ended = restartUncounted(observed, job, problem.reason, problem.message, timestamp(nowMs));
+    const ended = restartUncounted(observed, job, problem.reason, problem.message);
     return withAdmitted(observed, { ...ended, ...inQueue }, false, problem);
   }
   const { overdue, ...removal } = removePods(observed, job, pods);
@@ -362,7 +362,6 @@ function wait(queueing: Queueing, problem: Problem): Plan {
     ...(returnsAdmission && { scheduling: { returnedAdmissions: (status.scheduling?.returnedAdmissions ?? 0) + 1 } }),
   };
   const next = completeStatus(observed, waiting, [
-    accepted,
     // The job gives up its admission because it could not get all its pods. Reset the condition's reason to Queued.
     // Otherwise `endedForLackOfPods` would stay true, and the job would give up its next admission too.
     ...(returnsAdmission
@@ -481,10 +480,6 @@ function withAdmitted(observed: Observed, plan: Plan, isAdmitted: boolean, { rea
   const isNew = conditionOf(observed.status, 'Admitted')?.reason !== reason && !isTrue(status, 'Suspended');
   const event = (reason === 'Admitted' || reason === 'Queued' ? normal : warning)(reason, message);
   return { ...plan, status, events: isNew ? [event, ...plan.events] : plan.events };
-}
-
-function withActions(plan: Plan, actions: Action[]): Plan {
-  return { ...plan, actions: [...plan.actions, ...actions] };
 }
 
 function patch({ metadata: { name, resourceVersion } }: Workload, body: Patch) {

@@ -1,6 +1,6 @@
 import type { Pod } from '../../kube/core.ts';
-import { conditionOf, isBetweenAttempts, isFinished } from '../conditions.ts';
-import type { Action, Plan } from '../decision.ts';
+import { isBetweenAttempts, isFinished, usesKueue } from '../conditions.ts';
+import { type Action, type Plan, withActions } from '../decision.ts';
 import type { Observed } from '../observe.ts';
 import { isAwaited } from '../removal.ts';
 import { indexOf } from '../restart.ts';
@@ -26,11 +26,10 @@ export function keepRank0Pod(observed: Observed, plan: Plan): Plan {
   // been stored.
   const isOutcomePending =
     isStopping && (isFinished(plan.status) || pods.some((pod) => isAwaited(observed, pod, false)));
-  if (!isOutcomePending) return { ...plan, actions: [...plan.actions, ...removeFinalizers(pods)] };
+  if (!isOutcomePending) return withActions(plan, removeFinalizers(pods));
 
   const rank0 = pods.find((pod) => indexOf(pod) === 0 && /Running|Succeeded/.test(pod.status?.phase ?? ''));
-  const usesKueue = conditionOf(status, 'Admitted') !== undefined;
-  if (rank0 === undefined || !usesKueue) return plan;
+  if (rank0 === undefined || !usesKueue(status)) return plan;
   const actions = plan.actions.map((action) =>
     action.kind === 'deletePod' && action.name === rank0.metadata.name && action.graceSeconds === undefined
       ? { ...action, patch: finalizersPatch(rank0, [finalizer]) }

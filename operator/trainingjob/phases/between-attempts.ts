@@ -4,14 +4,13 @@ import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { hasEnded, type Pod } from '../../kube/core.ts';
 import { controllerOf } from '../../kube/object.ts';
 import {
-  accepted,
   conditionOf,
   type DesiredCondition,
   isFinished,
   isTrue,
   normal,
   startMessage,
-  warning,
+  usesKueue,
   withConditions,
 } from '../conditions.ts';
 import { type Plan, type Wait, withRequeue } from '../decision.ts';
@@ -55,7 +54,7 @@ export function prepareAttempt(observed: Observed, job: Job, workerImage: string
     // would cause a status write.
     const waiting = recovery ? status : { ...status, workers: countWorkers(observed, job) };
     const wait = blocker === undefined ? waitForNextAttempt(status, waitMs) : waitForEnd(observed, blocker);
-    const next = completeStatus(observed, waiting, [accepted, overdue ?? waitingCondition(status, wait)]);
+    const next = completeStatus(observed, waiting, [overdue ?? waitingCondition(status, wait)]);
     const requeueAfterMs = Math.min(waitMs, removal.requeueAfterMs ?? waitMs);
     return { ...removal, ...(blocker === undefined && { requeueAfterMs }), status: next, events: [], wait };
   }
@@ -80,7 +79,6 @@ export function prepareAttempt(observed: Observed, job: Job, workerImage: string
     workerImage,
   };
   const next = completeStatus(observed, started, [
-    accepted,
     { type: 'Suspended', status: false, reason: 'Resumed', message },
     { type: 'Running', status: false, reason: 'Starting', message },
   ]);
@@ -151,11 +149,11 @@ export function enforceDeadline(observed: Observed, job: Job, plan: Plan): Plan 
 
 /** Deletes a finished job's pods according to `cleanup.pods`, and deletes the job after its TTL. */
 export function cleanUp(observed: Observed, job: Job): Plan {
-  const { pods, cleanup, status, nowMs } = { ...observed, cleanup: job.spec.cleanup };
+  const { pods, status, nowMs } = observed;
+  const { cleanup } = job.spec;
   // In two cases, stop running pods even with `cleanup.pods: None`. A job that exceeded its deadline must not keep
   // training. A job that Kueue manages must free its GPUs for the other jobs in the queue.
-  const mustStop =
-    conditionOf(status, 'Failed')?.reason === 'DeadlineExceeded' || conditionOf(status, 'Admitted') !== undefined;
+  const mustStop = conditionOf(status, 'Failed')?.reason === 'DeadlineExceeded' || usesKueue(status);
   const toDelete = pods.filter((pod) => {
     if (cleanup.pods === 'None' && !mustStop) return false;
     return cleanup.pods === 'All' || isUnfinished(pod, nowMs);
@@ -187,18 +185,8 @@ function isUnfinished(pod: Pod, nowMs: number): boolean {
 /** Reports an invalid spec in the Accepted condition and takes no other action. */
 export function rejectSpec(observed: Observed): Plan {
   const message = observed.problems.join('; ');
-  const known = conditionOf(observed.status, 'Accepted');
-  const status = completeStatus(observed, observed.status, [
-    {
-      type: 'Accepted',
-      status: false,
-      reason: 'Invalid',
-      message: `correct the manifest and apply it again: ${message}`,
-    },
-  ]);
-  const hasChanged = known?.status !== 'False' || known.message !== conditionOf(status, 'Accepted')?.message;
-  const wait = isTrue(status, 'Running') ? 'Nothing' : ({ for: 'User', message } as const);
-  return { actions: [], status, events: hasChanged ? [warning('Invalid', message)] : [], wait };
+  const status = completeStatus(observed, observed.status, []);
+  return { actions: [], status, events: [], wait: isTrue(status, 'Running') ? 'Nothing' : { for: 'User', message } };
 }
 
 export function suspend(observed: Observed, job: Job): Plan {
@@ -209,7 +197,6 @@ export function suspend(observed: Observed, job: Job): Plan {
   const isStopped = isTrue(status, 'Suspended');
   const { overdue, ...removal }: Removal = isStopped ? removePods(observed, job, pods) : { actions: [] };
   const next = completeStatus(observed, { ...stopped, restarts, workers: countWorkers(observed, job) }, [
-    accepted,
     overdue ?? { type: 'Running', status: false, ...why },
     { type: 'Restarting', status: false, ...why },
     { type: 'Suspended', status: true, ...why },

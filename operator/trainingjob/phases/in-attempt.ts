@@ -5,10 +5,9 @@ import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { isSharedService } from '@hayate/crds/waiting.ts';
 import { portsOf } from '@hayate/crds/worker-ports.ts';
 import type { Pod } from '../../kube/core.ts';
-import type { EventContent } from '../../kube/events.ts';
 import { mergeDiff } from '../../kube/merge-diff.ts';
 import { maxActionsPerReconcile } from '../batches.ts';
-import { accepted, conditionOf, type DesiredCondition, isTrue, normal, warning } from '../conditions.ts';
+import { type DesiredCondition, isTrue, normal } from '../conditions.ts';
 import { type Action, type Plan, type PlanSettings, type ReportSource, withRequeue } from '../decision.ts';
 import { checkpointsPersistent, withCheckpointVolume } from '../desired/checkpoint-volume.ts';
 import { withCredentials } from '../desired/credentials.ts';
@@ -25,8 +24,8 @@ import { isAwaited, removePods, waitForEnd } from '../removal.ts';
 import { attemptOf, indexOf, isUp } from '../restart.ts';
 import { specChangeEvents } from '../spec-change.ts';
 import { checkStartup, compilationOf, type Member, preparationOf, type Starting } from '../startup.ts';
-import { rescale, restartForCredentials } from '../status/end-attempt.ts';
-import { completeStatus, countWorkers, isMember, stragglerEvents } from '../status/status.ts';
+import { restartUncounted } from '../status/end-attempt.ts';
+import { completeStatus, countWorkers, isMember } from '../status/status.ts';
 import { endingsOf } from './endings.ts';
 import { type Group, groupOf, survivorsOf } from './group.ts';
 import { controlAddressOf } from './suspect.ts';
@@ -35,7 +34,8 @@ import { controlAddressOf } from './suspect.ts';
 export function planAttempt(observed: Observed, job: Job, settings: PlanSettings): Plan {
   const { status } = observed;
   const size = job.spec.workers.replicas;
-  if (status.workers !== undefined && status.workers.desired !== size) return rescale(observed, job);
+  if (status.workers !== undefined && status.workers.desired !== size)
+    return restartUncounted(observed, job, 'Scaled', `workers.replicas is now ${size}; restarting all workers`);
 
   const group = groupOf(observed, job);
   const allReady = group.members.length === size && group.members.every(readinessAmong(group.members, observed));
@@ -70,12 +70,17 @@ function continueAttempt(observed: Observed, job: Job, settings: PlanSettings, a
   const blocker = stale.find((pod) => isAwaited(observed, pod, status.recovery !== undefined));
   const mayCreate = blocker === undefined && !group.wasComplete && group.terminations.length === 0;
   const indices = mayCreate ? group.missing.slice(0, maxActionsPerReconcile) : [];
-  if (indices.length > 0 && status.credentials === undefined) return restartForCredentials(observed, job);
+  if (indices.length > 0 && status.credentials === undefined) {
+    const message = 'status.credentials is missing; restarting all workers with a new Secret';
+    return restartUncounted(observed, job, 'CredentialsMissing', message);
+  }
 
   const newPods = indices.map((index) => workerPod(observed, job, settings, group, index));
   const creations = newPods.map((pod): Action => ({ kind: 'createPod', pod }));
   const next = statusOf(observed, job, settings, attempt, overdue);
   const source = reportSource(observed, job, attempt);
+  const hasBegun = isTrue(next, 'Running') && !isTrue(status, 'Running');
+  const began = hasBegun ? [normal('Running', `attempt ${next.attempt}: all workers are ready`)] : [];
   const isBlocked = blocker !== undefined && group.missing.length > 0;
   return {
     ...removal,
@@ -86,7 +91,7 @@ function continueAttempt(observed: Observed, job: Job, settings: PlanSettings, a
       ...creations,
     ],
     status: withRecoveredBudget(next, job.spec.failurePolicy.backoff.resetAfterSeconds, observed.nowMs),
-    events: [...transitionEvents(status, next), ...specChangeEvents(observed, job, group.members[0]?.pod)],
+    events: [...began, ...specChangeEvents(observed, job, group.members[0]?.pod)],
     wait: isBlocked ? waitForEnd(observed, blocker) : (starting?.wait ?? 'Nothing'),
     ...(source !== undefined && { reportSource: source }),
   };
@@ -100,9 +105,7 @@ function statusOf(
   overdue: DesiredCondition | undefined,
 ): TrainingJobStatus {
   const { status } = observed;
-  const conditions = starting
-    ? [accepted, withOverdue(starting.condition, overdue)]
-    : runningConditions(observed, members);
+  const conditions = starting ? [withOverdue(starting.condition, overdue)] : runningConditions(observed, members);
   const compilation = compilationOf(observed);
   const preparation = preparationOf(observed, !isSharedService(starting?.wait.for));
   // While a worker is unresponsive, do not update the worker counts in the status. The other workers become unready one
@@ -112,17 +115,6 @@ function statusOf(
   const workers = isRejoining ? { ...counted, ready: 0, summary: `0/${job.spec.workers.replicas}` } : counted;
   const next = { ...status, ...(compilation && { compilation }), ...(preparation && { preparation }), workers };
   return completeStatus(observed, next, [...conditions, ...volumeCondition(job, members, settings)]);
-}
-
-function transitionEvents(before: TrainingJobStatus, after: TrainingJobStatus): EventContent[] {
-  const began = isTrue(after, 'Running') && !isTrue(before, 'Running');
-  const weights = conditionOf(after, 'InitialWeightsMatched');
-  const isNewMismatch = weights?.status === 'False' && conditionOf(before, 'InitialWeightsMatched')?.status !== 'False';
-  return [
-    ...(began ? [normal('Running', `attempt ${after.attempt}: all workers are ready`)] : []),
-    ...(isNewMismatch ? [warning('InitialWeightsMismatch', weights.message)] : []),
-    ...stragglerEvents(before, after),
-  ];
 }
 
 /** Returns a readiness test. A running worker on an unreachable node counts as ready if any other worker is ready. */
@@ -160,17 +152,14 @@ function runningConditions({ status, nodes }: Observed, members: readonly Member
   const message = `attempt ${status.attempt}: all workers are ready`;
   const running = members.filter(({ state }) => state.kind === 'running');
   const loss = running.map(({ pod }) => lossOfPodNode(pod, nodes)).find(Boolean);
-  const outlook = 'the job continues as long as its workers do';
+  const outlook = loss && `attempt ${status.attempt}: ${loss.message}; the job continues as long as its workers do`;
   return [
-    accepted,
-    loss === undefined
-      ? { type: 'Running', status: true, reason: 'AllWorkersReady', message }
-      : {
-          type: 'Running',
-          status: true,
-          reason: 'NodeUnreachable',
-          message: `attempt ${status.attempt}: ${loss.message}; ${outlook}`,
-        },
+    {
+      type: 'Running',
+      status: true,
+      reason: loss ? 'NodeUnreachable' : 'AllWorkersReady',
+      message: outlook ?? message,
+    },
     { type: 'Restarting', status: false, reason: 'Running', message },
   ];
 }

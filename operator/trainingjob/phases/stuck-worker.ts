@@ -6,7 +6,7 @@
  */
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { hasEnded, type Pod } from '../../kube/core.ts';
-import { conditionOf, hasTrained, isTrue } from '../conditions.ts';
+import { hasTrained, hasTrainedSince, isTrue } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
 import { movesSinceTraining } from '../failure/avoided-nodes.ts';
 import { lossOfNode } from '../failure/lost-nodes.ts';
@@ -108,8 +108,7 @@ function moveAfterMs({ status }: Observed, job: Job, pod: Pod, { members, hasRoo
 
 /** Whether a worker trains, or did so until the job stopped. It may then have steps that are not saved. */
 function holdsSteps(status: TrainingJobStatus, { metadata }: Pod): boolean {
-  const stoppedMs = Date.parse(conditionOf(status, 'Running')?.lastTransitionTime ?? '');
-  return isTrue(status, 'Running') || Date.parse(metadata.creationTimestamp ?? '') < stoppedMs;
+  return hasTrainedSince(status, metadata.creationTimestamp);
 }
 
 /** Whether no other pod has the unsaved steps. The first and the last worker of an unsharded job keep snapshots. */

@@ -5,7 +5,7 @@ import type { Job } from '../desired/labels.ts';
 import type { GangIntegration } from '../gang/scheduler.ts';
 import type { Observed } from '../observe.ts';
 import { scheduledMs } from '../startup.ts';
-import { restartWithoutPodGroup } from '../status/end-attempt.ts';
+import { restartUncounted } from '../status/end-attempt.ts';
 import { completeStatus } from '../status/status.ts';
 
 /** Adds the new pods in `plan` to the job's PodGroup. If the gang scheduler cannot take the job, creates no pods. */
@@ -33,7 +33,10 @@ export function joinGang(observed: Observed, job: Job, plan: Plan, { scheduler, 
   const group = members[0] === undefined ? newGroup : scheduler.groupOf(members[0]);
   if (group === undefined) return plan;
   if (api.availability !== 'served') {
-    return pending.some((pod) => scheduler.groupOf(pod) !== undefined) ? restartWithoutPodGroup(observed, job) : plan;
+    if (pending.every((pod) => scheduler.groupOf(pod) === undefined)) return plan;
+    // Without a restart, the pods of the PodGroup would stay pending forever.
+    const message = 'the PodGroup API is no longer available; restarting all workers';
+    return restartUncounted(observed, job, 'GangSchedulerUnavailable', message);
   }
   const actions = plan.actions.map(
     (action): Action => (action.kind === 'createPod' ? { ...action, pod: scheduler.join(action.pod, group) } : action),

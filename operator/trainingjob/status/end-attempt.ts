@@ -1,13 +1,13 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { Failure, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { credentialsRefused, isSharedService, serviceUnavailable } from '@hayate/crds/waiting.ts';
-import { accepted, conditionOf, hasTrained, isTrue, normal, warning } from '../conditions.ts';
+import { conditionOf, hasTrained, isTrue, normal, warning } from '../conditions.ts';
 import type { Plan, Wait } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { avoidedNodesNeeded, isNodeSuspect } from '../failure/avoided-nodes.ts';
 import { backoffMs, yieldBackoffMs } from '../failure/backoff.ts';
 import { lossOfNode, nodeLossDetectionMs, pressureOfNode } from '../failure/lost-nodes.ts';
-import { decideMemoryRetry, loweredBudgetCondition } from '../failure/memory-retries.ts';
+import { decideMemoryRetry } from '../failure/memory-retries.ts';
 import { decideRestart, isShortage, matches } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
 import type { ConditionReason } from '../reasons.ts';
@@ -18,7 +18,7 @@ import { completeStatus, countWorkers } from './status.ts';
 
 /** Ends an attempt in which a worker failed. The job then either fails or restarts after a backoff. */
 export function endAttempt(observed: Observed, job: Job, cause: Termination): Plan {
-  const { status, nowMs } = observed;
+  const { status } = observed;
   const termination = hasTrained(status) ? cause : asCountedFailure(cause, status);
   const attempt = status.attempt ?? 0;
   // The following exits do not count as new failures:
@@ -48,22 +48,14 @@ export function endAttempt(observed: Observed, job: Job, cause: Termination): Pl
   const message = `attempt ${attempt}: ${decision.message}`;
   if (decision.kind === 'fail') return fail({ ...observed, status: base }, reason, message);
   const delayMs = backoffMs(job, failures);
-  const nextTime = new Date(nowMs + delayMs).toISOString();
   const restarts = decision.counted ? { counted: counted + 1 } : { counted, uncounted: uncounted + 1 };
   const recovery = memoryRetries ? undefined : recoveryAfter(observed, job, termination);
-  const ended = { ...base, ...(recovery && { recovery }), restarts: { ...status.restarts, ...restarts, nextTime } };
-  const next = completeStatus(observed, ended, [
-    accepted,
-    { type: 'Running', status: false, reason, message },
-    { type: 'Restarting', status: true, reason, message },
-  ]);
+  const ended = { ...base, ...(recovery && { recovery }), restarts: { ...status.restarts, ...restarts } };
+  const plan = restart({ ...observed, status: ended }, job, reason, message, delayMs);
   const when = delayMs === 0 ? '' : ` in ${Math.ceil(delayMs / 1000)} s`;
   const replaced = replacedIn(recovery, attempt + 1).length;
   const action = recovery ? `replacing ${replaced} of ${job.spec.workers.replicas} workers` : 'restarting all workers';
-  const event = warning('Restarting', `${message}; ${action}${when}`);
-  const lowered = memory.isRetry ? loweredBudgetCondition(job, next) : [];
-  const events = [event, ...lowered.map((each) => warning(each.type, each.message))];
-  return { actions: [], status: next, events, wait: waitForNextAttempt(next, delayMs) };
+  return { ...plan, events: [warning('Restarting', `${message}; ${action}${when}`)] };
 }
 
 /**
@@ -124,7 +116,6 @@ export function fail(observed: Observed, reason: ConditionReason, message: strin
   const { status, nowMs } = observed;
   const { nextTime: _, ...restarts } = { counted: 0, ...status.restarts };
   const next = completeStatus(observed, { ...status, restarts, completionTime: timestamp(nowMs) }, [
-    accepted,
     { type: 'Running', status: false, reason: 'Failed', message },
     { type: 'Restarting', status: false, reason: 'Failed', message },
     { type: 'Failed', status: true, reason, message },
@@ -142,7 +133,7 @@ export function releaseNodes(
   const delayMs = rescheduleDelayMs(job, observed.status.attempt ?? 0);
   const nextTime = new Date(observed.nowMs + delayMs).toISOString();
   const message = `${why}; all pods are deleted, and the next attempt starts after ${nextTime}`;
-  return restartUncounted(observed, job, reason, message, nextTime);
+  return restartUncounted(observed, job, reason, message, delayMs);
 }
 
 /**
@@ -152,20 +143,9 @@ export function releaseNodes(
 export function yieldToOthers(observed: Observed, job: Job, cause: string): Plan {
   const { status, nowMs } = observed;
   const scheduling = { ...status.scheduling, yields: (status.scheduling?.yields ?? 0) + 1 };
-  const nextTime = new Date(nowMs + yieldBackoffMs(job, scheduling)).toISOString();
-  const message = `released all pods for other waiting jobs until ${nextTime}; ${cause}`;
-  const plan = restartUncounted(observed, job, 'Yielded', message, nextTime);
-  const restarts = { counted: 0, ...status.restarts, nextTime };
-  return { ...plan, status: { ...plan.status, restarts, scheduling } };
-}
-
-/**
- * Restarts the job after the cluster has stopped serving the PodGroup API. Without a restart, the job's pods would stay
- * pending forever. The restart does not count as a failure.
- */
-export function restartWithoutPodGroup(observed: Observed, job: Job): Plan {
-  const message = 'the PodGroup API is no longer available; restarting all workers';
-  return restartUncounted(observed, job, 'GangSchedulerUnavailable', message);
+  const delayMs = yieldBackoffMs(job, scheduling);
+  const message = `released all pods for other waiting jobs until ${new Date(nowMs + delayMs).toISOString()}; ${cause}`;
+  return restart({ ...observed, status: { ...status, scheduling } }, job, 'Yielded', message, delayMs);
 }
 
 /** Lets the job use nodes that it was avoiding. A pod's node affinity is immutable, so the pods are recreated. */
@@ -182,34 +162,28 @@ export function abandonRecovery(observed: Observed, job: Job, why: string): Plan
   return restartUncounted(observed, job, 'RecoveryFailed', message);
 }
 
-/** Ends the attempt because `workers.replicas` changed. Not counted as a failure. */
-export function rescale(observed: Observed, job: Job): Plan {
-  const message = `workers.replicas is now ${job.spec.workers.replicas}; restarting all workers`;
-  return restartUncounted(observed, job, 'Scaled', message);
-}
-
-/** Restarts the job if `status.credentials` was erased, because new pods need that field. Not counted as a failure. */
-export function restartForCredentials(observed: Observed, job: Job): Plan {
-  const message = 'status.credentials is missing; restarting all workers with a new Secret';
-  return restartUncounted(observed, job, 'CredentialsMissing', message);
-}
-
+/** Like {@link restart}, but adds to `status.restarts.uncounted`. Such restarts do not count toward `maxRestarts`. */
 export function restartUncounted(
   observed: Observed,
   job: Job,
   reason: ConditionReason,
   message: string,
-  nextTime = new Date(observed.nowMs).toISOString(),
+  delayMs = 0,
 ): Plan {
   const { status } = observed;
-  const { counted, uncounted = 0 } = { counted: 0, ...status.restarts };
-  const restarts = { ...status.restarts, counted, uncounted: uncounted + 1, nextTime };
+  const restarts = { counted: 0, ...status.restarts, uncounted: (status.restarts?.uncounted ?? 0) + 1 };
+  return restart({ ...observed, status: { ...status, restarts } }, job, reason, message, delayMs);
+}
+
+/** Ends the attempt, and schedules the next one after `delayMs`. The restart counts stay as they are. */
+export function restart(observed: Observed, job: Job, reason: ConditionReason, message: string, delayMs = 0): Plan {
+  const { status, nowMs } = observed;
+  const restarts = { counted: 0, ...status.restarts, nextTime: new Date(nowMs + delayMs).toISOString() };
   const next = completeStatus(observed, { ...status, restarts, workers: countWorkers(observed, job) }, [
-    accepted,
     { type: 'Running', status: false, reason, message },
     { type: 'Restarting', status: true, reason, message },
   ]);
-  const wait = waitForNextAttempt(next, Date.parse(nextTime) - observed.nowMs);
+  const wait = waitForNextAttempt(next, delayMs);
   return { actions: [], status: next, events: [normal('Restarting', message)], wait };
 }
 
@@ -229,7 +203,6 @@ export function succeed(observed: Observed, job: Job): Plan {
   const counts = { desired: size, created: size, ready: 0, succeeded: size, failed: 0, summary: `0/${size}` };
   const done = { ...status, restarts, workers: counts, completionTime: timestamp(nowMs) };
   const next = completeStatus(observed, done, [
-    accepted,
     { type: 'Running', status: false, reason: 'Succeeded', message },
     { type: 'Restarting', status: false, reason: 'Succeeded', message },
     { type: 'Suspended', status: false, reason: 'Succeeded', message },

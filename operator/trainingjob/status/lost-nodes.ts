@@ -1,5 +1,5 @@
 import type { Failure } from '@hayate/crds/trainingjob.ts';
-import { conditionOf, isFinished, isTrue, warning, withConditions } from '../conditions.ts';
+import { conditionOf, isFinished, isTrue, runningChangedMs, warning, withConditions } from '../conditions.ts';
 import type { Plan } from '../decision.ts';
 import { isCausedByLostNode, lossOfNode, lossOfPodNode, nodeLossDetectionMs } from '../failure/lost-nodes.ts';
 import type { Observed } from '../observe.ts';
@@ -10,7 +10,7 @@ import type { Observed } from '../observe.ts';
  */
 function failuresSinceTraining({ status }: Observed): Failure[] {
   if (isTrue(status, 'Running')) return [];
-  const stoppedMs = Date.parse(conditionOf(status, 'Running')?.lastTransitionTime ?? '');
+  const stoppedMs = runningChangedMs(status);
   return (status.failures ?? []).filter(({ time }) => Date.parse(time) > stoppedMs - nodeLossDetectionMs);
 }
 

@@ -2,7 +2,7 @@ import { isDeepStrictEqual } from 'node:util';
 import type { Goodput, GoodputState } from '@hayate/crds/goodput.ts';
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import { podAttemptOf } from '@hayate/crds/recovery.ts';
-import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
+import type { Condition, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { knownReason, warningConditions } from '@hayate/crds/warnings.ts';
 import { describeStraggler, weightMismatchPrefix } from '@hayate/crds/worker-config.ts';
 import type { Pod } from '../../kube/core.ts';
@@ -35,6 +35,7 @@ export function completeStatus(
   const kept = { ...status, observedGeneration: identity.generation, selector: selectorOf(identity) };
   if (status.workers !== undefined) kept.replicas = status.workers.created;
   const conditions = [
+    acceptedCondition(observed),
     ...desired,
     ...weightsCondition(observed),
     ...stragglerCondition(observed, desired),
@@ -50,6 +51,12 @@ export function completeStatus(
   }
   const current = withProgress(next, observed);
   return withConditions(current, identity.generation, nowMs, overdueCondition(observed, current));
+}
+
+function acceptedCondition({ problems }: Observed): DesiredCondition {
+  if (problems.length === 0) return { type: 'Accepted', status: true, reason: 'Valid', message: 'the spec is valid' };
+  const message = `correct the manifest and apply it again: ${problems.join('; ')}`;
+  return { type: 'Accepted', status: false, reason: 'Invalid', message };
 }
 
 /** The InitialWeightsMatched condition. Resuming from a checkpoint leaves the condition unchanged. */
@@ -154,10 +161,7 @@ export function isMember(pod: Pod, status: TrainingJobStatus, size: number): boo
 const reasons = { data: 'SlowData', compute: 'SlowCompute' } as const;
 
 /** The Straggler condition. It is left unchanged if rank 0's report is missing, such as after an operator restart. */
-export function stragglerCondition(
-  { report, status }: Observed,
-  desired: readonly DesiredCondition[],
-): DesiredCondition[] {
+function stragglerCondition({ report, status }: Observed, desired: readonly DesiredCondition[]): DesiredCondition[] {
   const hasEnded = !(desired.find(({ type }) => type === 'Running')?.status ?? isTrue(status, 'Running'));
   if (!hasEnded && report?.attempt !== status.attempt) return [];
   const straggler = hasEnded ? undefined : report?.straggler;
@@ -166,19 +170,13 @@ export function stragglerCondition(
     : [{ type: 'Straggler', status: true, reason: reasons[straggler.cause], message: describeStraggler(straggler) }];
 }
 
-export function stragglerEvents(before: TrainingJobStatus, after: TrainingJobStatus): EventContent[] {
-  const condition = conditionOf(after, 'Straggler');
-  const isNew = condition?.status === 'True' && condition.message !== conditionOf(before, 'Straggler')?.message;
-  return isNew ? [warning('Straggler', condition.message)] : [];
-}
-
 const types = [...new Set(Object.values(warningConditions))];
 
 /**
  * Converts the workers' warnings to conditions. A condition is cleared only by a report without the warning, so the
  * condition outlasts a restart and the end of the job.
  */
-export function workerWarningConditions({ report, status }: Observed): DesiredCondition[] {
+function workerWarningConditions({ report, status }: Observed): DesiredCondition[] {
   if (report === undefined || report.attempt !== status.attempt) return [];
   return types.map((type) => {
     const raised = report.warnings.filter(({ reason }) => warningConditions[knownReason(reason)] === type);
@@ -189,12 +187,23 @@ export function workerWarningConditions({ report, status }: Observed): DesiredCo
   });
 }
 
-export function workerWarningEvents(before: TrainingJobStatus, after: TrainingJobStatus): EventContent[] {
-  return types.flatMap((type) => {
-    const condition = conditionOf(after, type);
-    const isNew = condition?.status === 'True' && condition.message !== conditionOf(before, type)?.message;
-    return isNew ? [warning(condition.reason, condition.message)] : [];
+/** Returns a warning event for each condition that reports a new problem. */
+export function warningEvents(before: TrainingJobStatus, after: TrainingJobStatus): EventContent[] {
+  return (after.conditions ?? []).flatMap((condition) => {
+    const { type, status, message } = condition;
+    const reason = warningReasonOf(condition);
+    const earlier = before.conditions?.find((each) => each.type === type);
+    // The message of CheckpointOverdue counts the unsaved steps, so a new message is not a new problem.
+    const isKnown = earlier?.status === status && (earlier.message === message || type === 'CheckpointOverdue');
+    return reason === undefined || isKnown ? [] : warning(reason, message);
   });
+}
+
+/** The reason of a condition's warning event. Undefined if the condition reports no problem, or has no such event. */
+function warningReasonOf({ type, status, reason }: Condition): string | undefined {
+  if (status === 'False') return type === 'Accepted' || type === 'InitialWeightsMatched' ? reason : undefined;
+  if (type === 'CheckpointOverdue' || type === 'Straggler' || type === 'MemoryBudgetLowered') return type;
+  return types.some((each) => each === type) ? reason : undefined;
 }
 
 export const goodputFields = {
