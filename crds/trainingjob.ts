@@ -156,7 +156,7 @@ const specFields = z.object({
         .max(86_400)
         .default(900)
         .describe(
-          'Startup timeout. An attempt fails if training has not started this long after its last worker was scheduled, or after the last progress in status.compilation or status.preparation. If only some workers are scheduled after this time, the job releases their nodes and retries later.',
+          'Startup timeout. An attempt fails if training has not started this long after its last worker was scheduled, or after the last progress in status.preparation. If only some workers are scheduled after this time, the job releases their nodes and retries later.',
         ),
     })
     .default({ startupSeconds: 900 })
@@ -386,17 +386,13 @@ export const trainingJobStatus = z.object({
   selector: z.string().max(512).optional(),
   credentials: credentialsReference.optional().describe('The Secret with which the workers authenticate each other.'),
   workerImage: z.string().max(1024).optional().describe('The image of workers whose template names none.'),
-  compilation: z
-    .object({ attempt: z.int32(), done: z.int32(), cached: z.int32(), total: z.int32(), time })
-    .optional()
-    .describe(
-      'XLA executables of rank 0 during startup. done includes those that were cached. time: when the counts last changed.',
-    ),
   preparation: z
     .object({
       attempt: z.int32(),
       tokenizedRows: z.int().optional(),
       estimatedPlans: z.int().optional(),
+      compiledExecutables: z.int().optional(),
+      totalExecutables: z.int().optional(),
       downloadedBytes: z.int().optional(),
       totalBytes: z.int().optional(),
       loadedTensors: z.int().optional(),
@@ -408,7 +404,7 @@ export const trainingJobStatus = z.object({
     })
     .optional()
     .describe(
-      'Tokenizing of text, planning of the step, and download and loading of weights, by rank 0 during startup. downloadedBytes also counts a checkpoint that it reads or sends to other ranks. advances grows with the progress of any rank. The others wait for slowestRank, which is in phase. time: when a count last changed.',
+      'Tokenizing of text, planning and compilation of the step, and download and loading of weights, by rank 0 during startup. downloadedBytes also counts a checkpoint that it reads or sends to other ranks. advances grows with the progress of any rank. The others wait for slowestRank, which is in phase. time: when a count last changed.',
     ),
   succeededDependencies: succeededDependencies.optional(),
   scheduling: schedulingStatus.optional(),

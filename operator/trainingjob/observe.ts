@@ -79,9 +79,7 @@ export interface Observed {
   service: Service | undefined;
   networkPolicy: NetworkPolicy | undefined;
   report: Reported | undefined;
-  /** Set instead of `report` while rank 0 compiles. */
-  compilation: (NonNullable<WorkerReport['compilation']> & { attempt: number }) | undefined;
-  /** Set while rank 0 tokenizes text or downloads weights. */
+  /** Set instead of `report` while rank 0 tokenizes text, plans, compiles or loads weights. */
   preparation: Omit<NonNullable<TrainingJobStatus['preparation']>, 'time'> | undefined;
   pollAnswers: readonly PollAnswer[];
   /** The attempt number of a rank 0 pod that the operator has seen succeed. Stays set after that pod is deleted. */
@@ -172,7 +170,6 @@ export function observe(
     report: own !== undefined && !isOfStartup(own) ? reported(own) : undefined,
     pollAnswers,
     preparation: own && preparationIn(own),
-    compilation: own?.compilation && { ...own.compilation, attempt: own.job.attempt },
     succeededAttempt: success?.uid === uid ? success.attempt : undefined,
     nowMs,
     timeLeft,
@@ -253,13 +250,14 @@ function decimal(value: number, digits = 6): string {
 }
 
 function preparationIn(report: WorkerReport): Observed['preparation'] {
-  const { job, startup, tokenizedRows, estimatedPlans, download, loading } = report;
-  if ((startup ?? tokenizedRows ?? estimatedPlans ?? download ?? loading) === undefined) return undefined;
+  const { job, startup, tokenizedRows, estimatedPlans, compilation, download, loading } = report;
+  if ((startup ?? tokenizedRows ?? estimatedPlans ?? compilation ?? download ?? loading) === undefined) return undefined;
   return {
     attempt: job.attempt,
     ...startup,
     ...(tokenizedRows !== undefined && { tokenizedRows }),
     ...(estimatedPlans !== undefined && { estimatedPlans }),
+    ...(compilation && { compiledExecutables: compilation.done, totalExecutables: compilation.total }),
     ...(download && { downloadedBytes: download.bytes, totalBytes: Math.round(download.totalBytes) }),
     ...(loading && { loadedTensors: loading.tensors, totalTensors: loading.total }),
   };

@@ -153,7 +153,7 @@ describe('a job that compiles', () => {
     const cluster = compiling(2);
     assert.equal(cluster.plan()?.reportSource?.isStarting, true);
     assert.equal(cluster.condition('Running'), 'False Compiling');
-    assert.deepEqual([cluster.status.compilation?.done, cluster.status.progress], [2, undefined]);
+    assert.deepEqual([cluster.status.preparation?.compiledExecutables, cluster.status.progress], [2, undefined]);
     cluster.nowMs += 100 * second;
     cluster.reconcile();
     assert.match(cluster.status.failures?.[0]?.message ?? '', /compilation stalled at 2\/3 executables/);
@@ -166,7 +166,7 @@ describe('a job that compiles', () => {
     assert.equal(cluster.condition('Running'), 'False Starting');
     for (const name of cluster.podNames) cluster.run(name);
     cluster.reconcile();
-    const { phase, attempt, compilation } = cluster.status;
-    assert.deepEqual([phase, attempt, compilation], ['Running', 1, undefined]);
+    const { phase, attempt, preparation } = cluster.status;
+    assert.deepEqual([phase, attempt, preparation], ['Running', 1, undefined]);
   });
 });

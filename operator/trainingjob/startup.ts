@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util';
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { isSharedService } from '@hayate/crds/waiting.ts';
@@ -65,9 +66,8 @@ export function checkStartup(observed: Observed, job: Job, members: readonly Mem
   // Pods that survived a failure were scheduled in an earlier attempt. Count them as scheduled at this attempt's start.
   const earliestMs = recovery && attemptStartTime ? Date.parse(attemptStartTime) : 0;
   const times = members.flatMap(({ pod }) => scheduledMs(pod) ?? []).map((ms) => Math.max(ms, earliestMs));
-  const compilation = compilationOf(observed);
   const { obstacle, recheckMs } = findObstacle(observed, members);
-  const condition = startingCondition(attempt, size, obstacle?.message, compilation);
+  const condition = startingCondition(attempt, size, obstacle?.message, compilationOf(observed));
   const waiting = (wait: Wait, leftMs = Infinity) =>
     ({ kind: 'waiting', wait, condition, leftMs: Math.min(leftMs, recheckMs) }) as const;
 
@@ -81,8 +81,8 @@ export function checkStartup(observed: Observed, job: Job, members: readonly Mem
   }
   const outage = obstacle?.for !== 'Pod' && isSharedService(obstacle?.for) ? obstacle : undefined;
   if (outage && hasTrained(observed.status)) return waiting(outage);
-  const progressMs = [compilation, preparationOf(observed, !outage)].map((each) => (each ? Date.parse(each.time) : 0));
-  const leftMs = observed.timeLeft('startup', seconds * 1000, Math.max(...times, ...progressMs));
+  const progressMs = Date.parse(preparationOf(observed, !outage)?.time ?? '') || 0;
+  const leftMs = observed.timeLeft('startup', seconds * 1000, Math.max(...times, progressMs));
   if (leftMs <= 0) return { kind: 'timedOut', termination: startupTimeout(observed, job, members, outage?.message) };
   if (outage) return waiting(outage, leftMs);
   const hasRunAll = members.every(({ pod }) => hasRun(pod));
@@ -144,23 +144,9 @@ function waitCauseOf(pod: Pod, status: TrainingJobStatus): Obstacle['for'] {
   return schedulingFailureOf(pod)?.blamesVolume ? 'Volume' : 'Node';
 }
 
-type Compilation = TrainingJobStatus['compilation'];
-
 /**
- * Returns the current attempt's compilation progress, and the time at which the progress last changed. Both are kept in
- * the job's status, so they survive an operator restart.
- */
-export function compilationOf({ status, compilation: reported, nowMs }: Observed): Compilation {
-  const known = status.compilation?.attempt === status.attempt ? status.compilation : undefined;
-  if (reported === undefined || reported.attempt !== status.attempt) return known;
-  const { attempt, done, cached, total } = reported;
-  return known?.done === done && known.total === total
-    ? known
-    : { attempt, done, cached, total, time: timestamp(nowMs) };
-}
-
-/**
- * Like {@link compilationOf}, but returns the progress of tokenizing, planning, downloading and loading.
+ * Returns the current attempt's startup progress, and the time at which the progress last changed. Both are kept in the
+ * job's status, so they survive an operator restart.
  * @param isUnhindered true if no shared service, such as DNS, is down. The end of an outage counts as progress.
  */
 export function preparationOf(observed: Observed, isUnhindered: boolean): TrainingJobStatus['preparation'] {
@@ -169,9 +155,16 @@ export function preparationOf(observed: Observed, isUnhindered: boolean): Traini
   if (isUnhindered && isSharedService(status.waiting?.for))
     return { ...known, attempt: status.attempt ?? 0, time: timestamp(nowMs) };
   if (reported === undefined || reported.attempt !== status.attempt) return known;
-  const counts = ['advances', 'tokenizedRows', 'estimatedPlans', 'downloadedBytes', 'loadedTensors'] as const;
-  const isSame = known !== undefined && counts.every((count) => known[count] === reported[count]);
+  // A change of the slowest rank is not progress, because that rank may have become the slowest by hanging.
+  const countsOf = (preparation: object) => ({ ...preparation, slowestRank: 0, phase: '', time: '' });
+  const isSame = known !== undefined && isDeepStrictEqual(countsOf(known), countsOf(reported));
   return { ...reported, time: isSame ? known.time : timestamp(nowMs) };
+}
+
+/** The progress of rank 0's compilation, such as `3/10 executables`. Undefined unless rank 0 is compiling. */
+function compilationOf(observed: Observed): string | undefined {
+  const { compiledExecutables: done, totalExecutables: total } = preparationOf(observed, false) ?? {};
+  return done === total ? undefined : `${done}/${total} executables`;
 }
 
 /** Time at which a pod was scheduled, or undefined if it has no node. */
@@ -188,13 +181,12 @@ function startingCondition(
   attempt: number,
   size: number,
   obstacle: string | undefined,
-  compilation: Compilation,
+  compilation: string | undefined,
 ): DesiredCondition {
   const notRunning = { type: 'Running', status: false } as const;
   if (obstacle !== undefined) return { ...notRunning, reason: 'Waiting', message: obstacle };
-  const { done = 0, total = 0 } = compilation ?? {};
-  if (done === total) return { ...notRunning, reason: 'Starting', message: startMessage(attempt, size) };
-  return { ...notRunning, reason: 'Compiling', message: `attempt ${attempt}: compiling, ${done}/${total} executables` };
+  if (compilation === undefined) return { ...notRunning, reason: 'Starting', message: startMessage(attempt, size) };
+  return { ...notRunning, reason: 'Compiling', message: `attempt ${attempt}: compiling, ${compilation}` };
 }
 
 const unreadyAdvice =
@@ -207,8 +199,8 @@ const unreadyAdvice =
  */
 function startupTimeout(observed: Observed, job: Job, members: readonly Member[], outage?: string): Termination {
   const { status, nowMs } = observed;
-  const { done = 0, total = 0 } = compilationOf(observed) ?? {};
-  const advice = done < total ? `compilation stalled at ${done}/${total} executables; raise the limit` : unreadyAdvice;
+  const compilation = compilationOf(observed);
+  const advice = compilation ? `compilation stalled at ${compilation}; raise the limit` : unreadyAdvice;
   const waiting = members.filter(({ state }) => state.kind === 'waiting');
   const stuck = waiting.find(({ pod }) => stuckContainer(pod) !== undefined);
   const { pod, state } = (stuck ?? waiting[0] ?? members.find((member) => !isUp(member.state)) ?? members[0]) as Member;

@@ -23,7 +23,7 @@ import { replacedIn } from '../recovery.ts';
 import { isAwaited, removePods, waitForEnd } from '../removal.ts';
 import { attemptOf, indexOf, isUp } from '../restart.ts';
 import { specChangeEvents } from '../spec-change.ts';
-import { checkStartup, compilationOf, type Member, preparationOf, type Starting } from '../startup.ts';
+import { checkStartup, type Member, preparationOf, type Starting } from '../startup.ts';
 import { restartUncounted } from '../status/end-attempt.ts';
 import { completeStatus, countWorkers, isMember } from '../status/status.ts';
 import { endingsOf } from './endings.ts';
@@ -106,14 +106,13 @@ function statusOf(
 ): TrainingJobStatus {
   const { status } = observed;
   const conditions = starting ? [withOverdue(starting.condition, overdue)] : runningConditions(observed, members);
-  const compilation = compilationOf(observed);
   const preparation = preparationOf(observed, !isSharedService(starting?.wait.for));
   // While a worker is unresponsive, do not update the worker counts in the status. The other workers become unready one
   // after another, and each change of the counts would cause a status write.
   const counted = hasSilentWorker && status.workers ? status.workers : countWorkers(observed, job);
   const isRejoining = status.recovery !== undefined && starting !== undefined;
   const workers = isRejoining ? { ...counted, ready: 0, summary: `0/${job.spec.workers.replicas}` } : counted;
-  const next = { ...status, ...(compilation && { compilation }), ...(preparation && { preparation }), workers };
+  const next = { ...status, ...(preparation && { preparation }), workers };
   return completeStatus(observed, next, [...conditions, ...volumeCondition(job, members, settings)]);
 }
 

@@ -45,10 +45,7 @@ export function completeStatus(
   ];
   const next = withConditions(kept, identity.generation, nowMs, conditions);
   const isStarting = (next.phase === 'Starting' || next.phase === 'Restarting') && !isBetweenAttempts(next);
-  if (!isStarting) {
-    delete next.compilation;
-    delete next.preparation;
-  }
+  if (!isStarting) delete next.preparation;
   const current = withProgress(next, observed);
   return withConditions(current, identity.generation, nowMs, overdueCondition(observed, current));
 }
