@@ -251,7 +251,8 @@ function decimal(value: number, digits = 6): string {
 
 function preparationIn(report: WorkerReport): Observed['preparation'] {
   const { job, startup, tokenizedRows, estimatedPlans, compilation, download, loading } = report;
-  if ((startup ?? tokenizedRows ?? estimatedPlans ?? compilation ?? download ?? loading) === undefined) return undefined;
+  if ((startup ?? tokenizedRows ?? estimatedPlans ?? compilation ?? download ?? loading) === undefined)
+    return undefined;
   return {
     attempt: job.attempt,
     ...startup,

@@ -764,7 +764,7 @@ versions:
                 properties:
                   startupSeconds:
                     type: integer
-                    description: Startup timeout. An attempt fails if training has not started this long after its last worker was scheduled, or after the last progress in status.compilation or status.preparation. If only some workers are scheduled after this time, the job releases their nodes and retries later.
+                    description: Startup timeout. An attempt fails if training has not started this long after its last worker was scheduled, or after the last progress in status.preparation. If only some workers are scheduled after this time, the job releases their nodes and retries later.
                     default: 900
                     minimum: 1
                     maximum: 86400
@@ -989,42 +989,9 @@ versions:
                 type: string
                 description: The image of workers whose template names none.
                 maxLength: 1024
-              compilation:
-                type: object
-                description: "XLA executables of rank 0 during startup. done includes those that were cached. time: when the counts last changed."
-                required:
-                  - attempt
-                  - done
-                  - cached
-                  - total
-                  - time
-                properties:
-                  attempt:
-                    type: integer
-                    minimum: -2147483648
-                    maximum: 2147483647
-                    format: int32
-                  done:
-                    type: integer
-                    minimum: -2147483648
-                    maximum: 2147483647
-                    format: int32
-                  cached:
-                    type: integer
-                    minimum: -2147483648
-                    maximum: 2147483647
-                    format: int32
-                  total:
-                    type: integer
-                    minimum: -2147483648
-                    maximum: 2147483647
-                    format: int32
-                  time:
-                    type: string
-                    format: date-time
               preparation:
                 type: object
-                description: "Tokenizing of text, planning of the step, and download and loading of weights, by rank 0 during startup. downloadedBytes also counts a checkpoint that it reads or sends to other ranks. advances grows with the progress of any rank. The others wait for slowestRank, which is in phase. time: when a count last changed."
+                description: "Tokenizing of text, planning and compilation of the step, and download and loading of weights, by rank 0 during startup. downloadedBytes also counts a checkpoint that it reads or sends to other ranks. advances grows with the progress of any rank. The others wait for slowestRank, which is in phase. time: when a count last changed."
                 required:
                   - attempt
                   - time
@@ -1038,6 +1005,12 @@ versions:
                     type: integer
                     format: int64
                   estimatedPlans:
+                    type: integer
+                    format: int64
+                  compiledExecutables:
+                    type: integer
+                    format: int64
+                  totalExecutables:
                     type: integer
                     format: int64
                   downloadedBytes:
