@@ -130,6 +130,16 @@ describe("a program's data", () => {
     assert.equal(tf.memory().numTensors, before);
   });
 
+  it('reports an error of getItem in the first batch as an error of data', async () => {
+    const getItem = () => {
+      throw new Error('the database is down');
+    };
+    await assert.rejects(
+      open(() => ({ numSamples: 10, getItem })),
+      { code: 'dataThrew', message: 'data of the training program threw Error: the database is down' },
+    );
+  });
+
   it('reports invalid dataset elements', async () => {
     const wrong: readonly [object[], RegExp][] = [
       [[{ xs: [1, 2], ys: 'setosa' }], /ys of a dataset element must be numeric, but has 'setosa'.*dataset\.map/],

@@ -116,7 +116,7 @@ export class ProgramData implements DataSource {
     }
     const samples = isIndexed(data) ? Math.min(context.batchSize, maxExampleSamples) : context.batchSize;
     const batches = isIndexed(data)
-      ? batchesOfSamples(data, context, exampleOrder(data, context, samples))
+      ? batchesOf('data', batchesOfSamples(data, context, exampleOrder(data, context, samples)))
       : toBatches(data, context);
     const { value: first, isRandom: isReadRandom } = await withScope(scope, () =>
       withMathRandom(undefined, 'probe', () => batches.next()),
