@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { dataTf as tf } from '../engine/data-tf.ts';
 import type { Dataset, TrainingProgram } from '../program/define.ts';
 import type { FeedSpec } from './batch.ts';
+import { imageFolder } from './image/folder.ts';
 import { ProgramData } from './program-data.ts';
 
 /** Sample i has the label i and the features [2i, 2i + 1]. */
@@ -137,6 +138,13 @@ describe("a program's data", () => {
     await assert.rejects(
       open(() => ({ numSamples: 10, getItem })),
       { code: 'dataThrew', message: 'data of the training program threw Error: the database is down' },
+    );
+  });
+
+  it('reports an unknown option of a dataset function as a bad option', async () => {
+    await assert.rejects(
+      open(() => imageFolder('/images', { transform: [] } as never)),
+      { code: 'badOption', message: /^the second argument of imageFolder has transform; it can have transforms,/ },
     );
   });
 

@@ -1,5 +1,5 @@
 import { generator } from '../engine/random.ts';
-import { ProgramError, textOf } from '../errors/program-error.ts';
+import { ProgramError, type ProgramErrorCode, textOf } from '../errors/program-error.ts';
 import { mapBatch } from '../graph/example.ts';
 import { dataOf } from '../graph/loss/objective.ts';
 import type { ArrayDataset, Batch, BatchData, DataContext, Dataset, IndexedDataset } from '../program/define.ts';
@@ -96,10 +96,15 @@ export function rejectUnknownKeys(
   what: string,
   batch: object,
   known: readonly string[] = ['x', 'y', 'sampleWeight'],
+  code: ProgramErrorCode = 'badData',
 ): void {
   const others = Object.keys(batch).filter((name) => !known.includes(name));
   if (others.length === 0) return;
-  throw new ProgramError('badData', `${what} has ${others.join(', ')}; it can have ${known.join(', ')}`);
+  throw new ProgramError(code, `${what} has ${others.join(', ')}; it can have ${known.join(', ')}`);
+}
+
+export function rejectUnknownOptions(caller: string, options: object, known: readonly string[]): void {
+  rejectUnknownKeys(`the second argument of ${caller}`, options, known, 'badOption');
 }
 
 const maxReplacements = 100;

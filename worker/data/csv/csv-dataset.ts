@@ -106,10 +106,11 @@ export async function csvDataset(files: DataFiles, columns: CsvOptions | CsvEnco
 function checkOptions(given: CsvOptions): void {
   const problems = optionProblems(schema, given, 'csvDataset');
   if (problems.length > 0) throw new ProgramError('badOption', problems.join('; '));
+  const refuse = (problem: string) => new ProgramError('badOption', `csvDataset ${problem}`);
   const all = [...(given.numeric ?? []), ...(given.categorical ?? []), given.target];
-  if (all.length === 1) throw invalid('needs features; name their columns in numeric or categorical');
+  if (all.length === 1) throw refuse('needs features; name their columns in numeric or categorical');
   const repeated = all.find((name, at) => all.indexOf(name) < at);
-  if (repeated !== undefined) throw invalid(`has the column ${repeated} twice; it is either a feature or the target`);
+  if (repeated !== undefined) throw refuse(`has the column ${repeated} twice; it is either a feature or the target`);
 }
 
 function fit(

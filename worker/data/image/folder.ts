@@ -8,7 +8,7 @@ import type { IndexedDataset } from '../../program/define.ts';
 import type { Pixels, Transform } from '../../program/pixels.ts';
 import { checksumOf, registerInput, spread } from '../opened-inputs.ts';
 import { SampleError } from '../sample-error.ts';
-import { rejectUnknownKeys } from '../samples.ts';
+import { rejectUnknownOptions } from '../samples.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
 import { createCache, readCache, writeCache } from './cache.ts';
 import { withDecoderSlot } from './decode.ts';
@@ -46,7 +46,7 @@ const maxFileBytes = 256 << 20;
  * const data = () => imageFolder('/data/train', { transforms: [transforms.randomResizedCrop(224)] });
  */
 export function imageFolder(folder: string | URL, options: ImageFolderOptions = {}): ImageFolder {
-  rejectUnknownKeys('the second argument of imageFolder', options, ['transforms', 'classes', 'cacheBytes']);
+  rejectUnknownOptions('imageFolder', options, ['transforms', 'classes', 'cacheBytes']);
   const { transforms = [], cacheBytes = 0 } = options;
   checkTransforms(transforms);
   if (!(Number.isFinite(cacheBytes) && cacheBytes >= 0))

@@ -1,5 +1,5 @@
 import type { IndexedDataset } from '../../program/define.ts';
-import { rejectUnknownKeys } from '../samples.ts';
+import { rejectUnknownOptions } from '../samples.ts';
 import { sharedAcrossThreads } from '../scope.ts';
 import { type DataFiles, emptyDataset, type FileOptions, mapFiles, openFiles } from './files.ts';
 import { checkMap, type MapFunction, ShardedDataset } from './sharded-dataset.ts';
@@ -29,7 +29,7 @@ export async function parquetDataset<Row = Record<string, unknown>>(
   options: ParquetDatasetOptions<Row>,
 ): Promise<IndexedDataset> {
   checkMap('parquetDataset', options);
-  rejectUnknownKeys('the second argument of parquetDataset', options, ['map', 'columns', 'headers']);
+  rejectUnknownOptions('parquetDataset', options, ['map', 'columns', 'headers']);
   const files = await openFiles(dataFiles, /\.parquet$/, options);
   const { readFooter, rowGroups } = await import('./row-groups.ts');
   const footers = await sharedAcrossThreads(JSON.stringify(['parquetDataset', dataFiles, options.columns]), () =>

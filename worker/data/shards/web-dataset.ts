@@ -2,7 +2,7 @@ import { ProgramError } from '../../errors/program-error.ts';
 import { parseBoundedJson } from '../../io/json.ts';
 import type { IndexedDataset } from '../../program/define.ts';
 import { maxSampleValues, SampleError } from '../sample-error.ts';
-import { rejectUnknownKeys } from '../samples.ts';
+import { rejectUnknownOptions } from '../samples.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
 import type { Block, LoadedBlock } from './block-reader.ts';
 import { type DataFile, type DataFiles, emptyDataset, type FileOptions, openFiles, readRange } from './files.ts';
@@ -56,7 +56,7 @@ export async function webDataset<Sample = WebDatasetSample>(
   options: WebDatasetOptions<Sample>,
 ): Promise<IndexedDataset> {
   checkMap('webDataset', options);
-  rejectUnknownKeys('the second argument of webDataset', options, ['map', 'index', 'headers']);
+  rejectUnknownOptions('webDataset', options, ['map', 'index', 'headers']);
   const { skip, warn } = dataScope();
   const files = await openFiles(shards, /\.tar$/, options);
   const { loadIndex } = await import('./tar-index.ts');

@@ -1,7 +1,7 @@
 import { ProgramError, textOf } from '../../errors/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { nameOf, registerInput } from '../opened-inputs.ts';
-import { rejectUnknownKeys } from '../samples.ts';
+import { rejectUnknownOptions } from '../samples.ts';
 import { sharedAcrossThreads } from '../scope.ts';
 import { type DataFiles, type FileOptions, openFiles, optionsFor } from '../shards/files.ts';
 import { type Corpus, loadCorpus } from './corpus.ts';
@@ -64,7 +64,7 @@ export async function textDataset<Options extends TextDatasetOptions>(
 ): Promise<Options extends { packing: 'best-fit' } ? PackedDataset : SequenceDataset> {
   if (!isLocation(options?.tokenizer) && typeof options?.tokenizer?.encode !== 'function')
     throw new ProgramError('badOption', 'textDataset needs the option tokenizer: the path or URL of a tokenizer.json');
-  rejectUnknownKeys('the second argument of textDataset', options, optionNames);
+  rejectUnknownOptions('textDataset', options, optionNames);
   const {
     sequenceLength,
     packing: givenPacking,

@@ -1,7 +1,7 @@
 import { ProgramError, textOf } from '../../errors/program-error.ts';
 import { nameOf, registerInput } from '../opened-inputs.ts';
 import { SampleError } from '../sample-error.ts';
-import { rejectUnknownKeys } from '../samples.ts';
+import { rejectUnknownOptions } from '../samples.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
 import {
   type DataFile,
@@ -39,7 +39,7 @@ export async function tokenDataset(dataFiles: DataFiles, options: TokenDatasetOp
       'badOption',
       `tokenDataset needs the dtype uint8, uint16 or uint32, not ${textOf(options?.dtype)}`,
     );
-  rejectUnknownKeys('the second argument of tokenDataset', options, ['sequenceLength', 'dtype', 'headers']);
+  rejectUnknownOptions('tokenDataset', options, ['sequenceLength', 'dtype', 'headers']);
   const { sequenceLength, dtype } = options;
   checkCount('sequenceLength', sequenceLength);
   const tokenBytes = Tokens.BYTES_PER_ELEMENT;

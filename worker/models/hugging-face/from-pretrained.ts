@@ -2,7 +2,7 @@ import { isUtf8 } from 'node:buffer';
 import { fileURLToPath } from 'node:url';
 import { gzipSync } from 'node:zlib';
 import { isObject } from '@hayate/crds/object-meta.ts';
-import { rejectUnknownKeys } from '../../data/samples.ts';
+import { rejectUnknownOptions } from '../../data/samples.ts';
 import { ProgramError } from '../../errors/program-error.ts';
 import { readConfined } from '../../io/local-files.ts';
 import type { Transform } from '../../program/pixels.ts';
@@ -95,12 +95,7 @@ export function allowMissingWeights(isAllowed = true): void {
  * });
  */
 export async function fromPretrained(model: string | URL, options: PretrainedOptions = {}): Promise<PretrainedModel> {
-  rejectUnknownKeys('the second argument of fromPretrained', options, [
-    'revision',
-    'config',
-    'chatTemplate',
-    'addedTokens',
-  ]);
+  rejectUnknownOptions('fromPretrained', options, ['revision', 'config', 'chatTemplate', 'addedTokens']);
   const name = String(model).startsWith('file:') ? fileURLToPath(model) : String(model);
   const key = JSON.stringify([name, options]);
   const opening = opened.get(key) ?? open(name, options);
