@@ -33,13 +33,13 @@ export function sortedHashes(parts: readonly Float64Array[]): Float64Array {
   return all.subarray(0, count).sort();
 }
 
-/** The number of `sorted` hashes that are lower than `hash`. */
-export function countBelow(sorted: Float64Array, hash: number): number {
+/** The number of `sorted` values that are lower than `limit`. */
+export function countBelow(sorted: Float64Array, limit: number): number {
   let low = 0;
   let high = sorted.length;
   while (low < high) {
     const middle = Math.floor((low + high) / 2);
-    if (sorted[middle]! < hash) low = middle + 1;
+    if (sorted[middle]! < limit) low = middle + 1;
     else high = middle;
   }
   return low;

@@ -1,15 +1,6 @@
 import type { FailureClass } from '@hayate/crds/exit-codes.ts';
 import { rankNames } from '../format.ts';
 
-export type AllReduceErrorCode =
-  | 'peerLost'
-  | 'allReduceTimeout'
-  | 'networkFailed'
-  | 'corruptFrame'
-  | 'nonFinite'
-  | 'portInUse'
-  | 'transportMissing';
-
 export const allReduceClasses = {
   peerLost: 'peerLost',
   allReduceTimeout: 'allReduceTimeout',
@@ -18,7 +9,8 @@ export const allReduceClasses = {
   nonFinite: 'nonFinite',
   portInUse: 'configuration',
   transportMissing: 'configuration',
-} as const satisfies Readonly<Record<AllReduceErrorCode, FailureClass>>;
+} as const satisfies Readonly<Record<string, FailureClass>>;
+export type AllReduceErrorCode = keyof typeof allReduceClasses;
 
 /** A failed all-reduce. `blamedRank` is the rank that was lost, timed out or sent invalid data. */
 export class AllReduceError extends Error {

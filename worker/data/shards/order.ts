@@ -1,5 +1,6 @@
 import { splitBatch } from '@hayate/crds/world-size.ts';
 import { permutation } from '../../program/permutation.ts';
+import { countBelow } from '../content-split.ts';
 
 /** Divides a dataset's samples into consecutive blocks. `counts` holds the number of samples in each block. */
 export class BlockLayout {
@@ -21,14 +22,8 @@ export class BlockLayout {
   locate(index: number): { block: number; offset: number } {
     if (!(Number.isInteger(index) && index >= 0 && index < this.numSamples))
       throw new RangeError(`the dataset has ${this.numSamples} samples, but none with index ${index}`);
-    let low = 0;
-    let high = this.counts.length;
-    while (high - low > 1) {
-      const middle = (low + high) >>> 1;
-      if (this.start(middle) <= index) low = middle;
-      else high = middle;
-    }
-    return { block: low, offset: index - this.start(low) };
+    const block = countBelow(this.#starts, index + 1) - 1;
+    return { block, offset: index - this.start(block) };
   }
 }
 
