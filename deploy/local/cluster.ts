@@ -1,4 +1,3 @@
-import { randomBytes } from 'node:crypto';
 import { existsSync, mkdirSync } from 'node:fs';
 import { availableParallelism, totalmem } from 'node:os';
 import { join } from 'node:path';
@@ -68,7 +67,6 @@ export async function startCluster(options: ClusterOptions): Promise<Cluster> {
       port: options.port ?? 0,
       crds: [trainingJobCrd()],
       now: () => new Date(),
-      randomBytes,
       warningsOf: ({ kind, spec }) =>
         kind === resource.kind ? ignoredFieldsWarning((spec as TrainingJobSpec).workers.template, existsSync) : [],
       devices: gpus.length > 0 ? { [gpuResource]: gpus.length } : {},

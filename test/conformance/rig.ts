@@ -1,5 +1,4 @@
 import assert from 'node:assert/strict';
-import { randomBytes } from 'node:crypto';
 import { certificateDigest, credentialsMount } from '@hayate/crds/credentials.ts';
 import type { CustomResourceDefinition } from '@hayate/crds/schema/apiextensions.ts';
 import { trainingJobCrd } from '@hayate/crds/schema/crd.ts';
@@ -77,7 +76,7 @@ export class Rig {
 
   static async start(otherCrds: readonly CustomResourceDefinition[] = []): Promise<Rig> {
     const now = () => new Date(systemClock.nowMs());
-    const rig = new Rig(await startEmbeddedApi({ crds: [trainingJobCrd(), ...otherCrds], now, randomBytes }));
+    const rig = new Rig(await startEmbeddedApi({ crds: [trainingJobCrd(), ...otherCrds], now }));
     for (const reflector of [rig.#pods, rig.#jobs]) {
       reflector.start();
       await reflector.waitForSync();

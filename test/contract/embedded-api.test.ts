@@ -1,4 +1,3 @@
-import { randomBytes } from 'node:crypto';
 import { trainingJobCrd } from '@hayate/crds/schema/crd.ts';
 import { type EmbeddedApi, startEmbeddedApi } from '@hayate/local/api/server.ts';
 import { describeKubernetesApi } from './kubernetes-api.ts';
@@ -6,7 +5,7 @@ import { describeKubernetesApi } from './kubernetes-api.ts';
 describe('contract of a Kubernetes API', () => {
   let api: EmbeddedApi | undefined;
   before(async () => {
-    api = await startEmbeddedApi({ crds: [trainingJobCrd()], now: () => new Date(), randomBytes });
+    api = await startEmbeddedApi({ crds: [trainingJobCrd()], now: () => new Date() });
   });
   after(() => api?.close());
   describeKubernetesApi('the embedded server', () => api?.url ?? '');

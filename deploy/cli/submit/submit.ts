@@ -1,4 +1,3 @@
-import { randomBytes } from 'node:crypto';
 import { codeFieldOf } from '@hayate/crds/program.ts';
 import { type Phase, resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { nameSuffix } from '@hayate/local/api/backend.ts';
@@ -71,7 +70,7 @@ function prepareAll(jobs: readonly Manifest[], namespace: string): Submission[] 
     const { program: source } = job.object.spec.training;
     const module = source[codeFieldOf(source)];
     const files = job.relativeModule === undefined || module === undefined ? [] : programFiles(module);
-    const prepared = prepare(job, files, { namespace, suffix: nameSuffix(randomBytes) });
+    const prepared = prepare(job, files, { namespace, suffix: nameSuffix() });
     const program = prepared.ok ? prepared.submission.program : undefined;
     const errors = prepared.ok ? [] : prepared.problems;
     if (program !== undefined) errors.push(...typeProblems(files.map(({ file }) => file)));

@@ -1,5 +1,4 @@
 import assert from 'node:assert/strict';
-import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { type IncomingMessage, request } from 'node:http';
 import { text } from 'node:stream/consumers';
@@ -105,7 +104,7 @@ describe('access to the embedded API', () => {
   });
 
   it('reports a port in use', async () => {
-    const again = startEmbeddedApi({ port: server.api.port, crds: [], now: () => new Date(), randomBytes });
+    const again = startEmbeddedApi({ port: server.api.port, crds: [], now: () => new Date() });
     await assert.rejects(again, (error: Error & { code?: string }) => {
       assert.equal(error.code, 'EADDRINUSE');
       assert.match(error.message, new RegExp(`^port ${server.api.port} of 127\\.0\\.0\\.1 is in use: `));
@@ -122,7 +121,7 @@ describe('access to the embedded API', () => {
     );
     await other.api.close();
     assert.equal(await ended, 'ended');
-    const next = await startEmbeddedApi({ port: other.api.port, crds: [], now: () => new Date(), randomBytes });
+    const next = await startEmbeddedApi({ port: other.api.port, crds: [], now: () => new Date() });
     await next.close();
   });
 });

@@ -1,5 +1,4 @@
 import assert from 'node:assert/strict';
-import { randomBytes } from 'node:crypto';
 import { availableParallelism, totalmem } from 'node:os';
 import { startEmbeddedApi } from './server.ts';
 
@@ -11,7 +10,6 @@ async function nodeWith(devices?: Record<string, number>): Promise<Node> {
   const api = await startEmbeddedApi({
     crds: [],
     now: () => new Date(),
-    randomBytes,
     ...(devices !== undefined && { devices }),
   });
   try {

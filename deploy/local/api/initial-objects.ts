@@ -1,7 +1,8 @@
+import { randomUUID } from 'node:crypto';
 import { availableParallelism, totalmem } from 'node:os';
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import type { CustomResourceDefinition } from '@hayate/crds/schema/apiextensions.ts';
-import { type Backend, newUid } from './backend.ts';
+import type { Backend } from './backend.ts';
 import { coreDefaults } from './kinds/core-kinds.ts';
 import type { KubeObject } from './kinds/object.ts';
 import { permanentNamespaces } from './write/delete.ts';
@@ -15,7 +16,7 @@ export function createInitialObjects(
   devices: Readonly<Record<string, number>>,
 ): void {
   const time = timestamp(backend.now());
-  const born = (name: string) => ({ name, uid: newUid(backend.randomBytes), creationTimestamp: time });
+  const born = (name: string) => ({ name, uid: randomUUID(), creationTimestamp: time });
   for (const name of permanentNamespaces) {
     const namespace: KubeObject = { apiVersion: 'v1', kind: 'Namespace', metadata: born(name) };
     backend.store.put('namespaces', coreDefaults(namespace));

@@ -1,3 +1,4 @@
+import { randomBytes } from 'node:crypto';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import type { Duplex } from 'node:stream';
 import type { CustomResourceDefinition } from '@hayate/crds/schema/apiextensions.ts';
@@ -56,24 +57,17 @@ export async function startEmbeddedApi(options: {
   port?: number;
   crds: readonly CustomResourceDefinition[];
   now: () => Date;
-  randomBytes: (n: number) => Uint8Array;
   limits?: Partial<ApiLimits>;
   /** The node's capacity of each extended resource, such as `nvidia.com/gpu`. */
   devices?: Readonly<Record<string, number>>;
   /** Admission warnings for a newly created object. kubectl prints them. */
   warningsOf?: Backend['warningsOf'];
 }): Promise<EmbeddedApi> {
-  const { crds, now, randomBytes, devices = {}, warningsOf = () => [] } = options;
+  const { crds, now, devices = {}, warningsOf = () => [] } = options;
   const limits = { ...defaultLimits, ...options.limits };
-  const backend: Backend = {
-    store: new Store(now().getTime(), limits),
-    types: resourceTypes(crds),
-    now,
-    randomBytes,
-    warningsOf,
-  };
+  const backend: Backend = { store: new Store(now().getTime(), limits), types: resourceTypes(crds), now, warningsOf };
   createInitialObjects(backend, crds, devices);
-  const secret = Buffer.from(randomBytes(24)).toString('base64url');
+  const secret = randomBytes(24).toString('base64url');
   const documents = serverDocuments(backend.types);
   const readBody = bodyReader();
   let logSource: LogSource | undefined;

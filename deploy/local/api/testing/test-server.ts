@@ -1,4 +1,3 @@
-import { randomBytes } from 'node:crypto';
 import type { CustomResourceDefinition, StructuralSchema } from '@hayate/crds/schema/apiextensions.ts';
 import type { JsonObject } from '../kinds/object.ts';
 import { type ApiLimits, type EmbeddedApi, startEmbeddedApi } from '../server.ts';
@@ -102,7 +101,7 @@ export function widget(name: string, spec: object = {}, metadata: object = {}): 
 
 export async function startTestServer(limits: Partial<ApiLimits> = {}): Promise<TestServer> {
   const clock = { now: new Date('2026-01-02T03:04:05.678Z') };
-  const api = await startEmbeddedApi({ crds: [widgets], now: () => clock.now, randomBytes, limits });
+  const api = await startEmbeddedApi({ crds: [widgets], now: () => clock.now, limits });
   const call: TestServer['call'] = async (method, path, body, headers = {}) => {
     const init: RequestInit = { method, headers: { 'Content-Type': 'application/json', ...headers } };
     if (body !== undefined)

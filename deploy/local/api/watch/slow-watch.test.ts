@@ -1,5 +1,4 @@
 import assert from 'node:assert/strict';
-import { randomBytes } from 'node:crypto';
 import type { Backend } from '../backend.ts';
 import { resourceTypes } from '../kinds/resources.ts';
 import { Store } from '../store.ts';
@@ -12,7 +11,6 @@ function slowWatch(query: string) {
     store: new Store(100, limits),
     types: resourceTypes([]),
     now: () => new Date(),
-    randomBytes,
     warningsOf: () => [],
   };
   const type = backend.types.find((t) => t.plural === 'configmaps');

@@ -1,6 +1,7 @@
+import { randomUUID } from 'node:crypto';
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import { checkValid, readObject, withDefaults } from '../admission.ts';
-import { type Backend, nameSuffix, newUid, storeKey } from '../backend.ts';
+import { type Backend, nameSuffix, storeKey } from '../backend.ts';
 import {
   alreadyExists,
   badRequest,
@@ -43,7 +44,7 @@ function newObject(backend: Backend, request: WriteRequest, object: KubeObject):
       ...(object.metadata.generateName === undefined ? {} : { generateName: object.metadata.generateName }),
       ...(namespace === undefined ? {} : { namespace }),
       ...settable(object.metadata),
-      uid: newUid(backend.randomBytes),
+      uid: randomUUID(),
       creationTimestamp: timestamp(backend.now()),
       ...(hasGeneration(type) ? { generation: 1 } : {}),
     },
@@ -78,7 +79,7 @@ function freeName(backend: Backend, request: WriteRequest, object: KubeObject, n
   let name = object.metadata.name;
   if (name === '' && generateName !== undefined) {
     for (let tries = 0; tries < generatedNameTries; tries += 1) {
-      name = `${generateName.slice(0, 58)}${nameSuffix(backend.randomBytes)}`;
+      name = `${generateName.slice(0, 58)}${nameSuffix()}`;
       if (backend.store.get(key, namespace, name) === undefined) break;
     }
   }
