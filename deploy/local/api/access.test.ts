@@ -105,11 +105,7 @@ describe('access to the embedded API', () => {
 
   it('reports a port in use', async () => {
     const again = startEmbeddedApi({ port: server.api.port, crds: [], now: () => new Date() });
-    await assert.rejects(again, (error: Error & { code?: string }) => {
-      assert.equal(error.code, 'EADDRINUSE');
-      assert.match(error.message, new RegExp(`^port ${server.api.port} of 127\\.0\\.0\\.1 is in use: `));
-      return true;
-    });
+    await assert.rejects(again, { code: 'EADDRINUSE', address: '127.0.0.1', port: server.api.port });
   });
 
   it('closes at once, open watches included, and frees the port', async () => {

@@ -3,7 +3,6 @@ import { pipeline } from 'node:stream/promises';
 import { type Backend, storeKey } from './backend.ts';
 import { tableDocument, type View } from './describe/table.ts';
 import { details, methodNotAllowed, noSuchPath, notImplemented } from './errors.ts';
-import { notInteractive } from './http/listener.ts';
 import {
   type BodyReader,
   booleanParameter,
@@ -16,6 +15,7 @@ import {
   withTimeout,
   writeOptions,
 } from './http/request.ts';
+import { notInteractive } from './http/upgrade.ts';
 import { isObject, type Json, type KubeObject } from './kinds/object.ts';
 import { apiVersionOf, type ResourceType } from './kinds/resources.ts';
 import { type LogSource, logBytes, logOptions, openLog } from './logs.ts';

@@ -1,5 +1,7 @@
 import { randomBytes } from 'node:crypto';
+import { once } from 'node:events';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
+import type { AddressInfo } from 'node:net';
 import type { Duplex } from 'node:stream';
 import type { CustomResourceDefinition } from '@hayate/crds/schema/apiextensions.ts';
 import { admittedPath } from './access.ts';
@@ -7,8 +9,8 @@ import { type Backend, storeKey, typeOfKey } from './backend.ts';
 import { startCollector } from './collector.ts';
 import { noSuchPath } from './errors.ts';
 import { boundConnections, type ConnectionLimits } from './http/connections.ts';
-import { listen, rejectUpgrade } from './http/listener.ts';
 import { bodyReader, resourceTarget, sendError, sendJson, sendText, serverDocuments } from './http/request.ts';
+import { rejectUpgrade } from './http/upgrade.ts';
 import { createInitialObjects } from './initial-objects.ts';
 import { resourceTypes } from './kinds/resources.ts';
 import type { LogSource } from './logs.ts';
@@ -51,7 +53,7 @@ const allowed = { apiVersion: 'authorization.k8s.io/v1', kind: 'SelfSubjectAcces
 
 /**
  * Starts an in-memory Kubernetes API server over HTTP on loopback, protected by a random secret in the path. It picks a
- * free port by default. Rejects with EmbeddedApiError if it cannot listen.
+ * free port by default. If it cannot listen, it rejects with Node's error, such as EADDRINUSE.
  */
 export async function startEmbeddedApi(options: {
   port?: number;
@@ -104,7 +106,8 @@ export async function startEmbeddedApi(options: {
 
   const server = createServer({ keepAliveTimeout: 120_000, headersTimeout: 10_000, requestTimeout: 60_000 });
   const admitted = boundConnections(server, limits);
-  const port = await listen(server, options.port ?? 0);
+  await once(server.listen(options.port ?? 0, '127.0.0.1'), 'listening');
+  const { port } = server.address() as AddressInfo;
   // Internal errors are bugs, so print them in addition to responding with 500.
   const report = (error: unknown): void => process.emitWarning(error instanceof Error ? error : String(error));
   server.on('request', (request: IncomingMessage, response: ServerResponse) => {
