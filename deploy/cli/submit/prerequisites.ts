@@ -1,16 +1,11 @@
 /** Checks a job's Secrets, ConfigMaps and S3 bucket up front, so that a job does not wait in a queue only to fail. */
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
-import {
-  type ConfigurationSource,
-  configurationResource,
-  decodeData,
-  readConfiguration,
-} from '@hayate/local/kubelet/inputs/configuration.ts';
+import { type ConfigurationSource, decodeData, readConfiguration } from '@hayate/local/kubelet/inputs/configuration.ts';
 import { containerVariables } from '@hayate/local/kubelet/inputs/environment.ts';
 import type { Pod } from '@hayate/local/kubelet/pod.ts';
+import { readSource } from '@hayate/local/kubelet/pod-api.ts';
 import type { KubeClient } from '@hayate/operator/kube/client.ts';
-import { ApiError, isNotFound } from '@hayate/operator/kube/errors.ts';
-import type { KubeObject } from '@hayate/operator/kube/object.ts';
+import { ApiError } from '@hayate/operator/kube/errors.ts';
 import { checkBucket } from '@hayate/worker/inspect/bucket.ts';
 import type { Configuration } from '../manifest.ts';
 
@@ -43,9 +38,7 @@ async function checkJob(job: TrainingJob, given: readonly Configuration[], clien
     const own = given.find(
       ({ kind, metadata }) => kind === source.kind && metadata.name === source.name && metadata.namespace === namespace,
     );
-    return own
-      ? { ...decodeData(own.kind, own.data), ...own.stringData }
-      : await readFromCluster(client, source, namespace);
+    return own ? { ...decodeData(own.kind, own.data), ...own.stringData } : await readSource(client, namespace, source);
   };
   let found: Awaited<ReturnType<typeof readConfiguration>>;
   try {
@@ -68,16 +61,5 @@ async function checkJob(job: TrainingJob, given: readonly Configuration[], clien
       return { problems: [`the workers cannot use ${directory}: ${bucket.reason}`] };
     case 'unchecked':
       return { notices: [`${directory} was not checked: ${bucket.reason}`] };
-  }
-}
-
-async function readFromCluster(client: Reader, { kind, name }: ConfigurationSource, namespace: string) {
-  try {
-    type Stored = KubeObject & { data?: Record<string, string> };
-    const stored = await client.get<Stored>(configurationResource(kind), namespace, name);
-    return decodeData(kind, stored.data);
-  } catch (error) {
-    if (isNotFound(error)) return undefined;
-    throw error;
   }
 }

@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net';
 import type { Duplex } from 'node:stream';
 import type { CustomResourceDefinition } from '@hayate/crds/schema/apiextensions.ts';
 import { admittedPath } from './access.ts';
-import { type Backend, storeKey, typeOfKey } from './backend.ts';
+import type { Backend } from './backend.ts';
 import { startCollector } from './collector.ts';
 import { noSuchPath } from './errors.ts';
 import { boundConnections, type ConnectionLimits } from './http/connections.ts';
@@ -145,18 +145,15 @@ const sweepMs = 30_000;
 
 /** Periodically deletes expired and excess events. Returns a function that stops the timer. */
 function expireEvents(backend: Backend, ttlMs: number): () => void {
-  const type = typeOfKey(backend, 'events');
-  if (type === undefined) return () => {};
   const sweep = (): void => {
-    const key = storeKey(type);
-    const events = backend.store.list(key).map((event) => {
+    const events = backend.store.list('events').map((event) => {
       return { event, bornMs: Date.parse(event.metadata.creationTimestamp ?? '') };
     });
     const limit = backend.now().getTime() - ttlMs;
     events
       .sort((a, b) => b.bornMs - a.bornMs)
       .forEach(({ event, bornMs }, index) => {
-        if (index >= maxEvents || bornMs < limit) backend.store.remove(key, event);
+        if (index >= maxEvents || bornMs < limit) backend.store.remove('events', event);
       });
   };
   const timer = setInterval(sweep, Math.min(sweepMs, ttlMs));

@@ -4,7 +4,7 @@ import { podResource } from '@hayate/operator/kube/core.ts';
 import { isConflict, isNotFound } from '@hayate/operator/kube/errors.ts';
 import type { KubeObject } from '@hayate/operator/kube/object.ts';
 import { Reflector } from '@hayate/operator/kube/reflector.ts';
-import { configurationResource, decodeData } from './inputs/configuration.ts';
+import { type ConfigurationSource, configurationResource, decodeData } from './inputs/configuration.ts';
 import type { PodApi } from './kubelet.ts';
 import type { Pod } from './pod.ts';
 
@@ -39,24 +39,24 @@ export function podApi(client: KubeClient, random: () => number, onProblem: (mes
       const { namespace, name, uid } = pod.metadata;
       return unlessGone(client.patchStatus(podResource, namespace, name, { metadata: { uid }, status }));
     },
-    async readValues(pod, { kind, name }) {
-      try {
-        const { data } = await client.get<KubeObject & { data?: Record<string, string> }>(
-          configurationResource(kind),
-          pod.metadata.namespace,
-          name,
-        );
-        return decodeData(kind, data);
-      } catch (error) {
-        if (isNotFound(error)) return undefined;
-        throw error;
-      }
-    },
+    readValues: (pod, source) => readSource(client, pod.metadata.namespace, source),
     async remove(pod) {
       const { namespace, name, uid } = pod.metadata;
       await unlessGone(client.delete(podResource, namespace, name, { uid, gracePeriodSeconds: 0 }));
     },
   };
+}
+
+/** Reads the data of a ConfigMap or Secret. Resolves to undefined if the object does not exist. */
+export async function readSource(client: Pick<KubeClient, 'get'>, namespace: string, source: ConfigurationSource) {
+  try {
+    type Stored = KubeObject & { data?: Record<string, string> };
+    const { data } = await client.get<Stored>(configurationResource(source.kind), namespace, source.name);
+    return decodeData(source.kind, data);
+  } catch (error) {
+    if (isNotFound(error)) return undefined;
+    throw error;
+  }
 }
 
 /** Awaits a write to a pod, and ignores the error if the pod was deleted or recreated. */

@@ -1,6 +1,7 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { constants } from 'node:os';
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { LogWriter } from './logs/logs.ts';
 
 export interface Command {
@@ -61,12 +62,7 @@ async function whenEnded(child: ChildProcess, pid: number, log: LogWriter): Prom
   const [code, signal] = (await once(child, 'exit')) as [number | null, NodeJS.Signals | null];
   // As in a container, kill the remaining processes of the group once the main process has exited.
   signalGroup(pid, 'SIGKILL');
-  let timer: NodeJS.Timeout | undefined;
-  const patience = new Promise<void>((resolve) => {
-    timer = setTimeout(resolve, drainMs);
-  });
-  await Promise.race([closed, patience]);
-  clearTimeout(timer);
+  await Promise.race([closed, sleep(drainMs, undefined, { ref: false })]);
   child.stdout?.destroy();
   child.stderr?.destroy();
   await log.close();

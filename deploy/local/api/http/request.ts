@@ -29,12 +29,7 @@ export interface WriteOptions {
   warnings: string[];
 }
 
-export interface WriteRequest extends WriteOptions {
-  type: ResourceType;
-  namespace: string | undefined;
-  name: string | undefined;
-  subresource: string | undefined;
-}
+export type WriteRequest = ResourceTarget & WriteOptions;
 
 /** Parses a resource path below `/api` or `/apis`, or returns undefined. Throws 404 if the resource is not served. */
 export function resourceTarget(pathname: string, types: readonly ResourceType[]): ResourceTarget | undefined {
