@@ -2,7 +2,7 @@ import path from 'node:path';
 import { joinLocation } from '../io/storage/location.ts';
 import { type ReadableFile, readBytes } from '../io/storage/readable-file.ts';
 import type { Content, Storage } from '../io/storage/storage.ts';
-import { storageError } from '../io/storage/storage-error.ts';
+import { failedTo } from '../io/storage/storage-error.ts';
 import { modifiedMs, openFile, withFile } from './file.ts';
 import { headBytes, prefixBytes, withFrozenDigests } from './format.ts';
 import {
@@ -119,9 +119,7 @@ export async function copyBest(
   await writeBest(contentOf(reported(index)), options);
 }
 
-const failureIn = (directory: string) => (cause: unknown) => {
-  throw storageError(directory, 'write the best model', cause);
-};
+const failureIn = (directory: string) => failedTo('write the best model', directory);
 
 /**
  * Rewrites the digests of the frozen weights in a best model that {@link copyBest} copied from another job. Both jobs

@@ -3,7 +3,7 @@ import type { z } from 'zod';
 import { parseBoundedJson } from '../io/json.ts';
 import { type ReadableFile, readBytes } from '../io/storage/readable-file.ts';
 import type { FileAccess, Storage } from '../io/storage/storage.ts';
-import { isAbsent, storageError } from '../io/storage/storage-error.ts';
+import { failedTo, isAbsent } from '../io/storage/storage-error.ts';
 
 /** The result for a file that is absent or corrupt. If the storage is unavailable, a StorageError is thrown instead. */
 export interface UnusableFile {
@@ -22,9 +22,7 @@ export async function openFile(
   file: string,
   storage: FileAccess,
 ): Promise<({ ok: true } & ReadableFile) | UnusableFile> {
-  const fail = (cause: unknown): never => {
-    throw storageError(path.dirname(file), `read ${path.basename(file)}`, cause);
-  };
+  const fail = failedTo(`read ${path.basename(file)}`, path.dirname(file));
   const entry = await storage.stat(file).catch(fail);
   if (entry === undefined) return gone;
   if (entry.kind !== 'file') return { ok: false, reason: `it is a ${entry.kind}, not a file` };
@@ -65,15 +63,11 @@ export async function readJson<T>(file: string, schema: z.ZodType<T>, storage: S
 
 /** Lists a directory. Returns [] if it is absent. Throws StorageError. */
 export async function listDirectory(directory: string, storage: Storage): Promise<string[]> {
-  return await storage.list(directory).catch((cause: unknown) => {
-    throw storageError(directory, 'look for checkpoints', cause);
-  });
+  return await storage.list(directory).catch(failedTo('look for checkpoints', directory));
 }
 
 /** The mtime of a regular file, or undefined if there is none. Throws StorageError. */
 export async function modifiedMs(file: string, storage: Storage): Promise<number | undefined> {
-  const entry = await storage.stat(file).catch((cause: unknown) => {
-    throw storageError(path.dirname(file), `look for ${path.basename(file)}`, cause);
-  });
+  const entry = await storage.stat(file).catch(failedTo(`look for ${path.basename(file)}`, path.dirname(file)));
   return entry?.kind === 'file' ? entry.modifiedMs : undefined;
 }

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import type { StateTensor, TensorSpec } from '../graph/saved-model.ts';
 import { joinLocation } from '../io/storage/location.ts';
 import type { FileAccess, Storage } from '../io/storage/storage.ts';
-import { storageError } from '../io/storage/storage-error.ts';
+import { failedTo } from '../io/storage/storage-error.ts';
 import { openFile } from './file.ts';
 import { type Decoded, encodeCheckpoint, type Layout } from './format.ts';
 import { type AttemptLocation, jobDirectory } from './job-directory.ts';
@@ -50,9 +50,7 @@ export async function writeFrozen(
   if (writers?.rank) return digests;
   const name = frozenName(tensors.map((tensor, at) => ({ ...tensor, sha256: digests[at] ?? '' })));
   const content = encodeCheckpoint(jobUid, { step: 0, tensors }, digests, { shards });
-  await storage.write(joinLocation(directory, name), content).catch((cause: unknown) => {
-    throw storageError(directory, 'write the frozen weights', cause);
-  });
+  await storage.write(joinLocation(directory, name), content).catch(failedTo('write the frozen weights', directory));
   return digests;
 }
 

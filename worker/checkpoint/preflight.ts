@@ -1,6 +1,6 @@
 import { formatBytes } from '../format.ts';
 import type { Storage } from '../io/storage/storage.ts';
-import { codeOf, StorageError, storageError } from '../io/storage/storage-error.ts';
+import { codeOf, failedTo, StorageError } from '../io/storage/storage-error.ts';
 import type { TrainingState } from './state.ts';
 import { allTensors, totalBytes } from './state-buffer.ts';
 
@@ -27,9 +27,7 @@ export function startError(error: StorageError, hasWritten: boolean): StorageErr
 
 /** Checks before training that `directory` has room for a checkpoint of `state`. Throws StorageError if not. */
 export async function checkFreeSpace(directory: string, state: TrainingState, storage: Storage): Promise<void> {
-  const freeBytes = await storage.freeBytes(directory).catch((cause: unknown) => {
-    throw storageError(directory, 'check free space', cause);
-  });
+  const freeBytes = await storage.freeBytes(directory).catch(failedTo('check free space', directory));
   const neededBytes = totalBytes(allTensors(state).map(({ name, shape }) => ({ name, shape })));
   if (freeBytes >= neededBytes) return;
   const details = `${formatBytes(freeBytes)} are free and a checkpoint takes ${formatBytes(neededBytes)}`;

@@ -1,7 +1,7 @@
 import type { StateTensor } from '../graph/saved-model.ts';
 import { joinLocation } from '../io/storage/location.ts';
 import type { FileAccess, Storage } from '../io/storage/storage.ts';
-import { storageError } from '../io/storage/storage-error.ts';
+import { failedTo } from '../io/storage/storage-error.ts';
 import { digestTensors } from './digest.ts';
 import { withFile } from './file.ts';
 import { encodeCheckpoint, type ShardFile, shardDigest, shardedDigest, shardFilePattern } from './format.ts';
@@ -51,9 +51,7 @@ export async function writeShards(
     own = shardDigest(vectors, digests);
     const { name } = fileOf(own, shard.index);
     const content = encodeCheckpoint(jobUid, { step: 0, tensors: vectors }, digests);
-    await writers.files.write(joinLocation(directory, name), content).catch((cause: unknown) => {
-      throw storageError(directory, `write ${name}`, cause);
-    });
+    await writers.files.write(joinLocation(directory, name), content).catch(failedTo(`write ${name}`, directory));
   }
   const all = (await writers.allGather('shards', own)).slice(0, shard.count);
   return { digests: entryDigests(tensors, whole, all), shards: all.map(fileOf) };

@@ -1,6 +1,6 @@
 import { joinLocation } from '../io/storage/location.ts';
 import type { Content, Storage } from '../io/storage/storage.ts';
-import { storageError } from '../io/storage/storage-error.ts';
+import { failedTo } from '../io/storage/storage-error.ts';
 import {
   type AttemptLocation,
   attemptDirectory,
@@ -35,12 +35,8 @@ export async function writeCheckpoint(step: number, content: Content, options: W
   const { storage, later = new Set<number>() } = options;
   const attemptPath = attemptDirectory(options);
   const file = joinLocation(attemptPath, checkpointName(step));
-  try {
-    await throwIfFenced(options, later, storage);
-    await storage.write(file, content);
-  } catch (cause) {
-    throw storageError(attemptPath, `write the checkpoint of step ${step}`, cause);
-  }
+  await throwIfFenced(options, later, storage);
+  await storage.write(file, content).catch(failedTo(`write the checkpoint of step ${step}`, attemptPath));
   // The checkpoint is already saved. Ignore errors in deleting old checkpoints, since leftovers only waste space.
   await prune({ ...options, step }).catch(() => {});
   return file;

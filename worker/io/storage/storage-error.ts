@@ -41,6 +41,13 @@ export function storageError(
   return new StorageError(isFull ? 'full' : 'failed', message, cause);
 }
 
+/** Returns a handler for `Promise.catch`, which throws the {@link storageError} of a failed `action`. */
+export function failedTo(action: string, directory: string): (cause: unknown) => never {
+  return (cause) => {
+    throw storageError(directory, action, cause);
+  };
+}
+
 function fileSystemAdvice(code: string | undefined, setting: string): string {
   switch (code ?? '') {
     case 'ENOSPC':

@@ -14,7 +14,7 @@ import type { TrainingState } from '../../checkpoint/state.ts';
 import type { FailureReason } from '../../errors/termination.ts';
 import type { PinRevision } from '../../io/hub/revisions.ts';
 import { isS3, joinLocation, resolveLocation } from '../../io/storage/location.ts';
-import { storageError } from '../../io/storage/storage-error.ts';
+import { failedTo } from '../../io/storage/storage-error.ts';
 import type { Context } from '../context.ts';
 import { WorkerError } from '../termination.ts';
 import { jobStorage } from './job-storage.ts';
@@ -195,9 +195,9 @@ export function openPinnedRevisions(context: Context): PinRevision {
     const commit = (await read(await findResumedJob(context)))?.[revision] ?? proposed;
     if (commit === undefined) return undefined;
     commits[revision] = commit;
-    await storage.write(fileOf(own), [Buffer.from(JSON.stringify(commits))]).catch((cause: unknown) => {
-      throw storageError(own.directory, 'record a commit of the Hub', cause);
-    });
+    await storage
+      .write(fileOf(own), [Buffer.from(JSON.stringify(commits))])
+      .catch(failedTo('record a commit of the Hub', own.directory));
     context.log.info(`this job uses commit ${commit} for ${revision}`);
     return commit;
   };

@@ -24,7 +24,7 @@ import { NonFiniteError } from '../../errors/non-finite.ts';
 import type { SavedModel, StateTensor, TensorSpec } from '../../graph/saved-model.ts';
 import { joinLocation } from '../../io/storage/location.ts';
 import { chunksOf, type FileAccess } from '../../io/storage/storage.ts';
-import { storageError } from '../../io/storage/storage-error.ts';
+import { failedTo } from '../../io/storage/storage-error.ts';
 import { holdsBaseModel } from '../../models/export/hugging-face.ts';
 import { defaultFormats, trainedModel, writeModel } from '../../models/export/write-model.ts';
 import { readModel } from '../../models/files/read-model.ts';
@@ -155,10 +155,7 @@ export class Saver {
    */
   async settle(state: TrainingState, history: History, savesBest: boolean): Promise<Warning | undefined> {
     const { storage } = this.#options;
-    const remove = (file: string) =>
-      storage.remove(file).catch((cause: unknown) => {
-        throw storageError(file, 'remove an outdated checkpoint', cause);
-      });
+    const remove = (file: string) => storage.remove(file).catch(failedTo('remove an outdated checkpoint', file));
     for (const { step, path } of await listCheckpoints(this.#options, storage))
       if (step > state.step) await remove(path);
     const expected = history.validations.findLast(({ isBest }) => isBest)?.step;
@@ -219,9 +216,9 @@ export class Saver {
     const bestPath = joinLocation(outputPath, 'best');
     // First remove any best/ folder left by an earlier job of the same name, so it never sits next to this job's model.
     if (!holdsBaseModel(bestPath, model)) {
-      await storage.removeDirectory(bestPath, { recursive: true }).catch((cause: unknown) => {
-        throw storageError(bestPath, 'remove the best model of an earlier job', cause);
-      });
+      await storage
+        .removeDirectory(bestPath, { recursive: true })
+        .catch(failedTo('remove the best model of an earlier job', bestPath));
     }
     const best = await findBestModel(this.#options, storage);
     const reporting = (modelsDone: number) => (bytes: number, modelBytes: number) => {
@@ -239,13 +236,9 @@ export class Saver {
 
   /** Saves the run's result, so that a later attempt does not train again. Throws StorageError. */
   async saveResult(outcome: RunResult, training: string): Promise<void> {
+    const directory = attemptDirectory(this.#options);
     const { storage } = this.#options;
-    const outputPath = attemptDirectory(this.#options);
-    try {
-      await writeResult(outputPath, outcome, training, storage);
-    } catch (cause) {
-      throw storageError(outputPath, 'write the result', cause);
-    }
+    await writeResult(directory, outcome, training, storage).catch(failedTo('write the result', directory));
   }
 
   get #unwrittenFrozen(): readonly StateTensor[] {

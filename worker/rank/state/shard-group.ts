@@ -14,7 +14,7 @@ import { rankNames } from '../../format.ts';
 import type { HostTensor } from '../../graph/saved-model.ts';
 import { isS3, joinLocation } from '../../io/storage/location.ts';
 import type { FileAccess } from '../../io/storage/storage.ts';
-import { codeOf, storageError } from '../../io/storage/storage-error.ts';
+import { codeOf, failedTo } from '../../io/storage/storage-error.ts';
 import { openControlPort } from '../../membership/control-port.ts';
 import { RemoteFiles, serveFiles } from '../../membership/transfer/files.ts';
 import { type PieceReceivers, PieceSender, servePieces } from '../../membership/transfer/pieces.ts';
@@ -171,9 +171,7 @@ async function probeStorage(context: Context, member: Group['member']): Promise<
   if (isS3(own) || worldSize === processesPerWorker) return { directory: own, remoteRanks: [] };
   const attemptPath = attemptDirectory({ directory: own, jobUid: job.uid, attempt: job.attempt });
   const probe = joinLocation(attemptPath, probeName);
-  const fail = (cause: unknown): never => {
-    throw storageError(attemptPath, 'store checkpoints', cause);
-  };
+  const fail = failedTo('store checkpoints', attemptPath);
   const token = JSON.stringify([own, randomUUID()]);
   if (rank === 0) await storage.write(probe, [Buffer.from(token)]).catch(fail);
   const [offered = ''] = await member.allGather('probe', rank === 0 ? token : '');

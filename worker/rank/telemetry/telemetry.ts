@@ -35,7 +35,7 @@ import { formatBytes } from '../../format.ts';
 import type { Rank0Questions } from '../../io/hub/rank0.ts';
 import { isS3 } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
-import { storageError } from '../../io/storage/storage-error.ts';
+import { failedTo } from '../../io/storage/storage-error.ts';
 import type { RankStartup, StepTotals } from '../../membership/generated/control.ts';
 import type { MatchSummary } from '../../models/files/initial-weights.ts';
 import type { MetricsReport } from '../../program/callbacks.ts';
@@ -558,10 +558,7 @@ async function isWritable(directory: string): Promise<boolean> {
 export async function writeReport(directory: string, report: FinalReport): Promise<string> {
   const outputPath = path.join(directory, 'reports');
   const file = path.join(outputPath, `${report.rank}.json`);
-  try {
-    await defaultStorage.write(file, [Buffer.from(`${JSON.stringify(redactedReport(report), null, 2)}\n`)]);
-  } catch (cause) {
-    throw storageError(outputPath, `write the report of rank ${report.rank}`, cause);
-  }
+  const text = Buffer.from(`${JSON.stringify(redactedReport(report), null, 2)}\n`);
+  await defaultStorage.write(file, [text]).catch(failedTo(`write the report of rank ${report.rank}`, outputPath));
   return file;
 }
