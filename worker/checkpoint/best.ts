@@ -6,9 +6,9 @@ import { failedTo } from '../io/storage/storage-error.ts';
 import { modifiedMs, openFile, withFile } from './file.ts';
 import { headBytes, prefixBytes, withFrozenDigests } from './format.ts';
 import {
-  type AttemptLocation,
   attemptDirectory,
   bestName,
+  type JobLocation,
   keptBestName,
   listAttempts,
   throwIfFenced,
@@ -41,10 +41,7 @@ export async function writeBest(content: Content, options: Omit<WriteOptions, 'k
 }
 
 /** Path of a job's best model from any attempt, or undefined. Throws StorageError if listing fails. */
-export async function findBestModel(
-  location: Pick<AttemptLocation, 'directory' | 'jobUid'>,
-  storage: Storage,
-): Promise<string | undefined> {
+export async function findBestModel(location: JobLocation, storage: Storage): Promise<string | undefined> {
   const attempts = await listAttempts(location, storage);
   for (const attempt of attempts.sort((a, b) => b - a)) {
     const file = joinLocation(attemptDirectory({ ...location, attempt }), bestName);
@@ -55,7 +52,7 @@ export async function findBestModel(
 
 /** Like {@link findBestModel}, but also returns the model's step. The step is undefined if the file is corrupt. */
 export async function inspectBestModel(
-  location: Pick<AttemptLocation, 'directory' | 'jobUid'>,
+  location: JobLocation,
   storage: Storage,
 ): Promise<{ file: string; step: number | undefined } | undefined> {
   const file = await findBestModel(location, storage);
@@ -68,11 +65,7 @@ export async function inspectBestModel(
  * Protects a job's best model from being removed by later attempts, and returns the model. Throws StorageError.
  * @param isOwn false for another job, whose files are never removed and may be read-only
  */
-export async function keepBest(
-  location: Pick<AttemptLocation, 'directory' | 'jobUid'>,
-  storage: Storage,
-  isOwn: boolean,
-) {
+export async function keepBest(location: JobLocation, storage: Storage, isOwn: boolean) {
   const best = await inspectBestModel(location, storage);
   if (best?.step === undefined) return undefined;
   const note = Buffer.from(`${bestName} is kept, because later validations cannot be compared with its result.\n`);

@@ -5,7 +5,7 @@ import type { FileAccess, Storage } from '../io/storage/storage.ts';
 import { failedTo } from '../io/storage/storage-error.ts';
 import { openFile } from './file.ts';
 import { type Decoded, encodeCheckpoint, type Layout } from './format.ts';
-import { type AttemptLocation, jobDirectory } from './job-directory.ts';
+import { type JobLocation, jobDirectory } from './job-directory.ts';
 import type { Peers } from './pieces.ts';
 import { type ShardWriters, writeShards } from './shard-files.ts';
 import { loadTensors, openTensors, readLayout, type StoredTensor } from './tensor-file.ts';
@@ -40,12 +40,13 @@ function frozenName(frozen: Layout['frozen']): string {
  */
 export async function writeFrozen(
   tensors: readonly StateTensor[],
-  { jobUid, ...location }: Pick<AttemptLocation, 'directory' | 'jobUid'>,
+  location: JobLocation,
   storage: Storage,
   writers?: ShardWriters,
 ): Promise<string[]> {
   if (tensors.length === 0) return [];
-  const directory = jobDirectory({ ...location, jobUid });
+  const { jobUid } = location;
+  const directory = jobDirectory(location);
   const { digests, shards } = await writeShards(tensors, { directory, stem: 'frozen', jobUid }, writers);
   if (writers?.rank) return digests;
   const name = frozenName(tensors.map((tensor, at) => ({ ...tensor, sha256: digests[at] ?? '' })));

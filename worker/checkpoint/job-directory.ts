@@ -22,9 +22,12 @@ import { removeOrphans } from './shard-files.ts';
  * has started. Exported models (rank/state) and TensorBoard logs (rank/tensorboard) are stored outside this directory.
  */
 
-export interface AttemptLocation {
+export interface JobLocation {
   directory: string;
   jobUid: string;
+}
+
+export interface AttemptLocation extends JobLocation {
   attempt: number;
 }
 
@@ -34,7 +37,7 @@ export interface CheckpointFile {
   step: number;
 }
 
-export function jobDirectory({ directory, jobUid }: Pick<AttemptLocation, 'directory' | 'jobUid'>): string {
+export function jobDirectory({ directory, jobUid }: JobLocation): string {
   return joinLocation(directory, jobUid);
 }
 
@@ -51,19 +54,13 @@ export function checkpointName(step: number): string {
   return `step-${step}.safetensors`;
 }
 
-export async function listAttempts(
-  location: Pick<AttemptLocation, 'directory' | 'jobUid'>,
-  storage: Storage,
-): Promise<number[]> {
+export async function listAttempts(location: JobLocation, storage: Storage): Promise<number[]> {
   const names = await listDirectory(jobDirectory(location), storage);
   return names.filter((name) => /^[1-9]\d{0,9}$/.test(name)).map(Number);
 }
 
 /** All files of a job that are named like checkpoints, from every attempt. Their content is not checked. */
-export async function listCheckpoints(
-  location: Pick<AttemptLocation, 'directory' | 'jobUid'>,
-  storage: Storage,
-): Promise<CheckpointFile[]> {
+export async function listCheckpoints(location: JobLocation, storage: Storage): Promise<CheckpointFile[]> {
   const found: CheckpointFile[] = [];
   for (const attempt of await listAttempts(location, storage)) {
     const attemptPath = attemptDirectory({ ...location, attempt });

@@ -5,7 +5,7 @@ import { digestShards, digestTensors } from './digest.ts';
 import { withFile } from './file.ts';
 import type { Layout } from './format.ts';
 import { loadFrozen, namesOf, splitFrozen } from './frozen.ts';
-import { type AttemptLocation, type CheckpointFile, listCheckpoints } from './job-directory.ts';
+import { type CheckpointFile, type JobLocation, listCheckpoints } from './job-directory.ts';
 import type { Peers } from './pieces.ts';
 import { entryDigests } from './shard-files.ts';
 import { replicated, sharded } from './shards.ts';
@@ -22,10 +22,7 @@ const maxListings = 5;
  * Reads the headers of a job's checkpoints, from all attempts. It reads no tensor.
  * @throws StorageError if a file is unavailable, since falling back to an older one would discard valid progress
  */
-export async function findCheckpoints(
-  job: Pick<AttemptLocation, 'directory' | 'jobUid'>,
-  storage: Storage,
-): Promise<FoundCheckpoint[]> {
+export async function findCheckpoints(job: JobLocation, storage: Storage): Promise<FoundCheckpoint[]> {
   for (let listing = 0; listing < maxListings; listing++) {
     let hasVanishedFiles = false;
     const found = await Array.fromAsync(await listCheckpoints(job, storage), async (file) => {
