@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { digestState } from '../../worker/checkpoint/digest.ts';
+import { digestState } from '../../worker/checkpoint/testing/digest-state.ts';
 import { buildTraining } from '../../worker/compile/build.ts';
 import { initialState } from '../../worker/compile/testing/initial-state.ts';
 import { openEngine } from '../../worker/engine/open.ts';

@@ -1,9 +1,10 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
-import { digestState, replicaDigest } from './digest.ts';
+import { replicaDigest } from './digest.ts';
 import { encodeCheckpoint } from './format.ts';
 import type { TrainingState } from './state.ts';
 import { decodeState } from './testing/decode-state.ts';
+import { digestState } from './testing/digest-state.ts';
 
 const state = (step: number, seed = 1): TrainingState => ({
   step,

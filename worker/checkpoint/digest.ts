@@ -6,31 +6,9 @@ import { countersOf, type TrainingState } from './state.ts';
 import { allTensors, withoutSlots } from './state-buffer.ts';
 import { runTasks } from './tasks/pool.ts';
 
-/** States with equal digests are bitwise identical. */
-export interface StateDigests {
-  /** One digest per tensor, from {@link digestTensors}. The frozen weights come last. */
-  tensors: readonly string[];
-  /** Covers all tensors and the training counters, such as the step. */
-  state: string;
-  /** Covers trainable variables only, without optimizer slots or frozen weights. Shown to users. */
-  weights: string;
-}
-
 /** Returns one string per tensor: the concatenated hexadecimal SHA-256 digests of the tensor's 8 MiB blocks. */
 export function digestTensors(tensors: readonly StateTensor[]): Promise<string[]> {
   return runTasks(tensors, () => ({ kind: 'sha256' }));
-}
-
-export async function digestState(state: TrainingState): Promise<StateDigests> {
-  const all = allTensors(state);
-  const tensors = await digestTensors(all);
-  const lines = all.map((tensor, i) => line(tensor, tensors[i] ?? ''));
-  const variables = new Set(withoutSlots(state.tensors));
-  return {
-    tensors,
-    state: sha256([JSON.stringify(countersOf(state)), ...lines]),
-    weights: sha256(lines.filter((_, i) => variables.has(all[i] as StateTensor))),
-  };
 }
 
 /**
@@ -49,16 +27,19 @@ export async function digestShards(tensors: readonly StateTensor[]): Promise<str
 }
 
 /**
- * Computes {@link StateDigests.weights} without hashing the rest of the state. With sharded weights, the digest depends
- * on the number of shards. If two ranks hold differing copies of the same shard, they get different digests.
+ * Returns the digest that is shown to users. It covers the trainable variables, without optimizer slots or frozen
+ * weights. With sharded weights, the digest depends on the number of shards. If two ranks hold differing copies of the
+ * same shard, they get different digests.
  * @param gather takes this rank's {@link digestShards} of the trained weights, and returns the digests of all ranks
  */
 export async function digestWeights(
-  { step, tensors }: TrainingState,
+  { tensors }: TrainingState,
   gather = async (own: string): Promise<readonly string[]> => [own],
 ): Promise<string> {
   const variables = withoutSlots(tensors);
-  const { weights } = await digestState({ step, tensors: replicated(variables) });
+  const whole = replicated(variables);
+  const digests = await digestTensors(whole);
+  const weights = sha256(whole.map((tensor, at) => line(tensor, digests[at]!)));
   const shard = sharded(variables)[0]?.shard;
   if (shard === undefined) return weights;
   const own = await digestShards(variables);

@@ -24,10 +24,10 @@ import { StorageError } from '../io/storage/storage-error.ts';
 import { errno, faultyDisk } from '../io/storage/testing/faulty-disk.ts';
 import { restore } from '../rank/weights/testing/restore.ts';
 import { findBestModel, writeBest } from './best.ts';
-import { digestState } from './digest.ts';
 import { encodeCheckpoint, safetensorsHeader } from './format.ts';
 import { beginAttempt, type CheckpointFile } from './job-directory.ts';
 import type { TrainingState } from './state.ts';
+import { digestState } from './testing/digest-state.ts';
 import { superseded, type WriteOptions, writeCheckpoint } from './write.ts';
 
 const state = (step: number, value = 1): TrainingState => ({

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
-import { digestState } from '../../checkpoint/digest.ts';
 import { encodeCheckpoint } from '../../checkpoint/format.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { decodeState } from '../../checkpoint/testing/decode-state.ts';
+import { digestState } from '../../checkpoint/testing/digest-state.ts';
 import { buildTraining } from '../../compile/build.ts';
 import { initialState } from '../../compile/testing/initial-state.ts';
 import { loadBuiltin } from '../../program/load.ts';
