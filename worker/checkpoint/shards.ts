@@ -1,6 +1,6 @@
 import { shardElements } from '../communication/schedule/sharding.ts';
 import { elementsOf } from '../engine/tensor.ts';
-import type { Shard, StateTensor, TensorSpec } from '../graph/saved-model.ts';
+import type { Shard, TensorSpec } from '../graph/saved-model.ts';
 
 /*
  * Defines which elements of the state a rank holds. A tensor is either replicated, or flattened and cut into equal
@@ -25,13 +25,6 @@ export function rangeOf({ shape, shard = wholeTensor }: Omit<TensorSpec, 'name'>
 export function heldElements(tensor: Omit<TensorSpec, 'name'>): number {
   const { first, end } = rangeOf(tensor);
   return end - first;
-}
-
-/** Returns a view of one shard of `tensor`. If `tensor` is already a shard, returns it unchanged. */
-export function takeShard(tensor: StateTensor, shard: Shard | undefined): StateTensor {
-  if (shard === undefined || tensor.shard !== undefined) return tensor;
-  const { first, end } = rangeOf({ ...tensor, shard });
-  return { ...tensor, shard, data: tensor.data.subarray(first, end) };
 }
 
 export function sharded<T extends TensorSpec>(tensors: readonly T[]): T[] {

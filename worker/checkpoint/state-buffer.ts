@@ -1,6 +1,6 @@
 import type { Floats } from '../engine/tensor.ts';
 import type { HostTensor, StateTensor, TensorSpec } from '../graph/saved-model.ts';
-import { heldElements, sharded, takeShard } from './shards.ts';
+import { heldElements, sharded } from './shards.ts';
 import type { TrainingState } from './state.ts';
 
 export interface StateLayout<T extends TensorSpec = TensorSpec> {
@@ -49,13 +49,6 @@ export function allocateState(layout: StateLayout): TrainingState {
 
 export function specOf({ name, shape, shard }: TensorSpec): TensorSpec {
   return { name, shape, ...(shard && { shard }) };
-}
-
-/** Returns views of the shards that `layout` assigns to this rank. A tensor that is already a shard is unchanged. */
-export function takeShards(state: TrainingState, layout: StateLayout): TrainingState {
-  if (shardCount(layout) === undefined) return state;
-  const shards = new Map(allTensors(layout).map(({ name, shard }) => [name, shard]));
-  return { ...state, ...mapTensors(state, (tensor) => takeShard(tensor, shards.get(tensor.name))) };
 }
 
 export function mapTensors<T extends TensorSpec, U extends TensorSpec>(

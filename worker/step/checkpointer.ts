@@ -121,11 +121,12 @@ export class Checkpointer {
   }
 
   #copyToHost(): TrainingState['tensors'] {
-    const { weights, held, completedSteps } = this.#trainer;
-    if (this.#request.stateLock === undefined) return weights.save(completedSteps).tensors;
+    const { weights, completedSteps } = this.#trainer;
+    const { state, stateLock } = this.#request;
+    if (stateLock === undefined) return weights.save(completedSteps).tensors;
     // If this rank saves no checkpoint, copy its weights but not its optimizer state. The weights are needed to check
     // that all ranks finish with the same weights.
-    const tensors = this.saves ? held.tensors : withoutSlots(held.tensors);
+    const tensors = this.saves ? state.tensors : withoutSlots(state.tensors);
     if (this.#copiedStep !== completedSteps) weights.save(completedSteps, tensors);
     this.#copiedStep = completedSteps;
     return tensors;

@@ -55,6 +55,7 @@ export interface MicroBatchDone {
 export interface RunRequest {
   training: CompiledTraining;
   reducer: GradientReducer;
+  /** The state to start from. Of a sharded tensor, it has only this rank's shard. See `stateLayout`. */
   state: TrainingState;
   /**
    * Frozen weights that are already on the device, by name. `state` does not include these weights. The training loop

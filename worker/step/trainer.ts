@@ -1,9 +1,7 @@
 import { setImmediate } from 'node:timers/promises';
 import { type Counters, countersOf, type TrainingState } from '../checkpoint/state.ts';
-import { takeShards } from '../checkpoint/state-buffer.ts';
 import { type RecordedStep, recordedBuckets } from '../communication/timeline/recorded-step.ts';
 import { peakBytes } from '../compile/budget/peak.ts';
-import { stateLayout } from '../compile/initial-state.ts';
 import type { Schedule } from '../memory/event.ts';
 import { passesOfStep } from '../memory/plan.ts';
 import { type AfterStep, type AfterStepInputs, afterStep } from './after-step.ts';
@@ -32,8 +30,6 @@ type DueAfter = (step: number) => Pick<AfterStepInputs, 'isValidationStep' | 'is
  */
 export class Trainer {
   readonly weights: Weights;
-  /** The tensors of the initial state that this rank holds. */
-  readonly held: TrainingState;
   readonly context: StepContext;
   /** How long the last step waited for its all-reduce. Set only if that step applied its update immediately. */
   drainMs: number | undefined;
@@ -56,14 +52,12 @@ export class Trainer {
     const { training, reducer, state, rank, worldSize, steps, clock, post } = request;
     const { graph } = training;
     const { engine, seed } = training.request;
-    const held = takeShards(state, stateLayout(training, { rank }));
     const job = { worldSize, steps, microBatches: training.strategy.microBatches };
-    const weights = new Weights(engine, graph.variables, training.optimizer, held, job);
+    const weights = new Weights(engine, graph.variables, training.optimizer, state, job);
     const ledger = openLedger(engine, graph, weights, request);
     this.#request = request;
     this.#completedSteps = state.step;
     this.weights = weights;
-    this.held = held;
     this.#losses = new StepReader(engine);
     this.#skipper = training.skipVote && new StepSkipper(request, weights, training.skipVote.id);
     const optimizer = this.#skipper?.optimizer ?? weights;

@@ -1,8 +1,10 @@
 import { BroadcastChannel, parentPort, receiveMessageOnPort, workerData } from 'node:worker_threads';
 import { splitBatch } from '@hayate/crds/world-size.ts';
 import type { TrainingState } from '../../../worker/checkpoint/state.ts';
+import { takeShards } from '../../../worker/checkpoint/testing/take-shards.ts';
 import { buildTraining } from '../../../worker/compile/build.ts';
 import { defaultCacheDirectory, openExecutableCache } from '../../../worker/compile/executable-cache.ts';
+import { stateLayout } from '../../../worker/compile/initial-state.ts';
 import type { PlannerOptions } from '../../../worker/compile/plan-builder.ts';
 import { allBuckets } from '../../../worker/compile/plan-counts.ts';
 import { initialState } from '../../../worker/compile/testing/initial-state.ts';
@@ -178,7 +180,7 @@ async function train(id: number, job: Job, opened: Engine): Promise<RankResult> 
   const { state, measuredPeakBytes: peakBytes } = await runTraining({
     training,
     reducer: openReducer(engine, group, id, worldSize),
-    state: job.state ?? initialState(training),
+    state: takeShards(job.state ?? initialState(training), stateLayout(training, { rank })),
     rank,
     worldSize,
     steps: job.updates,
