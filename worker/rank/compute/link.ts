@@ -18,7 +18,7 @@ export type Finished = Extract<FromCompute, { kind: 'finished' }>;
 
 type Response = Extract<
   FromCompute,
-  { kind: 'pretrained' | 'built' | 'connected' | 'initialized' | 'broadcastDone' | 'baseDone' | 'pinned' | 'finished' }
+  { kind: 'pretrained' | 'built' | 'connected' | 'initialized' | 'done' | 'finished' }
 >;
 
 const noticeKinds = ['progress', 'phase', 'dataOpened', 'reserved', 'warning'] as const;
@@ -59,7 +59,6 @@ export class ComputeLink {
   readonly #cancelled = new Int32Array(new SharedArrayBuffer(4));
   #over = false;
   #training: TrainingHandlers | undefined;
-  #stopAfter: number | undefined;
   /** Resolves during {@link build}, if the model starts from pretrained weights. */
   readonly pretrained = this.#next('pretrained');
 
@@ -91,21 +90,21 @@ export class ComputeLink {
 
   /** Overwrites `tensors` with rank 0's values, using a GPU broadcast. All ranks must call it concurrently. */
   async broadcast(tensors: readonly HostTensor[]): Promise<void> {
-    await this.#request({ kind: 'broadcast', state: { tensors } }, 'broadcastDone');
+    await this.#request({ kind: 'broadcast', state: { tensors } }, 'done');
   }
 
   async readBase(request: ReadBaseRequest): Promise<void> {
-    await this.#request({ kind: 'readBase', ...request }, 'baseDone');
+    await this.#request({ kind: 'readBase', ...request }, 'done');
   }
 
   /** Copies base model weights to the device. The state passed to {@link train} must not contain these weights. */
   async uploadBase(tensors: readonly HostTensor[]): Promise<void> {
-    await this.#request({ kind: 'uploadBase', state: { tensors } }, 'baseDone');
+    await this.#request({ kind: 'uploadBase', state: { tensors } }, 'done');
   }
 
   /** Pins the memory that checkpoints are copied to. Call before {@link train}. */
   async pin(state: TrainingState): Promise<void> {
-    await this.#request({ kind: 'pin', state }, 'pinned');
+    await this.#request({ kind: 'pin', state }, 'done');
   }
 
   /** Enables in-memory snapshots. Call before {@link train}. */
@@ -121,14 +120,12 @@ export class ComputeLink {
     const finished = this.#request({ kind: 'start', state, allReduce }, 'finished');
     this.#training = handlers;
     void this.#release();
-    if (this.#stopAfter !== undefined) this.stop(this.#stopAfter);
     return finished;
   }
 
   /** Stops training after `afterStep` steps. May be called before training starts. */
   stop(afterStep: number): void {
-    this.#stopAfter = afterStep;
-    if (this.#training) this.#post({ kind: 'stop', afterStep });
+    this.#post({ kind: 'stop', afterStep });
   }
 
   sendValidationDecision(decision: ValidationOutcome): void {

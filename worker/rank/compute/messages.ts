@@ -31,12 +31,12 @@ export type ToCompute =
   | { kind: 'connect'; uniqueId: Uint8Array; watch: AllReduceWatchdog }
   /** Fill the state with initial weights, unless a checkpoint is restored. The response is `initialized`. */
   | ({ kind: 'initialize' } & InitializeRequest)
-  /** Copy `state` from rank 0 to all GPU ranks. Every rank gets this message. The response is `broadcastDone`. */
+  /** Copy `state` from rank 0 to all GPU ranks. Every rank gets this message. The response is `done`. */
   | { kind: 'broadcast'; state: StateLayout<HostTensor> }
-  /** The response to `readBase` and to `uploadBase` is `baseDone`. */
+  /** The response to `readBase` and to `uploadBase` is `done`. */
   | ({ kind: 'readBase' } & ReadBaseRequest)
   | { kind: 'uploadBase'; state: StateLayout<HostTensor> }
-  /** Pin the host memory of `state`, if this rank takes checkpoints. The response is `pinned`. */
+  /** Pin the host memory of `state`, if this rank takes checkpoints. The response is `done`. */
   | { kind: 'pin'; state: TrainingState }
   /**
    * Tells the compute thread that the checkpoint writer has finished reading the training state. Sent once after each
@@ -102,9 +102,8 @@ export type FromCompute =
   | ({ kind: 'reserved' } & PoolSizes)
   | IdentifiedBuild
   | Connected
-  | { kind: 'broadcastDone' }
-  | { kind: 'baseDone' }
-  | { kind: 'pinned' }
+  /** The response to a message that has no result. Such messages must not overlap. */
+  | { kind: 'done' }
   | Initialized
   | TrainingEvent
   | Finished

@@ -98,9 +98,7 @@ class Compute {
   };
   readonly #stateLock = new StateLock();
   #built: { training: CompiledTraining; config: WorkerConfig; steps: number } | undefined;
-  #traced: TracedTraining | undefined;
   #base: BaseWeights | undefined;
-  #onlyEvaluates = false;
   #module: string | undefined;
   #snapshotBuffer: SnapshotBuffer | undefined;
   #stepsDone: number | undefined;
@@ -141,13 +139,13 @@ class Compute {
         return this.#broadcast(message.state);
       case 'readBase':
         await this.#base!.read(message);
-        return this.#post({ kind: 'baseDone' });
+        return this.#post({ kind: 'done' });
       case 'uploadBase':
         this.#base!.upload(message.state.tensors);
-        return this.#post({ kind: 'baseDone' });
+        return this.#post({ kind: 'done' });
       case 'pin':
         this.#pin(message.state);
-        return this.#post({ kind: 'pinned' });
+        return this.#post({ kind: 'done' });
       case 'release':
         return this.#stateLock.release();
       case 'keepSnapshots':
@@ -177,8 +175,7 @@ class Compute {
     const defined = await loadProgram(training.program, directory, training.seed);
     const parameters = parseJobParameters(defined, config, worldSize);
     const scheduled = withValidationSchedule(defined, parameters);
-    this.#onlyEvaluates = onlyEvaluates(config);
-    const loaded = this.#onlyEvaluates ? forEvaluation(scheduled) : scheduled;
+    const loaded = onlyEvaluates(config) ? forEvaluation(scheduled) : scheduled;
     const reading = readData(config, directory, (message) => this.#post(message));
     // The data thread computes the data's fingerprint while this thread traces and compiles.
     const fingerprinting = reading.then((data) => data.fingerprint());
@@ -201,7 +198,6 @@ class Compute {
       ...memoryOptionsOf(memory, targetOf(opened.engine), ranks, pool, onReserved),
       rank: config.rank,
       onTraced: (traced) => {
-        this.#traced = traced;
         if (initialWeightsSource(opened.program, parameters, {}) === undefined) this.#offerToLoad(traced);
       },
       planCache: this.#store,
@@ -266,7 +262,8 @@ class Compute {
     const report = this.#throttledProgress();
     const onRead = (fraction: number, total: number) => report({ loading: { fraction, total } });
     const onDownload = (download: Transfer) => report({ download });
-    this.#post(await initialize(this.#traced!, { ...request, onlyEvaluates: this.#onlyEvaluates }, onRead, onDownload));
+    const { training, config } = this.#requireBuilt();
+    this.#post(await initialize(training, { ...request, onlyEvaluates: onlyEvaluates(config) }, onRead, onDownload));
   }
 
   #throttledProgress(): (progress: StartupProgress) => void {
@@ -289,7 +286,7 @@ class Compute {
   #broadcast({ tensors }: StateLayout<HostTensor>): void {
     const { engine } = this.#requireBuilt().training.request;
     deviceAllReduce(engine).broadcast(tensors.flatMap(({ data }) => byteChunks(data)));
-    this.#post({ kind: 'broadcastDone' });
+    this.#post({ kind: 'done' });
   }
 
   async #start({ state, allReduce }: Start): Promise<void> {
