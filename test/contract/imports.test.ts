@@ -30,7 +30,7 @@ const pure = [
   /^worker\/graph\/(graph|accumulate|batch-dependence|cost-model|kernel-kinds|partition|prune|repeats|weight-names)\.ts$/,
   /^worker\/compile\/(budget|recomputation|rewrites|segments)\//,
   /^worker\/compile\/(machine|plan-step|planned-sharding|plan-counts|plan-target|update-operations|optimizer\/optimizer-steps)\.ts$/,
-  /^worker\/memory\/(best-fit|event|lifetimes|plan|ref-counts|explain|planned-reuse|profile)\.ts$/,
+  /^worker\/memory\/(best-fit|event|lifetimes|plan|explain|planned-reuse|profile)\.ts$/,
   /^worker\/communication\/(schedule\/|types\.ts$)/,
   /^worker\/communication\/collective\//,
   /^worker\/communication\/transport\/hello\.ts$/,

@@ -170,7 +170,7 @@ function describeBaseModel({ model: { pretrained }, initializers }: PlannedTrain
 export function predictMemory(planned: PlannedTraining) {
   const { graph, plan, optimizerCosts, machine } = planned;
   const moreBytes = plannedPeakBytes(planned) - plan.peak.bytes;
-  const { allocatedBytes, plannedBytes } = plannedReuse(graph, plan.steady.events);
+  const { allocatedBytes, plannedBytes } = plannedReuse(plan);
   const quantized = quantizedShapes(planned.model.pretrained);
   return {
     parameters: parameterCount(planned.captured),

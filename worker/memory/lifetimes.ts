@@ -1,10 +1,9 @@
 import { type Graph, inputsOf, type Node, type ValueId } from '../graph/graph.ts';
 import type { Action, Event } from './event.ts';
 
-/** The action at index `first` defines `value`, and the action at index `last` is the last action that needs it. */
+/** The action at index `last` is the last action that needs `value`. */
 export interface Lifetime {
   value: ValueId;
-  first: number;
   last: number;
 }
 
@@ -21,7 +20,7 @@ export function lifetimes(graph: Graph, actions: readonly Action[]): Lifetime[] 
       if (lifetime !== undefined) lifetime.last = at;
     }
     for (const value of definedBy(graph, action)) {
-      const lifetime = { value, first: at, last: at };
+      const lifetime = { value, last: at };
       found.set(value, lifetime);
       all.push(lifetime);
     }

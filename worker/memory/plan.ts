@@ -2,7 +2,6 @@ import type { Bucket } from '../communication/types.ts';
 import { type Graph, inputsOf, type Node, rootOf, type ValueId, type Variable } from '../graph/graph.ts';
 import type { Action, Event, Passes, Schedule } from './event.ts';
 import { definedBy, lifetimes } from './lifetimes.ts';
-import { RefCounts } from './ref-counts.ts';
 
 /*
  * Memory recycling: the static memory plan of a training step. On a GPU, this plan frees the tensors between segments,
@@ -177,16 +176,10 @@ function persistentBytes(graph: Graph, optimizerSlots: number): number {
 
 /** Frees each value right after the last action that reads it. If `recycling` is false, frees all values at the end. */
 function withFrees(graph: Graph, actions: readonly Action[], recycling: boolean): Event[] {
-  const dying = new Map<number, ValueId[]>();
-  for (const { value, last } of lifetimes(graph, actions)) {
-    const at = recycling ? last : actions.length - 1;
-    const others = dying.get(at);
-    if (others === undefined) dying.set(at, [value]);
-    else others.push(value);
-  }
+  const dying = Map.groupBy(lifetimes(graph, actions), ({ last }) => (recycling ? last : actions.length - 1));
   return actions.flatMap((action, at): Event[] => [
     action,
-    ...(dying.get(at) ?? []).map((value): Event => ({ kind: 'free', value })),
+    ...(dying.get(at) ?? []).map(({ value }): Event => ({ kind: 'free', value })),
   ]);
 }
 
@@ -433,17 +426,11 @@ function availableAfter(
     const nodePosition = position.get(node.id) ?? -1;
     latest.set(node.id, Math.max(nodePosition, ...dependencies(node, producers).map(({ id }) => latest.get(id) ?? -1)));
   }
-  const available = new Map<number, Node[]>();
-  for (const { localGradient } of graph.variables) {
-    const producer = producers.get(localGradient);
-    if (producer === undefined || position.has(producer.id)) continue;
-    const at = latest.get(producer.id) ?? -1;
-    available.set(
-      at,
-      [...(available.get(at) ?? []), producer].sort((a, b) => a.id - b.id),
-    );
-  }
-  return available;
+  const weightGradients = graph.variables
+    .flatMap(({ localGradient }) => producers.get(localGradient) ?? [])
+    .filter(({ id }) => !position.has(id))
+    .sort((a, b) => a.id - b.id);
+  return Map.groupBy(weightGradients, ({ id }) => latest.get(id) ?? -1);
 }
 
 function dependencies(node: Node, producers: ReadonlyMap<ValueId, Node>): Node[] {
@@ -454,7 +441,6 @@ export interface Peak {
   bytes: number;
   /** Event index, or -1 if memory never rises above its initial level. */
   event: number;
-  liveBytes: number;
 }
 
 export interface Simulation {
@@ -475,18 +461,18 @@ export function simulate(
   constraintBytes: ReadonlyMap<number, number> = new Map(),
 ): Simulation {
   const persistent = new Set([...graph.variables, ...graph.constants].map(({ value }) => value));
-  const buffers = new RefCounts(graph);
-  /** Size of a buffer that was just allocated or freed. */
-  const bytesOf = (root: ValueId | undefined) =>
-    root === undefined || persistent.has(root) ? 0 : (graph.values[root]?.bytes ?? 0);
+  /** The number of live values that share each buffer, by the buffer's owner. */
+  const references = new Map<ValueId, number>();
   let live = baseBytes;
-  const simulation: Simulation = { liveBytes: [], peak: { bytes: live, event: -1, liveBytes: live } };
-  const apply = (event: Event): void => {
-    if (event.kind === 'free') {
-      live -= bytesOf(buffers.release(event.value));
-    } else {
-      for (const value of definedBy(graph, event)) live += bytesOf(buffers.retain(value));
-    }
+  const simulation: Simulation = { liveBytes: [], peak: { bytes: live, event: -1 } };
+  /** A buffer is allocated with its first reference, and freed with its last. */
+  const addReference = (value: ValueId, change: 1 | -1): void => {
+    const root = rootOf(graph, value);
+    if (persistent.has(root)) return;
+    const before = references.get(root) ?? 0;
+    const after = before + change;
+    references.set(root, after);
+    if (before === 0 || after === 0) live += change * (graph.values[root]?.bytes ?? 0);
   };
   const bytesDuring = (event: Event): number => {
     if (event.kind === 'constrain') return constraintBytes.get(event.variable) ?? 0;
@@ -494,10 +480,11 @@ export function simulate(
   };
   events.forEach((event, at) => {
     const before = live;
-    apply(event);
+    if (event.kind === 'free') addReference(event.value, -1);
+    for (const value of definedBy(graph, event)) addReference(value, 1);
     const bytes = Math.max(before + bytesDuring(event), live);
     simulation.liveBytes.push(live);
-    if (bytes > simulation.peak.bytes) simulation.peak = { bytes, event: at, liveBytes: before };
+    if (bytes > simulation.peak.bytes) simulation.peak = { bytes, event: at };
   });
   return simulation;
 }

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
+import { definedBy } from './lifetimes.ts';
 import { planStep } from './plan.ts';
 import { plannedReuse } from './planned-reuse.ts';
 import { arbitraryStep } from './testing/arbitrary-graph.ts';
@@ -8,8 +9,12 @@ describe('plannedReuse', () => {
   it('needs fresh memory only for the growth in live bytes', () => {
     fc.assert(
       fc.property(arbitraryStep, (step) => {
-        const { steady, baseBytes } = planStep({ ...step, recycling: true });
-        const { allocatedBytes, plannedBytes } = plannedReuse(step.graph, steady.events);
+        const plan = planStep({ ...step, recycling: true });
+        const { steady, baseBytes } = plan;
+        const { allocatedBytes, plannedBytes } = plannedReuse(plan);
+        const defined = steady.events.flatMap((event) => definedBy(step.graph, event));
+        const definedBytes = defined.reduce((sum, value) => sum + step.graph.values[value]!.bytes, 0);
+        assert.equal(allocatedBytes, definedBytes);
         assert.equal(allocatedBytes - plannedBytes, Math.max(baseBytes, ...steady.liveBytes) - baseBytes);
       }),
     );
@@ -18,8 +23,7 @@ describe('plannedReuse', () => {
   it('plans no reuse without recycling', () => {
     fc.assert(
       fc.property(arbitraryStep, (step) => {
-        const { steady } = planStep({ ...step, recycling: false });
-        assert.equal(plannedReuse(step.graph, steady.events).plannedBytes, 0);
+        assert.equal(plannedReuse(planStep({ ...step, recycling: false })).plannedBytes, 0);
       }),
     );
   });
