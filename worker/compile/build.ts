@@ -15,7 +15,6 @@ import { formatBytes } from '../format.ts';
 import type { EvaluationGraph } from '../graph/capture.ts';
 import { estimateLayerCosts } from '../graph/cost-model.ts';
 import type { Graph } from '../graph/graph.ts';
-import type { Objective } from '../graph/loss/objective.ts';
 import { type CaptureRequest, ofOneMicroBatch } from '../graph/model.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import { stockPeakBytes } from '../graph/stock/stock.ts';
@@ -137,7 +136,6 @@ export interface CompiledTraining {
   /** The names of the weights that a new job leaves out of its checkpoints, because its base model has them. */
   baseWeights: ReadonlySet<string>;
   model: SavedModel;
-  objective: Objective;
   validation?: { evaluation: EvaluationPlan; monitor: Monitor };
 }
 
@@ -166,7 +164,7 @@ export async function planTraining(
 ): Promise<PlannedTraining> {
   const planner = traced ?? (await Planner.trace(request, target));
   const { optimizer, training } = planner.traces;
-  const { graph: captured, described, objective } = training;
+  const { graph: captured, described } = training;
   const initializers = stateInitializers(training, optimizer);
   const model = { ...described.model, ...(request.example?.metadata && { metadata: request.example.metadata }) };
   request.onTraced?.({ initializers, model });
@@ -215,7 +213,6 @@ export async function planTraining(
     initializers,
     baseWeights: expectedBaseWeights(model, initializers),
     model,
-    objective,
     ...(validation &&
       evaluation && {
         validation: {
@@ -296,7 +293,6 @@ export async function describeTraining(training: CompiledTraining): Promise<Buil
     choices: [...training.notes, ...training.optimizerCosts],
     stockPeakBytes: comparesWithStock ? await stockPeakBytes(ofPass) : 0,
     engine: request.engine.name,
-    layers: graph.layerCount,
     parameters: parameterCount(graph),
     stepWork: stepWork(graph, gpu, training.machine.precision, request.batchSize / ofPass.batchSize),
     datasetSize: training.data.samples,

@@ -17,7 +17,6 @@ import { allBuckets, planCounts, planSkipVote } from './plan-counts.ts';
 import { type OrderedEvaluation, orderEvaluation, traceEvaluation } from './plan-evaluation.ts';
 import { eagerStep, type OrderedStep, segmentedStep } from './plan-step.ts';
 import type { PlanTarget } from './plan-target.ts';
-import type { PlannedSharding } from './planned-sharding.ts';
 import { chunkLoss } from './rewrites/chunk-loss.ts';
 import { foldRepeats } from './rewrites/fold-repeats.ts';
 import { type ModelledUpdate, updateOperations } from './update-operations.ts';
@@ -28,8 +27,6 @@ export interface PlannerOptions extends SearchOptions, MachineOptions {
   microBatchSize?: number | undefined;
   compilation?: CompileOptions;
   onEstimate?: () => void;
-  /** Called before each strategy is compiled. Several strategies may be compiled until one fits in memory. */
-  onCompile?: (sharding: PlannedSharding) => void;
 }
 
 export type PlanRequest = PlannerOptions & CaptureRequest<unknown>;
@@ -83,7 +80,6 @@ export class PlanBuilder {
     if (step === undefined) throw new RangeError(`${JSON.stringify(strategy)} does not apply to this model`);
     const { compiler, bytesOf } = this.target;
     const ordered = await this.orderEvaluation(strategy, step);
-    this.request.onCompile?.(step.sharding);
     const nodes = [...step.nodes, ...(ordered?.graph.nodes ?? [])];
     const computations = compiler ? nodes.map(computationOf) : [];
     const segmentNotes = await compiler?.compile(computations, this.request.compilation ?? {});

@@ -33,6 +33,16 @@ function plan(options: Partial<BuildRequest>, target: PlanTarget = gpu, trained 
   return planTraining({ ...request, ...options }, target);
 }
 
+/** Calls `onCompile` each time that a plan is compiled for `target`. */
+function watched(target: PlanTarget, onCompile: () => void): PlanTarget {
+  const compiler = target.compiler!;
+  const compile: typeof compiler.compile = (...request) => {
+    onCompile();
+    return compiler.compile(...request);
+  };
+  return { ...target, compiler: { ...compiler, compile } };
+}
+
 describe('Planner', function () {
   this.timeout(60_000);
 
@@ -131,8 +141,8 @@ describe('Planner', function () {
   });
 
   it('refuses a budget far below the estimate without compiling', async () => {
-    const onCompile = () => assert.fail('it compiles');
-    await assert.rejects(plan({ budgetBytes: 2 ** 20, onCompile }), /smallest feasible budget is an estimated/);
+    const target = watched(gpu, () => assert.fail('it compiles'));
+    await assert.rejects(plan({ budgetBytes: 2 ** 20 }, target), /smallest feasible budget is an estimated/);
   });
 
   it('names the settings of communication that have no effect', async () => {
@@ -244,8 +254,8 @@ describe('Planner', function () {
       const eventsOfRank = async (poolBytes: number) => {
         const events: (number | 'compile')[] = [];
         const reservePool = (bytes: number) => events.push(bytes) && poolBytes;
-        const options = { planCache, reservePool, onCompile: () => void events.push('compile') };
-        const { memoryAccount } = await inPool(poolBytes, options, underestimated);
+        const target = watched(underestimated, () => events.push('compile'));
+        const { memoryAccount } = await inPool(poolBytes, { planCache, reservePool }, target);
         assert.partialDeepStrictEqual(memoryAccount, { poolBytes, collectiveBytes: weightBytes });
         return { events, compiledBytes: memoryAccount!.peakBytes };
       };

@@ -41,7 +41,6 @@ export interface BuildSummary {
   /** The peak memory that plain TensorFlow.js would need, for comparison. Computed only on rank 0 without XLA. */
   stockPeakBytes: number;
   engine: EngineName;
-  layers: number;
   parameters: number;
   stepWork?: StepWork;
   /** The total number of training samples across all ranks, if the program declares it. */

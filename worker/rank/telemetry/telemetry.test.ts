@@ -66,7 +66,6 @@ const built: BuildSummary = {
   microBatches: 1,
   stockPeakBytes: 20,
   engine: 'xla',
-  layers: 1,
   parameters: 1,
   choices: [],
   work: [],
