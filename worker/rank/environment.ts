@@ -56,7 +56,7 @@ export function readEnvironment(env: Readonly<Record<string, string | undefined>
     volume: env['HAYATE_VOLUME'],
     localCompilationCache: env['HAYATE_HOSTS_FILE'] === undefined ? undefined : defaultCacheDirectory(env),
     terminationLog:
-      env['HAYATE_TERMINATION_LOG'] ?? (writable(defaultTerminationLog) ? defaultTerminationLog : undefined),
+      env['HAYATE_TERMINATION_LOG'] ?? (isWritable(defaultTerminationLog) ? defaultTerminationLog : undefined),
     credentialsDirectory: env[credentialsMount.variable],
     certificateSha256: env[credentialsMount.digestVariable],
     engine: env['HAYATE_ENGINE'],
@@ -94,7 +94,7 @@ function isPipe(descriptor: number): boolean {
   }
 }
 
-function writable(file: string): boolean {
+export function isWritable(file: string): boolean {
   try {
     accessSync(file, constants.W_OK);
     return true;

@@ -1,5 +1,4 @@
 import { setImmediate } from 'node:timers/promises';
-import type { Warning } from '@hayate/crds/warnings.ts';
 import { onlyEvaluates, type Transfer } from '@hayate/crds/worker-config.ts';
 import { digestWeights } from '../checkpoint/digest.ts';
 import { jobFileOf } from '../checkpoint/jobs.ts';
@@ -317,22 +316,18 @@ async function finish(
 
 /** Exports the trained model. A failure only causes a warning, because the last checkpoint also contains the model. */
 async function exportModel(
-  { config, log, telemetry }: Attempt,
+  { config, telemetry }: Attempt,
   { saver, built }: RendezvousResult,
   state: TrainingState,
 ): Promise<void> {
-  const warn = (warning: Warning) => {
-    log.warn(warning.message);
-    telemetry.recordWarning(warning);
-  };
   try {
     const warning = await saver?.settle(state, telemetry.history, built.savesBest === true);
-    if (warning !== undefined) warn(warning);
+    if (warning !== undefined) telemetry.warn(warning);
     const onProgress = (progress: Transfer) => telemetry.downloading({ ...progress, kind: 'export' });
     telemetry.exported(await saver?.writeModel(config.job, state, telemetry.history, onProgress));
   } catch (error) {
     const advice = 'run hayate export to create the model from the last checkpoint';
-    warn({ reason: 'ExportFailed', message: `${(error as Error).message}; ${advice}` });
+    telemetry.warn({ reason: 'ExportFailed', message: `${(error as Error).message}; ${advice}` });
   }
 }
 

@@ -1,4 +1,3 @@
-import { access, constants } from 'node:fs/promises';
 import path from 'node:path';
 import { defaultStorageTimeoutSeconds } from '@hayate/crds/checkpoint.ts';
 import type { ReportedWarning } from '@hayate/crds/warnings.ts';
@@ -45,7 +44,7 @@ import { CallbackRunner } from '../callbacks/runner.ts';
 import type { Finished } from '../compute/link.ts';
 import type { StartupProgress } from '../compute/messages.ts';
 import { type Context, times } from '../context.ts';
-import { telemetryAddress } from '../environment.ts';
+import { isWritable, telemetryAddress } from '../environment.ts';
 import { gracePeriodProblem, overdueAfterMs, watchWrite } from '../state/checkpoint-watchdog.ts';
 import { gracePeriodMs, jobStorage, reachesStorage } from '../state/job-storage.ts';
 import { checkpointDirectory } from '../state/restore.ts';
@@ -343,28 +342,22 @@ export class Telemetry {
   }
 
   #openCallbacks(rank0: Rank0Questions | undefined): CallbackRunner {
-    const { config, log } = this.#context;
+    const { config } = this.#context;
     const { program, seed, parameters } = config.training;
     const { name, namespace, uid } = config.job;
     const context = { parameters, job: { name, namespace, uid } };
     const directory = programDirectory(process.env, process.cwd());
-    const onProblem = (message: string) => {
-      log.warn(message);
-      this.recordWarning({ reason: 'CallbackFailed', message });
-    };
+    const onProblem = (message: string) => this.warn({ reason: 'CallbackFailed', message });
     return new CallbackRunner({ program, directory, seed, context }, onProblem, rank0);
   }
 
   #openMlflow(firstJobUid: string): MlflowRun | undefined {
-    const { config, log, now } = this.#context;
+    const { config, now } = this.#context;
     if (!process.env['MLFLOW_TRACKING_URI']) return undefined;
     const onOpened = (mlflowRun: string) => {
       this.#run = { ...this.#run, mlflowRun };
     };
-    const onProblem = (message: string) => {
-      log.warn(message);
-      this.recordWarning({ reason: 'MlflowFailed', message });
-    };
+    const onProblem = (message: string) => this.warn({ reason: 'MlflowFailed', message });
     return new MlflowRun({ config, firstJobUid, env: process.env, now, onOpened, onProblem });
   }
 
@@ -404,7 +397,7 @@ export class Telemetry {
   }
 
   #checkGracePeriod(writeSeconds: number): void {
-    const { config, log } = this.#context;
+    const { config } = this.#context;
     const { rank, recent, built, totalSteps: steps, warnings = [] } = this.#run;
     const hasWarned = warnings.some(({ reason }) => reason === 'ShortGracePeriod');
     if (rank > 0 || hasWarned || recent.length < stepsUntilTimed) return;
@@ -418,9 +411,7 @@ export class Telemetry {
       writeSeconds,
       intervalSeconds: Math.min(everySeconds, Math.min(everySteps, steps) * seconds),
     });
-    if (message === undefined) return;
-    log.warn(message);
-    this.recordWarning({ reason: 'ShortGracePeriod', message });
+    if (message !== undefined) this.warn({ reason: 'ShortGracePeriod', message });
   }
 
   #plot(done: StepDone & { timeMs: number }, loss: number | undefined): void {
@@ -446,6 +437,12 @@ export class Telemetry {
     if (straggler === undefined) log.info(`rank ${this.#run.straggler?.rank} is no longer a straggler`);
     else log.warn(describeStraggler(straggler));
     this.#run = { ...this.#run, straggler };
+  }
+
+  /** On rank 0: logs a warning, and adds it to the status. */
+  warn(warning: ReportedWarning): void {
+    this.#context.log.warn(warning.message);
+    this.recordWarning(warning);
   }
 
   /** Adds a warning to rank 0's status. Only the first warning per reason is kept, since many ranks may send it. */
@@ -542,16 +539,9 @@ export class Telemetry {
     const podRequestBytes = ranksPerPod * (this.#run.built?.hostBytes ?? 0);
     const host = { peakBytes: 1024 * process.resourceUsage().maxRSS, podRequestBytes, ranksPerPod };
     const final = finalReport(this.#run, { seconds, bytesByCollective, host });
-    if (await isWritable('.')) await writeReport('.', final);
+    if (isWritable('.')) await writeReport('.', final);
     return { report: workerReport(this.#run), final };
   }
-}
-
-async function isWritable(directory: string): Promise<boolean> {
-  return await access(directory, constants.W_OK).then(
-    () => true,
-    () => false,
-  );
 }
 
 /** Atomically writes `reports/<rank>.json` under `directory`. Throws StorageError. */
