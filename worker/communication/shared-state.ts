@@ -157,8 +157,9 @@ export class SharedState {
   blocked(thread: number): Blocked | undefined {
     const at = firstThread + thread * wordsPerThread;
     const peer = Atomics.load(this.#words, at + threadWords.peer) - 1;
-    const [moved, bucket] = [threadWords.moved, threadWords.bucket].map((word) => Atomics.load(this.#words, at + word));
-    return peer < 0 ? undefined : { peer, bucket: bucket!, moved: moved! };
+    const moved = Atomics.load(this.#words, at + threadWords.moved);
+    const bucket = Atomics.load(this.#words, at + threadWords.bucket);
+    return peer < 0 ? undefined : { peer, bucket, moved };
   }
 
   get isBlocked(): boolean {

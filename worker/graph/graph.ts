@@ -77,7 +77,7 @@ export type Resident = { value: ValueId } & (
   /** This rank's index within a group of `size` ranks that are `stride` apart. */
   | { kind: 'groupRank'; size: number; stride: number }
   /**
-   * The loss, which the host reads during the next step. The loss always uses the same buffer. A new allocation would
+   * The loss, which the host reads during the next pass. The loss always uses the same buffer. A new allocation would
    * change the addresses of other buffers, and XLA would have to update its CUDA graphs in every step.
    */
   | { kind: 'loss' }
@@ -86,7 +86,7 @@ export type Resident = { value: ValueId } & (
   | { kind: 'lossIsFinite' }
 );
 
-/** A random tensor that is resampled at every step. See random-input.ts. */
+/** A random tensor that is resampled in every pass. See random-input.ts. */
 export interface RandomInput {
   value: ValueId;
   distribution: { kind: 'uniform'; min: number; max: number } | { kind: 'normal'; mean: number; stddev: number };

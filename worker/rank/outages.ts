@@ -54,10 +54,10 @@ export class Outages {
       void tryStorage().then((reachesStorage) => (this.#lastTry = { reachesStorage, atMs: this.#clock() }));
     }
     this.#polledMs = nowMs;
-    const [service, failure] = [...this.#failures].find(([each]) => this.has(each)) ?? [];
+    const service = this.#failures.keys().find((each) => this.has(each));
     const tried = this.#lastTry;
     return {
-      ...(service && failure && { outage: { service, message: failure.message } }),
+      ...(service && { outage: { service, message: this.#failures.get(service)!.message } }),
       ...(tried && nowMs - tried.atMs < tryValidMs && { reachesStorage: tried.reachesStorage }),
     };
   }

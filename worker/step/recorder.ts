@@ -98,11 +98,9 @@ export class StepRecorder {
         return { kind, layer, startMs: times[at]!, endMs: times[at + 1]! };
       }),
       buckets: awaited.map(({ ready, needed, over, transfer }): ReducedBucket => {
-        const [startMs, endMs, neededMs] = [transfer.started, transfer.ended, needed].map(msOf) as [
-          number,
-          number,
-          number,
-        ];
+        const startMs = msOf(transfer.started);
+        const endMs = msOf(transfer.ended);
+        const neededMs = msOf(needed);
         const launches = transfer.launches?.map(({ elements, started, ended }) => {
           return { elements, startMs: msOf(started), endMs: msOf(ended) };
         });

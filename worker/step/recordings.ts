@@ -13,7 +13,7 @@ export class Recordings {
   readonly #options: RecordingsOptions;
   readonly #startStep: number;
   #next = firstRecordedStep;
-  #current: { step: number; recorder: StepRecorder } | undefined;
+  #current: StepRecorder | undefined;
 
   constructor(options: RecordingsOptions, startStep: number) {
     this.#options = options;
@@ -29,9 +29,9 @@ export class Recordings {
       // Free the timestamps of any recording that the `ended` method has discarded. That method cannot free them
       // itself, because all-reduces may still be writing timestamps when it is called.
       this.#options.clock.clear();
-      this.#current = { step, recorder: new StepRecorder(this.#options, step) };
+      this.#current = new StepRecorder(this.#options, step);
     }
-    return isFirst || this.#current?.step === step ? this.#current?.recorder : undefined;
+    return isFirst || this.#current?.step === step ? this.#current : undefined;
   }
 
   /**
@@ -39,11 +39,11 @@ export class Recordings {
    * checkpoint, for example.
    */
   ended(step: number, isDrained: boolean): void {
-    if (this.#current === undefined) return;
-    const { step: recorded, recorder } = this.#current;
-    if (recorded === step && !isDrained) return;
+    const recorder = this.#current;
+    if (recorder === undefined) return;
+    if (recorder.step === step && !isDrained) return;
     this.#current = undefined;
-    if (recorded === step) return;
+    if (recorder.step === step) return;
     const done = recorder.finish();
     this.#options.clock.clear();
     if (done === undefined) return;

@@ -170,8 +170,7 @@ export class Weights {
   #optimizerStepOf(variable: number, step: number, first: number, pass: Pass): OptimizerStep {
     if (this.#ops?.of !== step) {
       const rate = this.learningRateOf(step);
-      const [decaying, exempt] = [true, false].map((decays) => this.#opsOf(step, rate, decays));
-      this.#ops = { of: step, decaying: decaying as OptimizerOps, exempt: exempt as OptimizerOps };
+      this.#ops = { of: step, decaying: this.#opsOf(step, rate, true), exempt: this.#opsOf(step, rate, false) };
     }
     const op = this.#ops[this.#decays[variable] ? 'decaying' : 'exempt'][pass];
     if (!('starts' in op)) return op;

@@ -88,8 +88,8 @@ export function mayDecay(
 }
 
 function matches(pattern: string, name: string): boolean {
-  const escaped = pattern.replaceAll(/[.+?^${}()|[\]\\]/g, '\\$&');
-  return new RegExp(`^${escaped.replaceAll('*', '.*')}$`).test(name);
+  const literals = pattern.split('*').map((part) => RegExp.escape(part));
+  return new RegExp(`^${literals.join('.*')}$`).test(name);
 }
 
 /** Throws {@link ProgramError} if a pattern in `weightDecay.except` matches no trainable weight. */
