@@ -224,7 +224,10 @@ function startupTimeout(observed: Observed, job: Job, members: readonly Member[]
   const isComparable = (other: Pod) => attemptOf(other) === attemptOf(pod) && claimCount(other) >= claimCount(pod);
   const witness = members.find((other) => areApart(pod, other.pod) && hasRun(other.pod) && isComparable(other.pod));
   const isAvoided = status.avoidedNodes?.names.includes(pod.spec.nodeName!);
-  if (witness !== undefined && stuck === undefined && !isAvoided) return unfitNode(termination, witness.pod);
+  // If a job that has never trained hangs again, its spec may be at fault, as when all workers mount one ReadWriteOnce
+  // claim. The restart must then count.
+  const hasHungBefore = !hasTrained(status) && status.failures?.some(({ reason }) => reason === 'StartupTimeout');
+  if (witness && stuck === undefined && !isAvoided && !hasHungBefore) return unfitNode(termination, witness.pod);
   return withoutBlame(hasTrained(status) && stuck === undefined ? { ...termination, class: 'stuck' } : termination);
 }
 

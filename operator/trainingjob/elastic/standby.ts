@@ -27,6 +27,8 @@ const retryMs = 60_000;
 const pauseMs = 3_600_000;
 /** How long a job that resizes keeps its nodes, so that other jobs can withdraw their pending pods first. */
 const handoverMs = 30_000;
+/** Standby pods are held back for at most this long while the old pods of a job that resizes terminate. */
+const terminationMs = 660_000;
 /** Standby pods are held back for at most this long after a job that resizes has begun to create its new pods. */
 const placementMs = 60_000;
 
@@ -73,7 +75,8 @@ function isHeldBack({ jobs, identity, nowMs }: Observed, pod: Pod): boolean {
     const status = statusOf(other);
     if (other.metadata.uid === identity.uid || !isResizing(status)) return false;
     const isPlacing = status.waiting?.for === 'Node' && nowMs - Date.parse(status.attemptStartTime!) < placementMs;
-    return (status.restarts?.nextTime !== undefined || isPlacing) && mayTakeNodeOf(other, pod);
+    const isStopping = nowMs - Date.parse(status.restarts?.nextTime ?? '') < terminationMs;
+    return (isStopping || isPlacing) && mayTakeNodeOf(other, pod);
   });
 }
 

@@ -80,12 +80,15 @@ function isExcused(termination: Termination, { history, savedMs = 0, isMemoryRet
   if (isMemoryRetry || isCausedByService(termination)) return true;
   // A first shortage of disk or memory does not count, because another pod may have caused it. The shortage counts only
   // if it recurs before the next checkpoint.
-  const hasRecurred = history.some((failure) => isShortage(failure) && Date.parse(failure.time) >= savedMs);
-  return uncountedCauses.has(termination.class) && !(isShortage(termination) && hasRecurred);
+  return uncountedCauses.has(termination.class) && !(isShortage(termination) && hasShortageSince(history, savedMs));
+}
+
+export function hasShortageSince(history: readonly Failure[], sinceMs: number): boolean {
+  return history.some((failure) => isShortage(failure) && Date.parse(failure.time) >= sinceMs);
 }
 
 /** Whether the failure is a full volume, or an eviction by the kubelet under node pressure. */
-export function isShortage({ class: kind, message }: Pick<Failure, 'class' | 'message'>): boolean {
+function isShortage({ class: kind, message }: Pick<Failure, 'class' | 'message'>): boolean {
   return kind === 'noSpace' || (kind === 'evicted' && isNodePressure(message));
 }
 

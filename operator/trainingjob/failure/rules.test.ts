@@ -103,6 +103,7 @@ describe('every wait has a name and a bound', () => {
       for (const seconds of [60, 120, 240, 300]) {
         refuse(cluster);
         assert.equal(cluster.status.waiting?.for, 'Credentials');
+        assert.partialDeepStrictEqual(cluster.status.workers, { created: 2, failed: 1 });
         assert.match(cluster.status.waiting.message, /HTTP 403/);
         const delayMs = Date.parse(cluster.status.restarts!.nextTime!) - cluster.nowMs;
         assert.ok(delayMs >= 800 * seconds && delayMs <= 1000 * seconds, `${delayMs} ms`);
@@ -329,6 +330,63 @@ describe('a node that cannot run a worker', () => {
     assert.deepEqual([cluster.status.attempt, cluster.status.failures], [1, undefined]);
   });
 
+  it('is not mistaken for a node whose worker trains beside a sidecar that cannot start', () => {
+    const cluster = training(6, elastic);
+    const sidecar = { name: 'logs', state: { waiting: { reason: 'ImagePullBackOff' } } };
+    for (const { metadata, status } of cluster.pods.list())
+      cluster.change(metadata.name, { containerStatuses: [...status!.containerStatuses!, sidecar] });
+    cluster.advance(600);
+    assert.partialDeepStrictEqual(cluster.status, { phase: 'Running', attempt: 1 });
+  });
+
+  it('is not blamed for a container that cannot be created if only an older pod has run', () => {
+    const cluster = training(6, fixed);
+    cluster.pullSeconds = Infinity;
+    cluster.kill('n1');
+    const containerStatuses = [{ name: 'worker', state: { waiting: { reason: 'CreateContainerError' } } }];
+    for (let second = 0; second < 500; second += 5) {
+      cluster.advance(5);
+      for (const name of cluster.podNames) if (!name.endsWith('-a1')) cluster.change(name, { containerStatuses });
+    }
+    assert.deepEqual([cluster.status.failures![0]!.class, cluster.status.avoidedNodes], ['stuck', undefined]);
+  });
+
+  it('is blamed only once if a pod of a job that has never trained hangs on every node', () => {
+    const spec = { failurePolicy: { maxRestarts: 0 }, limits: { startupSeconds: 100 } };
+    const cluster = new SimulatedNodes(6, { replicas: 2 }, spec);
+    for (const node of ['n1', 'n2', 'n3', 'n4', 'n5']) cluster.breakNode(node, 'noSandbox');
+    cluster.advance(300);
+    assert.deepEqual([cluster.condition('Failed'), cluster.status.attempt], ['True MaxRestartsReached', 2]);
+  });
+
+  it('is left for a spare although the job had to return to it after a fault an hour ago', () => {
+    const cluster = training(4, fixed);
+    cluster.breakNode('n3', 'deleted');
+    cluster.breakNode('n0', 'noStorage');
+    cluster.advance(100);
+    cluster.healNode('n0');
+    cluster.advance(100);
+    cluster.healNode('n3');
+    cluster.advance(3600);
+    assert.ok(cluster.workerNodes.includes('n0'));
+    cluster.breakNode('n0', 'noStorage');
+    cluster.advance(100);
+    assert.deepEqual(cluster.workerNodes, ['n1', 'n2', 'n3']);
+  });
+
+  it('costs no restart if it kills a worker under disk pressure again, but after a checkpoint', () => {
+    const cluster = training(3, { replicas: 1 });
+    cluster.breakNode('n0', 'diskGone');
+    cluster.advance(100);
+    const checkpoint = { step: 1, time: new Date(cluster.nowMs).toISOString() };
+    const metadata = { ...cluster.job!.metadata, resourceVersion: 'saved' };
+    cluster.jobs.put({ ...cluster.job!, metadata, status: { ...cluster.status, checkpoint } });
+    cluster.breakNode('n1', 'diskGone');
+    cluster.advance(100);
+    assert.partialDeepStrictEqual(cluster.status, { phase: 'Running', restarts: { counted: 0 } });
+    assert.equal(cluster.status.failures!.filter(({ reason }) => reason === 'DiskPressure').length, 2);
+  });
+
   it('is not left again and again if the job fits nowhere else', () => {
     const cluster = new SimulatedNodes(3, fixed);
     cluster.breakNode('n1', 'noRegistry');
@@ -374,6 +432,15 @@ describe('an outage of a shared service', () => {
     cluster.report = { ...report, step: 490, overdueCheckpointStep: 20 };
     cluster.reconcile();
     assert.match(conditionOf(cluster.status, 'CheckpointOverdue')!.message, /Unsaved steps: 480$/);
+  });
+
+  it('does not make an elastic job give up the survivors that have its unsaved steps, and counts those steps', () => {
+    const cluster = training(3, elastic);
+    cluster.outages.add('Storage');
+    cluster.kill('n0');
+    cluster.advance(1200);
+    assert.deepEqual([sizesOf(cluster), cluster.podNames.includes('vgg-w2-a1')], [[], true]);
+    assert.match(conditionOf(cluster.status, 'CheckpointOverdue')!.message, /Unsaved steps: 1$/);
   });
 
   it('moves no worker that trains', () => {
@@ -469,6 +536,19 @@ describe('jobs that compete', () => {
     assert.deepEqual([first.workerNodes, second.workerNodes], [['n0'], ['n3', 'n4']]);
     assert.deepEqual([sizesOf(first), sizesOf(second)], [[1], [2]]);
     assert.ok(first.pods.list().some(isStandby));
+  });
+
+  it('hold back their standby pods for a limited time, however long the pods of the other job terminate', () => {
+    const first = training(5, pair);
+    const second = training(first, { ...elastic, template: { spec: { terminationGracePeriodSeconds: 86_400 } } });
+    first.breakNode('n1', 'off');
+    first.advance(200);
+    second.ignoresSigterm = true;
+    first.breakNode('n2', 'off');
+    first.advance(200);
+    assert.ok(!first.pods.list().some(isStandby));
+    first.advance(600);
+    assert.deepEqual([second.status.waiting?.for, first.pods.list().some(isStandby)], ['Pod', true]);
   });
 
   it('do not grow during an outage of the storage', () => {

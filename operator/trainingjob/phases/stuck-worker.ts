@@ -8,9 +8,8 @@ import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { hasEnded, type Pod } from '../../kube/core.ts';
 import { hasTrained, hasTrainedSince, isTrue } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
-import { movesSinceTraining } from '../failure/avoided-nodes.ts';
+import { movesSinceTraining, nodesToAvoid } from '../failure/avoided-nodes.ts';
 import { lossOfNode } from '../failure/lost-nodes.ts';
-import { isPullError } from '../kubernetes-messages.ts';
 import type { Observed } from '../observe.ts';
 import { capacityFor } from '../placement/competition.ts';
 import {
@@ -43,20 +42,23 @@ interface Symptom {
 
 /** Returns the stuck worker that is due first, if there is one. */
 export function stuckWorker(observed: Observed, job: Job, members: readonly Pod[]): PendingFailure | undefined {
-  const { status, nowMs, timeLeft } = observed;
+  const { status, pollAnswers, nowMs, timeLeft } = observed;
   const symptoms = members.flatMap((pod) => symptomOf(observed, pod, members) ?? []);
   const hasRoom = () => hasFreeNode(observed, job, symptoms);
   const failures = symptoms.map(({ pod, reason, message, worksFor }): PendingFailure => {
     const stuckMs = -timeLeft(`stuck ${pod.metadata.name}`, 0);
     // A pod is on an avoided node only because no other node had room, so blaming that node again would not help.
-    const isAvoided = status.avoidedNodes?.names.includes(pod.spec.nodeName!);
+    const isAvoided = nodesToAvoid(job, status, nowMs)?.names.includes(pod.spec.nodeName!);
     const witness = isAvoided ? undefined : members.find((other) => areApart(pod, other) && worksFor(other));
     if (witness !== undefined) {
       const patienceMs = isOnlyHolder(observed, pod, members) ? 1000 * job.spec.limits.startupSeconds : comparisonMs;
       const termination = unfitNode(podTermination(pod, 'stuck', reason, message, nowMs), witness);
       return { termination, leftMs: timeLeft(`unfit ${pod.metadata.name}`, patienceMs) };
     }
-    const isShared = symptoms.some((other) => areApart(pod, other.pod));
+    const lacksStorage = ({ metadata }: Pod) =>
+      pollAnswers.some((answer) => answer.pod === metadata.name && answer.reachesStorage === false);
+    const affected = [...symptoms.map((each) => each.pod), ...members.filter(lacksStorage)];
+    const isShared = affected.some((other) => areApart(pod, other));
     const leftMs = moveAfterMs(observed, job, pod, { members, hasRoom, isShared }) - stuckMs;
     const termination = withoutBlame(podTermination(pod, 'stuck', reason, message, nowMs));
     return { termination, leftMs: Math.min(leftMs, recheckMs) };
@@ -67,12 +69,12 @@ export function stuckWorker(observed: Observed, job: Job, members: readonly Pod[
 }
 
 function symptomOf({ status, pollAnswers }: Observed, pod: Pod, members: readonly Pod[]): Symptom | undefined {
-  const stuck = stuckContainer(pod);
+  // A sidecar that cannot start does not keep a running worker from training.
+  const stuck = hasRun(pod) ? undefined : stuckContainer(pod);
   // A configuration error means a missing Secret or ConfigMap, which would be missing on any node.
   if (stuck !== undefined && stuck.reason !== 'CreateContainerConfigError') {
-    // A pod of an earlier attempt may have pulled its image before the registry went down.
-    const isComparable = (other: Pod) => !isPullError(stuck.reason) || attemptOf(other) === attemptOf(pod);
-    return { ...stuck, pod, worksFor: (other) => hasRun(other) && isComparable(other) };
+    // A pod of an earlier attempt may have started before the registry went down, or before its tag was pushed again.
+    return { ...stuck, pod, worksFor: (other) => hasRun(other) && attemptOf(other) === attemptOf(pod) };
   }
   const answerOf = ({ metadata }: Pod) => pollAnswers.find((each) => each.pod === metadata.name);
   const { outage, reachesStorage } = answerOf(pod) ?? {};
@@ -87,7 +89,7 @@ interface Circumstances {
   members: readonly Pod[];
   /** Whether another node is free. This looks at all pods of the cluster. */
   hasRoom: () => boolean;
-  /** Whether a worker on another node is stuck too. */
+  /** Whether a worker on another node is stuck too, or cannot reach the storage. */
   isShared: boolean;
 }
 

@@ -8,7 +8,7 @@ import { avoidedNodesNeeded, isNodeSuspect } from '../failure/avoided-nodes.ts';
 import { backoffMs, yieldBackoffMs } from '../failure/backoff.ts';
 import { lossOfNode, nodeLossDetectionMs, pressureOfNode } from '../failure/lost-nodes.ts';
 import { decideMemoryRetry } from '../failure/memory-retries.ts';
-import { decideRestart, isShortage, matches } from '../failure/policy.ts';
+import { decideRestart, hasShortageSince, matches } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
 import type { ConditionReason } from '../reasons.ts';
 import { isRecovering, keepRunningPods, recoveryAfter, replacedIn } from '../recovery.ts';
@@ -38,7 +38,7 @@ export function endAttempt(observed: Observed, job: Job, cause: Termination): Pl
     restarts: counted - recovered,
     policy: job.spec.failurePolicy,
     isNodeSuspect: isNodeSuspect(termination, status, observed.pods),
-    savedMs: status.checkpoint && isTrue(status, 'CheckpointsPersistent') ? Date.parse(status.checkpoint.time) : 0,
+    savedMs: savedMsOf(status),
     isMemoryRetry: memory.isRetry,
   });
   const { reason, failures } = decision;
@@ -49,13 +49,19 @@ export function endAttempt(observed: Observed, job: Job, cause: Termination): Pl
   if (decision.kind === 'fail') return fail({ ...observed, status: base }, reason, message);
   const delayMs = backoffMs(job, failures);
   const restarts = decision.counted ? { counted: counted + 1 } : { counted, uncounted: uncounted + 1 };
-  const recovery = memoryRetries ? undefined : recoveryAfter(observed, job, termination);
-  const ended = { ...base, ...(recovery && { recovery }), restarts: { ...status.restarts, ...restarts } };
+  const ended = { ...base, restarts: { ...status.restarts, ...restarts } };
   const plan = restart({ ...observed, status: ended }, job, reason, message, delayMs);
+  const recovery = memoryRetries ? undefined : recoveryAfter(observed, job, termination);
   const when = delayMs === 0 ? '' : ` in ${Math.ceil(delayMs / 1000)} s`;
   const replaced = replacedIn(recovery, attempt + 1).length;
   const action = recovery ? `replacing ${replaced} of ${job.spec.workers.replicas} workers` : 'restarting all workers';
-  return { ...plan, events: [warning('Restarting', `${message}; ${action}${when}`)] };
+  const events = [warning('Restarting', `${message}; ${action}${when}`)];
+  return { ...plan, status: { ...plan.status, ...(recovery && { recovery }) }, events };
+}
+
+/** The time of the last checkpoint that outlives the pods, or 0. */
+function savedMsOf(status: TrainingJobStatus): number {
+  return status.checkpoint && isTrue(status, 'CheckpointsPersistent') ? Date.parse(status.checkpoint.time) : 0;
 }
 
 /**
@@ -88,9 +94,9 @@ export function withLostNodesExcused({ status, pods, nodes, nowMs }: Observed, j
   const { failures = [], restarts, conditions = [] } = status;
   const lossBehind = (failure: Failure) => {
     const { class: kind, node, attempt, time } = failure;
-    // A shortage that recurs may be the job's own fault, so only the first is excused.
+    // A shortage that recurs before the next checkpoint may be the job's own fault, so only the first is excused.
     const pressure = pressureOfNode(nodes, failure, Date.parse(time));
-    if (pressure !== undefined && !failures.some(isShortage)) return pressure;
+    if (pressure !== undefined && !hasShortageSince(failures, savedMsOf(status))) return pressure;
     // Also accept a node loss from shortly before the failure was recorded, even if the node is back by now.
     const sinceMs = Date.parse(time) - nodeLossDetectionMs / 2;
     if (kind === 'unresponsive' || kind === 'terminated') return lossOfNode(nodes, node, sinceMs);

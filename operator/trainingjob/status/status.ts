@@ -73,11 +73,16 @@ function dataCondition({ report }: Observed): DesiredCondition[] {
 }
 
 /** The CheckpointOverdue condition. Only a saved checkpoint clears it; a restart does not. */
-function overdueCondition({ report }: Observed, { progress, checkpoint }: TrainingJobStatus): DesiredCondition[] {
+function overdueCondition({ report }: Observed, status: TrainingJobStatus): DesiredCondition[] {
+  const { progress, checkpoint, recovery, waiting } = status;
   const type = 'CheckpointOverdue';
-  if (report?.overdueCheckpointStep !== undefined) {
-    const unsavedSteps = (progress?.step ?? report.progress.step) - (checkpoint?.step ?? 0);
-    const message = `the checkpoint of step ${report.overdueCheckpointStep} has not been written; check the storage of checkpoint.directory. Unsaved steps: ${unsavedSteps}`;
+  const unsavedSteps = (progress?.step ?? report?.progress.step ?? 0) - (checkpoint?.step ?? 0);
+  // Only the survivors of an unsharded job have snapshots.
+  const hasSnapshot = recovery !== undefined && (progress?.sharding ?? 'None') === 'None' && unsavedSteps > 0;
+  const snapshotStep = hasSnapshot && waiting?.for === 'Storage' ? progress?.step : undefined;
+  const overdueStep = report?.overdueCheckpointStep ?? snapshotStep;
+  if (overdueStep !== undefined) {
+    const message = `the checkpoint of step ${overdueStep} has not been written; check the storage of checkpoint.directory. Unsaved steps: ${unsavedSteps}`;
     return [{ type, status: true, reason: 'NotWritten', message }];
   }
   if (report?.checkpoint === undefined) return [];

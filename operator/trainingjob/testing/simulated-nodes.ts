@@ -101,6 +101,8 @@ export class SimulatedNodes extends SimulatedCluster {
   isSharded = false;
   /** False while no node can mount the workers' volumes. */
   hasVolumes = true;
+  /** True if a deleted pod stays for its whole grace period, as with a long preStop hook. */
+  ignoresSigterm = false;
   /** One step takes a second, and none is lost. */
   step = 0;
   readonly #site: Site;
@@ -323,6 +325,7 @@ export class SimulatedNodes extends SimulatedCluster {
       return this.terminate(name, process.exitCode, isOfHub ? { message: JSON.stringify(report) } : {});
     }
     if (deletionTimestamp !== undefined) {
+      if (this.ignoresSigterm && Date.parse(deletionTimestamp) > this.nowMs) return;
       if (process !== undefined && process.exitCode === undefined) process.exitCode = exitCodes.terminated;
       else if (!pod.metadata.finalizers?.length) this.remove(name);
       return;
