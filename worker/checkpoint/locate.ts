@@ -17,10 +17,10 @@ export interface StoredJob extends JobFile {
  * @param location a `checkpoint.directory`, or its subdirectory `<job UID>` or `models/<namespace>/<name>`
  * @throws StorageError
  */
-export async function locateJobs(location: string, storage: Storage): Promise<StoredJob[]> {
+export async function locateJobs(location: string, storage: Storage, exceptUid?: string): Promise<StoredJob[]> {
   const { directory, jobs } = await candidates(joinLocation(location, '.'), storage);
   const latest = new Map<string, { job: StoredJob; writtenMs: number }>();
-  for (const job of jobs) {
+  for (const job of jobs.filter(({ uid }) => uid !== exceptUid)) {
     const key = `${job.namespace}/${job.name}`;
     const writtenMs = await lastWrittenMs(directory, job.uid, storage);
     if (writtenMs === undefined || writtenMs < (latest.get(key)?.writtenMs ?? 0)) continue;

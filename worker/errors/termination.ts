@@ -42,6 +42,7 @@ export const failureReasons = [
   'StorageNotShared',
   'NothingToResume',
   'CheckpointBeyondEnd',
+  'FrozenWeightsLost',
   'CheckpointFormatUnsupported',
   'ProgramChanged',
   'ModelChanged',

@@ -1,11 +1,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
-import { setFlagsFromString } from 'node:v8';
-import { runInNewContext } from 'node:vm';
 import type { WorkerReport } from '@hayate/crds/worker-config.ts';
 import type { Termination } from '../errors/termination.ts';
 import { type Context, times } from './context.ts';
 import { mayRejoin } from './group/may-rejoin.ts';
-import { openRetained, type Retained } from './group/retained.ts';
+import { collectGarbage, openRetained, type Retained } from './group/retained.ts';
 import { EarlyBuild } from './start/early-build.ts';
 import { Telemetry } from './telemetry/telemetry.ts';
 import { afterGroupFailure, terminationOf } from './termination.ts';
@@ -113,13 +111,4 @@ export class AttemptRunner {
     log.info(`rejoining in attempt ${attempt}`);
     setTimeout(collectGarbage);
   }
-}
-
-/**
- * Forces a garbage collection to free unused shared memory, such as old all-reduce buffers. V8 does not count shared
- * memory toward its heap size, so it might otherwise not collect for hours.
- */
-function collectGarbage(): void {
-  setFlagsFromString('--expose-gc');
-  runInNewContext('gc()');
 }

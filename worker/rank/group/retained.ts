@@ -1,5 +1,8 @@
+import { setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
 import type { Credentials } from '@hayate/crds/credentials.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
+import { allocateState, type StateLayout } from '../../checkpoint/state-buffer.ts';
 import { type ControlPort, openControlPort } from '../../membership/control-port.ts';
 import type { Announcement } from '../../membership/generated/control.ts';
 import { Announcements } from '../../membership/recovery/announcements.ts';
@@ -53,4 +56,23 @@ export async function openRetained(
   const control = await openControlPort(listenAddress(environment, config.communication.port), credentials);
   serveRecovery(control.server, { ...retained, snapshotChunks: () => retained.snapshots?.chunks ?? [] });
   return { ...retained, control };
+}
+
+/** Returns the retained state buffer or a new one. The caller must put the buffer back once it has filled it. */
+export function takeBuffer(retained: Retained, layout: StateLayout): TrainingState {
+  const { buffer } = retained;
+  retained.buffer = undefined;
+  if (buffer !== undefined) return buffer;
+  // Free the buffer of an aborted attempt first, because the pod may not have the memory for two.
+  collectGarbage();
+  return allocateState(layout);
+}
+
+/**
+ * Forces a garbage collection to free unused shared memory, such as old all-reduce buffers. V8 does not count shared
+ * memory toward its heap size, so it might otherwise not collect for hours.
+ */
+export function collectGarbage(): void {
+  setFlagsFromString('--expose-gc');
+  runInNewContext('gc()');
 }

@@ -7,14 +7,7 @@ import { type JobIdentity, sharedParts } from '../../checkpoint/identity.ts';
 import type { RunResult } from '../../checkpoint/result.ts';
 import { replicated } from '../../checkpoint/shards.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
-import {
-  allocateState,
-  allTensors,
-  byteChunks,
-  shardCount,
-  totalBytes,
-  withoutSlots,
-} from '../../checkpoint/state-buffer.ts';
+import { allTensors, byteChunks, shardCount, totalBytes, withoutSlots } from '../../checkpoint/state-buffer.ts';
 import { planAllReduce } from '../../communication/schedule/plan.ts';
 import type { AllReducePlan, LinkConstants } from '../../communication/types.ts';
 import type { BuildSummary, IdentifiedBuild } from '../../compile/summary.ts';
@@ -25,6 +18,7 @@ import { type Attempt, openSaver, reportProgress } from '../attempt.ts';
 import type { GradientAllReduce } from '../compute/messages.ts';
 import type { Group } from '../group/group.ts';
 import { decodeMetadata, encodeMetadata } from '../group/metadata.ts';
+import { takeBuffer } from '../group/retained.ts';
 import { inheritedWarnings, reviewEarlierWork } from '../state/earlier-work.ts';
 import { applyResume, trainingDigest, withDuration, withEarlier } from '../state/restore.ts';
 import type { FrozenWeights, Saver } from '../state/saver.ts';
@@ -94,8 +88,7 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
 
   telemetry.enter('loading');
   const { built } = connection;
-  const buffer = retained.buffer ?? allocateState(build.layout);
-  retained.buffer = undefined;
+  const buffer = takeBuffer(retained, build.layout);
   const { saver, shards, onRead } = await openStorage(attempt, parts, buffer);
   const identity = { ...build.identity, program: [...attempt.program] };
   const request = { built, identity, buffer, group, ranks, shards, pretrained, broadcast, onRead };
@@ -183,7 +176,7 @@ async function resume(
   const { state, history, warnings, bestReset } = applyResume(attempt, loaded, identity, steps);
   warnings.push(...(await reviewEarlierWork(attempt, built, loaded, bestReset)));
   const isReplacing = state.step === 0 || (loaded.otherJob !== undefined && loaded.otherJob.name !== config.job.name);
-  if (isReplacing) warnings.push(...((await saver?.warnOfEarlierModel(config.job)) ?? []));
+  if (isReplacing) warnings.push(...((await saver?.warnOfEarlierModel(config.job, loaded.otherJob?.jobUid)) ?? []));
   for (const { message } of warnings) log.warn(message);
   return { state, identity, history, warnings: withEarlier(warnings, inheritedWarnings(loaded)) };
 }

@@ -86,7 +86,7 @@ export async function findResumedJob(context: Context): Promise<{ directory: str
   const storage = jobStorage(context);
   const uid = awaitedUid(context.config, basename(name));
   if (isS3(name)) {
-    const latest = (await locateJobs(name, storage)).find((stored) => isNamedBy(stored, name));
+    const latest = (await locateJobs(name, storage, job.uid)).find((stored) => isNamedBy(stored, name));
     return uid !== undefined && latest?.namespace === job.namespace ? { directory: latest.directory, uid } : latest;
   }
   if (uid !== undefined) return { directory, uid };

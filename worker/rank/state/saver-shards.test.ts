@@ -224,7 +224,12 @@ describe('checkpoints of a sharded state', function () {
     await (await openSavers(buffers(layout, 3))).save(1);
     rmSync(files('frozen.shard-1-*')[0]!);
     const states = buffers(layout, 3);
-    assert.equal((await restore(directory, states)).state, undefined);
+    await assert.rejects(restore(directory, states), /initializing them again gives other digests/);
+    const resized = buffers(layout, 2);
+    await assert.rejects(
+      restore(directory, resized, { initialize: (rank) => filled([resized[rank]!], 0) }),
+      /number of ranks that the job began with/,
+    );
     const initialize = (rank: number) => filled([states[rank]!], 0);
     const { state, frozenProblem } = await restore(directory, states, { initialize });
     assert.equal(state?.step, 1);

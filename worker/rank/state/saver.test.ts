@@ -83,9 +83,9 @@ describe('Saver with a state buffer', function () {
     const search = () => restore(directory, [allocateState(layout)]);
     assert.equal((await search()).state?.step, 4);
     corrupt(find('frozen'));
-    assert.equal((await search()).skipped[0]?.reason, 'checksum mismatch in tensor stem');
+    await assert.rejects(search(), /are unusable \(checksum mismatch in tensor stem\)/);
     rmSync(find('frozen'));
-    assert.match((await search()).skipped[0]!.reason, /frozen weights are in frozen-.*: it does not exist/);
+    await assert.rejects(search(), /frozen weights are in frozen-.*: it does not exist/);
   });
 
   it('writes checkpoints whose frozen weights can be replaced by identical initial weights only', async () => {
@@ -101,7 +101,7 @@ describe('Saver with a state buffer', function () {
       const { state, frozenProblem } = await search(0);
       assert.deepEqual([state?.step, state?.tensors[0]?.data.at(-1), state?.frozen?.[0]?.data.at(-1)], [4, 1, 0]);
       assert.match(frozenProblem ?? '', /checksum mismatch in tensor stem|does not exist/);
-      assert.equal((await search(2)).state, undefined);
+      await assert.rejects(search(2), /initializing them again gives other digests/);
     }
   });
 

@@ -134,13 +134,14 @@ export class Saver {
     if (file !== undefined) await copyBest(file, { ...this.#options, later: this.#later }, onProgress);
   }
 
-  /** Warns if this job's export will overwrite the model of an earlier job with the same name. */
-  async warnOfEarlierModel(job: JobFile): Promise<Warning[]> {
+  /** Warns if this job's export will overwrite the model of an earlier job of its name, unless it resumes that job. */
+  async warnOfEarlierModel(job: JobFile, resumedUid: string | undefined): Promise<Warning[]> {
     const { directory, storage } = this.#options;
     const files = await storage.list(this.#modelPath(job)).catch(() => []);
     if (files.length === 0) return [];
     // Name the earlier job by its UID, because its name refers to this job as soon as this job has a checkpoint.
     const earlier = await earlierExporter(directory, job, storage).catch(() => undefined);
+    if (earlier !== undefined && earlier.uid === resumedUid) return [];
     const resumption = earlier === undefined ? '' : `, or continue it with checkpoint.resumeFrom: ${earlier.uid}`;
     const message = `when this job finishes, it replaces the model in ${this.#modelPath(job)}, including best/, even if that is better; to keep it, copy it or rename the job${resumption}`;
     return [{ reason: 'ModelReplaced', message }];

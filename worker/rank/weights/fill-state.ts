@@ -95,8 +95,7 @@ async function execute(plan: WeightsPlan, loader: Loader, facts: Facts | undefin
     await agreeOn(part, await loadCheckpointPart(path, part, own, files, peers));
   const compareFrozen = async () => {
     const isSame = await hasFrozenWeightsOf(own, checkpoint.referenced, chosen?.layout, allGather);
-    const corruption = facts?.damage.find((each) => each.path === path && each.part === 'frozen')?.reason;
-    return await agreeOn('tensors', isSame ? undefined : corruption);
+    return await agreeOn('reinitialized', isSame ? undefined : 'the digests differ');
   };
   const compareResult = async () => {
     const weights = withoutSlots(buffer.tensors);

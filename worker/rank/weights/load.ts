@@ -97,7 +97,7 @@ function loaderOf(attempt: Attempt, request: WeightsRequest): Omit<Loader, 'init
     rank: config.rank,
     log,
     buffer,
-    files: countingReads(shards?.files ?? jobStorage(attempt), request.onRead),
+    files: countingReads(attempt, shards?.files ?? jobStorage(attempt), request.onRead),
     peers: shards?.peers,
     allGather: (value) => member.allGather('weights', value),
     gatherFacts: async (damage) => ({ ...program, snapshots, hasNccl, ...(await findStoredFacts(attempt, damage)) }),
@@ -118,8 +118,10 @@ async function download({ config, telemetry }: Attempt, pretrained: PretrainedFi
   telemetry.enter('loading');
 }
 
-function countingReads(files: FileAccess, onRead: (bytes: number) => void): FileAccess {
+/** Reads stop once the attempt has failed, because they would keep its state buffer alive beside the next attempt's. */
+function countingReads({ failure }: Attempt, files: FileAccess, onRead: (bytes: number) => void): FileAccess {
   const read: FileAccess['read'] = async (...range) => {
+    if (failure.hasFailed) throw new Error('the attempt has ended');
     const bytes = await files.read(...range);
     onRead(bytes);
     return bytes;

@@ -119,7 +119,7 @@ function settle(world: World) {
     const condition = checkpoint && conditions.get(checkpoint.path);
     const isFrozenCorrupt = world.frozen === 'stored' && condition?.startsWith('frozen');
     if (isFrozenCorrupt && checkpoint!.frozen === 'read') return 'frozen';
-    if (isFrozenCorrupt && condition === 'frozenWeights') return 'tensors';
+    if (isFrozenCorrupt && condition === 'frozenWeights') return 'reinitialized';
     return condition === 'tensors' && source.kind === 'checkpoint' ? 'tensors' : undefined;
   };
   for (let round = 0; round < 20; round++) {
@@ -168,6 +168,16 @@ describe('the plan for the weights of an attempt', () => {
       const checkpoints = own.length > 0 ? own : intactSteps(world.earlier, world);
       const isSharded = world.sharding !== 'None' && world.ranksPerCopy > 1;
       const snapshots = isSharded ? [] : world.snapshotSteps;
+      if (decision.kind === 'refuse' && decision.reason === 'FrozenWeightsLost') {
+        // The refused checkpoint is newer than all intact ones of its job.
+        const isLost = (found: World['own'] = []) =>
+          found.some(
+            ({ step, condition }) => condition === 'frozenWeights' && step > Math.max(0, ...intactSteps(found, world)),
+          );
+        return assert.ok(
+          world.frozen === 'stored' && (isLost(world.own) || (own.length === 0 && isLost(world.earlier))),
+        );
+      }
       if (decision.kind === 'refuse')
         return assert.deepEqual([decision.reason, checkpoints, !world.earlier], ['NothingToResume', [], false]);
       // The tensors of a checkpoint that only provides frozen weights are not read, so their corruption is not found.
@@ -214,6 +224,20 @@ describe('the plan for the weights of an attempt', () => {
     const refused = planWeights(factsOf({ job: stored('own', [checkpointOf('own', 10), checkpointOf('own', 51)]) }));
     assert.partialDeepStrictEqual(refused, { kind: 'refuse', reason: 'CheckpointBeyondEnd' });
     assert.match(JSON.stringify(refused), /it is from step 51, beyond the job's 50 steps/);
+  });
+
+  it('refuses a snapshot too if the frozen weights of the checkpoint can be neither read nor reproduced', () => {
+    const layout = layoutOf('None', 1, true);
+    const checkpoint = checkpointOf('own', 10, { frozen: layout.frozen as Layout['frozen'] });
+    const damage = (['frozen', 'reinitialized'] as const).map((part) => ({ path: checkpoint.path, part, reason: 'x' }));
+    const snapshots = [{ rank: 0, metadata: { step: 30 } }];
+    const refused = planOf({ layout, job: stored('own', [checkpoint]), snapshots, damage });
+    assert.partialDeepStrictEqual(refused, { kind: 'refuse', reason: 'FrozenWeightsLost' });
+  });
+
+  it('says that a job which was named by its UID has no checkpoint, and not that it was waited for', () => {
+    const refused = planWeights(factsOf({ earlierJob: stored('uid', []) }, { resumeFrom: 'uid' }));
+    assert.match(JSON.stringify(refused), /no earlier job uid of namespace default has a checkpoint/);
   });
 
   it('reports a stored result whatever has changed, unless the result is of other weights', () => {

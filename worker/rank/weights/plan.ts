@@ -4,7 +4,7 @@ import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import type { Layout } from '../../checkpoint/format.ts';
 import { namesOf } from '../../checkpoint/frozen.ts';
 import { type JobIdentity, parameterChanges, planResume } from '../../checkpoint/identity.ts';
-import { goneResultMessage, missingJobMessage } from '../../checkpoint/jobs.ts';
+import { awaitedUid, goneResultMessage, missingJobMessage } from '../../checkpoint/jobs.ts';
 import { planReading, type ReadingShare, ranksPerCopy } from '../../checkpoint/pieces.ts';
 import { type FoundCheckpoint, modelMismatch } from '../../checkpoint/read.ts';
 import type { RunResult } from '../../checkpoint/result.ts';
@@ -18,17 +18,18 @@ import { isBestModelLost } from '../rollback.ts';
 import { newStageAdvice, type Refusal, refusal } from '../state/restore.ts';
 
 /*
- * Decides where the weights of an attempt come from. Rank 0 decides for all ranks, and load.ts executes the plan. A
- * replaced rank is not a special case: every rank loads its weights again in every attempt.
+ * Decides where the weights of an attempt come from. Rank 0 decides for all ranks, and fill-state.ts and load.ts execute
+ * the plan. A replaced rank is not a special case: every rank loads its weights again in every attempt.
  *
  * The source is the first of these that exists:
- *   1. the newest in-memory snapshot of a surviving rank, if it is newer than the checkpoint (only without sharding)
+ *   1. the newest in-memory snapshot of a surviving rank, if it is newer than the checkpoint. Rank 0 and the first rank
+ *      of the last worker keep snapshots, unless the weights or the optimizer state are sharded.
  *   2. the job's newest intact checkpoint
  *   3. the newest intact checkpoint of the job in checkpoint.resumeFrom
- *   4. the initial weights, which are random or come from files
+ *   4. the initial weights, which are random or come from files. A job with resumeFrom is refused instead.
  *
  * Who reads the source depends on the tensor:
- *   replicated tensors   Rank 0 reads them, and broadcasts them to all other ranks.
+ *   replicated tensors   Rank 0 reads them, and broadcasts them to all other ranks (broadcastState in rendezvous.ts).
  *   shards               Each rank reads its own shards of a checkpoint. The ranks that have the files of the initial
  *                        weights divide these files, and send the other ranks their shards.
  *   the base model       Frozen weights that checkpoints do not store are read from the base model's files, whatever
@@ -37,7 +38,7 @@ import { newStageAdvice, type Refusal, refusal } from '../state/restore.ts';
 
 /** What rank 0 knows before it decides. Gathering these facts reads headers, and no tensor. */
 export interface Facts {
-  config: Pick<WorkerConfig, 'job' | 'worldSize' | 'training' | 'checkpoint'>;
+  config: Pick<WorkerConfig, 'job' | 'worldSize' | 'training' | 'checkpoint' | 'dependencies'>;
   identity: JobIdentity;
   /** The tensors of rank 0. */
   layout: StateLayout;
@@ -74,7 +75,8 @@ export interface Snapshot {
 /** A part of the checkpoint `path` that has failed its checks. */
 export interface Damage {
   path: string;
-  part: 'tensors' | 'frozen' | 'result';
+  /** `frozen` is the file of the frozen weights, and `reinitialized` the weights that were to replace that file. */
+  part: 'tensors' | 'frozen' | 'reinitialized' | 'result';
   reason: string;
 }
 
@@ -133,7 +135,9 @@ export function planWeights(facts: Facts): Decision {
   const { checkpoint, skipped } = chooseCheckpoint(facts);
   const isFinished = checkpoint !== undefined && hasFinishedAt(checkpoint, facts);
   const snapshot = isFinished ? undefined : chooseSnapshot(facts, checkpoint);
-  const refused = isFinished ? undefined : findRefusal(facts, checkpoint, snapshot, skipped);
+  const refused =
+    frozenWeightsLost(facts, checkpoint) ??
+    (isFinished ? undefined : findRefusal(facts, checkpoint, snapshot, skipped));
   if (refused !== undefined) return { kind: 'refuse', ...refused };
 
   const source = sourceOf(checkpoint, snapshot);
@@ -240,6 +244,15 @@ function planBaseModel({ readers, layout, hasNccl }: Facts): BaseModelPlan {
   };
 }
 
+/** Refuses a checkpoint whose frozen weights can be neither read nor reproduced. Older checkpoints share that file. */
+function frozenWeightsLost(facts: Facts, checkpoint: Checkpoint | undefined): Refusal | undefined {
+  if (checkpoint === undefined || damageTo(checkpoint, 'reinitialized', facts) === undefined) return undefined;
+  const corruption = damageTo(checkpoint, 'frozen', facts);
+  const problem = `the frozen weights of ${checkpoint.path} are unusable (${corruption}), and initializing them again gives other digests`;
+  const undo = 'their file restored, or with the initial weights, sharding and number of ranks that the job began with';
+  return refusal({ reason: 'FrozenWeightsLost', problem, undo }, checkpoint.earlierJob?.name ?? facts.config.job.name);
+}
+
 /** Says why the job must not start. Falling back to an older state instead would silently discard progress. */
 function findRefusal(
   facts: Facts,
@@ -283,8 +296,8 @@ function refuseChanges(
 
 function nothingToResume({ config, job, earlierJob }: Facts, skipped: readonly SkippedCheckpoint[]): Refusal {
   const name = config.checkpoint.resumeFrom!;
-  // A job that was found by its name has checkpoints, so only a job from spec.dependsOn can lack them.
-  if (earlierJob?.checkpoints.length === 0)
+  const hasNoCheckpoint = earlierJob === undefined || earlierJob.checkpoints.length === 0;
+  if (earlierJob !== undefined && hasNoCheckpoint && awaitedUid(config, basename(name)) !== undefined)
     return {
       reason: 'NothingToResume',
       message: goneResultMessage(earlierJob.directory, { name, uid: earlierJob.uid }),
@@ -293,7 +306,7 @@ function nothingToResume({ config, job, earlierJob }: Facts, skipped: readonly S
     ? `${name} has no checkpoint, or is neither DIRECTORY/models/NAMESPACE/NAME nor DIRECTORY/UID`
     : missingJobMessage(job.directory, { namespace: config.job.namespace, name });
   const reasons = skipped.flatMap((file) => (file.earlierJob ? `${basename(file.path)}: ${file.reason}` : []));
-  const why = earlierJob === undefined ? missing : `no checkpoint of job ${name} can be used: ${reasons.join(', ')}`;
+  const why = hasNoCheckpoint ? missing : `no checkpoint of job ${name} can be used: ${reasons.join(', ')}`;
   const advice = 'correct checkpoint.resumeFrom or checkpoint.directory, or omit resumeFrom to start from scratch';
   return { reason: 'NothingToResume', message: `${why}; ${advice}` };
 }
