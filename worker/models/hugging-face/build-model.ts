@@ -87,6 +87,8 @@ export function fromConfig(config: Json): ModelBuilder {
 export interface ModelOrigin extends Pick<PretrainedInfo, 'source' | 'weightsBytes' | 'growsEmbeddings' | 'files'> {
   /** The tokens whose embeddings are trained: added tokens, and tokens that a loaded adapter has trained. */
   trainableTokens?: TrainableTokens;
+  /** Whether added tokens have enlarged the embedding and the output head. */
+  tokensNeedRows?: boolean;
   /** The tensors in the model's weight files. Undefined if the files were not inspected. */
   tensors?: ModelTensors | undefined;
 }
@@ -95,7 +97,7 @@ export interface ModelOrigin extends Pick<PretrainedInfo, 'source' | 'weightsByt
 export function buildModel(
   tf: Tf,
   config: ParsedConfig,
-  { trainableTokens = { embedding: [], head: [] }, tensors, ...origin }: ModelOrigin,
+  { trainableTokens = { embedding: [], head: [] }, tokensNeedRows, tensors, ...origin }: ModelOrigin,
   given: BuildOptions = {},
 ): LayersModel {
   const { name, architecture, multimodal, settings } = config;
@@ -143,6 +145,13 @@ export function buildModel(
   if (architecture.hasNormalizedEmbedding && adaptsEmbedding(embedding, nn.weights, mergedLora, origin)) {
     const problem = 'PEFT skips the normalization of this embedding for LoRA matrices and for single trained tokens';
     problems.push(`${problem}; train embed_tokens in full, with lora.modulesToSave: [embed_tokens, lm_head]`);
+  }
+  // New rows of a table with LoRA matrices would be frozen, and neither the base model nor the adapter would have them.
+  const tables = [nn.weights[0]!.keys[0], 'lm_head.weight'];
+  if (tokensNeedRows && lora?.modulesThatAre('adapted').some((module) => tables.includes(`${module}.weight`))) {
+    const problem =
+      'the added tokens need new rows, but the adapter has low-rank matrices for the embedding or the head';
+    problems.push(`${problem}; remove these from lora.targetModules, or list them in lora.modulesToSave instead`);
   }
   if (problems.length > 0) throw modelError(name, ...problems);
 

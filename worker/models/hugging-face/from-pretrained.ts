@@ -148,6 +148,7 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
     weightsBytes: needsWeights || base.weightsBytes ? base.weightsBytes : undefined,
     ...((adapterStatesSize || isResizedByUser || tokensNeedRows) && { growsEmbeddings: true }),
     trainableTokens,
+    tokensNeedRows,
     tensors: isListed ? { base: listed.tensors, adapter: adapterTensors } : undefined,
   };
   let files: Record<string, string> | undefined;

@@ -237,6 +237,15 @@ describe('stages, against PEFT and transformers @e2e @slow', function () {
     });
   }
 
+  it('refuses new rows in a table that a new adapter targets, because the export would lack these rows', async () => {
+    for (const model of ['llama3', 'qwen3'])
+      for (const targetModules of [['embed_tokens'], ['embed_tokens', 'lm_head']])
+        await assert.rejects(
+          train(withTokenizer(model), { lora: { targetModules } }, { addedTokens: ['<yes>'] }),
+          /the added tokens need new rows, .* remove these from lora.targetModules/,
+        );
+  });
+
   const yarn = { rope_type: 'yarn', factor: 4, original_max_position_embeddings: 8 };
   const llama3 = readJson(fixture('llama3'), 'config.json').rope_parameters;
   const gemma = readJson(fixture('gemma3'), 'config.json').rope_parameters;
