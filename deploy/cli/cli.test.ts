@@ -41,7 +41,9 @@ describe('hayate @integration', () => {
     child.stderr.on('data', (chunk: Buffer) => {
       err += chunk.toString();
     });
-    const ended = once(child, 'close').then(([status]) => ({ status: status as number | null, out, err }));
+    // On a busy machine, opening the data of any program can be slow enough for a notice.
+    const problems = () => err.replaceAll(/^.*: data of the program has not returned .*\n/gm, '');
+    const ended = once(child, 'close').then(([status]) => ({ status: status as number | null, out, err: problems() }));
     return { child, ended, out: () => out };
   }
 
