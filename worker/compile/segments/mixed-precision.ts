@@ -25,7 +25,8 @@ const activationOutputs: Readonly<Record<string, number>> = {
  *   PyTorch's autocast, the residual stream is bf16 too.
  * - Frozen matrices and filters are stored in bf16, since no small update has to be added to them. The `gathered`
  *   copies of sharded matrices are also bf16. Packed NF4 weights keep the type f32, which preserves their bits.
- * - A matmul with the attribute `isFloat32` has f32 weights and results. MoE routers use this attribute.
+ * - A matmul with the attribute `isFloat32` has f32 weights and results. MoE routers use this attribute, and so do
+ *   the attention scores of decoding.
  * - An Add with that attribute has an f32 result. Recurrent layers use it for their states and time steps.
  * - Other weights, reductions, softmax and sums of weight gradients are f32.
  * - All ops between the model's last matmul or convolution and that op's gradient are f32. These ops include the loss.

@@ -75,7 +75,10 @@ function plainAttention(call: AttentionCall, past = 0): tf.Tensor {
   // Stack the query heads that share a key head into one matrix, so that keys and values need not be repeated.
   const grouped = (x: tf.Tensor) => tf.reshape(x, [batchSize * keyValueHeads, -1, x.shape.at(-1) as number]);
   const swapHeads = (x: tf.Tensor) => tf.transpose(x, [0, 2, 1, 3]);
-  const products = tf.matMul(grouped(swapHeads(tf.mul(q, scale))), grouped(swapHeads(k)), false, true);
+  const factors = { a: grouped(swapHeads(tf.mul(q, scale))), b: grouped(swapHeads(k)) };
+  // Decoding keeps the scores in float32, as fused attention does. bfloat16 would round a score of 40 by up to 0.125.
+  const attrs = { transposeA: false, transposeB: true, ...(past > 0 && { isFloat32: true }) };
+  const products = tf.engine().runKernel<tf.Tensor>('BatchMatMul', factors, attrs);
   const scores = tf.reshape(products, [batchSize, heads, queries, keys]);
   const visible = visibleKeys(call, past);
   const masked = visible ? tf.add(scores, tf.mul(tf.sub(visible, 1), 1e9)) : scores;
