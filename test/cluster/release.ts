@@ -65,8 +65,8 @@ export async function openBuildah(now: Date): Promise<Buildah> {
   mkdirSync(path.join(cache, month), { recursive: true });
   for (const other of readdirSync(cache)) {
     if (!/^\d{4}-\d{2}$/.test(other) || other === month) continue;
-    // buildah may leave it mounted.
-    await execute('umount', [path.join(cache, other, 'storage/overlay')]).catch(() => {});
+    // buildah may leave its storage mounted, and the layers of builds in it.
+    await execute('umount', ['--recursive', path.join(cache, other, 'storage/overlay')]).catch(() => {});
     rmSync(path.join(cache, other), { recursive: true });
   }
   const buildah = new Buildah(path.join(cache, month));
