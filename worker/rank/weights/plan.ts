@@ -18,8 +18,8 @@ import { isBestModelLost } from '../rollback.ts';
 import { newStageAdvice, type Refusal, refusal } from '../state/restore.ts';
 
 /*
- * Decides where the weights of an attempt come from. Rank 0 decides for all ranks, and fill-state.ts and load.ts execute
- * the plan. A replaced rank is not a special case: every rank loads its weights again in every attempt.
+ * Decides where the weights of an attempt come from. Rank 0 decides for all ranks, and fill-state.ts and load.ts
+ * execute the plan. A replaced rank is not a special case: every rank loads its weights again in every attempt.
  *
  * The source is the first of these that exists:
  *   1. the newest in-memory snapshot of a surviving rank, if it is newer than the checkpoint. Rank 0 and the first rank
