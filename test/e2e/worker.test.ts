@@ -255,7 +255,8 @@ describe('worker processes @e2e', function () {
     rig.clearReports();
     // The hang keeps the job from finishing before the kill.
     const first = rig.start({ ...setting, parameters: { batchMs: 20, fault: { rank: 1, step: 30, kind: 'hang' } } });
-    await first[0]!.waitForOutput(/step-10\.safetensors/);
+    // Any two checkpoints will do, because a slow disk writes only the newest of those that wait.
+    await first[0]!.waitForOutput(/wrote \S+step-.*wrote \S+step-/s);
     first[1]!.signal('SIGKILL');
     await ends(first);
     const [before = '', newest = ''] = rig.checkpoints();
