@@ -34,18 +34,7 @@ const configMap = z
 
 const fields = z.object({
   builtin: z
-    .enum([
-      'mnist',
-      'alexnet',
-      'vgg16',
-      'resnet50',
-      'gpt2',
-      'vit',
-      'causal-lm',
-      'dpo',
-      'text-classification',
-      'image-classification',
-    ])
+    .enum(['mnist', 'resnet50', 'gpt2', 'causal-lm', 'dpo', 'text-classification', 'image-classification'])
     .optional()
     .describe('Name of a built-in program.'),
   module: z

@@ -280,7 +280,9 @@ const decimals = {
   exposedCommunicationSeconds: decimal.optional(),
   stepLowerBoundSeconds: decimal
     .optional()
-    .describe('Lower bound on the time of the last recorded step, assuming an optimal all-reduce schedule.'),
+    .describe(
+      'Lower bound on the time of the last recorded step, assuming an optimal all-reduce schedule. With micro-batches, a recording covers only one of them.',
+    ),
 };
 
 /** Applies `convert` to each decimal field. These fields are numbers in a worker's report and strings in the status. */

@@ -338,11 +338,8 @@ spec:
                           description: Name of a built-in program.
                           enum:
                             - mnist
-                            - alexnet
-                            - vgg16
                             - resnet50
                             - gpt2
-                            - vit
                             - causal-lm
                             - dpo
                             - text-classification
@@ -484,7 +481,7 @@ spec:
                         - Int4
                     bandwidth:
                       type: string
-                      description: "Bandwidth of all of a node's network links in each direction, such as 100Gbit/s. memory.sharding: Auto chooses the fastest plan for it, and assumes 25Gbit/s by default. It limits nothing. status.progress.network.advice says if the measured bandwidth would change the choice."
+                      description: "Bandwidth of all of a node's network links in each direction, such as 100Gbit/s. memory.sharding: Auto chooses the fastest plan for it, and assumes 25Gbit/s by default. It limits nothing. status.progress.network.advice says if the bandwidth that GPUs measure differs by more than a factor of two."
                       maxLength: 32
                       pattern: ^([1-9][0-9]*(\.[0-9]+)?|0\.[0-9]*[1-9][0-9]*) ?[kMGT]bit\/s$
                     transport:
@@ -1260,7 +1257,7 @@ spec:
                       maxLength: 32
                     stepLowerBoundSeconds:
                       type: string
-                      description: Lower bound on the time of the last recorded step, assuming an optimal all-reduce schedule.
+                      description: Lower bound on the time of the last recorded step, assuming an optimal all-reduce schedule. With micro-batches, a recording covers only one of them.
                       maxLength: 32
                     lossStep:
                       type: integer

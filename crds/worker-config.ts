@@ -408,11 +408,11 @@ export const finalReport = z.object({
     bytesByCollective: z.record(z.string(), z.number()),
     bucketsByCollective: z.record(z.string(), z.number()),
     exposedSeconds: z.number(),
-    /** Lower bound on the mean step time. See `stepTimeBounds` in worker/rank/telemetry/report.ts. */
+    /** The lower bound of the last recorded step. Only rank 0 records steps. */
     limits: z
       .object({
         stepLowerBoundSeconds: z.number(),
-        /** Mean delay per recorded step in seconds, by cause (see worker/communication/timeline/delay-breakdown.ts). */
+        /** Seconds above the lower bound, by cause (see worker/communication/timeline/delay-breakdown.ts). */
         causes: z.record(z.string(), z.number()).optional(),
       })
       .optional(),
@@ -421,7 +421,8 @@ export const finalReport = z.object({
   memory: z.object({
     predictedPeakBytes: z.number(),
     measuredPeakBytes: z.number(),
-    stockPeakBytes: z.number(),
+    /** What the plan would need at least if it reused no buffer. Set on rank 0, if that is more than the peak. */
+    withoutRecyclingBytes: z.number().optional(),
     /** Host memory: the rank's peak resident size, and the predicted memory request of the whole pod. */
     host: z.object({ peakBytes: z.number(), podRequestBytes: z.number(), ranksPerPod: z.int() }).optional(),
     /** Peak of the GPU allocator, including library workspaces. Unset on the CPU. */

@@ -264,8 +264,8 @@ describe('hayate @integration', () => {
       [planned['job'], planned['workers'], planned['batchSize'], planned['device'], planned['precision']],
       ['small', 2, 32, 'cpu', 'float32'],
     );
-    const { predictedPeakBytes = 0, baseBytes = 0, stockPeakBytes = 0 } = planned.memory;
-    assert.ok(baseBytes > 0 && baseBytes < predictedPeakBytes && predictedPeakBytes < stockPeakBytes, out);
+    const { predictedPeakBytes = 0, baseBytes = 0, plannedReuseBytes = 0 } = planned.memory;
+    assert.ok(baseBytes > 0 && baseBytes < predictedPeakBytes && plannedReuseBytes > 0, out);
     assert.deepEqual(readdirSync(directory), ['small.yaml']);
   });
 

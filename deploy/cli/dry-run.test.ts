@@ -187,7 +187,7 @@ describe('dryRunJob @integration', () => {
       const { jobs } = readManifests([{ path: 'job.json', text }], () => true);
       return dryRunJob(jobs[0] as Manifest, [], { kind: 'plan' }, new AbortController().signal);
     };
-    const [sized, endless] = [await tryEpochs('mnist'), await tryEpochs('alexnet')];
+    const [sized, endless] = [await tryEpochs('mnist'), await tryEpochs('resnet50')];
     assert.ok(sized.ok && !endless.ok);
     assert.match(predictionLines(sized.report).join('\n'), /for 170 steps/);
     assert.match(detailLines(sized.report).join('\n'), /2 epochs in 170 steps/);

@@ -3,13 +3,14 @@ import mnist from '../../worker/builtin/mnist.ts';
 import { type BuildRequest, buildTraining } from '../../worker/compile/build.ts';
 import { initialState } from '../../worker/compile/testing/initial-state.ts';
 import { openEngine } from '../../worker/engine/open.ts';
-import { stockPeakBytes } from '../../worker/graph/stock/stock.ts';
+import { bytesWithoutRecycling } from '../../worker/memory/planned-reuse.ts';
 import type { TrainingProgram } from '../../worker/program/define.ts';
 import type { FromCompute } from '../../worker/rank/compute/messages.ts';
 import { singleRankReducer } from '../../worker/step/gradient-reducer.ts';
 import { runTraining } from '../../worker/step/run.ts';
 import vgg from './programs/vgg.ts';
 import { runStock } from './stock-run.ts';
+import { trainSingleRank } from './train/single-rank.ts';
 
 const programs: [string, TrainingProgram][] = [
   ['mnist', mnist as unknown as TrainingProgram],
@@ -44,10 +45,13 @@ describe('memory of a training step', () => {
       assert.equal(measuredPeakBytes, training.plan.peak.bytes);
     });
 
-    it(`matches the prediction for TensorFlow.js's gradient tape: ${name}`, async () => {
+    it(`is without recycling at least what the report says, and less than in TensorFlow.js: ${name}`, async () => {
       const options = await request();
-      const { peakBytes } = await runStock({ ...options, steps: 2 });
-      assert.equal(await stockPeakBytes(options), peakBytes);
+      const claimedBytes = bytesWithoutRecycling((await buildTraining(options)).plan) ?? Infinity;
+      const { peakBytes } = await trainSingleRank(await buildTraining({ ...options, recycling: false }), 2);
+      const stock = await runStock({ ...options, steps: 2 });
+      assert.ok(claimedBytes <= peakBytes, `${claimedBytes} claimed, ${peakBytes} measured`);
+      assert.ok(peakBytes < stock.peakBytes, `${peakBytes}, and ${stock.peakBytes} in TensorFlow.js`);
     });
   }
 
@@ -60,12 +64,14 @@ describe('memory of a training step', () => {
     };
     const options = { program, parameters: {}, batchSize: 2, seed: 42 };
     const { peakBytes, seconds } = await runStock({ ...options, steps: 2 });
-    assert.deepEqual([peakBytes, seconds.length], [await stockPeakBytes(options), 2]);
+    assert.ok(peakBytes > 0);
+    assert.equal(seconds.length, 2);
   });
 
   it('is at least 60 % below stock for the small VGG', async () => {
     const request = { program: vgg, parameters: {}, batchSize: 16, seed: 42, recycling: true };
     const { plan } = await buildTraining({ ...request, engine: await openEngine('wasm') });
-    assert.ok(plan.peak.bytes <= 0.4 * (await stockPeakBytes(request)));
+    const stock = await runStock({ ...request, steps: 1 });
+    assert.ok(plan.peak.bytes <= 0.4 * stock.peakBytes);
   });
 });

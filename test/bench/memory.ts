@@ -7,7 +7,6 @@ import { buildTraining, type CompiledTraining } from '../../worker/compile/build
 import { openEngine } from '../../worker/engine/open.ts';
 import { slotNamesOf } from '../../worker/engine/updates.ts';
 import type { Node, Value } from '../../worker/graph/graph.ts';
-import { stockPeakBytes } from '../../worker/graph/stock/stock.ts';
 import { describeEvent } from '../../worker/memory/explain.ts';
 import { planStep } from '../../worker/memory/plan.ts';
 import { type BenchDocument, integerOption, median, thisMachine } from './document.ts';
@@ -29,10 +28,9 @@ interface Result {
   batch: number;
   engine: string;
   optimizer: string;
-  /** Peak of TensorFlow.js's tape and optimizer, predicted from shapes. */
-  stockPeakBytes: number;
-  /** The measured stock peak; null if training was skipped or would not fit in memory. */
+  /** The measured peak of TensorFlow.js's tape and optimizer; null if training was skipped or might not fit. */
   stockLedgerPeakBytes: number | null;
+  plannedWithoutRecyclingBytes: number;
   plannedPeakBytes: number;
   /** Excludes kernel scratch buffers, such as those of WASM convolutions. */
   plannedWithoutTemporariesBytes: number;
@@ -42,11 +40,6 @@ interface Result {
   measured: { stockStepSeconds: number | null; stepSeconds: number | null };
   planSeconds: number;
   peakOp: string;
-  /**
-   * Savings by source: `fusedKernelsBytes` from retaining fewer tensors, `recyclingBytes` from freeing tensors within
-   * the step.
-   */
-  savings: { percent: number; fusedKernelsBytes: number; recyclingBytes: number };
 }
 
 /** `argv` excludes the benchmark name. */
@@ -86,16 +79,17 @@ async function measure(model: Model, { values, repeats, planOnly }: Settings): P
   const training = await buildTraining(request);
   const planSeconds = (performance.now() - started) / 1000;
   const withoutRecycling = await buildTraining({ ...request, recycling: false });
-  const stockPeak = await stockPeakBytes(request);
   const { peak, steady } = training.plan;
   const ours = planOnly || peak.bytes > maxWasmBytes ? undefined : await trainSingleRank(training, repeats);
-  const stock = planOnly || stockPeak > maxWasmBytes ? undefined : await runStock({ ...options, steps: repeats });
+  // TensorFlow.js keeps more tensors than a plan without recycling, because its kernels are not fused.
+  const mayStockFit = 2 * withoutRecycling.plan.peak.bytes <= maxWasmBytes;
+  const stock = planOnly || !mayStockFit ? undefined : await runStock({ ...options, steps: repeats });
   return {
     model: model.name,
     batch: options.batchSize,
     engine: engine.name,
     optimizer: training.optimizer.kind,
-    stockPeakBytes: stockPeak,
+    plannedWithoutRecyclingBytes: withoutRecycling.plan.peak.bytes,
     stockLedgerPeakBytes: stock?.peakBytes ?? null,
     plannedPeakBytes: peak.bytes,
     plannedWithoutTemporariesBytes: withoutTemporaries(training),
@@ -107,11 +101,6 @@ async function measure(model: Model, { values, repeats, planOnly }: Settings): P
     },
     planSeconds,
     peakOp: describeEvent(training.graph, steady.events[peak.event]),
-    savings: {
-      percent: 100 * (1 - peak.bytes / stockPeak),
-      fusedKernelsBytes: stockPeak - withoutRecycling.plan.peak.bytes,
-      recyclingBytes: withoutRecycling.plan.peak.bytes - peak.bytes,
-    },
   };
 }
 
@@ -133,18 +122,18 @@ function printDocument({ models, values, repeats, planOnly }: Settings, results:
 }
 
 function printResult(result: Result): void {
-  const { model, batch, optimizer, engine, stockPeakBytes: stock, plannedPeakBytes: planned, savings } = result;
+  const { model, batch, optimizer, engine, plannedPeakBytes: planned } = result;
   const { stockStepSeconds, stepSeconds } = result.measured;
   const mib = (bytes: number | null) =>
     (bytes === null ? 'not run' : `${(bytes / 2 ** 20).toFixed(1)} MiB`).padStart(12);
   const ms = (seconds: number | null) => (seconds === null ? 'not run' : `${(1000 * seconds).toFixed(0)} ms`);
   console.log(`
 ${model}, batch ${batch}, ${optimizer}, engine ${engine}
-  stock TensorFlow.js ${mib(stock)}   measured ${mib(result.stockLedgerPeakBytes)}
-  planned             ${mib(planned)}   measured ${mib(result.ledgerPeakBytes)}   ${savings.percent.toFixed(1)} % below stock
+  stock TensorFlow.js                measured ${mib(result.stockLedgerPeakBytes)}
+  planned             ${mib(planned)}   measured ${mib(result.ledgerPeakBytes)}
+  without recycling   ${mib(result.plannedWithoutRecyclingBytes)}
   without temporaries ${mib(result.plannedWithoutTemporariesBytes)}
   prediction          ${describePrediction(result.predictionExact)}
-  saved by            fused kernels ${mib(savings.fusedKernelsBytes)}, recycling ${mib(savings.recyclingBytes)}
   peak at             ${result.peakOp}
   step                ${ms(stepSeconds)}, stock ${ms(stockStepSeconds)}; planned in ${ms(result.planSeconds)}`);
 }

@@ -18,15 +18,7 @@ export interface ComputeOverrides extends Pick<PlannerOptions, 'recomputation' |
 
 export type BuiltRank = Pick<
   BuildSummary,
-  | 'buckets'
-  | 'awaitsAll'
-  | 'work'
-  | 'planHash'
-  | 'predictedPeakBytes'
-  | 'device'
-  | 'sharding'
-  | 'parameters'
-  | 'operations'
+  'buckets' | 'awaitsAll' | 'planHash' | 'predictedPeakBytes' | 'device' | 'sharding' | 'parameters' | 'operations'
 >;
 
 export type RankOptions = ChannelsOptions;

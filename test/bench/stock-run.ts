@@ -5,8 +5,8 @@ import { runKernel } from '../../worker/engine/tfjs/kernels/table.ts';
 import { MeteredWasm } from '../../worker/engine/tfjs/metered-wasm.ts';
 import { loadWasmModule, WasmDevice } from '../../worker/engine/tfjs/wasm.ts';
 import { buildModel } from '../../worker/graph/model.ts';
-import { stockLossOf } from '../../worker/graph/stock/stock-loss.ts';
-import { stockOptimizer } from '../../worker/graph/stock/stock-optimizer.ts';
+import { stockLossOf } from '../../worker/graph/testing/stock-loss.ts';
+import { stockOptimizer } from '../../worker/graph/testing/stock-optimizer.ts';
 import type { TrainingProgram } from '../../worker/program/define.ts';
 
 export interface StockRun {

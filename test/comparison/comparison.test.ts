@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { shapeBackends } from '../../worker/engine/capture/capture-backend.ts';
+import { captureBackend } from '../../worker/engine/capture/capture-backend.ts';
 import { openTestEngine, testEngines } from '../../worker/engine/testing/test-engines.ts';
 import { tf } from '../../worker/engine/tf.ts';
 import { compare } from './compare.ts';
@@ -77,7 +77,7 @@ const perTest = 25;
 for (const engine of testEngines) {
   describe(`the ${engine} engine${engine === 'wasm' ? '' : ' @native'}`, () => {
     before(async () => {
-      await shapeBackends(); // also selects the TensorFlow.js CPU backend
+      await captureBackend(); // also selects the TensorFlow.js CPU backend
     });
 
     const runComparison = (testCase: TestCase) => compare(() => openTestEngine(engine), testCase);

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { buildTraining } from '../../worker/compile/build.ts';
-import { shapeBackends } from '../../worker/engine/capture/capture-backend.ts';
+import { captureBackend } from '../../worker/engine/capture/capture-backend.ts';
 import { openEngine } from '../../worker/engine/open.ts';
 import { tf } from '../../worker/engine/tf.ts';
 import type { Batch, Loss, LossName, TrainingProgram } from '../../worker/program/define.ts';
@@ -35,7 +35,7 @@ async function hayate(loss: Loss, activations: Activation[], y: Batch['x']) {
 }
 
 async function assertLikeFit(actual: readonly number[], loss: string[], activations: Activation[], ys: Float32Array[]) {
-  await shapeBackends();
+  await captureBackend();
   const model = classifier(activations);
   model.compile({ optimizer: tf.train.sgd(0.1), loss });
   const targets = ys.map((y) => tf.tensor(y, [4, y.length / 4]));

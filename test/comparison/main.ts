@@ -1,5 +1,5 @@
 import { parseArgs } from 'node:util';
-import { shapeBackends } from '../../worker/engine/capture/capture-backend.ts';
+import { captureBackend } from '../../worker/engine/capture/capture-backend.ts';
 import { tf } from '../../worker/engine/tf.ts';
 import { engineOptions, engineSettings, openBenchEngine } from '../bench/engine-options.ts';
 import { compare } from './compare.ts';
@@ -37,7 +37,7 @@ if (values.help) {
 const settings = engineSettings(values);
 const open = () => openBenchEngine(values.engine === 'xla' ? values.engine : 'wasm', settings);
 const runComparison = (testCase: TestCase) => compare(open, testCase);
-await shapeBackends(); // also selects the TensorFlow.js CPU backend
+await captureBackend(); // also selects the TensorFlow.js CPU backend
 
 const [seed, from, models] = [values.seed, values.from, values.models].map(Number) as [number, number, number];
 const drawn = Array.from({ length: models }, (_, at) => from + at);

@@ -1,4 +1,4 @@
-import '../../worker/engine/tfjs/cpu.ts';
+import '../../worker/engine/testing/reference-engine.ts';
 import type { Tf } from '../../worker/engine/tf.ts';
 import type { OptimizerOptions } from '../../worker/program/define.ts';
 import { Choice } from './choice.ts';

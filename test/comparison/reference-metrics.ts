@@ -1,7 +1,7 @@
 import { type LayersModel, type Tensor, tf } from '../../worker/engine/tf.ts';
 import { oneHot } from '../../worker/graph/loss/loss.ts';
 import { withOutputMasks } from '../../worker/graph/loss/masks.ts';
-import { stockLossOf } from '../../worker/graph/stock/stock-loss.ts';
+import { stockLossOf } from '../../worker/graph/testing/stock-loss.ts';
 import type { BatchData } from '../../worker/program/define.ts';
 import { programOf, validationDataOf } from './program.ts';
 import { scores } from './reference.ts';

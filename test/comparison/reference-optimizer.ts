@@ -1,6 +1,6 @@
 import { learningRateAt } from '../../worker/compile/optimizer/learning-rate.ts';
 import { type Tensor, tf, type Variable } from '../../worker/engine/tf.ts';
-import { stockOptimizer } from '../../worker/graph/stock/stock-optimizer.ts';
+import { stockOptimizer } from '../../worker/graph/testing/stock-optimizer.ts';
 import type { OptimizerOptions } from '../../worker/program/define.ts';
 
 /** A weight, its gradient, and the constraint applied after each update. */

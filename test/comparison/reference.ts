@@ -6,7 +6,7 @@ import { regularized } from '../../worker/graph/loss/loss.ts';
 import { withOutputMasks } from '../../worker/graph/loss/masks.ts';
 import { buildModel } from '../../worker/graph/model.ts';
 import { sampleInto } from '../../worker/graph/random-input.ts';
-import { stockLossOf } from '../../worker/graph/stock/stock-loss.ts';
+import { stockLossOf } from '../../worker/graph/testing/stock-loss.ts';
 import type { Batch } from '../../worker/program/define.ts';
 import { inDoublePrecision } from './double-precision.ts';
 import { withMaxPool3dGradFix } from './max-pool-3d-grad.ts';

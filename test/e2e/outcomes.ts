@@ -42,7 +42,7 @@ interface FinishedEvent {
   accuracy: number;
   ranks: { rank: number; weightsDigest: string }[];
   engine: string;
-  memory: { predictedPeakBytes: number; measuredPeakBytes: number; stockPeakBytes: number };
+  memory: { predictedPeakBytes: number; measuredPeakBytes: number; withoutRecyclingBytes: number };
 }
 
 /** Checks the `--json` output of an example, and returns the digest of its weights. */
@@ -59,8 +59,7 @@ export function assertExampleSucceeded(stdout: string): string {
   assert.ok(finished.ranks.length > 1);
   assert.equal(new Set(finished.ranks.map((rank) => rank.weightsDigest)).size, 1);
   assert.equal(finished.memory.measuredPeakBytes, finished.memory.predictedPeakBytes);
-  // Only eager engines are compared with stock TensorFlow.js.
-  if (finished.engine === 'xla') assert.equal(finished.memory.stockPeakBytes, 0);
-  else assert.ok(finished.memory.measuredPeakBytes < finished.memory.stockPeakBytes);
+  // XLA reuses the buffers within a segment itself, so the plan of a small model has little left to recycle.
+  if (finished.engine !== 'xla') assert.ok(finished.memory.measuredPeakBytes < finished.memory.withoutRecyclingBytes);
   return finished.ranks[0]!.weightsDigest;
 }

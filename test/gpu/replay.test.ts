@@ -15,7 +15,6 @@ const qwen35 = { model: `${import.meta.dirname}/qwen3_5-9b`, data: '/absent.json
 const jobs: Readonly<Record<string, PublishedJob>> = {
   'gpt2.yaml on an L4': { example: 'gpt2', gpu: 'l4' },
   'resnet50.yaml on an L4': { example: 'resnet50', gpu: 'l4' },
-  'vit.yaml on an L4 @long': { example: 'vit', gpu: 'l4' },
   'nodes.yaml on an L4 @long': { example: 'nodes', gpu: 'l4' },
   "the guide's GPT-2 on the H200 of GKE @long": {
     example: 'gpt2',

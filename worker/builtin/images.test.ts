@@ -1,19 +1,23 @@
 import assert from 'node:assert/strict';
+import alexnet from '../../test/bench/programs/alexnet.ts';
+import vgg16 from '../../test/bench/programs/vgg16.ts';
 import { buildTraining } from '../compile/build.ts';
 import { initialState } from '../compile/testing/initial-state.ts';
 import { openEngine } from '../engine/open.ts';
 import { captureTraining } from '../graph/capture.ts';
 import type { Node } from '../graph/graph.ts';
 import { planStep } from '../memory/plan.ts';
-import type { Batch } from '../program/define.ts';
-import { type BuiltinName, loadBuiltin } from '../program/load.ts';
+import type { Batch, TrainingProgram } from '../program/define.ts';
+import { loadBuiltin } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';
 import { withTf } from '../program/with-tf.ts';
 import { singleRankReducer } from '../step/gradient-reducer.ts';
 import { runTraining } from '../step/run.ts';
+import resnet50 from './resnet50.ts';
 
 interface Expected {
-  name: BuiltinName;
+  name: string;
+  program: TrainingProgram;
   trained: number;
   averaged: number;
   batchSize: number;
@@ -25,6 +29,7 @@ interface Expected {
 const programs: Expected[] = [
   {
     name: 'alexnet',
+    program: alexnet as TrainingProgram,
     trained: 61_100_840,
     averaged: 0,
     batchSize: 128,
@@ -33,6 +38,7 @@ const programs: Expected[] = [
   },
   {
     name: 'vgg16',
+    program: vgg16 as TrainingProgram,
     trained: 138_357_544,
     averaged: 0,
     batchSize: 64,
@@ -41,6 +47,7 @@ const programs: Expected[] = [
   },
   {
     name: 'resnet50',
+    program: resnet50 as TrainingProgram,
     trained: 25_557_032,
     averaged: 53_120,
     batchSize: 64,
@@ -49,10 +56,9 @@ const programs: Expected[] = [
   },
 ];
 
-describe('built-in image programs @integration', () => {
-  for (const { name, trained, averaged, batchSize, peakGiB, tiny } of programs) {
+describe('programs with synthetic images @integration', () => {
+  for (const { name, program, trained, averaged, batchSize, peakGiB, tiny } of programs) {
     it(`${name} has ${trained} parameters, and ${peakGiB} GiB at batch ${batchSize}`, async () => {
-      const program = await loadBuiltin(name);
       const { graph, initial } = await captureTraining({
         program,
         parameters: parseParameters(program, {}),
@@ -71,7 +77,6 @@ describe('built-in image programs @integration', () => {
 
     it(`${name} learns small images on the wasm engine within the predicted memory`, async () => {
       const engine = await openEngine('wasm');
-      const program = await loadBuiltin(name);
       const parameters = parseParameters(program, tiny);
       const training = await buildTraining({ program, parameters, batchSize: 8, seed: 3, recycling: true, engine });
       const losses: number[] = [];

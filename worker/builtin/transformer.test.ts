@@ -2,28 +2,39 @@ import assert from 'node:assert/strict';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import vit from '../../test/bench/programs/vit.ts';
 import { buildTraining } from '../compile/build.ts';
-import { shapeBackends } from '../engine/capture/capture-backend.ts';
+import { captureBackend } from '../engine/capture/capture-backend.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
 import { buildModel } from '../graph/model.ts';
-import { loadBuiltin } from '../program/load.ts';
+import type { TrainingProgram } from '../program/define.ts';
 import { parseParameters } from '../program/parameters.ts';
 import { postedOf, trainSingleRank } from '../step/testing/train-single-rank.ts';
+import gpt2 from './gpt2.ts';
 import { fileTokens } from './tokens.ts';
 
 const small = { layers: 1, heads: 2, hiddenSize: 16, learningRate: 0.01 };
 
-for (const { name, count, sizes } of [
+for (const { name, program, count, sizes } of [
   // Hugging Face's gpt2 with 47 more tokens, and torchvision's vit_b_16.
-  { name: 'gpt2', count: 124_439_808 + 47 * 768, sizes: { sequenceLength: 8, vocabularySize: 16 } },
-  { name: 'vit', count: 86_567_656, sizes: { imageSize: 8, patchSize: 4, classes: 3 } },
+  {
+    name: 'gpt2',
+    program: gpt2 as TrainingProgram,
+    count: 124_439_808 + 47 * 768,
+    sizes: { sequenceLength: 8, vocabularySize: 16 },
+  },
+  {
+    name: 'vit',
+    program: vit as TrainingProgram,
+    count: 86_567_656,
+    sizes: { imageSize: 8, patchSize: 4, classes: 3 },
+  },
 ] as const) {
-  describe(`built-in ${name}`, function () {
+  describe(`the program ${name}`, function () {
     this.timeout(60_000);
 
     it(`has ${count} parameters`, async () => {
-      await shapeBackends();
-      const program = await loadBuiltin(name);
+      await captureBackend();
       const model = await buildModel({
         program,
         parameters: parseParameters(program, {}),
@@ -40,10 +51,7 @@ for (const { name, count, sizes } of [
       ['xla', 'bfloat16', ' @native'],
     ] as const) {
       it(`learns its synthetic data on ${engineName} in ${precision}${tag}`, async () => {
-        const [program, engine] = [
-          await loadBuiltin(name),
-          await openTestEngine(engineName, { device: 'cpu', precision }),
-        ];
+        const engine = await openTestEngine(engineName, { device: 'cpu', precision });
         const parameters = parseParameters(program, { ...small, ...sizes });
         const training = await buildTraining({ program, parameters, engine, batchSize: 16, seed: 1, recycling: true });
         const losses = postedOf(await trainSingleRank(training, { steps: 50 }), 'step').map(({ loss }) => loss!);

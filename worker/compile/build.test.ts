@@ -18,7 +18,7 @@ describe('buildTraining', () => {
   const build = async (changes: Partial<TrainingProgram> = {}, batchSize = 8, recycling = true) => {
     const program = { ...everything, ...changes };
     const training = await buildTraining({ program, parameters: {}, batchSize, seed: 7, recycling, engine });
-    return { ...(await describeTraining(training)), initial: initialState(training) };
+    return { ...describeTraining(training), initial: initialState(training) };
   };
 
   it('allocates no state to describe the step', async () => {
@@ -54,7 +54,6 @@ describe('buildTraining', () => {
     const [sooner, later] = [await build(), await build({ model: late })];
     assert.equal(later.planHash, sooner.planHash);
     assert.deepEqual(later.initial, sooner.initial);
-    assert.equal(later.stockPeakBytes, sooner.stockPeakBytes);
   });
 
   it('starts from the weights of a loaded model', async () => {
@@ -121,10 +120,5 @@ describe('buildTraining', () => {
     assert.equal(names.length, 3 * 6 + 2);
     const elements = buckets.flatMap(({ parts }) => parts).reduce((sum, { length }) => sum + length, 0);
     assert.equal(elements, parameters);
-  });
-
-  it('needs less memory than the TensorFlow.js gradient tape', async () => {
-    const { predictedPeakBytes, stockPeakBytes } = await build();
-    assert.ok(predictedPeakBytes < stockPeakBytes);
   });
 });

@@ -4,27 +4,24 @@ import type { PodResources } from '@hayate/crds/pod-resources.ts';
 import { parseBitRate } from '@hayate/crds/quantity.ts';
 import { onlyEvaluates, type WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { splitBatch } from '@hayate/crds/world-size.ts';
-import { shardingOf } from '../communication/schedule/sharding.ts';
 import type { Bucket } from '../communication/types.ts';
 import { ProgramData } from '../data/program-data.ts';
 import type { DataSource } from '../data/source.ts';
 import { allowancesOf, type MemoryAccount } from '../engine/device-memory.ts';
 import { computationOf, type Engine, type ExecutableStore } from '../engine/engine.ts';
 import { openEngine } from '../engine/open.ts';
+import { elementsOf } from '../engine/tensor.ts';
 import { formatBytes } from '../format.ts';
 import type { EvaluationGraph } from '../graph/capture.ts';
-import { estimateLayerCosts } from '../graph/cost-model.ts';
 import type { Graph } from '../graph/graph.ts';
 import { type CaptureRequest, ofOneMicroBatch } from '../graph/model.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
-import { stockPeakBytes } from '../graph/stock/stock.ts';
 import { type Plan, passesOfStep } from '../memory/plan.ts';
 import { describeLora } from '../models/pretrained-weights.ts';
 import type { OptimizerOptions, TrainingProgram } from '../program/define.ts';
 import { type Monitor, monitorOf } from '../program/validation/monitor.ts';
 import { checkEpochs } from '../program/validation/schedule.ts';
 import { expectedBaseWeights } from './base-weights.ts';
-import type { Candidate } from './budget/estimate.ts';
 import { communicationBytes, peakBytes } from './budget/peak.ts';
 import type { Strategy } from './budget/strategy.ts';
 import { choosePlan } from './choose-plan.ts';
@@ -40,7 +37,7 @@ import type { PlannedSharding } from './planned-sharding.ts';
 import { Planner } from './planner.ts';
 import type { WeightGathers } from './segments/all-gathers.ts';
 import { stepWork } from './step-work.ts';
-import type { BuildSummary, ShardingComparison } from './summary.ts';
+import type { BuildSummary } from './summary.ts';
 import type { ModelledUpdate } from './update-operations.ts';
 
 export interface BuildRequest extends PlannerOptions {
@@ -125,8 +122,6 @@ export interface CompiledTraining {
   machine: Machine;
   /** A breakdown of the GPU's memory. Set if the plan allocates from a GPU memory pool. */
   memoryAccount: MemoryAccount | undefined;
-  /** The best sharded and unsharded plans. Rank 0 compares them again once it has measured the network bandwidth. */
-  shardingComparison: ShardingComparison | undefined;
   strategy: Strategy;
   sharding: PlannedSharding;
   /** Set if weights are sharded. */
@@ -174,26 +169,19 @@ export async function planTraining(
     evaluation,
     segmentNotes,
     searchNote,
-    estimate,
-    alternative,
     isStored,
     peakBytes: _,
     computations: _compiled,
     poolBytes,
     ...planned
   } = chosen;
-  const { machine, estimator } = planner;
-  const hasAlternative = estimate !== undefined && alternative !== undefined && (request.rank ?? 0) === 0;
-  const compared = async (candidate: Candidate) => ({ candidate, terms: await estimator.updates(candidate.strategy) });
+  const { machine } = planner;
   const { graph, plan, buckets } = planned;
   const { validation } = request.program;
   return {
     ...planned,
     machine,
     memoryAccount: poolBytes === undefined ? undefined : memoryAccountOf(planner, chosen, poolBytes),
-    shardingComparison: hasAlternative
-      ? { machine, chosen: await compared(estimate), alternative: await compared(alternative) }
-      : undefined,
     optimizer,
     optimizerCosts: optimizerCosts({
       optimizer,
@@ -270,14 +258,12 @@ export function hostMemoryProblem(planned: PlannedTraining, pod: PodResources | 
   );
 }
 
-export async function describeTraining(training: CompiledTraining): Promise<BuildSummary> {
+export function describeTraining(training: CompiledTraining): BuildSummary {
   const { request, captured: graph } = training;
   const { microBatches } = training.strategy;
   const ofPass = ofOneMicroBatch({ ...request, example: training.data.example });
   const gpu = request.engine.allReduce?.device;
-  // Predicting the peak memory of unmodified TensorFlow.js requires tracing the model again. Only rank 0 reports this
-  // prediction, so the other ranks skip it.
-  const comparesWithStock = (request.rank ?? 0) === 0 && request.engine.compiler === undefined;
+  const choosesSharding = gpu !== undefined && (request.sharding ?? 'Auto') === 'Auto';
   return {
     kind: 'built',
     buckets: request.singleRank ? [] : withRepeats(training),
@@ -291,16 +277,22 @@ export async function describeTraining(training: CompiledTraining): Promise<Buil
     memoryAccount: training.memoryAccount,
     microBatches,
     choices: [...training.notes, ...training.optimizerCosts],
-    stockPeakBytes: comparesWithStock ? await stockPeakBytes(ofPass) : 0,
     engine: request.engine.name,
     parameters: parameterCount(graph),
     stepWork: stepWork(graph, gpu, training.machine.precision, request.batchSize / ofPass.batchSize),
     datasetSize: training.data.samples,
     operations: training.update.operations,
-    shardingComparison: training.shardingComparison,
-    work: estimateLayerCosts(graph, 1),
-    allReducesEveryPass: microBatches === 1 && !shardingOf(training.buckets) && !training.skipVote,
+    plannedBitsPerSecond: choosesSharding ? training.machine.link.bitsPerSecond : undefined,
+    layerGradients: layerGradientsOf(graph),
   };
+}
+
+function layerGradientsOf({ variables, layerCount }: Graph): number[] {
+  const reduced = variables.filter(({ kind }) => kind !== 'accumulated');
+  const byLayer = Map.groupBy(reduced, ({ layer }) => layer);
+  const elementsIn = (layer: number) =>
+    (byLayer.get(layer) ?? []).reduce((sum, { shape }) => sum + elementsOf(shape), 0);
+  return Array.from({ length: layerCount }, (_, at) => elementsIn(at + 1));
 }
 
 function bfloat16WeightsOf({ constants, values }: Graph): Set<string> {

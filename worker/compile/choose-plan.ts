@@ -24,13 +24,6 @@ interface Choice {
   autotuningBytes: number;
   /** If the fastest plan was not chosen, a message that tells the user why, and how much slower this plan is. */
   searchNote?: string | undefined;
-  /**
-   * The best strategy of the opposite kind: sharded if `strategy` is unsharded, and unsharded if `strategy` is sharded.
-   * On a network with a different speed, this alternative may be faster than `strategy`.
-   */
-  alternative?: Candidate | undefined;
-  /** The estimated time and memory of `strategy`. Unset if only one strategy was possible. */
-  estimate?: Candidate | undefined;
 }
 
 interface ChosenPlan extends CompiledPlan, Omit<Choice, 'reservedForBytes' | 'autotuningBytes'> {
@@ -96,7 +89,7 @@ async function searchAndCompile(
   compile: (strategy: Strategy) => Promise<CompiledPlan>,
 ): Promise<{ plan: CompiledPlan; choice: Choice; poolBytes: number | undefined }> {
   const { search, machine, target, request, capacityBytes } = planner;
-  const { deviceBytes: budgetBytes, worldSize, ranksPerPod } = machine;
+  const { deviceBytes: budgetBytes } = machine;
   const refusal = async (smallest: Candidate, isEstimated: boolean) =>
     new ConfigurationError([await explainRefusal(planner, smallest, isEstimated)], 'memoryBudget');
 
@@ -130,8 +123,6 @@ async function searchAndCompile(
     autotuningBytes,
     searchNote:
       chosen === fastest ? undefined : describeChoice({ budgetBytes, limitBytes, fastest, estimated, chosen }),
-    alternative: worldSize > ranksPerPod ? await search.alternativeTo(chosen.strategy, budgetBytes) : undefined,
-    estimate: chosen,
   };
   return { plan, choice, poolBytes };
 }

@@ -7,7 +7,6 @@ import { nf4Shape, quantizeNf4 } from '../engine/nf4.ts';
 import { tf } from '../engine/tf.ts';
 import { initializationOf, quantizedWeight, withLargeWeights } from '../engine/tfjs/large-weights.ts';
 import { captureTraining } from '../graph/capture.ts';
-import { stockPeakBytes } from '../graph/stock/stock.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { plain } from '../step/testing/small-programs.ts';
 import { hostBytes, planTraining } from './build.ts';
@@ -42,7 +41,6 @@ describe('deferred initialization', function () {
     const stateBytes = 4 * 40_000 * 40_001 * (1 + 4 * 3);
     assert.equal(totalBytes(allTensors(planned.initializers)), stateBytes);
     assert.ok(hostBytes(planned, 1) > 2 * stateBytes);
-    assert.ok((await stockPeakBytes(request)) > stateBytes);
     assert.ok(process.memoryUsage.rss() - residentBytes < 2 ** 29);
   });
 

@@ -1,9 +1,10 @@
 import assert from 'node:assert/strict';
+import { modelNamed } from '../../test/bench/models.ts';
 import { computeSecondsOf } from '../communication/schedule/predict-step.ts';
 import { gpuModelOf } from '../engine/gpu-models.ts';
 import { captureTraining } from '../graph/capture.ts';
 import type { Graph } from '../graph/graph.ts';
-import { loadBuiltin } from '../program/load.ts';
+import { loadBuiltin, loadProgram } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';
 import { plain } from '../step/testing/small-programs.ts';
 import { planTraining } from './build.ts';
@@ -51,7 +52,7 @@ describe('the estimated compute time @integration', () => {
     ['vit', 64, 0.0194],
   ] as const)
     it(`is within 20 % of a measured step of ${name}, and longer on a slower GPU`, async () => {
-      const program = await loadBuiltin(name);
+      const program = await loadProgram(modelNamed(name).source, process.cwd());
       const request = { program, parameters: parseParameters(program, {}), batchSize, seed: 1, recycling: true };
       const on = async (gpu: string) => {
         const target = estimatedTarget({ device: 'gpu', precision: 'bfloat16' }, true, gpuModelOf(gpu));

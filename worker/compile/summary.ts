@@ -1,7 +1,7 @@
 import type { ShardingKind } from '@hayate/crds/memory.ts';
 import type { JobIdentity } from '../checkpoint/identity.ts';
 import type { StateLayout } from '../checkpoint/state-buffer.ts';
-import type { Layer, Operation } from '../communication/schedule/predict-step.ts';
+import type { Operation } from '../communication/schedule/predict-step.ts';
 import type { Bucket } from '../communication/types.ts';
 import type { ContentSplit } from '../data/content-split.ts';
 import type { MemoryAccount } from '../engine/device-memory.ts';
@@ -9,10 +9,7 @@ import type { EngineName } from '../engine/engine.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
 import type { StepMemory } from '../memory/profile.ts';
 import type { Monitor } from '../program/validation/monitor.ts';
-import type { Candidate } from './budget/estimate.ts';
-import type { Machine } from './machine.ts';
 import type { StepWork } from './step-work.ts';
-import type { WeightedUpdate } from './update-operations.ts';
 
 /** Describes a rank's compiled training step. The compute thread sends this message after compilation. */
 export interface BuildSummary {
@@ -38,21 +35,20 @@ export interface BuildSummary {
   bfloat16Weights: ReadonlySet<string>;
   /** Host memory to request for this rank. */
   hostBytes: number;
-  /** The peak memory that plain TensorFlow.js would need, for comparison. Computed only on rank 0 without XLA. */
-  stockPeakBytes: number;
   engine: EngineName;
   parameters: number;
   stepWork?: StepWork;
   /** The total number of training samples across all ranks, if the program declares it. */
   datasetSize?: number | undefined;
-  /** The estimated time of each layer, as a fraction of the step time. */
-  work: readonly Layer[];
-  /** False if the job uses micro-batches, sharding or `training.maxSkippedSteps`. */
-  allReducesEveryPass: boolean;
+  /** The number of gradient elements of each layer. Index 0 belongs to layer 1. */
+  layerGradients: readonly number[];
   /** The operations of one optimizer update, used to predict its duration. */
   operations: readonly Operation[];
-  /** Set on rank 0 only. */
-  shardingComparison?: ShardingComparison | undefined;
+  /**
+   * The bandwidth of a node that `memory.sharding: Auto` assumed. Undefined with another sharding, and on CPUs, where
+   * the measured rate depends on the cores as much as on the network.
+   */
+  plannedBitsPerSecond?: number | undefined;
   /** Set if gradients are all-reduced directly between GPUs. */
   device?: DeviceHandshake;
   /** Set on rank 0 only. Layers are numbered from 1, so index 0 holds the name of layer 1. */
@@ -73,19 +69,6 @@ export interface BuildSummary {
   hasCallbacks?: boolean;
   /** Set if the program is a built-in program for fine-tuning. */
   split?: ContentSplit;
-}
-
-/** The data needed to check whether `memory.sharding: Auto` would choose differently at another network bandwidth. */
-export interface ShardingComparison {
-  machine: Machine;
-  chosen: ComparedPlan;
-  /** If `chosen` is unsharded, this is the best sharded plan. Otherwise it is the best unsharded plan. */
-  alternative: ComparedPlan;
-}
-
-export interface ComparedPlan {
-  candidate: Candidate;
-  terms: readonly WeightedUpdate[];
 }
 
 export interface IdentifiedBuild extends BuildSummary {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { networkAdvice } from '../communication/schedule/advice.ts';
 import { assumedConstants } from '../communication/schedule/cost.ts';
-import { planAllReduce } from '../communication/schedule/plan.ts';
+import { type AllReduceInputs, planAllReduce } from '../communication/schedule/plan.ts';
 import { type Operation, predictUpdate } from '../communication/schedule/predict-step.ts';
 import { type Interval, withMeasuredTimes } from '../communication/timeline/recorded-step.ts';
 import type { OptimizerOptions, TrainingProgram } from '../program/define.ts';
@@ -156,17 +156,19 @@ describe('memory.sharding: Auto', function () {
     assert.equal(await chosen({ batchSize: 512, bitsPerSecond: 1e8 }), 'Optimizer');
   });
 
-  it('says if the measured link would change its choice', async () => {
+  it('says if the measured link is far from the one that it assumed', async () => {
     const planned = await plan({ batchSize: 512 }, { clip });
-    const adviceAt = (bitsPerSecond: number) => {
-      const cluster = clusterOf(planned, (32 * weights) / bitsPerSecond);
+    const adviceAt = (bitsPerSecond: number, changes: Partial<AllReduceInputs> = {}) => {
+      const cluster = { ...clusterOf(planned, (32 * weights) / bitsPerSecond), ...changes };
       const agreed = { plan: planAllReduce(cluster), constants: cluster.constants };
-      return bandwidthAdvice(planned, agreed);
+      return bandwidthAdvice({ plannedBitsPerSecond: planned.machine.link.bitsPerSecond }, agreed);
     };
-    assert.equal(adviceAt(10e9), undefined);
+    assert.equal(adviceAt(15e9), undefined);
+    assert.equal(adviceAt(1e8, { ranksPerHost: planned.machine.worldSize }), undefined);
     assert.equal(
       adviceAt(1e8),
-      'At the measured 100 Mbit/s per node, memory.sharding: Auto would choose Optimizer instead of None; set communication.bandwidth: 100Mbit/s.',
+      'memory.sharding: Auto assumed 25 Gbit/s per node, but 100 Mbit/s were measured. With communication.bandwidth: 100Mbit/s, it may choose a faster plan.',
     );
+    assert.match(adviceAt(100e9) ?? '', /bandwidth: 100Gbit\/s/);
   });
 });

@@ -73,12 +73,10 @@ describe('chooseEngine', () => {
   });
 
   it('explains how to resolve conflicting settings', () => {
-    for (const engine of ['wasm', 'cpu']) {
-      assert.equal(
-        chosen({ engine }, onGpu),
-        `configuration: HAYATE_ENGINE is ${engine}, which computes on the CPU, but the job requests a GPU; unset HAYATE_ENGINE, or set workers.resourceName to '' in the manifest`,
-      );
-    }
+    assert.equal(
+      chosen({ engine: 'wasm' }, onGpu),
+      "configuration: HAYATE_ENGINE is wasm, which computes on the CPU, but the job requests a GPU; unset HAYATE_ENGINE, or set workers.resourceName to '' in the manifest",
+    );
     assert.equal(
       chosen({ engine: 'wasm', device: 'gpu' }, onCpu),
       'configuration: HAYATE_ENGINE is wasm, which computes on the CPU, but HAYATE_DEVICE requests a GPU; unset HAYATE_ENGINE, or unset HAYATE_DEVICE',
@@ -92,7 +90,7 @@ describe('chooseEngine', () => {
   it('reports all unknown values together', () => {
     assert.equal(
       chosen({ engine: 'cuda', device: 'tpu' }, onCpu),
-      'configuration: HAYATE_ENGINE: "cuda" is not one of wasm, cpu, node, xla; HAYATE_DEVICE: "tpu" is not one of cpu, gpu',
+      'configuration: HAYATE_ENGINE: "cuda" is not one of wasm, node, xla; HAYATE_DEVICE: "tpu" is not one of cpu, gpu',
     );
   });
 
@@ -104,7 +102,7 @@ describe('chooseEngine', () => {
     };
     assert.equal(why({}, onCpu, []), 'the default');
     assert.equal(why({}, onCpu, both), 'installed on this machine');
-    assert.equal(why({ engine: 'cpu' }, onCpu, both), 'chosen by HAYATE_ENGINE');
+    assert.equal(why({ engine: 'wasm' }, onCpu, both), 'chosen by HAYATE_ENGINE');
     assert.equal(why({}, onGpu, both), 'the job requests a GPU');
     assert.equal(why({ device: 'gpu' }, onCpu, both), 'HAYATE_DEVICE requests a GPU');
   });

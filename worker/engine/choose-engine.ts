@@ -21,7 +21,7 @@ export type EngineChoice =
   | { ok: false; class: 'configuration'; problems: readonly string[] }
   | { ok: false; class: 'engineMissing'; settings: EngineSettings; problems: readonly string[] };
 
-const engines: readonly EngineName[] = ['wasm', 'cpu', 'node', 'xla'];
+const engines: readonly EngineName[] = ['wasm', 'node', 'xla'];
 const devices: readonly EngineSettings['device'][] = ['cpu', 'gpu'];
 const precisions = { Float32: 'float32', TF32: 'tf32', BFloat16: 'bfloat16' } as const;
 
@@ -80,10 +80,10 @@ function contradictions(overrides: EngineOverrides, request: EngineRequest): str
   if (overrides.device === 'cpu') {
     problems.push(`HAYATE_DEVICE is cpu, but the job requests a GPU; unset HAYATE_DEVICE, or ${withoutGpu}`);
   }
-  if (overrides.engine === 'wasm' || overrides.engine === 'cpu') {
+  if (overrides.engine === 'wasm') {
     const either = request.device === 'gpu' ? withoutGpu : 'unset HAYATE_DEVICE';
     problems.push(
-      `HAYATE_ENGINE is ${overrides.engine}, which computes on the CPU, but ${requesterOf(request)} a GPU; unset HAYATE_ENGINE, or ${either}`,
+      `HAYATE_ENGINE is wasm, which computes on the CPU, but ${requesterOf(request)} a GPU; unset HAYATE_ENGINE, or ${either}`,
     );
   }
   return problems;

@@ -6,8 +6,8 @@ import type { KernelCall } from './kernel-call.ts';
 import type { DType, Floats, Handle, HostData } from './tensor.ts';
 import type { Updates } from './updates.ts';
 
-/** `wasm`, `cpu` and `node` are TensorFlow.js backends. `xla` compiles the step. */
-export type EngineName = 'wasm' | 'cpu' | 'node' | 'xla';
+/** `wasm` and `node` are TensorFlow.js backends. `xla` compiles the step. */
+export type EngineName = 'wasm' | 'node' | 'xla';
 
 export interface EngineSettings {
   device: 'cpu' | 'gpu';

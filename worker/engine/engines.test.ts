@@ -7,6 +7,7 @@ import { EngineError } from '../errors/engine-error.ts';
 import { hostFloat32 } from './engine.ts';
 import { openEngine } from './open.ts';
 import { engineContract } from './testing/engine-contract.ts';
+import { referenceEngine } from './testing/reference-engine.ts';
 import { skipTest } from './testing/skip.ts';
 import { nodeBackend } from './tfjs/node-package.ts';
 
@@ -15,7 +16,7 @@ describe('wasm engine', () => {
 });
 
 describe('cpu engine', () => {
-  engineContract(() => openEngine('cpu'));
+  engineContract(async () => referenceEngine());
 });
 
 describe('node engine @native', () => {

@@ -1,6 +1,4 @@
-import { env } from '@tensorflow/tfjs-core';
 import { type EagerEngine, type Engine, type EngineName, type EngineSettings, hostFloat32 } from './engine.ts';
-import { CpuDevice } from './tfjs/cpu.ts';
 import { KernelEngine } from './tfjs/kernel-engine.ts';
 import { MeteredWasm } from './tfjs/metered-wasm.ts';
 import { NodeDevice } from './tfjs/node.ts';
@@ -14,9 +12,6 @@ export async function openEngine(name: EngineName, settings: EngineSettings = ho
   switch (name) {
     case 'wasm':
       return new KernelEngine(new WasmDevice(new MeteredWasm(await loadWasmModule())));
-    case 'cpu':
-      env().set('PROD', true);
-      return new KernelEngine(new CpuDevice());
     case 'node':
       return new KernelEngine(new NodeDevice(settings.device));
     case 'xla':

@@ -8,7 +8,6 @@ import type { LossFunction, LossName, TrainingProgram } from '../program/define.
 import { captureEvaluation, captureTraining } from './capture.ts';
 import type { Graph } from './graph.ts';
 import { sampleInto } from './random-input.ts';
-import { stockPeakBytes } from './stock/stock.ts';
 import { runGraph } from './testing/run-graph.ts';
 
 function program(
@@ -381,15 +380,4 @@ describe('a captured step on an engine', () => {
       }
     });
   }
-});
-
-describe('stockPeakBytes', () => {
-  it('exceeds the size of the captured graph, is deterministic, and grows with the batch size', async () => {
-    const peak = await stockPeakBytes(request(vgg));
-    assert.equal(await stockPeakBytes(request(vgg)), peak);
-    const { graph } = await captureTraining(request(vgg));
-    const everything = graph.values.reduce((sum, value) => sum + value.bytes, 0);
-    assert.ok(peak > everything, `${peak} does not exceed ${everything}, the total size of the captured values`);
-    assert.ok((await stockPeakBytes({ ...request(vgg), batchSize: 16 })) > 1.5 * peak);
-  });
 });

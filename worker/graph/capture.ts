@@ -1,4 +1,4 @@
-import { type CaptureBackend, shapeBackends } from '../engine/capture/capture-backend.ts';
+import { type CaptureBackend, captureBackend } from '../engine/capture/capture-backend.ts';
 import { override } from '../engine/override.ts';
 import { generator } from '../engine/random.ts';
 import type { DType } from '../engine/tensor.ts';
@@ -238,7 +238,7 @@ interface Session {
 }
 
 async function capture<P, T>(request: CaptureRequest<P>, body: (session: Session) => T): Promise<T> {
-  const { capture: backend } = await shapeBackends();
+  const backend = await captureBackend();
   tf.engine().startScope('capture');
   try {
     const model = await buildModel(request);

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
-import { estimateLayerCosts, macCount } from './cost-model.ts';
-import type { Graph, Node, Role } from './graph.ts';
+import { macCount } from './cost-model.ts';
+import type { Graph, Node } from './graph.ts';
 
 /** A graph of independent kernels with the given input and output shapes. */
 function graphOf(
@@ -58,26 +58,5 @@ describe('macCount', () => {
       graph.nodes.map((node) => macCount(graph, node)),
       [32_000, 32_000, 0],
     );
-  });
-});
-
-describe('estimateLayerCosts', () => {
-  it('splits the step time by the forward and backward cost of each layer', () => {
-    const relu = (layer: number, role: Role, size: number) => {
-      return { kernel: 'Relu', layer, role, shapes: { x: [size] }, output: [size] };
-    };
-    const graph: Graph = {
-      ...graphOf([
-        relu(1, 'forward', 10),
-        relu(2, 'forward', 20),
-        relu(2, 'inputGradient', 30),
-        relu(1, 'weightGradient', 40),
-      ]),
-      variables: [{ index: 0, name: 'w', value: 0, shape: [3, 4], layer: 2, kind: 'trained', localGradient: 0 }],
-    };
-    assert.deepEqual(estimateLayerCosts(graph, 10), [
-      { forwardSeconds: 1, backwardSeconds: 4, gradientBytes: 0 },
-      { forwardSeconds: 2, backwardSeconds: 3, gradientBytes: 48 },
-    ]);
   });
 });

@@ -1,4 +1,3 @@
-import type { Layer } from '../communication/schedule/predict-step.ts';
 import { groupedMatMulOf } from '../engine/grouped-blocks.ts';
 import type { KernelCall } from '../engine/kernel-call.ts';
 import { bytesOf, elementsOf } from '../engine/tensor.ts';
@@ -8,33 +7,9 @@ import { type Graph, inputsOf, type Node, type ValueId } from './graph.ts';
 const macsPerByte = 5;
 
 /**
- * Splits the step time among layers with a roofline model. Each kernel is limited by either arithmetic or memory
- * traffic, and both are estimated from tensor shapes.
+ * Estimates a node's run time with a roofline model: a kernel is limited by either arithmetic or memory traffic. The
+ * unit is the time that it takes to move one byte of memory.
  */
-export function estimateLayerCosts(graph: Graph, stepSeconds: number): Layer[] {
-  const layers = Array.from({ length: graph.layerCount }, () => ({ forward: 0, backward: 0, gradientBytes: 0 }));
-  for (const node of graph.nodes) {
-    const layer = layers[node.layer - 1];
-    if (layer === undefined) continue;
-    const work = nodeCost(graph, node);
-    if (node.role === 'forward') layer.forward += work;
-    else layer.backward += work;
-  }
-  for (const { layer, shape, kind } of graph.variables) {
-    const owner = layers[layer - 1];
-    if (owner !== undefined && kind !== 'accumulated') owner.gradientBytes += 4 * elementsOf(shape);
-  }
-  const all = layers.reduce((sum, { forward, backward }) => sum + forward + backward, 0);
-  return layers.map(({ forward, backward, gradientBytes }) => {
-    return {
-      forwardSeconds: (stepSeconds * forward) / all,
-      backwardSeconds: (stepSeconds * backward) / all,
-      gradientBytes,
-    };
-  });
-}
-
-/** Estimates a node's run time. The unit is the time that it takes to move one byte of memory. */
 export function nodeCost(graph: Graph, node: Node): number {
   const bytes = [...inputsOf(node), ...node.outputs].reduce((sum, id) => sum + bytesOf(graph.values[id]!), 0);
   return Math.max(macCount(graph, node) / macsPerByte, bytes);

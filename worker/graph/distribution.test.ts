@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
-import { shapeBackends } from '../engine/capture/capture-backend.ts';
+import { captureBackend } from '../engine/capture/capture-backend.ts';
 import { tf } from '../engine/tf.ts';
 import { distributionOf } from './distribution.ts';
 
 describe('distributionOf', () => {
   before(async () => {
-    await shapeBackends(); // also selects the TensorFlow.js CPU backend
+    await captureBackend(); // also selects the TensorFlow.js CPU backend
   });
 
   it('distinguishes normal from uniform samples, even with only two values', () => {

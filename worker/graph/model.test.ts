@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
-import { shapeBackends } from '../engine/capture/capture-backend.ts';
+import { captureBackend } from '../engine/capture/capture-backend.ts';
 import { tf as tfjs } from '../engine/tf.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { buildModel } from './model.ts';
 
 describe('buildModel', () => {
-  before(() => shapeBackends());
+  before(() => captureBackend());
 
   const build = (model: TrainingProgram['model']) => {
     const program: TrainingProgram = {

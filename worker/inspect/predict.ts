@@ -16,8 +16,6 @@ import { elementsOf } from '../engine/tensor.ts';
 import { DevicelessCompiler } from '../engine/xla/deviceless.ts';
 import { formatBytes } from '../format.ts';
 import { needsExample } from '../graph/loss/objective.ts';
-import { ofOneMicroBatch } from '../graph/model.ts';
-import { stockPeakBytes } from '../graph/stock/stock.ts';
 import { describeEvent } from '../memory/explain.ts';
 import { plannedReuse } from '../memory/planned-reuse.ts';
 import { isWorthReferring } from '../models/hugging-face/base-model.ts';
@@ -88,10 +86,7 @@ async function predictOn({ target, ...device }: Device, run: DryRun, options: Pl
     ...(epochs !== undefined && steps !== undefined && { duration: { epochs, steps } }),
     forecast: speed,
     warnings: [...planned.ignoredSettings, ...warmupWarnings(planned.optimizer.learningRate, steps)],
-    ...(options.isVerbose && {
-      stockPeakBytes: await stockPeakBytes(ofOneMicroBatch(request)),
-      tradeOff: await predictTradeOff(planner, planned.strategy),
-    }),
+    ...(options.isVerbose && { tradeOff: await predictTradeOff(planner, planned.strategy) }),
     ...(options.scaling && { scaling: await predictScaling(planner, speed, options.scaling) }),
   };
 }

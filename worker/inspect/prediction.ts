@@ -26,7 +26,7 @@ export interface PlanOptions {
   /** The GPU model to plan for. It overrides both the GPU that the job requests and the GPU of this machine. */
   gpu?: GpuModel | undefined;
   link?: LinkOverrides | undefined;
-  /** Whether to compare the plan with its alternatives and with stock TensorFlow.js, which takes much longer. */
+  /** Whether to compare the plan with its alternatives, which takes much longer. */
   isVerbose?: boolean | undefined;
   /** If set, step times are predicted for other world sizes too. */
   scaling?: ScalingOptions | undefined;
@@ -80,7 +80,6 @@ export interface Prediction {
   /** Messages that describe the overhead of the job's optimizer settings. */
   optimizerCosts: readonly string[];
   /** Peak memory of a step in plain TensorFlow.js, or 0 if that step cannot run. Set only with `isVerbose`. */
-  stockPeakBytes?: number;
   forecast: Forecast;
   /** Warnings about settings that have no effect, and about why the job cannot run on this machine. */
   warnings: readonly string[];

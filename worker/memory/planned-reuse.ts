@@ -12,3 +12,12 @@ export function plannedReuse({ steady, baseBytes }: Plan): { allocatedBytes: num
   const newBytes = liveBytes.reduce((most, bytes) => Math.max(most, bytes), baseBytes) - baseBytes;
   return { allocatedBytes, plannedBytes: allocatedBytes - newBytes };
 }
+
+/**
+ * Returns the memory that a pass of the plan would need if it freed nothing before its end, without kernel scratch
+ * memory. Returns undefined unless that is more than the plan's peak.
+ */
+export function bytesWithoutRecycling(plan: Plan): number | undefined {
+  const bytes = plan.baseBytes + plannedReuse(plan).allocatedBytes;
+  return bytes > plan.peak.bytes ? bytes : undefined;
+}

@@ -1,6 +1,7 @@
 import { z } from 'zod';
 import type { Graph, Node } from '../graph/graph.ts';
 import type { Plan } from './plan.ts';
+import { bytesWithoutRecycling } from './planned-reuse.ts';
 
 /** A profile has at most this many points, which is enough for a chart. */
 const maxPoints = 240;
@@ -21,7 +22,8 @@ export function layerNames({ variables, layerCount }: Pick<Graph, 'variables' | 
 }
 
 /** Returns the planned memory use during a step as a curve. Downsampling takes maxima, so that no peak is lost. */
-export function memoryProfile({ steady, peak }: Plan, graph: Graph): Omit<StepMemory, 'stockPeakBytes'> {
+export function memoryProfile(plan: Plan, graph: Graph): StepMemory {
+  const { steady, peak } = plan;
   const { events, liveBytes } = steady;
   const perPoint = Math.ceil(events.length / maxPoints);
   const needed = liveBytes.map((bytes, at) => (at === peak.event ? peak.bytes : bytes));
@@ -39,6 +41,7 @@ export function memoryProfile({ steady, peak }: Plan, graph: Graph): Omit<StepMe
     bytes,
     forward: Math.floor((backward === -1 ? events.length : backward) / perPoint),
     peakIn: worst === undefined || !layer ? '' : `${passes[worst.role]} of ${layer}`,
+    withoutRecyclingBytes: bytesWithoutRecycling(plan),
   };
 }
 
@@ -49,7 +52,7 @@ export const stepMemory = z.object({
   forward: z.int().min(0),
   /** Where the peak memory use occurs, such as `input gradient of conv2d2`. Empty if it occurs outside any layer. */
   peakIn: z.string(),
-  /** The peak memory of plain TensorFlow.js, for comparison. It is 0 if TensorFlow.js cannot train the program. */
-  stockPeakBytes: z.number(),
+  /** See {@link bytesWithoutRecycling}. */
+  withoutRecyclingBytes: z.number().optional(),
 });
 export type StepMemory = z.output<typeof stepMemory>;

@@ -39,7 +39,7 @@ describe('loadProgram', () => {
   const imports = `import { defineTraining } from 'hayate';\nimport { z } from 'zod';\n`;
 
   it('loads the built-in programs', async () => {
-    for (const builtin of ['mnist', 'alexnet', 'vgg16', 'resnet50', 'gpt2', 'vit'] as const) {
+    for (const builtin of ['mnist', 'resnet50', 'gpt2'] as const) {
       assert.equal(typeof (await loadProgram({ builtin }, directory)).model, 'function');
     }
   });

@@ -67,11 +67,8 @@ export async function loadProgram(source: ProgramSource, workingDirectory: strin
  */
 const builtins = {
   mnist: new URL('../builtin/mnist.ts', import.meta.url),
-  alexnet: new URL('../builtin/alexnet.ts', import.meta.url),
-  vgg16: new URL('../builtin/vgg16.ts', import.meta.url),
   resnet50: new URL('../builtin/resnet50.ts', import.meta.url),
   gpt2: new URL('../builtin/gpt2.ts', import.meta.url),
-  vit: new URL('../builtin/vit.ts', import.meta.url),
   'causal-lm': new URL('../builtin/causal-lm.ts', import.meta.url),
   dpo: new URL('../builtin/dpo.ts', import.meta.url),
   'text-classification': new URL('../builtin/text-classification.ts', import.meta.url),

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { DeviceMemory } from '../engine/engine.ts';
-import { openEngine } from '../engine/open.ts';
+import { referenceEngine } from '../engine/testing/reference-engine.ts';
 import type { Graph } from '../graph/graph.ts';
 import { Ledger } from '../memory/ledger.ts';
 import { Deviations } from './deviations.ts';
@@ -20,7 +20,7 @@ const device = (peak: number): DeviceMemory => ({ inUse: 0, peak, limit: 80 * gi
 const quiet = { peakBytes: gib, device: undefined };
 
 describe('Deviations', () => {
-  const of = async (bytes: number) => new Deviations(graph, bytes, new Ledger(await openEngine('cpu')));
+  const of = async (bytes: number) => new Deviations(graph, bytes, new Ledger(referenceEngine()));
 
   it('do not warn if memory matches the plan or the device uses slightly more', async () => {
     const deviations = await of(gib);

@@ -11,6 +11,7 @@ import { feedSpecs } from '../data/batch.ts';
 import { imageFolder } from '../data/image/folder.ts';
 import { transforms } from '../data/image/transforms.ts';
 import type { Engine } from '../engine/engine.ts';
+import { referenceEngine } from '../engine/testing/reference-engine.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
 import { defaultStorage } from '../io/storage/open-storage.ts';
 import { writeModel } from '../models/export/write-model.ts';
@@ -42,7 +43,7 @@ for (const [name, tag] of [
     this.timeout(60_000);
     let engine: Engine;
     beforeEach(async () => {
-      engine = await openTestEngine(name);
+      engine = name === 'cpu' ? referenceEngine() : await openTestEngine(name);
     });
     afterEach(() => engine.dispose());
 

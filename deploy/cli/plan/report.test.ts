@@ -27,7 +27,6 @@ const onCpu: Prediction = {
   requestedSharding: 'Auto',
   choices: [],
   optimizerCosts: [],
-  stockPeakBytes: 400 * mib,
   warnings: [],
   forecast: {
     computeSeconds: 1,
@@ -102,7 +101,6 @@ describe('predictionLines', () => {
       '            · at Conv2D → [64, 8] (layer 1, forward)',
       '            · 10.0 MiB for weights, optimizer state and constants',
       '            · 160 MiB allocated per step, 80.0 MiB (50.0 %) of it reusing freed memory',
-      '            stock TensorFlow.js would need 400 MiB: 75.0 % saved',
     ]);
     assert.deepEqual(predictionLines(onCpu).slice(-3), [
       '  host      request 1280Mi of memory per pod, plus any data that the program keeps in memory',
@@ -156,10 +154,6 @@ describe('predictionLines', () => {
     // The adapter takes 1 GiB.
     assert.deepEqual([0, 2].map(request), ['65Gi', '76Gi']);
   });
-
-  it('omits the comparison if stock TensorFlow.js cannot train the program', () => {
-    assert.doesNotMatch(text({ ...onCpu, stockPeakBytes: 0 }), /stock/);
-  });
 });
 
 describe('predictionEvent', () => {
@@ -193,7 +187,6 @@ describe('predictionEvent', () => {
         allocatedBytes: 160 * mib,
         plannedReuseBytes: 80 * mib,
         readAheadBytes: 2 * mib,
-        stockPeakBytes: 400 * mib,
         podRequestBytes: 1200 * mib,
       },
     });

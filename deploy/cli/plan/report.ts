@@ -67,7 +67,7 @@ function scalingLines({ isMeasured, ranksPerNode, worlds }: Scaling, batchSize: 
 /** Formats the details for --verbose: the model, the device, a breakdown of memory, and alternative plans. */
 export function detailLines(prediction: Prediction): string[] {
   const { workers, ranks, batchSize, globalBatchSize, parameters, layers, duration } = prediction;
-  const { peakBytes, baseBytes, peakAt, allocatedBytes, reusedBytes, stockPeakBytes: stock = 0, settings } = prediction;
+  const { peakBytes, baseBytes, peakAt, allocatedBytes, reusedBytes, settings } = prediction;
   const hasGradientBuffers = settings.device === 'gpu' && ranks > 1;
   const frozen = prediction.frozenParameters > 0 ? `, besides ${prediction.frozenParameters} that are frozen` : '';
   const noun = ranks === workers ? 'worker' : 'rank';
@@ -93,9 +93,6 @@ export function detailLines(prediction: Prediction): string[] {
     ),
     ...(allocatedBytes > 0 ? [row('', `· ${formatBytes(allocatedBytes)} allocated per step, ${reuse}`)] : []),
     ...(prediction.memoryAccount ? [row('', `· ${describeAccount(prediction.memoryAccount)}`)] : []),
-    ...(stock > peakBytes
-      ? [row('', `stock TensorFlow.js would need ${formatBytes(stock)}: ${formatPercent(1 - peakBytes / stock)} saved`)]
-      : []),
     ...(prediction.tradeOff === undefined ? [] : tradeOffLines(prediction.tradeOff, noun, settings.device)),
     ...(ranks > 1 && (prediction.tradeOff?.budget || prediction.sharding !== 'None')
       ? [row('sharding', shardingText(prediction))]
@@ -176,7 +173,7 @@ function excludedMemory({ engine, gpu, readAheadBytes }: Prediction): string[] {
 }
 
 export function predictionEvent(prediction: Prediction, keep = 0, minimum?: MinimumSize): object {
-  const { name, settings, engine, peakBytes, baseBytes, stockPeakBytes, scaling, ...others } = prediction;
+  const { name, settings, engine, peakBytes, baseBytes, scaling, ...others } = prediction;
   const { allocatedBytes, reusedBytes, readAheadBytes, memoryAccount, hostBytes: _, ...rest } = others;
   return {
     event: 'planned',
@@ -190,7 +187,6 @@ export function predictionEvent(prediction: Prediction, keep = 0, minimum?: Mini
       allocatedBytes,
       plannedReuseBytes: reusedBytes,
       readAheadBytes,
-      stockPeakBytes,
       ...(memoryAccount && { account: memoryAccount }),
       podRequestBytes: podRequestBytes(prediction),
     },

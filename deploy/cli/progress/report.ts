@@ -3,11 +3,11 @@ import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import type { FinalReport } from '@hayate/crds/worker-config.ts';
 import { formatBytes, formatMetrics, formatPercent, formatRate, formatSeconds, quoted } from '@hayate/worker/format.ts';
 import { reportUrl } from '@hayate/worker/inspect/model.ts';
+import { delayCauseLabels } from '../delay-causes.ts';
 import { count, memoryRequest, sentencesOf, shellQuote } from '../format.ts';
 import { sharedVolume } from '../run-directory.ts';
 import type { FollowedJob } from './follow.ts';
 import { failureSummary, isFinished, type JobState, lastRootCause, unrecoverableFailure } from './job-state.ts';
-import { slowdownOf, slowdownText } from './slowdown.ts';
 import { networkText } from './view.ts';
 
 /** The result of a job. `seconds` counts from the job's creation. `ranks` holds the final reports in rank order. */
@@ -174,30 +174,49 @@ function communicationRows(first: FinalReport, ranks: readonly FinalReport[]): s
   const { steps, seconds } = first.trained;
   const share = seconds > 0 ? ` (${formatPercent(exposed / seconds)} of the time)` : '';
   const perStep = formatSeconds(exposed / Math.max(1, steps));
-  const slowdown = slowdownOf(ranks);
+  const { limits } = first.communication;
   return [
     row('all-reduce', `${sent.join(', ')} (rank 0)`),
     row('', `${perStep} exposed communication per step${share}, slowest rank`),
-    ...(slowdown === undefined ? [] : [row('', slowdownText(slowdown))]),
+    ...(limits === undefined ? [] : [row('', slowdownText(limits))]),
     ...(network?.nodes === undefined ? [] : [row('network', networkText(network))]),
     ...sentencesOf(network?.advice).map((sentence, at) => row(at === 0 ? 'advice' : '', sentence)),
   ];
 }
 
+type Limits = NonNullable<FinalReport['communication']['limits']>;
+
+/** The time of the last recorded step, divided by its lower bound. */
+function slowdownOf({ stepLowerBoundSeconds, causes = {} }: Limits): number {
+  const delaySeconds = Object.values(causes).reduce((sum, seconds) => sum + seconds, 0);
+  return 1 + delaySeconds / stepLowerBoundSeconds;
+}
+
+function slowdownText(limits: Limits): string {
+  const ratio = slowdownOf(limits);
+  if (ratio < 1.01) return 'the last recorded step was within 1 % of its lower bound';
+  const delays = Object.entries(delayCauseLabels).map(([cause, label]) => ({
+    label,
+    seconds: limits.causes?.[cause] ?? 0,
+  }));
+  const largest = delays.toSorted((a, b) => b.seconds - a.seconds)[0]!;
+  return `the last recorded step took ${ratio.toFixed(2)} times its lower bound; main cause: ${largest.label}`;
+}
+
 function memoryRows(first: FinalReport, ranks: readonly FinalReport[]): string[] {
-  const { predictedPeakBytes, stockPeakBytes } = first.memory;
+  const { predictedPeakBytes, withoutRecyclingBytes = 0 } = first.memory;
   const measured = Math.max(...ranks.map((r) => r.memory.measuredPeakBytes));
   const comparison =
     measured === predictedPeakBytes
       ? 'exactly as planned'
       : `planned ${first.device === 'gpu' ? 'at most ' : ''}${formatBytes(predictedPeakBytes)}`;
   const host = hostMemory(ranks);
-  const saved = measured < stockPeakBytes ? `: ${formatPercent(1 - measured / stockPeakBytes)} saved` : '';
-  const stock = stockPeakBytes > 0 ? `would need ${formatBytes(stockPeakBytes)}${saved}` : 'cannot train this model';
+  const saved = formatPercent(1 - measured / withoutRecyclingBytes);
+  const saving = `without memory recycling, at least ${formatBytes(withoutRecyclingBytes)}: ${saved} saved`;
   return [
     row('memory', `${formatBytes(measured)} peak, ${comparison}`),
     ...deviceRow(ranks, predictedPeakBytes),
-    ...(first.engine === 'xla' ? [] : [row('', `stock TensorFlow.js ${stock}`)]),
+    ...(measured < withoutRecyclingBytes ? [row('', saving)] : []),
     ...(host
       ? [
           row(
@@ -330,7 +349,7 @@ export function finishedEvent(result: JobResult): object {
     ranks: ranks.map((r) => ({ rank: r.rank, weightsDigest: r.weightsDigest })),
     communication: {
       network: first?.communication.network ?? null,
-      slowdown: slowdownOf(ranks)?.ratio ?? null,
+      slowdown: first?.communication.limits ? slowdownOf(first.communication.limits) : null,
       bytesByCollective: first?.communication.bytesByCollective ?? {},
       bucketsByCollective: first?.communication.bucketsByCollective ?? {},
       exposedSeconds: largest((r) => r.communication.exposedSeconds),
@@ -339,7 +358,7 @@ export function finishedEvent(result: JobResult): object {
     memory: {
       predictedPeakBytes: largest((r) => r.memory.predictedPeakBytes),
       measuredPeakBytes: largest((r) => r.memory.measuredPeakBytes),
-      stockPeakBytes: largest((r) => r.memory.stockPeakBytes),
+      withoutRecyclingBytes: first?.memory.withoutRecyclingBytes ?? null,
       devicePeakBytes: devicePeakBytes(ranks) ?? null,
       host: hostMemory(ranks) ?? null,
     },

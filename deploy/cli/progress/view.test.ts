@@ -213,7 +213,7 @@ const rank = (number: number, more: Partial<FinalReport> = {}): FinalReport => (
     exposedSeconds: 4 + number,
     reasons: ['bucket 0: one-shot, since it is small'],
   },
-  memory: { predictedPeakBytes: 6_962_544, measuredPeakBytes: 6_962_544, stockPeakBytes: 18_664_652 },
+  memory: { predictedPeakBytes: 6_962_544, measuredPeakBytes: 6_962_544, withoutRecyclingBytes: 18_664_652 },
   ...more,
 });
 const succeeded = observeJob(running, job({ phase: 'Succeeded', attempt: 1 })).state;
@@ -236,7 +236,7 @@ describe('reportLines', () => {
       '  all-reduce  one-shot 36.2 MiB in 2 buckets (rank 0)',
       '              17.5 ms exposed communication per step (17.5 % of the time), slowest rank',
       '  memory      6.64 MiB peak, exactly as planned',
-      '              stock TensorFlow.js would need 17.8 MiB: 62.7 % saved',
+      '              without memory recycling, at least 17.8 MiB: 62.7 % saved',
       '  restarts    none',
     ]);
   });
@@ -257,9 +257,9 @@ describe('reportLines', () => {
     );
   });
 
-  it('claims no saving if stock TensorFlow.js would need less memory', () => {
-    const memory = { predictedPeakBytes: 2048, measuredPeakBytes: 2048, stockPeakBytes: 1024 };
-    assert.match(reportLines(result({ ranks: [rank(0, { memory })] })).join('\n'), /would need 1\.00 KiB\n/);
+  it('claims no saving if the job needed more than its plan would without recycling', () => {
+    const memory = { predictedPeakBytes: 2048, measuredPeakBytes: 2048, withoutRecyclingBytes: 1024 };
+    assert.doesNotMatch(reportLines(result({ ranks: [rank(0, { memory })] })).join('\n'), /recycling/);
   });
 
   it('flags diverged weights, missing reports and unplanned memory', () => {
@@ -267,12 +267,12 @@ describe('reportLines', () => {
     assert.match(differ, /weights {5}DIFFER between ranks: rank 0 13703473a104, rank 1 ffff/);
     const missing = reportLines(result({ ranks: [rank(0)] })).join('\n');
     assert.match(missing, /the same on 1 of 4 ranks; the others left no report/);
-    const memory = { predictedPeakBytes: 1024, measuredPeakBytes: 2048, stockPeakBytes: 4096 };
+    const memory = { predictedPeakBytes: 1024, measuredPeakBytes: 2048, withoutRecyclingBytes: 4096 };
     assert.match(reportLines(result({ ranks: [rank(0, { memory })] })).join('\n'), /2\.00 KiB peak, planned 1\.00 KiB/);
   });
 
   it('shows GPU memory and precision', () => {
-    const memory = { predictedPeakBytes: 1000, measuredPeakBytes: 1000, stockPeakBytes: 4096 };
+    const memory = { predictedPeakBytes: 1000, measuredPeakBytes: 1000, withoutRecyclingBytes: 4096 };
     const onGpu = (number: number, devicePeakBytes: number) =>
       rank(number, { engine: 'xla', device: 'gpu', precision: 'tf32', memory: { ...memory, devicePeakBytes } });
     const printed = reportLines(result({ ranks: [onGpu(0, 1050), onGpu(1, 1100)] })).join('\n');
@@ -325,11 +325,16 @@ describe('reportLines', () => {
     ]);
   });
 
-  it('compares the step time with the lower bound if all ranks report it', () => {
-    const limits = { stepLowerBoundSeconds: 0.1 };
-    const communication = { ...rank(0).communication, limits };
-    const ranks = [rank(0, { trained: { steps: 100, seconds: 12, dataSeconds: 0 }, communication })];
-    assert.match(reportLines(result({ ranks })).join('\n'), /slowest rank\n +steps took 1\.20 times/);
+  it('compares the last recorded step with its lower bound, and names the largest cause', () => {
+    const printed = (causes: Record<string, number>) => {
+      const communication = { ...rank(0).communication, limits: { stepLowerBoundSeconds: 0.1, causes } };
+      return reportLines(result({ ranks: [rank(0, { communication }), rank(1)] })).join('\n');
+    };
+    assert.match(
+      printed({ copies: 0.001, straggler: 0.018, other: 0.001 }),
+      /slowest rank\n +the last recorded step took 1\.20 times its lower bound; main cause: straggler rank/,
+    );
+    assert.match(printed({ other: 0.0005 }), /within 1 % of its lower bound/);
   });
 });
 
@@ -407,7 +412,7 @@ describe('finishedEvent', () => {
       memory: {
         predictedPeakBytes: 6_962_544,
         measuredPeakBytes: 6_962_544,
-        stockPeakBytes: 18_664_652,
+        withoutRecyclingBytes: 18_664_652,
         devicePeakBytes: null,
         host: null,
       },

@@ -14,7 +14,7 @@ describe('final reports in pod logs', () => {
     seconds: 1,
     trained: { steps: 1, seconds: 1, dataSeconds: 0 },
     communication: { bytesByCollective: {}, bucketsByCollective: {}, exposedSeconds: 0, reasons: [] },
-    memory: { predictedPeakBytes: 1, measuredPeakBytes: 1, stockPeakBytes: 1 },
+    memory: { predictedPeakBytes: 1, measuredPeakBytes: 1, withoutRecyclingBytes: 1 },
   });
 
   it('are found for every rank of multi-process workers, in any order', async () => {

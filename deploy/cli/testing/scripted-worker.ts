@@ -46,7 +46,7 @@ const timer = setInterval(() => {
     trained: { steps: step, seconds: step * 0.02, dataSeconds: 0 },
     communication: { bytesByCollective: { 'one-shot': 2048 }, bucketsByCollective: { 'one-shot': 2 },
       exposedSeconds: 0.01, reasons: ['two small tensors: one-shot'] },
-    memory: { predictedPeakBytes: 1024, measuredPeakBytes: 1024, stockPeakBytes: 4096 } }));
+    memory: { predictedPeakBytes: 1024, measuredPeakBytes: 1024, withoutRecyclingBytes: 4096 } }));
   process.exit(0);
 }, 20);
 `;

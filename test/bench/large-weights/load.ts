@@ -31,7 +31,7 @@ const program: TrainingProgram = {
 };
 const engine = await openEngine('xla', xlaSettings({ device: 'cpu', precision: 'BFloat16' }));
 const training = await buildTraining({ program, parameters: {}, batchSize: 1, seed: 0, recycling: true, engine });
-const { layout, bfloat16Weights } = await describeTraining(training);
+const { layout, bfloat16Weights } = describeTraining(training);
 const weights = layout.frozen!.map((each) => ({ ...each, isBfloat16: bfloat16Weights.has(each.name) }));
 
 const bytesBefore = process.memoryUsage.rss();

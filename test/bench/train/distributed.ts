@@ -41,7 +41,6 @@ export interface DistributedOptions extends EngineSettings, ComputeOverrides {
 
 export interface DistributedResult {
   predictedPeakBytes: number;
-  work: BuiltRank['work'];
   sharding: BuiltRank['sharding'];
   parameters: number;
   operations: BuiltRank['operations'];
@@ -165,7 +164,7 @@ async function build(
     throw new Error('the ranks compiled different step plans');
   }
   const constants = { ...connected[0]!.constants, ...mergeConstants(connected.map((each) => each.constants)) };
-  const { buckets, awaitsAll, work, predictedPeakBytes, sharding, parameters, operations } = first;
+  const { buckets, awaitsAll, predictedPeakBytes, sharding, parameters, operations } = first;
   const ranksPerHost = ranksPerHostOf(options);
   const schedule = { algorithm: communication.algorithm, order: options.order ?? communication.order, deterministic };
   const plan = planAllReduce({
@@ -177,7 +176,7 @@ async function build(
     ...schedule,
     device,
   });
-  return { plan, constants, work, predictedPeakBytes, sharding, parameters, operations };
+  return { plan, constants, predictedPeakBytes, sharding, parameters, operations };
 }
 
 async function trainOn(ranks: readonly RankProcess[], built: BuiltGroup): Promise<DistributedResult> {

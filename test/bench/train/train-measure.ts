@@ -3,7 +3,6 @@ import { type BuildRequest, buildTraining } from '../../../worker/compile/build.
 import { memoryOptionsOf, targetOf } from '../../../worker/compile/plan-target.ts';
 import type { EngineSettings } from '../../../worker/engine/engine.ts';
 import { elementsOf } from '../../../worker/engine/tensor.ts';
-import { stockPeakBytes } from '../../../worker/graph/stock/stock.ts';
 import { median } from '../document.ts';
 import { openBenchEngine } from '../engine-options.ts';
 import { maxWasmBytes, type trainingOf } from '../models.ts';
@@ -42,7 +41,7 @@ export interface Measured {
   exposedSeconds: readonly number[];
   /** Wall time of the timed steps divided by their number. */
   windowSeconds: number;
-  /** Peak live bytes per step, predicted by the memory plan or, for stock engines, from shapes. */
+  /** Peak live bytes per step, predicted by the memory plan. `stock` has no plan, and repeats its measured peak. */
   predictedPeakBytes: number;
   /** Peak live bytes counted by the engine; null if it has no counter. */
   measuredPeakBytes: number | null;
@@ -124,12 +123,10 @@ async function ours(options: TrainOptions, name: 'wasm' | 'xla'): Promise<Measur
 }
 
 async function stock(options: TrainOptions): Promise<Measured> {
-  const predictedPeakBytes = await stockPeakBytes(options);
-  checkWasmLimit(predictedPeakBytes);
   const { seconds, peakBytes } = await runStock(options);
   const windowSeconds = seconds.reduce((sum, each) => sum + each, 0) / seconds.length;
   const none = { allocatorPeakBytes: null, allocatorReservedBytes: null };
-  const peaks = { predictedPeakBytes, measuredPeakBytes: peakBytes, ...none };
+  const peaks = { predictedPeakBytes: peakBytes, measuredPeakBytes: peakBytes, ...none };
   return { seconds, exposedSeconds: [0], windowSeconds, ...peaks };
 }
 

@@ -50,13 +50,12 @@ async function build({ config, engine, settings, overrides, compiles }: Command<
     onFailure: failure.fail,
   });
   built = await compute.build({ config, engine, settings, engineWarnings: [] });
-  const { buckets, awaitsAll, work, planHash, predictedPeakBytes, device, sharding, parameters, operations } = built;
+  const { buckets, awaitsAll, planHash, predictedPeakBytes, device, sharding, parameters, operations } = built;
   return {
     kind: 'built',
     built: {
       buckets,
       awaitsAll,
-      work,
       planHash,
       predictedPeakBytes,
       sharding,

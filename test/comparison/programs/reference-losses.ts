@@ -1,7 +1,7 @@
-import '../../../worker/engine/tfjs/cpu.ts';
+import '../../../worker/engine/testing/reference-engine.ts';
 import { type Tensor, tf } from '../../../worker/engine/tf.ts';
 import { buildModel } from '../../../worker/graph/model.ts';
-import { stockLossOf } from '../../../worker/graph/stock/stock-loss.ts';
+import { stockLossOf } from '../../../worker/graph/testing/stock-loss.ts';
 import type { Batch, BatchData, TrainingProgram } from '../../../worker/program/define.ts';
 import { inDoublePrecision } from '../double-precision.ts';
 import { modelWeights, referenceLoop, tapeGradients } from '../reference-loop.ts';

@@ -68,7 +68,7 @@ async function trainInto(folder: string): Promise<void> {
     time: new Date().toISOString(),
     spans,
     validations,
-    memory: { ...memoryProfile(training.plan, training.graph), stockPeakBytes: 2 * training.plan.peak.bytes },
+    memory: memoryProfile(training.plan, training.graph),
   });
   await writeModel(folder, model, [...defaultFormats(model), 'page'], defaultStorage);
 }

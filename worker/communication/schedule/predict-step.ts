@@ -162,12 +162,3 @@ export function lowerBoundForLink(
     betweenSeconds,
   );
 }
-
-/** Rescales the `gradientBytes` of each layer from float32 to the smallest element type of the `buckets`. */
-export function withGradientType(
-  layers: readonly Layer[],
-  buckets: readonly Pick<ScheduledBucket, 'elementBytes'>[],
-): Layer[] {
-  const share = Math.min(4, ...buckets.map(({ elementBytes = 4 }) => elementBytes)) / 4;
-  return layers.map((layer) => ({ ...layer, gradientBytes: share * layer.gradientBytes }));
-}

@@ -100,15 +100,6 @@ export class ShardingSearch {
     return best;
   }
 
-  /** For an unsharded strategy, returns the best sharded candidate, and vice versa. Undefined if no candidate fits. */
-  async alternativeTo({ sharding }: Strategy, budgetBytes: number): Promise<Candidate | undefined> {
-    const isUnsharded = sharding === 'None';
-    const other = this.#options.find(({ space }) => space.sharding.includes('None') !== isUnsharded);
-    if (other === undefined || other.stateBytes > budgetBytes) return undefined;
-    const candidate = await other.search.choose(budgetBytes);
-    return candidate.deviceBytes <= budgetBytes ? candidate : undefined;
-  }
-
   async smallest(): Promise<Candidate> {
     let smallest: Candidate | undefined;
     for (const { search, stateBytes } of this.#options.toReversed()) {

@@ -6,7 +6,7 @@ import { customKernels, runKernel } from '../tfjs/kernels/table.ts';
 import { type Allocation, ShapeBackend } from '../tfjs/metered-wasm.ts';
 import { loadWasmModule, WasmDevice } from '../tfjs/wasm.ts';
 
-import '../tfjs/cpu.ts';
+import '@tensorflow/tfjs-backend-cpu';
 
 /** Observes a program that runs on a {@link CaptureBackend}. */
 export interface Recorder {
@@ -39,9 +39,12 @@ export class CaptureBackend extends ShapeBackend {
 
   record<T>(recorder: Recorder, body: () => T): T {
     this.#recorder = recorder;
+    // `setBackend` need not be awaited, because it switches to both of these backends synchronously.
+    void tf.setBackend('hayate-capture');
     try {
-      return onBackend('hayate-capture', body);
+      return body();
     } finally {
+      void tf.setBackend('cpu');
       this.#recorder = undefined;
     }
   }
@@ -87,22 +90,17 @@ export class CaptureBackend extends ShapeBackend {
   }
 }
 
-let backends: Promise<{ capture: CaptureBackend; stock: ShapeBackend }> | undefined;
+let registered: Promise<CaptureBackend> | undefined;
 
-/**
- * Returns two backends that compute only shapes, and registers them once per process. `capture` reports kernel calls to
- * a {@link Recorder}. `stock` counts the memory that unmodified TensorFlow.js would need on its WASM backend.
- */
-export function shapeBackends(): Promise<{ capture: CaptureBackend; stock: ShapeBackend }> {
-  backends ??= loadWasmModule().then(() => {
+/** Returns the backend that traces programs, and registers it once per process. */
+export function captureBackend(): Promise<CaptureBackend> {
+  registered ??= loadWasmModule().then(() => {
     const capture = new CaptureBackend();
-    const stock = new WasmDevice(new ShapeBackend());
     registerWasmLike('hayate-capture', capture, (...call) => capture.reportKernel(...call));
-    registerWasmLike('hayate-stock', stock.backend, (...call) => runKernel(stock, ...call));
     void tf.setBackend('cpu');
-    return { capture, stock: stock.backend as ShapeBackend };
+    return capture;
   });
-  return backends;
+  return registered;
 }
 
 /** Registers a TensorFlow.js backend that has all WASM kernels and the attention kernels. Each kernel calls `run`. */
@@ -114,18 +112,5 @@ export function registerWasmLike(backendName: string, backend: tf.KernelBackend,
     const kernelFunc: tf.KernelFunc = ({ inputs, attrs }) =>
       run(kernelName, Array.isArray(inputs) ? { tensors: inputs } : inputs, attrs ?? {});
     tf.registerKernel({ kernelName, backendName, kernelFunc });
-  }
-}
-
-/**
- * Runs `body` on one of the {@link shapeBackends}. `setBackend` need not be awaited, because it switches to these
- * backends synchronously. Do not pass `wasm` here: TensorFlow.js would drop the kernel wrappers of tfjs/wasm.ts.
- */
-export function onBackend<T>(name: 'hayate-capture' | 'hayate-stock', body: () => T): T {
-  void tf.setBackend(name);
-  try {
-    return body();
-  } finally {
-    void tf.setBackend('cpu');
   }
 }

@@ -18,7 +18,7 @@ export type Kernels<On = Device> = Readonly<Record<string, (device: On, inputs: 
 
 /** Gives custom kernels access to a TensorFlow.js backend. It counts allocated bytes and offers zero-copy views. */
 export abstract class Device {
-  abstract readonly name: 'wasm' | 'cpu' | 'node';
+  abstract readonly name: 'wasm' | 'node';
   abstract readonly backend: KernelBackend;
   abstract readonly meter: ByteMeter;
   /** False in a dry run: kernels allocate as usual, but must not read or write tensor data. */

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { override } from '../override.ts';
-import './cpu.ts';
+import '@tensorflow/tfjs-backend-cpu';
 import { generator } from '../random.ts';
 import { tf } from '../tf.ts';
 import { withLargeWeights } from './large-weights.ts';

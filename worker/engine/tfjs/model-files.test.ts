@@ -3,7 +3,7 @@ import { mkdtemp, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
-import './cpu.ts';
+import '@tensorflow/tfjs-backend-cpu';
 import { tf } from '../tf.ts';
 
 describe('tf.loadLayersModel', () => {

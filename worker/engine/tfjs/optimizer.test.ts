@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { shapeBackends } from '../capture/capture-backend.ts';
+import { captureBackend } from '../capture/capture-backend.ts';
 import { generator } from '../random.ts';
 import { tf } from '../tf.ts';
 import { type OptimizerStep, slotNamesOf } from '../updates.ts';
@@ -36,7 +36,7 @@ const cases = {
 
 describe('applyUpdate', () => {
   before(async () => {
-    await shapeBackends();
+    await captureBackend();
   });
 
   for (const [name, { ours, stock }] of Object.entries(cases)) {

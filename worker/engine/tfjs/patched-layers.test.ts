@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import './cpu.ts';
+import '@tensorflow/tfjs-backend-cpu';
 import { type Tensor, tf } from '../tf.ts';
 
 describe('dropout with a seed', () => {

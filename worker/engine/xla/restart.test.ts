@@ -1,11 +1,12 @@
 import assert from 'node:assert/strict';
+import { modelNamed } from '../../../test/bench/models.ts';
 import { encodeCheckpoint } from '../../checkpoint/format.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { decodeState } from '../../checkpoint/testing/decode-state.ts';
 import { digestState } from '../../checkpoint/testing/digest-state.ts';
 import { buildTraining } from '../../compile/build.ts';
 import { initialState } from '../../compile/testing/initial-state.ts';
-import { loadBuiltin } from '../../program/load.ts';
+import { loadProgram } from '../../program/load.ts';
 import { parseParameters } from '../../program/parameters.ts';
 import type { FromCompute } from '../../rank/compute/messages.ts';
 import { singleRankReducer } from '../../step/gradient-reducer.ts';
@@ -16,7 +17,7 @@ const steps = 6;
 
 /** Trains on a new engine, from scratch or from a checkpoint. */
 async function train(from?: TrainingState) {
-  const program = await loadBuiltin('alexnet');
+  const program = await loadProgram(modelNamed('alexnet').source, process.cwd());
   const parameters = parseParameters(program, { imageSize: 67, width: 1 / 16, classes: 10 });
   const engine = await openTestEngine('xla');
   const training = await buildTraining({

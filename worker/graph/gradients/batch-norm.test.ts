@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import type { Engine } from '../../engine/engine.ts';
 import { openEngine } from '../../engine/open.ts';
 import { generator } from '../../engine/random.ts';
+import { referenceEngine } from '../../engine/testing/reference-engine.ts';
 import { type Tensor, type Tf, tf } from '../../engine/tf.ts';
 import type { TrainingProgram } from '../../program/define.ts';
 import { captureEvaluation, captureTraining } from '../capture.ts';
@@ -123,7 +124,10 @@ describe('batch normalization in training', () => {
     const feeds = feedsOf(graph, 9);
     const { loss: stockLoss, tensors } = await stockStep(start, feeds);
     for (const name of ['wasm', 'cpu'] as const) {
-      const { loss, localGradients } = runGraph(await openEngine(name), graph, { variables, feeds });
+      const { loss, localGradients } = runGraph(name === 'cpu' ? referenceEngine() : await openEngine(name), graph, {
+        variables,
+        feeds,
+      });
       near([loss!], [stockLoss], 1e-5, `${name}: loss`);
       for (const variable of graph.variables) {
         near(localGradients[variable.index]!, tensors[tail(variable.name)]!, 2e-5, `${name}: ${variable.name}`);

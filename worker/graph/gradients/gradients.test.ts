@@ -1,13 +1,14 @@
 import assert from 'node:assert/strict';
-import { shapeBackends } from '../../engine/capture/capture-backend.ts';
+import { captureBackend } from '../../engine/capture/capture-backend.ts';
 import { openEngine } from '../../engine/open.ts';
 import { generator } from '../../engine/random.ts';
+import { referenceEngine } from '../../engine/testing/reference-engine.ts';
 import { type LayersModel, type Tensor, type Tf, tf } from '../../engine/tf.ts';
 import type { LossFunction, LossName, TrainingProgram } from '../../program/define.ts';
 import { captureTraining } from '../capture.ts';
 import type { Graph } from '../graph.ts';
-import { stockLossOf } from '../stock/stock-loss.ts';
 import { runGraph } from '../testing/run-graph.ts';
+import { stockLossOf } from '../testing/stock-loss.ts';
 
 type Model = TrainingProgram['model'];
 
@@ -299,12 +300,12 @@ function distance(a: ArrayLike<number>, b: ArrayLike<number>): number {
 describe('gradients of captured programs', () => {
   for (const [name, subject] of Object.entries(cases)) {
     it(`match the TensorFlow.js tape for ${name}`, async () => {
-      await shapeBackends();
+      await captureBackend();
       const { graph, initial } = await captureTraining({ program: subject, parameters: {}, batchSize, seed: 7 });
       const feeds = batchFor(graph, name, generator(11));
       const stock = await stockGradients(subject, graph, initial, feeds);
       for (const engineName of ['wasm', 'cpu'] as const) {
-        const engine = await openEngine(engineName);
+        const engine = engineName === 'cpu' ? referenceEngine() : await openEngine(engineName);
         const run = runGraph(engine, graph, { variables: initial, feeds });
         assert.ok(
           Math.abs(run.loss! - stock.loss) < 1e-4 * Math.max(1, Math.abs(stock.loss)),

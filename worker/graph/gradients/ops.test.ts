@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { Tensor4D } from '@tensorflow/tfjs-core';
-import { shapeBackends } from '../../engine/capture/capture-backend.ts';
+import { captureBackend } from '../../engine/capture/capture-backend.ts';
 import { openTestEngine, testEngines } from '../../engine/testing/test-engines.ts';
 import { type Tensor, tf } from '../../engine/tf.ts';
 import type { TrainingProgram } from '../../program/define.ts';
@@ -313,7 +313,7 @@ for (const name of testEngines) {
   describe(`TensorFlow.js ops in a program on the ${name} engine${name === 'wasm' ? '' : ' @native'}`, () => {
     for (const [what, subject] of Object.entries(cases)) {
       it(`match the reference values and gradients for ${what}`, async () => {
-        await shapeBackends();
+        await captureBackend();
         const shape = [2, ...subject.shape];
         const numbers = (from: number) =>
           Float32Array.from({ length: tf.util.sizeFromShape(shape) }, (_, at) => 2 * Math.sin(from + 2.3 * at));

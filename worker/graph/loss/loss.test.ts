@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
-import { shapeBackends } from '../../engine/capture/capture-backend.ts';
+import { captureBackend } from '../../engine/capture/capture-backend.ts';
 import { generator } from '../../engine/random.ts';
 import { type Tensor, tf } from '../../engine/tf.ts';
 import type { Batch, Loss, LossFunction, LossName, TrainingProgram } from '../../program/define.ts';
 import { captureTraining } from '../capture.ts';
-import { stockLossOf } from '../stock/stock-loss.ts';
+import { stockLossOf } from '../testing/stock-loss.ts';
 
 const [rows, classes] = [5, 3];
 const random = generator(7);
@@ -25,7 +25,7 @@ const near = (actual: number, expected: number) =>
 
 describe('built-in losses', () => {
   before(async () => {
-    await shapeBackends(); // also selects the TensorFlow.js CPU backend
+    await captureBackend(); // also selects the TensorFlow.js CPU backend
   });
   const y = Float32Array.from({ length: rows * classes }, () => 0.1 + 0.8 * random());
   const labels = Float32Array.from([0, 2, 1, 1, 0]);

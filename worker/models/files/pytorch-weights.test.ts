@@ -5,7 +5,7 @@ import type { StateTensor } from '../../graph/saved-model.ts';
 import { pytorchWeight, withRecurrentKernels } from './pytorch-weights.ts';
 import { materialize } from './testing/materialize.ts';
 
-import '../../engine/tfjs/cpu.ts';
+import '@tensorflow/tfjs-backend-cpu';
 
 const numbers = (...shape: number[]) =>
   Float32Array.from({ length: shape.reduce((product, size) => product * size, 1) }, (_, at) => ((at % 7) - 3) / 4);

@@ -20,7 +20,7 @@ import { matchMessages, matchWeights } from './initial-weights.ts';
 import { readWeights } from './read-weights.ts';
 import { materialize } from './testing/materialize.ts';
 
-import '../../engine/tfjs/cpu.ts';
+import '@tensorflow/tfjs-backend-cpu';
 
 const loadWeights = async (source: string, directory: string) =>
   await Array.fromAsync(await readWeights(source, directory), materialize);

@@ -12,7 +12,7 @@ import { loadReads, planReads } from './sharded-reading.ts';
 import type { SourceTensor } from './source-tensor.ts';
 import { concatenated } from './weight-edits.ts';
 
-import '../../engine/tfjs/cpu.ts';
+import '@tensorflow/tfjs-backend-cpu';
 
 const size = fc.integer({ min: 1, max: 6 });
 const tensors = fc.array(

@@ -196,7 +196,7 @@ describe('fromPretrained', function () {
 
 describe('fromConfig', () => {
   it('builds a model with LoRA that TensorFlow.js saves and loads', async () => {
-    await openEngine('cpu');
+    await openEngine('wasm');
     const sizes = { vocab_size: 9, hidden_size: 4, intermediate_size: 6, num_hidden_layers: 1, num_attention_heads: 2 };
     const lora = { targetModules: ['v_proj', 'up_proj'] };
     const model = fromConfig({ model_type: 'llama', ...sizes }).build(tf, { sequenceLength: 4, lora });

@@ -207,7 +207,7 @@ class Compute {
     this.#built = { training: compiled, config, steps: totalSteps(training, compiled.data.samples) };
     this.#base = new BaseWeights(compiled);
     const { allReduce } = compiled.request.engine;
-    const built = await describeTraining(compiled);
+    const built = describeTraining(compiled);
     const fingerprint = data && (await fingerprinting);
     if (fingerprint?.randomnessProblem !== undefined)
       this.#post({ kind: 'warning', reason: 'UnseededData', message: fingerprint.randomnessProblem });
@@ -240,7 +240,7 @@ class Compute {
       hasCallbacks: loaded.callbacks !== undefined,
       savesBest: (loaded.validation?.everySteps ?? loaded.validation?.everyEpochs) !== undefined,
       ...(compiled.validation && { monitor: compiled.validation.monitor }),
-      ...(config.rank === 0 && rank0Info(compiled, built)),
+      ...(config.rank === 0 && rank0Info(compiled)),
       ...((config.rank === 0 || hasShardedWeights(built.layout)) && initialWeightsOf(compiled)),
       ...(allReduce !== undefined && worldSize > 1 && { device: describeDevice(allReduce, config.rank) }),
     });
@@ -392,15 +392,12 @@ function readData(
 }
 
 /** Build info that only rank 0 needs, for checkpoints and reports. */
-function rank0Info(
-  { model, plan, graph, optimizer }: CompiledTraining,
-  { stockPeakBytes }: BuildSummary,
-): Partial<BuildSummary> {
+function rank0Info({ model, plan, graph, optimizer }: CompiledTraining): Partial<BuildSummary> {
   return {
     model,
     optimizer: describeOptimizer(optimizer),
     layerNames: layerNames(graph),
-    stepMemory: { ...memoryProfile(plan, graph), stockPeakBytes },
+    stepMemory: memoryProfile(plan, graph),
   };
 }
 

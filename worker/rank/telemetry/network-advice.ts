@@ -4,28 +4,27 @@ import { nodeBitsPerSecond } from '../../communication/schedule/cost.ts';
 import { computeSecondsOf } from '../../communication/schedule/predict-step.ts';
 import { secondsIn } from '../../communication/timeline/delay-breakdown.ts';
 import { type RecordedStep, withMeasuredTimes } from '../../communication/timeline/recorded-step.ts';
-import { isBetter } from '../../compile/budget/estimate.ts';
-import type { BuildSummary, ComparedPlan } from '../../compile/summary.ts';
-import { remediesOf, timeOfUpdate } from '../../compile/update-operations.ts';
+import type { BuildSummary } from '../../compile/summary.ts';
+import { remediesOf } from '../../compile/update-operations.ts';
 import { formatBitRate } from '../../format.ts';
 import type { DeviceSchedule } from '../../step/gradient-reducer.ts';
 
-/** Returns advice if `memory.sharding: Auto` would have chosen another strategy at the measured bandwidth. */
+/** A measured bandwidth within this factor of the assumed one is not reported, since one measurement is noisy. */
+const toleratedBandwidthFactor = 2;
+
+/** Returns advice if `memory.sharding: Auto` assumed a network that is much faster or slower than the measured one. */
 export function bandwidthAdvice(
-  { shardingComparison }: Pick<BuildSummary, 'shardingComparison'>,
+  { plannedBitsPerSecond }: Pick<BuildSummary, 'plannedBitsPerSecond'>,
   { plan, constants }: DeviceSchedule,
 ): string | undefined {
-  if (shardingComparison === undefined) return undefined;
+  if (plannedBitsPerSecond === undefined || plan.worldSize <= plan.ranksPerHost) return undefined;
   const bitsPerSecond = nodeBitsPerSecond(constants, plan);
-  const machine = { ...shardingComparison.machine, link: { ...shardingComparison.machine.link, bitsPerSecond } };
-  const onMeasuredLink = ({ candidate, terms }: ComparedPlan) => ({ ...candidate, ...timeOfUpdate(terms, machine) });
-  const chosen = onMeasuredLink(shardingComparison.chosen);
-  const other = onMeasuredLink(shardingComparison.alternative);
-  if (!isBetter(other, chosen, machine)) return undefined;
+  const ratio = bitsPerSecond / plannedBitsPerSecond;
+  if (Math.max(ratio, 1 / ratio) <= toleratedBandwidthFactor) return undefined;
   const rate = formatBitRate(bitsPerSecond);
   return (
-    `At the measured ${rate} per node, memory.sharding: Auto would choose ${other.strategy.sharding} instead of ` +
-    `${chosen.strategy.sharding}; set communication.bandwidth: ${rate.replace(' ', '')}.`
+    `memory.sharding: Auto assumed ${formatBitRate(plannedBitsPerSecond)} per node, but ${rate} were measured. ` +
+    `With communication.bandwidth: ${rate.replace(' ', '')}, it may choose a faster plan.`
   );
 }
 

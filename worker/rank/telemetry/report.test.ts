@@ -2,33 +2,25 @@ import assert from 'node:assert/strict';
 import { planBuckets } from '../../communication/schedule/buckets.ts';
 import { planAllReduce } from '../../communication/schedule/plan.ts';
 import type { Operation } from '../../communication/schedule/predict-step.ts';
-import { type Run, stepTimeBounds, unreachedStep, withAdvice, withRecorded } from './report.ts';
+import { type Run, unreachedStep, withAdvice, withRecorded } from './report.ts';
 
 const mib = 2 ** 20;
 const buckets = planBuckets([{ index: 0, layer: 1, elements: mib / 4 }], { bucketBytes: mib });
 /** 1 MiB/s and 50 ms. */
 const constants = { alphaSeconds: 0.05, overheadSeconds: 0, betaSecondsPerByte: 1 / mib, gammaSecondsPerByte: 0 };
-const trained = { steps: 10, seconds: 35 };
 
-function limits(worldSize: number, work = [{ forwardSeconds: 0.25, backwardSeconds: 0.75, gradientBytes: mib }]) {
-  const plan = planAllReduce({ buckets, worldSize, constants, order: 'Priority', algorithm: 'OneShot' });
-  return stepTimeBounds({
-    built: { work, allReducesEveryPass: true },
-    agreed: { plan, constants },
-    trained,
-    exposedSeconds: 15,
-  });
-}
-
-describe('stepTimeBounds', () => {
-  it('adds exposed communication to compute time', () => {
-    // 20 s of compute in 10 steps. The single layer's 1 MiB all-reduce cannot overlap with either pass.
-    assert.deepEqual(limits(2), { stepLowerBoundSeconds: 3 });
-  });
-
-  it('is undefined without communication', () => {
-    assert.equal(limits(1), undefined);
-    assert.equal(stepTimeBounds({ trained, exposedSeconds: 0 }), undefined);
+describe('withRecorded', () => {
+  it('compares the step with its lower bound', () => {
+    const plan = planAllReduce({ buckets, worldSize: 2, constants, order: 'Priority', algorithm: 'OneShot' });
+    const run = { rank: 0, worldSize: 2, built: { layerGradients: [mib / 4] }, agreed: { plan, constants } };
+    const intervals = [
+      { kind: 'backward', layer: 1, startMs: 0, endMs: 1500 },
+      { kind: 'wait', layer: 1, startMs: 1500, endMs: 3000 },
+      { kind: 'forward', layer: 1, startMs: 3000, endMs: 3500 },
+    ] as const;
+    const { delay } = withRecorded(run as unknown as Run, { step: 10, intervals: [...intervals], buckets: [] });
+    // The step computes for 2 s. The single layer's all-reduce takes 1 s, and cannot overlap with either pass.
+    assert.partialDeepStrictEqual(delay, { seconds: 3.5, lowerBoundSeconds: 3 });
   });
 });
 
@@ -36,7 +28,6 @@ describe('withAdvice', () => {
   /** Each step computes for a second, and every second one all-reduces for 1.05 s. */
   function adviceAfter(waitedMs: number) {
     const plan = planAllReduce({ buckets, worldSize: 2, constants, order: 'Priority', algorithm: 'OneShot' });
-    const work = [{ forwardSeconds: 0.25, backwardSeconds: 0.75, gradientBytes: mib }];
     const pass = (kind: 'forward' | 'backward' | 'between'): Operation => ({ kind, layer: 1, seconds: 7 });
     const [submit, wait] = (['submit', 'await'] as const).map((kind) => ({ kind, bucket: 0 }));
     const operations = [
@@ -48,7 +39,7 @@ describe('withAdvice', () => {
       pass('backward'),
       pass('forward'),
     ];
-    const built = { work, operations, engine: 'wasm', sharding: 'None' };
+    const built = { layerGradients: [mib / 4], operations, engine: 'wasm', sharding: 'None' };
     const run = { rank: 0, worldSize: 2, built, agreed: { plan, constants }, network: { name: 'TCP' }, settings: {} };
     const times = [
       ['backward', 750],

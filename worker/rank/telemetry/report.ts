@@ -9,8 +9,7 @@ import {
   type ValidationResult,
 } from '../../checkpoint/history.ts';
 import type { RunResult } from '../../checkpoint/result.ts';
-import { lowerBoundForLink, withGradientType } from '../../communication/schedule/predict-step.ts';
-import { delayBreakdown } from '../../communication/timeline/delay-breakdown.ts';
+import { type DelayBreakdown, delayBreakdown } from '../../communication/timeline/delay-breakdown.ts';
 import { type RecordedStep, recordedBuckets, type Timeline } from '../../communication/timeline/recorded-step.ts';
 import type { AllReducePlan, LinkConstants } from '../../communication/types.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
@@ -66,6 +65,8 @@ export interface Run {
   mlflowRun?: string;
   /** Detailed timings of a few recorded steps. Until this attempt records a step, they come from an earlier attempt. */
   timeline?: Timeline;
+  /** How the last recorded step compares with its lower bound. */
+  delay?: DelayBreakdown;
   stoppedEarly?: string;
   measuredPeakBytes: number;
   /** The device allocator's statistics after the last step. Its peak covers the whole run. */
@@ -157,6 +158,7 @@ export function withRecorded(run: Run, step: RecordedStep): Run {
   const plan = gradientPlan(agreed.plan);
   // If the timeline comes from an earlier attempt, drop its steps. They ran with a different all-reduce plan.
   const before = run.timeline?.constants === constants ? run.timeline.steps : [];
+  const gradientElementBytes = Math.min(4, ...plan.buckets.map(({ elementBytes = 4 }) => elementBytes));
   const timeline: Timeline = {
     rank,
     worldSize,
@@ -164,9 +166,9 @@ export function withRecorded(run: Run, step: RecordedStep): Run {
     order: plan.order,
     chunkBytes: plan.chunkBytes,
     constants,
-    layers: withGradientType(built.work, plan.buckets).map(({ gradientBytes }, at) => ({
+    layers: built.layerGradients.map((elements, at) => ({
       name: built.layerNames?.[at] ?? '',
-      gradientBytes,
+      gradientBytes: elements * gradientElementBytes,
     })),
     buckets: plan.buckets.map(({ layer, elements, elementBytes, phase, collective, reason }) => ({
       layer,
@@ -178,7 +180,7 @@ export function withRecorded(run: Run, step: RecordedStep): Run {
     })),
     steps: [...before, step].slice(-maxRecorded),
   };
-  return { ...run, timeline };
+  return { ...run, timeline, delay: delayBreakdown(timeline, step) };
 }
 
 /** Mean duration of recent steps, or undefined before the first step. */
@@ -272,7 +274,6 @@ export function workerReport(run: Run): WorkerReport {
   if (run.outcome !== undefined) return { ...run.outcome.report, job: run.job };
   const seconds = stepSeconds(run);
   const exposed = mean(run.recent.map(({ exposedSeconds }) => exposedSeconds));
-  const limits = stepTimeBounds(run);
   const microBatches = run.built?.microBatches ?? 1;
   return {
     job: run.job,
@@ -299,7 +300,7 @@ export function workerReport(run: Run): WorkerReport {
     ...(run.straggler && { straggler: run.straggler }),
     ...(run.network && { network: run.network }),
     ...(run.warnings && { warnings: run.warnings }),
-    ...(limits && { stepLowerBoundSeconds: limits.stepLowerBoundSeconds }),
+    ...(run.delay && { stepLowerBoundSeconds: run.delay.lowerBoundSeconds }),
     ...(run.built === undefined ? {} : { memory: memoryNow(run, run.built), sharding: run.built.sharding }),
     ...(run.checkpoint === undefined ? {} : { checkpoint: run.checkpoint }),
     ...(run.overdueCheckpointStep !== undefined && { overdueCheckpointStep: run.overdueCheckpointStep }),
@@ -324,9 +325,9 @@ export function finalReport(
 ): FinalReport {
   if (run.outcome !== undefined) return run.outcome.final;
   const buckets = run.agreed?.plan.buckets ?? [];
-  const limits = stepTimeBounds(run);
   const bucketsByCollective: Record<string, number> = {};
   for (const { collective } of buckets) bucketsByCollective[collective] = (bucketsByCollective[collective] ?? 0) + 1;
+  const { withoutRecyclingBytes } = run.built?.stepMemory ?? {};
   return {
     rank: run.rank,
     worldSize: run.worldSize,
@@ -352,7 +353,7 @@ export function finalReport(
       bytesByCollective: { ...end.bytesByCollective },
       bucketsByCollective,
       exposedSeconds: run.exposedSeconds,
-      ...(limits && { limits: { ...limits, ...(run.timeline && { causes: meanCauses(run.timeline) }) } }),
+      ...(run.delay && { limits: { stepLowerBoundSeconds: run.delay.lowerBoundSeconds, causes: run.delay.causes } }),
       reasons: [
         ...(run.built?.choices ?? []),
         ...buckets.map(({ id, collective, reason }) => `bucket ${id}: ${collective}: ${reason}`),
@@ -361,7 +362,7 @@ export function finalReport(
     memory: {
       predictedPeakBytes: run.built?.predictedPeakBytes ?? 0,
       measuredPeakBytes: run.measuredPeakBytes,
-      stockPeakBytes: run.built?.stockPeakBytes ?? 0,
+      ...(withoutRecyclingBytes !== undefined && { withoutRecyclingBytes }),
       ...(end.host && { host: end.host }),
       ...(run.deviceMemory === undefined ? {} : { devicePeakBytes: run.deviceMemory.peak }),
     },
@@ -427,43 +428,4 @@ function mean(values: readonly number[]): number | undefined {
 
 function isFinite(value: number | undefined): value is number {
   return value !== undefined && Number.isFinite(value);
-}
-
-/**
- * Computes a lower bound for the mean step time from the measured compute time and the measured network speed. Returns
- * undefined unless every pass runs an all-reduce.
- */
-export function stepTimeBounds({
-  built,
-  agreed,
-  trained,
-  exposedSeconds,
-}: Pick<Run, 'agreed' | 'exposedSeconds'> & {
-  trained: Pick<Run['trained'], 'steps' | 'seconds'>;
-  built?: Pick<BuildSummary, 'work' | 'allReducesEveryPass'>;
-}): FinalReport['communication']['limits'] {
-  if (!built?.allReducesEveryPass || agreed === undefined || trained.steps === 0 || agreed.plan.worldSize === 1) {
-    return undefined;
-  }
-  const { constants } = agreed;
-  const plan = gradientPlan(agreed.plan);
-  const computeSeconds = (trained.seconds - exposedSeconds) / trained.steps;
-  const layers = withGradientType(built.work, plan.buckets).map(
-    ({ forwardSeconds, backwardSeconds, gradientBytes }) => {
-      return {
-        forwardSeconds: forwardSeconds * computeSeconds,
-        backwardSeconds: backwardSeconds * computeSeconds,
-        gradientBytes,
-      };
-    },
-  );
-  return { stepLowerBoundSeconds: lowerBoundForLink(layers, plan, constants) };
-}
-
-/** For each cause of delay, returns the mean seconds that it added to the steps in `timeline`. */
-export function meanCauses(timeline: Timeline): Record<string, number> {
-  const gaps = timeline.steps.map((step) => Object.entries(delayBreakdown(timeline, step).causes));
-  const means: Record<string, number> = {};
-  for (const [cause, seconds] of gaps.flat()) means[cause] = (means[cause] ?? 0) + seconds / gaps.length;
-  return means;
 }

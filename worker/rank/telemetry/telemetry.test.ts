@@ -64,12 +64,10 @@ const built: BuildSummary = {
   planHash: '',
   predictedPeakBytes: 10,
   microBatches: 1,
-  stockPeakBytes: 20,
   engine: 'xla',
   parameters: 1,
   choices: [],
-  work: [],
-  allReducesEveryPass: false,
+  layerGradients: [],
   operations: [],
 };
 

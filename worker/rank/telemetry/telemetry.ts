@@ -25,7 +25,6 @@ import {
 } from '../../checkpoint/history.ts';
 import { type RunResult, redactedReport } from '../../checkpoint/result.ts';
 import { type SentBytes, sentBytes } from '../../communication/collective/sent-bytes.ts';
-import { delayBreakdown } from '../../communication/timeline/delay-breakdown.ts';
 import type { RecordedStep } from '../../communication/timeline/recorded-step.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
 import { totalSteps } from '../../data/epochs.ts';
@@ -429,7 +428,7 @@ export class Telemetry {
 
   recorded(step: RecordedStep): void {
     this.#run = withAdvice(withRecorded(this.#run, step), this.#context.config.communication);
-    if (this.#run.timeline !== undefined) this.#metrics.recorded(delayBreakdown(this.#run.timeline, step));
+    if (this.#run.delay !== undefined) this.#metrics.recorded(this.#run.delay);
   }
 
   recordStraggler(straggler: Straggler | undefined): void {

@@ -1,21 +1,7 @@
-import { rmSync } from 'node:fs';
-import { type FileHandle, open, rename } from 'node:fs/promises';
+import { type FileHandle, open } from 'node:fs/promises';
 import { StringDecoder } from 'node:string_decoder';
 
 type Stream = 'stdout' | 'stderr';
-
-/** Log rotation limits. The defaults match the Kubernetes kubelet's. */
-export interface LogLimits {
-  fileBytes: number;
-  files: number;
-}
-
-export const defaultLimits: LogLimits = { fileBytes: 10 * 2 ** 20, files: 5 };
-
-/** Files of a log, the newest first: `<path>`, `<path>.1`, `<path>.2`, … */
-export function logFiles(path: string, files = defaultLimits.files): string[] {
-  return Array.from({ length: files }, (_, age) => (age === 0 ? path : `${path}.${age}`));
-}
 
 const maxLineLength = 65_536;
 /** Reading the container's output pauses while more than this many characters wait to be written. */
@@ -23,28 +9,25 @@ const maxWaiting = 65_536;
 
 /**
  * Writes a pod's log in the CRI format: `<RFC 3339 time> <stdout|stderr> <F|P> <text>`. P marks a partial line. A line
- * is partial if it exceeds 64 KiB or has no newline at exit. Full log files are rotated.
+ * is partial if it exceeds 64 KiB or has no newline at exit. The file is never rotated, so it keeps the whole run.
  */
 export class LogWriter {
   readonly #path: string;
   readonly #now: () => number;
   readonly #onProblem: (message: string) => void;
-  readonly #limits: LogLimits;
   readonly #pending: Record<Stream, string> = { stdout: '', stderr: '' };
   /** Each stream has a stateful decoder, because a UTF-8 character may be split across two chunks. */
   readonly #decoders = { stdout: new StringDecoder('utf8'), stderr: new StringDecoder('utf8') };
   #waiting = '';
   #writing: Promise<void> | undefined;
   #file: FileHandle | undefined;
-  #fileBytes = 0;
   #failed = false;
 
   /** `onProblem` is called if the log can no longer be written. The pod keeps running, and its output is dropped. */
-  constructor(path: string, now: () => number, onProblem: (message: string) => void, limits = defaultLimits) {
+  constructor(path: string, now: () => number, onProblem: (message: string) => void) {
     this.#path = path;
     this.#now = now;
     this.#onProblem = onProblem;
-    this.#limits = limits;
   }
 
   /** Appends output. Returns false if the caller should wait for {@link drained}. */
@@ -95,28 +78,11 @@ export class LogWriter {
         const text = this.#waiting;
         this.#waiting = '';
         await this.#file.appendFile(text);
-        this.#fileBytes += Buffer.byteLength(text);
-        if (this.#fileBytes >= this.#limits.fileBytes) await this.#rotate(this.#file);
       }
     } catch (error) {
       this.#failed = true;
       this.#waiting = '';
       this.#onProblem(diskProblem(this.#path, error as NodeJS.ErrnoException));
-    }
-  }
-
-  async #rotate(full: FileHandle): Promise<void> {
-    await full.close();
-    this.#file = undefined;
-    this.#fileBytes = 0;
-    const [oldest = '', ...others] = logFiles(this.#path, this.#limits.files).reverse();
-    rmSync(oldest, { force: true });
-    let free = oldest;
-    for (const file of others) {
-      await rename(file, free).catch((error: NodeJS.ErrnoException) => {
-        if (error.code !== 'ENOENT') throw error;
-      });
-      free = file;
     }
   }
 }

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { LogWriter } from './logs.ts';
@@ -115,32 +115,27 @@ describe('pod logs', () => {
     assert.match(problems[1] ?? '', /directory could not be written: ENOENT/);
   });
 
-  it('keep only the newest files, and are read and followed across them without a gap', async () => {
-    const limits = { fileBytes: 2000, files: 5 };
-    const small = new LogWriter(path, () => nowMs, assert.fail, limits);
+  it('are followed without a gap while they grow', async () => {
     let over = false;
     const followed: string[] = [];
     const following = (async () => {
       const query = { ...plain, follow: true };
       for await (const line of readLog(path, query, () => over, new AbortController().signal)) followed.push(line);
     })();
-    const lines = Array.from({ length: 1000 }, (_, i) => `line ${i}\n`);
+    const lines = Array.from({ length: 1000 }, (_, i) => `line ${i} ${'疾'.repeat(i)}\n`);
     for (const [i, line] of lines.entries()) {
-      // The reader may lag, but not beyond the retained files.
-      while (followed.length < i - 100) await new Promise((resolve) => setTimeout(resolve, 1));
-      small.write('stdout', Buffer.from(line));
-      await small.drained();
+      // The writer waits for the reader, so that the reader has to continue several times.
+      while (followed.length < i - 300) await new Promise((resolve) => setTimeout(resolve, 1));
+      log.write('stdout', Buffer.from(line));
+      await log.drained();
     }
-    await small.close();
+    await log.close();
     over = true;
     await following;
     assert.deepEqual(followed, lines);
-    const kept = (await read(plain)).split(/(?<=\n)/);
-    assert.ok(kept.length > 100 && kept.length < 250, `${kept.length} lines are kept`);
-    assert.deepEqual(kept, lines.slice(-kept.length));
-    assert.ok(readdirSync(directory).length <= limits.files);
+    assert.equal(await read(plain), lines.join(''));
     assert.deepEqual(
-      lastLines(path, 60, 100),
+      lastLines(path, 60, 2000),
       lines.slice(-60).map((line) => line.trim()),
     );
   });

@@ -6,6 +6,7 @@ import type { KernelCall } from '../../kernel-call.ts';
 import { openEngine } from '../../open.ts';
 import { generator } from '../../random.ts';
 import type { Handle } from '../../tensor.ts';
+import { referenceEngine } from '../../testing/reference-engine.ts';
 
 type Tensors = Readonly<Record<string, readonly number[]>>;
 interface Call {
@@ -94,7 +95,7 @@ describe('custom wasm kernels', () => {
   let cpu: EagerEngine;
   before(async () => {
     wasm = await openEngine('wasm');
-    cpu = await openEngine('cpu');
+    cpu = referenceEngine();
   });
 
   function sameOnBoth(call: Call, seed: number): void {

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
-import type { EngineName } from '../../engine.ts';
 import type { KernelCall } from '../../kernel-call.ts';
 import { openEngine } from '../../open.ts';
 import type { DType, Handle } from '../../tensor.ts';
+import { referenceEngine } from '../../testing/reference-engine.ts';
 
 describe('OneHot', () => {
-  const rows = async (name: EngineName, dtype: DType): Promise<number[]> => {
-    const engine = await openEngine(name);
+  const rows = async (name: 'wasm' | 'cpu', dtype: DType): Promise<number[]> => {
+    const engine = name === 'cpu' ? referenceEngine() : await openEngine(name);
     const indices = engine.upload(Int32Array.of(2, 0, -1, 3), [4], 'int32');
     const attrs = { depth: 3, onValue: 1, offValue: 0, dtype };
     const node: KernelCall = {

@@ -24,7 +24,6 @@ const common: Kernels = {
 
 /** The custom kernels of each backend: `common`, plus replacements for missing, wrong or slow built-in kernels. */
 export const customKernels: Readonly<Record<Device['name'], Kernels<never>>> = {
-  cpu: common,
   node: { ...common, ...aliases },
   wasm: {
     ...common,

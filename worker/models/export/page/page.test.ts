@@ -12,16 +12,16 @@ const history: History = {
   time: '2026-12-23T16:56:00.000Z',
   spans: [span, { ...span, step: 2, loss: 0.25 }],
   validations: [],
-  memory: { bytes: [1024, 4096, 2048], forward: 2, peakIn: '', stockPeakBytes: 10_240 },
+  memory: { bytes: [1024, 4096, 2048], forward: 2, peakIn: '', withoutRecyclingBytes: 10_240 },
 };
 
 const weight = (name: string, ...shape: number[]) => {
   const data = new Float32Array(shape.reduce((product, size) => product * size, 1));
   return [name, { name, shape, data }] as const;
 };
-const dense = (more: object = {}) => ({
+const dense = () => ({
   class_name: 'Dense',
-  config: { activation: 'linear', use_bias: true, ...more },
+  config: { activation: 'linear', use_bias: true },
 });
 const modelOf = (...layers: object[]): TrainedModel => ({
   layers: {
@@ -85,7 +85,7 @@ describe('the report page', () => {
     assert.ok(html.includes('a&lt;b>&amp;&quot;c&quot;') && !html.includes('<b>&'));
     assert.doesNotMatch(html, /https?:|src=|@import|url\(/);
     assert.match(html, /2 steps of 8 samples in 200 ms, on 4 workers\. The network has 7,850 parameters\./);
-    assert.match(html, /stock TensorFlow\.js: 10\.0 KiB/);
+    assert.match(html, /without recycling: 10\.0 KiB/);
   });
 
   it('counts a weight that two layers share once', () => {
@@ -94,12 +94,9 @@ describe('the report page', () => {
     assert.match(reportPage({ layers: { ...layers, weights }, tensors }, history), /has 7,850 parameters/);
   });
 
-  it('has a drawing canvas only if it supports every layer of the network', () => {
-    const hasField = (program: string, ...layers: object[]) =>
-      reportPage(modelOf(...layers), { ...history, program }).includes('<canvas');
-    assert.ok(hasField('mnist', { class_name: 'Flatten', config: {} }, dense()));
-    assert.ok(!hasField('./own.ts', dense()));
-    assert.ok(!hasField('mnist', dense({ activation: 'tanh' })));
-    assert.ok(!hasField('mnist', { class_name: 'LSTM', config: {} }, dense()));
+  it('has a drawing canvas only for the built-in program mnist', () => {
+    const hasField = (program: string) => reportPage(modelOf(dense()), { ...history, program }).includes('<canvas');
+    assert.ok(hasField('mnist'));
+    assert.ok(!hasField('./own.ts'));
   });
 });

@@ -3,12 +3,12 @@ import type { History } from '../../../checkpoint/history.ts';
 import { recordedSeconds } from '../../../communication/timeline/recorded-step.ts';
 import { elementsOf } from '../../../engine/tensor.ts';
 import { formatInteger, formatMetric, formatMetrics, formatPercent, formatSeconds } from '../../../format.ts';
+import type { StateTensor } from '../../../graph/saved-model.ts';
 import { exportsAdapter } from '../../../program/pretrained.ts';
 import type { TrainedModel } from '../../files/layers-format.ts';
 import { exportProblem } from '../hugging-face.ts';
 import { publicRecipe } from '../model-card.ts';
 import { chartHtml, dataScript, escapeHtml } from './chart.ts';
-import { type DigitLayer, digitNetwork } from './digit-network.ts';
 import { completionsHtml, confusionMatrixHtml } from './predictions.ts';
 import { chartsOf, sumOver } from './run-charts.ts';
 import { stepFigure } from './step-figure.ts';
@@ -17,12 +17,12 @@ export const pageName = 'index.html';
 
 /** The report page of a run: one self-contained HTML file. */
 export function reportPage(model: TrainedModel, history: History): string {
-  const network = history.program === 'mnist' ? digitNetwork(model) : undefined;
+  const isOfDigits = history.program === 'mnist';
   const { predictions = {} } = history;
   const read = (url: URL) => readFileSync(url, 'utf8');
   const scripts = [
     read(new URL('./read-charts.js', import.meta.url)),
-    ...(network === undefined ? [] : [read(new URL('./recognize-digits.js', import.meta.url))]),
+    ...(isOfDigits ? [read(new URL('./recognize-digits.js', import.meta.url))] : []),
   ];
   return `<!doctype html>
 <html lang="en">
@@ -39,10 +39,10 @@ ${read(new URL('./page.css', import.meta.url))}${history.predictions ? read(new 
 <main>
 <header>
 <p class="job">${escapeHtml(history.job)}</p>
-<h1>${escapeHtml(headline(history, network !== undefined))}</h1>
+<h1>${escapeHtml(headline(history, isOfDigits))}</h1>
 <p>${escapeHtml(summary(history, model))}</p>
 ${(history.data ?? []).map((line) => `<p>${escapeHtml(line)}</p>\n`).join('')}${validationHtml(history)}</header>
-${network === undefined ? '' : recognizer(network)}
+${isOfDigits ? recognizer(model) : ''}
 ${completionsHtml(predictions)}${confusionMatrixHtml(predictions, model.layers.metadata?.classes)}<section class="charts">
 ${chartsOf(history).map(chartHtml).join('\n')}
 </section>
@@ -127,7 +127,13 @@ function dateText(time: string): string {
   return `${new Date(time).toLocaleString('en-GB', shown)} UTC`;
 }
 
-function recognizer(network: readonly DigitLayer[]): string {
+/** A field to draw digits in, and the weights of the built-in program `mnist` for recognize-digits.js. */
+function recognizer({ layers, tensors }: TrainedModel): string {
+  const weights = layers.weights.map(({ name }) => {
+    // Only models above `smallStateBytes` are streamed, so these tensors are in host memory.
+    const { shape, data } = tensors.get(name) as StateTensor;
+    return { shape, base64: Buffer.from(data.buffer, data.byteOffset, data.byteLength).toString('base64') };
+  });
   const digits = Array.from({ length: 10 }, (_, digit) => `<li><i></i>${digit}</li>`);
   return `<section id="recognizer" class="empty">
 <div class="field"><canvas id="paper" width="560" height="560" role="img" aria-label="A field to draw a digit in"></canvas><p>Draw a digit here</p></div>
@@ -137,6 +143,6 @@ function recognizer(network: readonly DigitLayer[]): string {
 <ol id="digits" start="0" aria-label="Probability of each digit">${digits.join('')}</ol>
 <div class="under"><canvas id="seen" width="28" height="28" role="img" aria-label="The drawing as the network sees it"></canvas><span>what it sees</span><button id="clear" type="button">Clear</button></div>
 </div>
-${dataScript(network, 'network')}
+${dataScript(weights, 'weights')}
 </section>`;
 }

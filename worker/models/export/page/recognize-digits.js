@@ -1,74 +1,64 @@
 // Runs in the HTML report. Lets the reader draw a digit on a canvas, and classifies it with the trained network.
 
 const side = 28;
-const floats = (base64) => new Float32Array(Uint8Array.from(atob(base64), (byte) => byte.charCodeAt(0)).buffer);
-const network = JSON.parse(document.getElementById('network').textContent).map((layer) =>
-  'kernel' in layer ? { ...layer, kernel: floats(layer.kernel), bias: floats(layer.bias) } : layer,
+/** The weights of worker/builtin/mnist.ts, in the order of its layers. */
+const [kernel1, bias1, kernel2, bias2, kernel3, bias3] = JSON.parse(document.getElementById('weights').textContent).map(
+  ({ shape, base64 }) => {
+    const bytes = Uint8Array.from(atob(base64), (byte) => byte.charCodeAt(0));
+    return { shape, data: new Float32Array(bytes.buffer) };
+  },
 );
 
 /** Class probabilities for the digits 0 to 9. `pixels` is 28 × 28 grayscale, from 0 (background) to 1 (ink). */
 function predict(pixels) {
-  let image = { height: side, width: side, channels: 1, data: pixels };
-  for (const layer of network) image = compute[layer.kind](image, layer);
-  const largest = Math.max(...image.data);
-  const powers = Array.from(image.data, (value) => Math.exp(value - largest));
+  const features1 = convolutionBlock({ size: side, data: pixels }, kernel1, bias1);
+  const features2 = convolutionBlock(features1, kernel2, bias2);
+  const logits = Array.from(bias3.data, (bias, digit) =>
+    features2.data.reduce((sum, value, input) => sum + value * kernel3.data[10 * input + digit], bias),
+  );
+  const largest = Math.max(...logits);
+  const powers = logits.map((value) => Math.exp(value - largest));
   const sum = powers.reduce((total, power) => total + power, 0);
   return powers.map((power) => power / sum);
 }
 
-const activate = (data, activation) => (activation === 'relu' ? data.map((value) => Math.max(0, value)) : data);
+/**
+ * A convolution with `same` padding, a ReLU and 2 × 2 max pooling. Images are square and channels-last, as in
+ * TensorFlow.js.
+ */
+function convolutionBlock(image, kernel, bias) {
+  const filters = bias.data.length;
+  const size = image.size / 2;
+  // Taking the maximum with these initial zeros is the ReLU.
+  const data = new Float32Array(size * size * filters);
+  for (let y = 0; y < image.size; y++) {
+    for (let x = 0; x < image.size; x++) {
+      const to = (Math.floor(y / 2) * size + Math.floor(x / 2)) * filters;
+      const sums = convolveAt(image, y, x, kernel, bias);
+      for (const [filter, sum] of sums.entries()) data[to + filter] = Math.max(data[to + filter], sum);
+    }
+  }
+  return { size, data };
+}
 
-/** Images are channels-last, as in TensorFlow.js. */
-const compute = {
-  convolution({ height, width, channels, data }, { shape, padding, activation, kernel, bias }) {
-    const [rows, columns, , filters] = shape;
-    const margin = padding === 'same' ? [(rows - 1) >> 1, (columns - 1) >> 1] : [0, 0];
-    const out = padding === 'same' ? [height, width] : [height - rows + 1, width - columns + 1];
-    const result = new Float32Array(out[0] * out[1] * filters);
-    for (let y = 0; y < out[0]; y++) {
-      for (let x = 0; x < out[1]; x++) {
-        const to = (y * out[1] + x) * filters;
-        result.set(bias, to);
-        for (let row = 0; row < rows; row++) {
-          for (let column = 0; column < columns; column++) {
-            const [top, left] = [y + row - margin[0], x + column - margin[1]];
-            if (top < 0 || top >= height || left < 0 || left >= width) continue;
-            for (let channel = 0; channel < channels; channel++) {
-              const value = data[(top * width + left) * channels + channel];
-              if (value === 0) continue; // most pixels are background
-              const from = ((row * columns + column) * channels + channel) * filters;
-              for (let filter = 0; filter < filters; filter++) result[to + filter] += value * kernel[from + filter];
-            }
-          }
-        }
+/** The output of each filter at one pixel. */
+function convolveAt({ size, data }, y, x, kernel, bias) {
+  const [rows, columns, channels, filters] = kernel.shape;
+  const sums = Float32Array.from(bias.data);
+  for (let row = 0; row < rows; row++) {
+    for (let column = 0; column < columns; column++) {
+      const top = y + row - (rows - 1) / 2;
+      const left = x + column - (columns - 1) / 2;
+      if (top < 0 || top >= size || left < 0 || left >= size) continue;
+      for (let channel = 0; channel < channels; channel++) {
+        const value = data[(top * size + left) * channels + channel];
+        const from = ((row * columns + column) * channels + channel) * filters;
+        for (let filter = 0; filter < filters; filter++) sums[filter] += value * kernel.data[from + filter];
       }
     }
-    return { height: out[0], width: out[1], channels: filters, data: activate(result, activation) };
-  },
-  maxPooling({ height, width, channels, data }, { size }) {
-    const out = [Math.floor(height / size[0]), Math.floor(width / size[1])];
-    const result = new Float32Array(out[0] * out[1] * channels).fill(-Infinity);
-    for (let y = 0; y < out[0] * size[0]; y++) {
-      for (let x = 0; x < out[1] * size[1]; x++) {
-        const to = (Math.floor(y / size[0]) * out[1] + Math.floor(x / size[1])) * channels;
-        for (let channel = 0; channel < channels; channel++) {
-          const value = data[(y * width + x) * channels + channel];
-          result[to + channel] = Math.max(result[to + channel], value);
-        }
-      }
-    }
-    return { height: out[0], width: out[1], channels, data: result };
-  },
-  flatten: (image) => image,
-  dense({ data }, { shape, activation, kernel, bias }) {
-    const [, units] = shape;
-    const result = Float32Array.from(bias);
-    data.forEach((value, input) => {
-      for (let unit = 0; unit < units; unit++) result[unit] += value * kernel[input * units + unit];
-    });
-    return { height: 1, width: 1, channels: units, data: activate(result, activation) };
-  },
-};
+  }
+  return sums;
+}
 
 const paper = document.getElementById('paper');
 const seen = document.getElementById('seen');

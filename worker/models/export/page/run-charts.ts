@@ -167,9 +167,9 @@ function waitingChart(spans: readonly Span[], steps: Scale): Chart {
   };
 }
 
-function memoryChart({ bytes, forward, peakIn, stockPeakBytes }: StepMemory): Chart {
+function memoryChart({ bytes, forward, peakIn, withoutRecyclingBytes }: StepMemory): Chart {
   const peak = Math.max(...bytes);
-  const all = [...bytes, stockPeakBytes];
+  const all = [...bytes, withoutRecyclingBytes ?? 0];
   const isForward = (at: number) => at < forward;
   const middle = forward / bytes.length;
   return {
@@ -185,9 +185,9 @@ function memoryChart({ bytes, forward, peakIn, stockPeakBytes }: StepMemory): Ch
     yScale: linear(all, 1024 ** Math.floor(Math.log(Math.max(...all, 1)) / Math.log(1024))),
     text: (value) => short(formatBytes(value)),
     level:
-      stockPeakBytes === 0
+      withoutRecyclingBytes === undefined
         ? undefined
-        : { value: stockPeakBytes, text: `stock TensorFlow.js: ${formatBytes(stockPeakBytes)}` },
+        : { value: withoutRecyclingBytes, text: `without recycling: ${formatBytes(withoutRecyclingBytes)}` },
     readings: bytes.map((value, at) => `${isForward(at) ? 'forward' : 'backward'} pass: ${formatBytes(value)}`),
   };
 }

@@ -7,6 +7,7 @@ import { openEngine } from '../../../open.ts';
 import { generator } from '../../../random.ts';
 import { elementsOf, type HostData } from '../../../tensor.ts';
 import { testSettings } from '../../../testing/native-setup.ts';
+import { referenceEngine } from '../../../testing/reference-engine.ts';
 import { skipTest } from '../../../testing/skip.ts';
 import type { PjrtClient } from '../../pjrt/client.ts';
 import { assertClose, openTestClient, runComputation } from '../testing/run-cases.ts';
@@ -105,7 +106,7 @@ for (const name of ['wasm', 'cpu'] as const) {
   describe(`the grouped matmul of the ${name} engine`, () => {
     for (const [title, groupOf] of Object.entries(routings)) {
       it(`multiplies ${title}`, async () => {
-        const engine = await openEngine(name);
+        const engine = name === 'cpu' ? referenceEngine() : await openEngine(name);
         const operands = operandsFor(groupOf);
         const handles = Object.values(shapes).map((shape, id) =>
           engine.upload(operands[id]!, shape, id === groups ? 'int32' : 'float32'),

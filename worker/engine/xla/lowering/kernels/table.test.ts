@@ -1,10 +1,11 @@
 import assert from 'node:assert/strict';
 import { getKernelsForBackend } from '@tensorflow/tfjs-core';
-import { shapeBackends } from '../../../capture/capture-backend.ts';
+import { captureBackend } from '../../../capture/capture-backend.ts';
 import type { Engine } from '../../../engine.ts';
 import { openEngine } from '../../../open.ts';
 import { cases } from '../../../testing/kernel-cases.ts';
 import { testSettings } from '../../../testing/native-setup.ts';
+import { referenceEngine } from '../../../testing/reference-engine.ts';
 import type { PjrtClient } from '../../pjrt/client.ts';
 import { additionalCases } from '../testing/cases.ts';
 import { assertClose, type HostTensor, openTestClient, runCases, runReference } from '../testing/run-cases.ts';
@@ -17,7 +18,7 @@ const wrongOnCpu = new Set(['FloorDiv', 'ResizeBilinearGrad']);
 
 describe('the table of lowerings', () => {
   it('has every kernel that capture can record', async () => {
-    await shapeBackends();
+    await captureBackend();
     const decomposed = /3D|^(DepthToSpace|FlipLeftRight|GatherNd|ScatterNd|StridedSlice)$/;
     const rejected = /^(Dilation2D|NonMaxSuppression|Sparse|String|Unique$)/;
     const recordable = getKernelsForBackend('hayate-capture')
@@ -52,7 +53,7 @@ for (const precision of ['float32', 'bfloat16'] as const) {
     before(async function () {
       this.timeout(300_000);
       client = openTestClient(this);
-      [wasm, cpu] = [await openEngine('wasm'), await openEngine('cpu')];
+      [wasm, cpu] = [await openEngine('wasm'), referenceEngine()];
       results = runCases(client, allCases, precision);
     });
     after(() => client?.dispose());

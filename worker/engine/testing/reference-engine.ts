@@ -1,8 +1,11 @@
 import { MathBackendCPU } from '@tensorflow/tfjs-backend-cpu';
-import type { DataId, DataType, TensorInfo } from '@tensorflow/tfjs-core';
+import { type DataId, type DataType, env, type TensorInfo } from '@tensorflow/tfjs-core';
 import { ByteMeter } from '../byte-meter.ts';
+import type { EagerEngine } from '../engine.ts';
+import type { KernelAttrs } from '../kernel-call.ts';
 import { bytesOf, type DType, type HostData, ofType } from '../tensor.ts';
-import { Device } from './device.ts';
+import { Device, type KernelInputs, type KernelOutputs } from '../tfjs/device.ts';
+import { KernelEngine } from '../tfjs/kernel-engine.ts';
 
 class MeteredCpu extends MathBackendCPU {
   readonly meter = new ByteMeter();
@@ -20,9 +23,9 @@ class MeteredCpu extends MathBackendCPU {
   }
 }
 
-/** TensorFlow.js's pure JavaScript backend. Tests use it as a reference; it is too slow for training. */
-export class CpuDevice extends Device {
-  readonly name = 'cpu';
+/** The engine `node`, with TensorFlow.js's pure JavaScript backend in the place of libtensorflow. */
+class CpuDevice extends Device {
+  readonly name = 'node';
   readonly backend = new MeteredCpu();
   readonly meter = this.backend.meter;
 
@@ -33,7 +36,17 @@ export class CpuDevice extends Device {
     return data.values;
   }
 
+  override runStock(name: string, inputs: KernelInputs, attrs: KernelAttrs): KernelOutputs {
+    return super.runStock(name, inputs, attrs, 'cpu');
+  }
+
   withScratch<T>(body: (device: Device) => T): T {
     return body(new CpuDevice());
   }
+}
+
+/** An engine that shares few kernels with WASM and none with XLA. It is too slow for training. */
+export function referenceEngine(): EagerEngine {
+  env().set('PROD', true);
+  return new KernelEngine(new CpuDevice());
 }

@@ -1,5 +1,5 @@
-import { defineTraining } from '../program/define.ts';
-import { imageParameters, syntheticImages, widened } from './synthetic.ts';
+import { imageParameters, syntheticImages, widened } from '@hayate/worker/builtin/synthetic.ts';
+import { defineTraining } from '@hayate/worker/program/define.ts';
 
 /** Convolution channels of each block. Each block ends with max pooling. */
 const blocks = [

@@ -1,8 +1,8 @@
+import { imageParameters, syntheticImages } from '@hayate/worker/builtin/synthetic.ts';
+import { transformer, transformerOptimizer, transformerParameters } from '@hayate/worker/builtin/transformer.ts';
+import { defineTraining } from '@hayate/worker/program/define.ts';
+import { applyLayers, classToken, classTokenPooling, positionEmbedding } from '@hayate/worker/program/layers.ts';
 import { z } from 'zod';
-import { defineTraining } from '../program/define.ts';
-import { applyLayers, classToken, classTokenPooling, positionEmbedding } from '../program/layers.ts';
-import { imageParameters, syntheticImages } from './synthetic.ts';
-import { transformer, transformerOptimizer, transformerParameters } from './transformer.ts';
 
 /** ViT-B/16 (Dosovitskiy et al., 2020): 86,567,656 parameters for 224 × 224 images and 1000 classes. */
 export default defineTraining({

@@ -1,5 +1,5 @@
-import { defineTraining } from '../program/define.ts';
-import { imageParameters, syntheticImages, widened } from './synthetic.ts';
+import { imageParameters, syntheticImages, widened } from '@hayate/worker/builtin/synthetic.ts';
+import { defineTraining } from '@hayate/worker/program/define.ts';
 
 /** Single-tower AlexNet (Krizhevsky, 2014): 61,100,840 parameters for 224 × 224 images and 1000 classes. */
 export default defineTraining({
