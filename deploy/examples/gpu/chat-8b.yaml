@@ -25,6 +25,6 @@ spec:
     precision: BFloat16
     globalBatchSize: 64
     epochs: 2
-  communication: { quantization: Int4 } # for Ethernet; omit it at 400 Gbit/s or faster
+  communication: { quantization: Int4 } # lossy, for Ethernet; omit it at 400 Gbit/s or faster
   checkpoint:
     directory: s3://my-bucket/training

@@ -54,7 +54,7 @@ function onOneCore(program: string, ...args: string[]): StepResult[] {
 }
 
 /** Both sides train the weights that transformers saves, so their routing is the same. */
-export function compareSteps(
+function compareSteps(
   given: Omit<StepCase, 'model'>,
   config: object,
   python: string,

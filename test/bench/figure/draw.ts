@@ -105,8 +105,8 @@ function memoryChart(top: number, bottom: number, { withoutRecycling, withRecycl
     ];
   };
   return [
-    ...area(withoutRecycling, colors.withoutRecycling, 'Recycling off'),
-    ...area(withRecycling, colors.forward, 'Recycling on'),
+    ...area(withoutRecycling, colors.withoutRecycling, 'Nothing freed'),
+    ...area(withRecycling, colors.forward, 'Recycling'),
     `<path d="M${round(backwardX)} ${bottom}v18" stroke="${colors.quiet}"/>`,
     note((left + backwardX) / 2, bottom + 18, 'forward pass', 'text-anchor="middle"'),
     note((backwardX + left + plotWidth) / 2, bottom + 18, 'backward pass', 'text-anchor="middle"'),
@@ -120,7 +120,11 @@ const axisMs = endMsOf(timelines.ddp);
 const figure = [
   `<svg xmlns="http://www.w3.org/2000/svg" width="${width}" height="${height}" viewBox="0 0 ${width} ${height}" font-family="system-ui, 'Segoe UI', 'DejaVu Sans', sans-serif" font-size="15">`,
   `<rect x="0.5" y="0.5" width="${width - 1}" height="${height - 1}" rx="8" fill="${colors.background}" stroke="${colors.rule}"/>`,
-  ...heading(32, 'Scheduled all-reduce', 'One step of AlexNet on four ranks, with emulated links and compute times'),
+  ...heading(
+    32,
+    'Scheduled all-reduce',
+    'AlexNet’s gradients on four ranks, with emulated links and compute times, at the link speed that gains most',
+  ),
   ...timeline(70, 'DDP order', timelines.ddp, axisMs),
   ...timeline(136, 'Hayate', timelines.scheduled, axisMs),
   ...legendEntry(left, 208, colors.firstLayers, 'gradients that the next step needs first'),
@@ -129,7 +133,7 @@ const figure = [
   ...heading(
     262,
     'Memory recycling',
-    'Memory in use during one step of ResNet-50, with a batch of 8 on a CPU, with the technique off and on',
+    'One step of ResNet-50 on a CPU. PyTorch frees activations too: on a GPU, it needs only 6 % more than Hayate',
   ),
   ...memoryChart(306, 476, memory),
   '</svg>',

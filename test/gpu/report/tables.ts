@@ -69,6 +69,8 @@ export function withStatus(page: string, all: readonly Report[]): string {
 }
 
 interface Table {
+  /** Introduces a table that the page does not describe, because the table may have no results. */
+  caption?: string;
   items: readonly string[];
   header: readonly string[];
   rows: (figures: never[], item: string) => string[][];
@@ -151,6 +153,8 @@ const tables: Readonly<Record<string, Table>> = {
       ]),
   },
   chat: {
+    caption:
+      '`npm run bench -- chat` takes a Qwen3-8B with random weights through 20 steps of LoRA to a merged export.',
     items: ['chat-8b'],
     header: ['tokens per step', 'step, ms', 'peak', 'predicted', '`hayate run`, s', '`hayate export`, s'],
     rows: (figures: Chat[]) =>
@@ -162,6 +166,7 @@ const tables: Readonly<Record<string, Table>> = {
       ]),
   },
   ddp: {
+    caption: 'Without `--device cpu`, `npm run bench -- nodes` uses NCCL on both sides, with ranks that share one GPU.',
     items: ['ddp-qwen3', 'ddp-qwen3-int4', 'ddp-gpt2', 'ddp-alexnet'],
     header: ['case', 'Gbit/s', 'Hayate, ms', "PyTorch's best, ms", 'ratio'],
     rows: (figures: Nodes[], item) =>
@@ -178,6 +183,8 @@ const tables: Readonly<Record<string, Table>> = {
       }),
   },
   fsdp: {
+    caption:
+      '`npm run bench -- fsdp --parameters \'{"size":"1B"}\' --nodes 2` runs four such ranks in the memory of FSDP2.',
     items: ['fsdp-1b'],
     header: ['side', 'step, ms', 'peak per rank'],
     rows: (figures: Fsdp[]) =>
@@ -188,6 +195,7 @@ const tables: Readonly<Record<string, Table>> = {
       ]),
   },
   'fine-tuning': {
+    caption: '`npm run bench -- fine-tuning` compares real tokens per second with compiled `transformers` and PEFT.',
     items: ['llama-1b', 'llama-8b-lora', 'qwen3-0.6b', 'llama-1b-16k', 'bert', 'llama-8b-qlora', 'qwen3-moe-lora'],
     header: ['case', 'Hayate', 'PyTorch', 'speedup'],
     rows: (figures: FineTuning[], item) => {
@@ -201,6 +209,8 @@ const tables: Readonly<Record<string, Table>> = {
     },
   },
   'all-reduce': {
+    caption:
+      '`npm run bench -- train --model gpt2 --device gpu --precision bfloat16 --resident-batch --world-size N` uses N GPUs.',
     items: ['all-reduce'],
     header: ['GPUs', 'step, ms', 'without communication, ms'],
     rows: (figures: { worldSize: number; windowSeconds: number; baseline?: { stepSeconds: number } }[]) =>
@@ -208,8 +218,8 @@ const tables: Readonly<Record<string, Table>> = {
   },
 };
 
-/** For each kind of hardware, the newest figures of each item. */
-function tableOf({ items, header, rows }: Table, reports: readonly Report[]): string {
+/** For each kind of hardware, the newest figures of each item. Empty if there are none. */
+function tableOf({ caption, items, header, rows }: Table, reports: readonly Report[]): string {
   const newest = items.flatMap((item) => {
     const measured = reports.filter((each) => each.items[item]?.status === 'passed' && each.items[item].figures);
     return [...Map.groupBy(measured, hardwareOf).values()].map(([report]) => ({ item, report: report! }));
@@ -222,14 +232,21 @@ function tableOf({ items, header, rows }: Table, reports: readonly Report[]): st
     const torch = report.python['torch'] ? ` and PyTorch ${report.python['torch']}` : '';
     return `${hardwareOf(report)}, with Hayate ${minorOf(report.version)}${torch}:\n\n${lines.join('\n')}`;
   });
-  return parts.join('\n\n') || 'It has no results on GPUs yet.';
+  return (caption === undefined || parts.length === 0 ? parts : [caption, ...parts]).join('\n\n');
 }
 
-/** Replaces the text between each `<!-- gpu-report: NAME -->` and the next `<!-- end -->`. */
+/** Replaces the text between each `<!-- gpu-report: NAME,... -->` and the next `<!-- end -->`. */
 export function withTables(page: string, reports: readonly Report[]): string {
-  return page.replace(/(<!-- gpu-report: (\S+) -->)[^]*?(<!-- end -->)/g, (_, begin, name: string, end) => {
+  const textOf = (name: string) => {
     const table = tables[name];
     if (table === undefined) throw new Error(`unknown table ${name}; use one of ${Object.keys(tables).join(', ')}`);
-    return `${begin}\n\n${tableOf(table, newestFirst(reports))}\n\n${end}`;
+    return tableOf(table, newestFirst(reports));
+  };
+  return page.replace(/(<!-- gpu-report: (\S+) -->)[^]*?(<!-- end -->)/g, (_, begin, names: string, end) => {
+    const texts = names
+      .split(',')
+      .map(textOf)
+      .filter((text) => text !== '');
+    return `${begin}\n\n${texts.join('\n\n') || 'This has not been measured on GPUs.'}\n\n${end}`;
   });
 }
