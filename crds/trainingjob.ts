@@ -281,7 +281,7 @@ const decimals = {
   stepLowerBoundSeconds: decimal
     .optional()
     .describe(
-      'Lower bound on the time of the last recorded step, assuming an optimal all-reduce schedule. With micro-batches, a recording covers only one of them.',
+      'Lower bound on the time of the last recorded step, assuming an optimal all-reduce schedule. Unset with micro-batches.',
     ),
 };
 
@@ -333,7 +333,7 @@ export const progress = z.object({
     })
     .optional()
     .describe(
-      'name: the network that NCCL chose between nodes, such as IB or Socket; TCP or gRPC on CPUs. nodes: the number of nodes that NCCL sees. busBytesPerSecond: the bus bandwidth of the all-reduce, measured at startup. advice: what would speed up a job that waits for the network for more than a quarter of its time, and whether the measured bandwidth would change the choice of memory.sharding: Auto.',
+      'name: the network that NCCL chose between nodes, such as IB or Socket; TCP or gRPC on CPUs. nodes: the number of nodes that NCCL sees. busBytesPerSecond: the bus bandwidth of the all-reduce, measured at startup. advice: what would speed up a job that waits for the network for more than a quarter of its time, and whether the measured bandwidth is far from the one that memory.sharding: Auto assumed.',
     ),
   engine: z.string().max(64).optional(),
   weightsDigest: z.string().max(128).optional(),

@@ -273,7 +273,7 @@ export const workerReport = z.object({
   outage: z.object({ service: z.enum(['DNS', 'Storage']), message: z.string() }).optional(),
   /** Whether S3 answered the worker's latest test request. A worker sends these only while its job is not healthy. */
   reachesStorage: z.boolean().optional(),
-  /** Lower bound on the mean step time. See `communication.limits` in {@link finalReport}. */
+  /** Lower bound on the time of the last recorded step. See `communication.limits` in {@link finalReport}. */
   stepLowerBoundSeconds: z.number().optional(),
   /** Peak memory. `deviceBytes` is reported by the GPU allocator. */
   memory: z
@@ -421,7 +421,7 @@ export const finalReport = z.object({
   memory: z.object({
     predictedPeakBytes: z.number(),
     measuredPeakBytes: z.number(),
-    /** What the plan would need at least if it reused no buffer. Set on rank 0, if that is more than the peak. */
+    /** What the plan would need at least if it reused no buffer. Only on rank 0, if no other technique saves memory. */
     withoutRecyclingBytes: z.number().optional(),
     /** Host memory: the rank's peak resident size, and the predicted memory request of the whole pod. */
     host: z.object({ peakBytes: z.number(), podRequestBytes: z.number(), ranksPerPod: z.int() }).optional(),

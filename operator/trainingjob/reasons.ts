@@ -97,3 +97,28 @@ export const conditionReasons = [
 ] as const;
 
 export type ConditionReason = (typeof conditionReasons)[number];
+
+/** The operator's own reasons for the failure of a worker that left no message. Each needs an entry in the runbook. */
+export const podFailureReasons = [
+  'NodeDeleted',
+  'NodeShutdown',
+  'NodeRestarted',
+  'NodeNotReady',
+  'NodeUnreachable',
+  'Unreachable',
+  'Unresponsive',
+  'DNSUnreachable',
+  'StorageUnreachable',
+  'ContainerCannotStart',
+  'StartupTimeout',
+  'Unschedulable',
+  'PodDeleted',
+  'PodFailed',
+  'ExitCodeUnknown',
+  'DeadlineExceeded',
+] as const;
+
+/** A reason that is copied from the status of a pod, such as `ImagePullBackOff`. Kubernetes documents these. */
+export type KubeletReason = string & { readonly source: 'kubelet' };
+
+export type PodFailureReason = (typeof podFailureReasons)[number] | KubeletReason;

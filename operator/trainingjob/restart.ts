@@ -18,6 +18,7 @@ import {
   parseSchedulingFailure,
   withAdvice,
 } from './kubernetes-messages.ts';
+import type { KubeletReason, PodFailureReason } from './reasons.ts';
 
 /** Why a worker terminated, derived from its exit code or from the state of its pod. */
 export type CauseClass =
@@ -136,7 +137,7 @@ export function workerState(pod: Pod, nowMs: number): WorkerState {
   }
   if (pod.status?.phase === 'Succeeded') return { kind: 'succeeded' };
   if (pod.status?.phase === 'Failed') {
-    const reason = pod.status.reason ?? 'PodFailed';
+    const reason = (pod.status.reason as KubeletReason | undefined) ?? 'PodFailed';
     const message = pod.status.message ?? 'the pod failed without an exit code of its worker';
     const termination = podTermination(pod, 'podFailed', reason, message, nowMs);
     return { kind: 'failed', termination: withPodCause(pod, { ...termination, ...initFailureOf(pod) }) };
@@ -212,7 +213,7 @@ function terminationOf(pod: Pod, terminated: Terminated, nowMs: number): Termina
 export function podTermination(
   pod: Pod,
   kind: CauseClass,
-  reason: string,
+  reason: PodFailureReason,
   message: string,
   nowMs: number,
 ): Termination {
@@ -335,7 +336,7 @@ function waitingContainers({ spec, status }: Pod) {
     const init = spec.initContainers?.find((container) => container.name === name);
     const { image = '' } = init ?? spec.containers.find((container) => container.name === name) ?? {};
     const subject = init ? `init container ${name}: ` : '';
-    return { image, subject, reason, message: `${subject}${message}` };
+    return { image, subject, reason: reason as KubeletReason, message: `${subject}${message}` };
   });
 }
 

@@ -1,5 +1,5 @@
 import { openBatches } from '../../worker/data/testing/open-batches.ts';
-import { registerWasmLike } from '../../worker/engine/capture/capture-backend.ts';
+import { captureBackend, registerWasmLike } from '../../worker/engine/capture/capture-backend.ts';
 import { type Tensor, tf, type Variable } from '../../worker/engine/tf.ts';
 import { runKernel } from '../../worker/engine/tfjs/kernels/table.ts';
 import { MeteredWasm } from '../../worker/engine/tfjs/metered-wasm.ts';
@@ -22,6 +22,8 @@ export interface StockRun {
  * the engine does. The first step is excluded because it creates the optimizer state.
  */
 export async function runStock({ program, parameters, batchSize, seed, steps }: StockRun) {
+  // `buildModel` needs the backends that this registers.
+  await captureBackend();
   const { backend, backendName } = await openBackend();
   const model = await buildModel({ program, parameters, batchSize, seed });
   const minimizer = stockOptimizer(program.optimizer(parameters));

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import { conditionReasons } from '@hayate/operator/trainingjob/reasons.ts';
+import { conditionReasons, podFailureReasons } from '@hayate/operator/trainingjob/reasons.ts';
 import { failureReasons } from '@hayate/worker/errors/termination.ts';
 
 const runbook = readFileSync(new URL('../../docs/guides/runbook.md', import.meta.url), 'utf8');
@@ -19,5 +19,9 @@ describe('the runbook', () => {
 
   it('has exactly one entry for every failure reason of a worker', () => {
     assert.deepEqual(reasonsBetween('## Failure reasons', '### Pods and nodes'), failureReasons.toSorted());
+  });
+
+  it('has exactly one entry for every failure reason of the operator', () => {
+    assert.deepEqual(reasonsBetween('### Pods and nodes', '## Condition reasons'), podFailureReasons.toSorted());
   });
 });

@@ -158,10 +158,10 @@ describe('memory.sharding: Auto', function () {
 
   it('says if the measured link is far from the one that it assumed', async () => {
     const planned = await plan({ batchSize: 512 }, { clip });
-    const adviceAt = (bitsPerSecond: number, changes: Partial<AllReduceInputs> = {}) => {
+    const adviceAt = (bitsPerSecond: number, changes: Partial<AllReduceInputs> = {}, sharding = planned.sharding.kind) => {
       const cluster = { ...clusterOf(planned, (32 * weights) / bitsPerSecond), ...changes };
       const agreed = { plan: planAllReduce(cluster), constants: cluster.constants };
-      return bandwidthAdvice({ plannedBitsPerSecond: planned.machine.link.bitsPerSecond }, agreed);
+      return bandwidthAdvice({ plannedBitsPerSecond: planned.machine.link.bitsPerSecond, sharding }, agreed);
     };
     assert.equal(adviceAt(15e9), undefined);
     assert.equal(adviceAt(1e8, { ranksPerHost: planned.machine.worldSize }), undefined);
@@ -169,6 +169,7 @@ describe('memory.sharding: Auto', function () {
       adviceAt(1e8),
       'memory.sharding: Auto assumed 25 Gbit/s per node, but 100 Mbit/s were measured. With communication.bandwidth: 100Mbit/s, it may choose a faster plan.',
     );
-    assert.match(adviceAt(100e9) ?? '', /bandwidth: 100Gbit\/s/);
+    assert.equal(adviceAt(100e9), undefined);
+    assert.match(adviceAt(100e9, {}, 'Optimizer') ?? '', /bandwidth: 100Gbit\/s/);
   });
 });

@@ -79,7 +79,6 @@ export interface Prediction {
   choices: readonly string[];
   /** Messages that describe the overhead of the job's optimizer settings. */
   optimizerCosts: readonly string[];
-  /** Peak memory of a step in plain TensorFlow.js, or 0 if that step cannot run. Set only with `isVerbose`. */
   forecast: Forecast;
   /** Warnings about settings that have no effect, and about why the job cannot run on this machine. */
   warnings: readonly string[];

@@ -1,7 +1,6 @@
 import { z } from 'zod';
 import type { Graph, Node } from '../graph/graph.ts';
 import type { Plan } from './plan.ts';
-import { bytesWithoutRecycling } from './planned-reuse.ts';
 
 /** A profile has at most this many points, which is enough for a chart. */
 const maxPoints = 240;
@@ -22,8 +21,7 @@ export function layerNames({ variables, layerCount }: Pick<Graph, 'variables' | 
 }
 
 /** Returns the planned memory use during a step as a curve. Downsampling takes maxima, so that no peak is lost. */
-export function memoryProfile(plan: Plan, graph: Graph): StepMemory {
-  const { steady, peak } = plan;
+export function memoryProfile({ steady, peak }: Plan, graph: Graph): StepMemory {
   const { events, liveBytes } = steady;
   const perPoint = Math.ceil(events.length / maxPoints);
   const needed = liveBytes.map((bytes, at) => (at === peak.event ? peak.bytes : bytes));
@@ -41,7 +39,6 @@ export function memoryProfile(plan: Plan, graph: Graph): StepMemory {
     bytes,
     forward: Math.floor((backward === -1 ? events.length : backward) / perPoint),
     peakIn: worst === undefined || !layer ? '' : `${passes[worst.role]} of ${layer}`,
-    withoutRecyclingBytes: bytesWithoutRecycling(plan),
   };
 }
 
@@ -52,7 +49,7 @@ export const stepMemory = z.object({
   forward: z.int().min(0),
   /** Where the peak memory use occurs, such as `input gradient of conv2d2`. Empty if it occurs outside any layer. */
   peakIn: z.string(),
-  /** See {@link bytesWithoutRecycling}. */
+  /** See `bytesWithoutRecycling` in planned-reuse.ts. */
   withoutRecyclingBytes: z.number().optional(),
 });
 export type StepMemory = z.output<typeof stepMemory>;

@@ -23,6 +23,7 @@ import {
   unfitNode,
   withoutBlame,
 } from '../restart.ts';
+import type { PodFailureReason } from '../reasons.ts';
 
 /** Within this time, a kubelet tries three times to start a container, and a worker to reach the storage. */
 const comparisonMs = 35_000;
@@ -34,7 +35,7 @@ const recheckMs = 30_000;
 /** What a worker has failed to do. */
 interface Symptom {
   pod: Pod;
-  reason: string;
+  reason: PodFailureReason;
   message: string;
   /** Whether the same has worked for another worker. */
   worksFor: (other: Pod) => boolean;

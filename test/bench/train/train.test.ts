@@ -18,7 +18,7 @@ async function bench(...args: string[]): Promise<BenchDocument<Row>> {
 
 describe('bench train @e2e', () => {
   for (const engine of ['wasm', 'stock']) {
-    it(`times a small ResNet-50 on ${engine}, with peak memory as predicted`, async () => {
+    it(`times a small ResNet-50 on ${engine}${engine === 'wasm' ? ', with peak memory as predicted' : ''}`, async () => {
       const { bench: name, repeats, results } = await bench('train', ...small, '--steps', '3', '--engine', engine);
       const [result] = results as [Row];
       assert.deepEqual([name, repeats, results.length], ['train', 3, 1]);

@@ -38,6 +38,7 @@ import { throttled } from '../../io/progress.ts';
 import { StorageError } from '../../io/storage/storage-error.ts';
 import { Caller } from '../../io/thread-calls.ts';
 import type { ValidationReport } from '../../membership/generated/control.ts';
+import { bytesWithoutRecycling } from '../../memory/planned-reuse.ts';
 import { layerNames, memoryProfile } from '../../memory/profile.ts';
 import { isWorthReferring } from '../../models/hugging-face/base-model.ts';
 import { checkDeclaredSize } from '../../models/hugging-face/load-weights.ts';
@@ -392,12 +393,15 @@ function readData(
 }
 
 /** Build info that only rank 0 needs, for checkpoints and reports. */
-function rank0Info({ model, plan, graph, optimizer }: CompiledTraining): Partial<BuildSummary> {
+function rank0Info({ model, plan, graph, optimizer, strategy }: CompiledTraining): Partial<BuildSummary> {
+  // These techniques allocate the same tensor several times in a step, which would overstate the saving.
+  const allocatesOnce = strategy.recomputation === 0 && strategy.sharding === 'None' && strategy.microBatches === 1;
+  const withoutRecyclingBytes = allocatesOnce ? bytesWithoutRecycling(plan) : undefined;
   return {
     model,
     optimizer: describeOptimizer(optimizer),
     layerNames: layerNames(graph),
-    stepMemory: memoryProfile(plan, graph),
+    stepMemory: { ...memoryProfile(plan, graph), withoutRecyclingBytes },
   };
 }
 

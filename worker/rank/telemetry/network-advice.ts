@@ -14,13 +14,15 @@ const toleratedBandwidthFactor = 2;
 
 /** Returns advice if `memory.sharding: Auto` assumed a network that is much faster or slower than the measured one. */
 export function bandwidthAdvice(
-  { plannedBitsPerSecond }: Pick<BuildSummary, 'plannedBitsPerSecond'>,
+  { plannedBitsPerSecond, sharding }: Pick<BuildSummary, 'plannedBitsPerSecond' | 'sharding'>,
   { plan, constants }: DeviceSchedule,
 ): string | undefined {
   if (plannedBitsPerSecond === undefined || plan.worldSize <= plan.ranksPerHost) return undefined;
   const bitsPerSecond = nodeBitsPerSecond(constants, plan);
-  const ratio = bitsPerSecond / plannedBitsPerSecond;
-  if (Math.max(ratio, 1 / ratio) <= toleratedBandwidthFactor) return undefined;
+  const isSlower = toleratedBandwidthFactor * bitsPerSecond < plannedBitsPerSecond;
+  const isFaster = bitsPerSecond > toleratedBandwidthFactor * plannedBitsPerSecond;
+  // A faster network is only a reason to shard less, which an unsharded job cannot do.
+  if (!isSlower && !(isFaster && sharding !== 'None')) return undefined;
   const rate = formatBitRate(bitsPerSecond);
   return (
     `memory.sharding: Auto assumed ${formatBitRate(plannedBitsPerSecond)} per node, but ${rate} were measured. ` +

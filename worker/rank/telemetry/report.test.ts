@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { planBuckets } from '../../communication/schedule/buckets.ts';
 import { planAllReduce } from '../../communication/schedule/plan.ts';
 import type { Operation } from '../../communication/schedule/predict-step.ts';
-import { type Run, unreachedStep, withAdvice, withRecorded } from './report.ts';
+import { finalReport, type Run, unreachedStep, withAdvice, withRecorded } from './report.ts';
 
 const mib = 2 ** 20;
 const buckets = planBuckets([{ index: 0, layer: 1, elements: mib / 4 }], { bucketBytes: mib });
@@ -10,17 +10,26 @@ const buckets = planBuckets([{ index: 0, layer: 1, elements: mib / 4 }], { bucke
 const constants = { alphaSeconds: 0.05, overheadSeconds: 0, betaSecondsPerByte: 1 / mib, gammaSecondsPerByte: 0 };
 
 describe('withRecorded', () => {
-  it('compares the step with its lower bound', () => {
+  function limitsWith(microBatches: number) {
     const plan = planAllReduce({ buckets, worldSize: 2, constants, order: 'Priority', algorithm: 'OneShot' });
-    const run = { rank: 0, worldSize: 2, built: { layerGradients: [mib / 4] }, agreed: { plan, constants } };
+    const built = { layerGradients: [mib / 4], microBatches };
+    const run = { rank: 0, worldSize: 2, settings: {}, trained: {}, validations: [], built, agreed: { plan, constants } };
     const intervals = [
       { kind: 'backward', layer: 1, startMs: 0, endMs: 1500 },
       { kind: 'wait', layer: 1, startMs: 1500, endMs: 3000 },
       { kind: 'forward', layer: 1, startMs: 3000, endMs: 3500 },
     ] as const;
-    const { delay } = withRecorded(run as unknown as Run, { step: 10, intervals: [...intervals], buckets: [] });
+    const recorded = withRecorded(run as unknown as Run, { step: 10, intervals: [...intervals], buckets: [] });
+    return finalReport(recorded, { seconds: 1, bytesByCollective: {} }).communication.limits;
+  }
+
+  it('compares the step with its lower bound', () => {
     // The step computes for 2 s. The single layer's all-reduce takes 1 s, and cannot overlap with either pass.
-    assert.partialDeepStrictEqual(delay, { seconds: 3.5, lowerBoundSeconds: 3 });
+    assert.partialDeepStrictEqual(limitsWith(1), { stepLowerBoundSeconds: 3, causes: { other: 0.5 } });
+  });
+
+  it('gives no bound for a step of which it has recorded only one micro-batch', () => {
+    assert.equal(limitsWith(16), undefined);
   });
 });
 

@@ -143,7 +143,7 @@ export function withAdvice(run: Run, communication: Pick<WorkerConfig['communica
   if (built === undefined || agreed === undefined || network === undefined || run.rank > 0) return run;
   const isOwn = timeline?.constants === agreed.constants;
   const sentences = [
-    bandwidthAdvice(built, agreed),
+    network.nodes === 1 ? undefined : bandwidthAdvice(built, agreed),
     isOwn ? waitingAdvice(built, agreed, timeline.steps, communication) : undefined,
   ].filter((sentence) => sentence !== undefined);
   const { advice: _, ...link } = network;
@@ -275,6 +275,7 @@ export function workerReport(run: Run): WorkerReport {
   const seconds = stepSeconds(run);
   const exposed = mean(run.recent.map(({ exposedSeconds }) => exposedSeconds));
   const microBatches = run.built?.microBatches ?? 1;
+  const limits = limitsOf(run);
   return {
     job: run.job,
     step: run.step,
@@ -300,12 +301,18 @@ export function workerReport(run: Run): WorkerReport {
     ...(run.straggler && { straggler: run.straggler }),
     ...(run.network && { network: run.network }),
     ...(run.warnings && { warnings: run.warnings }),
-    ...(run.delay && { stepLowerBoundSeconds: run.delay.lowerBoundSeconds }),
+    ...(limits && { stepLowerBoundSeconds: limits.stepLowerBoundSeconds }),
     ...(run.built === undefined ? {} : { memory: memoryNow(run, run.built), sharding: run.built.sharding }),
     ...(run.checkpoint === undefined ? {} : { checkpoint: run.checkpoint }),
     ...(run.overdueCheckpointStep !== undefined && { overdueCheckpointStep: run.overdueCheckpointStep }),
     ...(run.weightsDigest === undefined ? {} : { weightsDigest: run.weightsDigest }),
   };
+}
+
+/** The lower bound of the last recorded step. Undefined with micro-batches, of which a recording covers only one. */
+function limitsOf({ delay, built }: Run): FinalReport['communication']['limits'] {
+  if (delay === undefined || built?.microBatches !== 1) return undefined;
+  return { stepLowerBoundSeconds: delay.lowerBoundSeconds, causes: delay.causes };
 }
 
 function memoryNow(
@@ -327,6 +334,7 @@ export function finalReport(
   const buckets = run.agreed?.plan.buckets ?? [];
   const bucketsByCollective: Record<string, number> = {};
   for (const { collective } of buckets) bucketsByCollective[collective] = (bucketsByCollective[collective] ?? 0) + 1;
+  const limits = limitsOf(run);
   const { withoutRecyclingBytes } = run.built?.stepMemory ?? {};
   return {
     rank: run.rank,
@@ -353,7 +361,7 @@ export function finalReport(
       bytesByCollective: { ...end.bytesByCollective },
       bucketsByCollective,
       exposedSeconds: run.exposedSeconds,
-      ...(run.delay && { limits: { stepLowerBoundSeconds: run.delay.lowerBoundSeconds, causes: run.delay.causes } }),
+      ...(limits && { limits }),
       reasons: [
         ...(run.built?.choices ?? []),
         ...buckets.map(({ id, collective, reason }) => `bucket ${id}: ${collective}: ${reason}`),

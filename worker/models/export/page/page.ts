@@ -3,7 +3,6 @@ import type { History } from '../../../checkpoint/history.ts';
 import { recordedSeconds } from '../../../communication/timeline/recorded-step.ts';
 import { elementsOf } from '../../../engine/tensor.ts';
 import { formatInteger, formatMetric, formatMetrics, formatPercent, formatSeconds } from '../../../format.ts';
-import type { StateTensor } from '../../../graph/saved-model.ts';
 import { exportsAdapter } from '../../../program/pretrained.ts';
 import type { TrainedModel } from '../../files/layers-format.ts';
 import { exportProblem } from '../hugging-face.ts';
@@ -18,11 +17,12 @@ export const pageName = 'index.html';
 /** The report page of a run: one self-contained HTML file. */
 export function reportPage(model: TrainedModel, history: History): string {
   const isOfDigits = history.program === 'mnist';
+  const digitWeights = isOfDigits ? embeddedWeights(model) : undefined;
   const { predictions = {} } = history;
   const read = (url: URL) => readFileSync(url, 'utf8');
   const scripts = [
     read(new URL('./read-charts.js', import.meta.url)),
-    ...(isOfDigits ? [read(new URL('./recognize-digits.js', import.meta.url))] : []),
+    ...(digitWeights === undefined ? [] : [read(new URL('./recognize-digits.js', import.meta.url))]),
   ];
   return `<!doctype html>
 <html lang="en">
@@ -42,7 +42,7 @@ ${read(new URL('./page.css', import.meta.url))}${history.predictions ? read(new 
 <h1>${escapeHtml(headline(history, isOfDigits))}</h1>
 <p>${escapeHtml(summary(history, model))}</p>
 ${(history.data ?? []).map((line) => `<p>${escapeHtml(line)}</p>\n`).join('')}${validationHtml(history)}</header>
-${isOfDigits ? recognizer(model) : ''}
+${digitWeights === undefined ? '' : recognizer(digitWeights)}
 ${completionsHtml(predictions)}${confusionMatrixHtml(predictions, model.layers.metadata?.classes)}<section class="charts">
 ${chartsOf(history).map(chartHtml).join('\n')}
 </section>
@@ -127,13 +127,16 @@ function dateText(time: string): string {
   return `${new Date(time).toLocaleString('en-GB', shown)} UTC`;
 }
 
-/** A field to draw digits in, and the weights of the built-in program `mnist` for recognize-digits.js. */
-function recognizer({ layers, tensors }: TrainedModel): string {
-  const weights = layers.weights.map(({ name }) => {
-    // Only models above `smallStateBytes` are streamed, so these tensors are in host memory.
-    const { shape, data } = tensors.get(name) as StateTensor;
+/** The weights for recognize-digits.js. Undefined if they are streamed from a file, as those of a large model are. */
+function embeddedWeights({ layers, tensors }: TrainedModel): object[] | undefined {
+  const weights = layers.weights.flatMap(({ name }) => tensors.get(name) ?? []);
+  if (!weights.every((tensor) => 'data' in tensor)) return undefined;
+  return weights.map(({ shape, data }) => {
     return { shape, base64: Buffer.from(data.buffer, data.byteOffset, data.byteLength).toString('base64') };
   });
+}
+
+function recognizer(weights: readonly object[]): string {
   const digits = Array.from({ length: 10 }, (_, digit) => `<li><i></i>${digit}</li>`);
   return `<section id="recognizer" class="empty">
 <div class="field"><canvas id="paper" width="560" height="560" role="img" aria-label="A field to draw a digit in"></canvas><p>Draw a digit here</p></div>
