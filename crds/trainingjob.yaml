@@ -481,7 +481,7 @@ spec:
                         - Int4
                     bandwidth:
                       type: string
-                      description: "Bandwidth of all of a node's network links in each direction, such as 100Gbit/s. memory.sharding: Auto chooses the fastest plan for it, and assumes 25Gbit/s by default. It limits nothing. status.progress.network.advice says if the bandwidth that GPUs measure differs by more than a factor of two."
+                      description: "Bandwidth of all of a node's network links in each direction, such as 100Gbit/s. memory.sharding: Auto chooses the fastest plan for it, and assumes 25Gbit/s by default. It limits nothing. status.progress.network.advice says if the bandwidth that GPUs measure is so different that another plan may be faster."
                       maxLength: 32
                       pattern: ^([1-9][0-9]*(\.[0-9]+)?|0\.[0-9]*[1-9][0-9]*) ?[kMGT]bit\/s$
                     transport:
@@ -1257,7 +1257,7 @@ spec:
                       maxLength: 32
                     stepLowerBoundSeconds:
                       type: string
-                      description: Lower bound on the time of the last recorded step, assuming an optimal all-reduce schedule. With micro-batches, a recording covers only one of them.
+                      description: Lower bound on the time of the last recorded step, assuming an optimal all-reduce schedule. Unset with micro-batches.
                       maxLength: 32
                     lossStep:
                       type: integer
@@ -1338,7 +1338,7 @@ spec:
                       maxLength: 64
                     network:
                       type: object
-                      description: "name: the network that NCCL chose between nodes, such as IB or Socket; TCP or gRPC on CPUs. nodes: the number of nodes that NCCL sees. busBytesPerSecond: the bus bandwidth of the all-reduce, measured at startup. advice: what would speed up a job that waits for the network for more than a quarter of its time, and whether the measured bandwidth would change the choice of memory.sharding: Auto."
+                      description: "name: the network that NCCL chose between nodes, such as IB or Socket; TCP or gRPC on CPUs. nodes: the number of nodes that NCCL sees. busBytesPerSecond: the bus bandwidth of the all-reduce, measured at startup. advice: what would speed up a job that waits for the network for more than a quarter of its time, and whether the measured bandwidth is far from the one that memory.sharding: Auto assumed."
                       required:
                         - name
                       properties:

@@ -82,7 +82,7 @@ describe('a LoRA job and its base model', function () {
     assert.deepEqual(globSync(at('checkpoints/*/frozen-*')), []);
   });
 
-  it('is no start for another stage once the base model has changed @e2e', async () => {
+  it('is no start for another stage once the base model has changed @e2e @slow', async () => {
     writeLlama(at('base'), 128, 1);
     await complete(rig, { ...lora(at('base')), jobUid: 'first', jobName: 'first', steps: 1 });
     const file = at('base/model.safetensors');
@@ -137,7 +137,7 @@ describe('a LoRA job and its base model', function () {
       assert.ok(relativeError(actual[name]!.data, data) < tolerance, name);
   }
 
-  it('resumes QLoRA with other shards, after the base has moved from the Hub to a folder @native', async () => {
+  it('resumes QLoRA with other shards, after the base has moved from the Hub to a folder @native @slow', async () => {
     writeLlama(at('hub'), 64, 1);
     const hub = new HubServer(at('hub'));
     using _ = { [Symbol.dispose]: () => hub.close() };

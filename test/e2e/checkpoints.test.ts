@@ -63,7 +63,7 @@ export default { ...small, optimizer: () => ({ kind: 'sgd', learningRate }) };`,
     assert.equal(rig.reports(1)[0]?.weightsDigest, undisturbed);
   });
 
-  it('resumes from the very job that it has waited for, or fails if that result is gone', async () => {
+  it('resumes from the very job that it has waited for, or fails if that result is gone @slow', async () => {
     await run({ jobUid: 'awaited', steps: 5 });
     await run({ jobUid: 'later', steps: 10 });
     const after = (uid: string) => ({ checkpoint: { resumeFrom: 'job' }, dependencies: [{ name: 'job', uid }] });
@@ -73,7 +73,7 @@ export default { ...small, optimizer: () => ({ kind: 'sgd', learningRate }) };`,
     assert.match(message, /the result of job job \(UID removed\), which this job has waited for, is gone/);
   });
 
-  it('fails instead of starting from scratch if resumeFrom has no usable checkpoint', async () => {
+  it('fails instead of starting from scratch if resumeFrom has no usable checkpoint @slow', async () => {
     const nobody = await run({ checkpoint: { resumeFrom: 'nobody' } }, 2);
     assert.match(nobody.message, /no earlier job nobody of namespace default has a checkpoint in \S+\/checkpoints;/);
     await run({ jobUid: 'first', program: { builtin: 'mnist' }, globalBatchSize: 8, steps: 2 });

@@ -90,7 +90,7 @@ describe('a job in S3 @e2e', function () {
     assert.deepEqual(exported, await withFile(`${model}/model.safetensors`, storage, readBytes));
   });
 
-  it('resumes an earlier job through a short outage, and never starts from step 0 in a long one', async () => {
+  it('resumes an earlier job through a short outage, and never starts from step 0 in a long one @slow', async () => {
     await outputOf(start({ steps: 10 }));
     const next = { jobUid: 'uid-2', jobName: 'next' };
     server.proxy.fail('reset', { matches: /safetensors/ });

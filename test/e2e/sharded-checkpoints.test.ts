@@ -166,7 +166,7 @@ describe('workers with a sharded state @native', function () {
     }
   });
 
-  it('keep the best model, and hand it to a job that resumes at another world size', async () => {
+  it('keep the best model, and hand it to a job that resumes at another world size @slow', async () => {
     const job = { program: programNamed('overfitting'), worldSize: 2, env };
     await complete(rig, { ...job, sharding: 'Full', steps: 10, jobName: 'first' });
     const checkpoint = { resumeFrom: 'first' };

@@ -54,7 +54,7 @@ describe('a run with validation data @e2e', function () {
     assert.equal(rig.reports(2)[0]?.weightsDigest, reports[0]?.weightsDigest);
   });
 
-  it('stops at the same step with the same weights after a kill and resume', async () => {
+  it('stops at the same step with the same weights after a kill and resume @slow', async () => {
     if (undisturbed === undefined) {
       await codes(start(), [0, 0]);
       undisturbed = rig.reports(2)[0]?.weightsDigest;

@@ -289,7 +289,7 @@ describe('worker processes @e2e', function () {
     assert.equal(await digest({ ...setting, attempt: 3, parameters: {} }), undisturbed);
   });
 
-  it("send rank 0's state to a rank that lacks the checkpoint", async () => {
+  it("send rank 0's state to a rank that lacks the checkpoint @slow", async () => {
     const setting: WorkerGroupOptions = { worldSize: 2, steps: 10 };
     await digest(setting);
     const config = rig.config({ ...setting, attempt: 2, steps: 14 });

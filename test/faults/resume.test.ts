@@ -187,7 +187,7 @@ describe('a job that resumes @e2e', function () {
     assert.ok(report!.best!.step >= 10 && best!.files[0]!.endsWith('/2/best.safetensors'));
   });
 
-  it('is told how to continue an unfinished job of its name, which still works after later jobs', async () => {
+  it('is told how to continue an unfinished job of its name, which still works after later jobs @slow', async () => {
     await using next = new Job();
     const jobUid = randomUUID();
     const [stopped] = next.rig.start({ ...patience, ...job, jobUid, steps: 1e6 });
@@ -217,7 +217,7 @@ describe('a job that resumes @e2e', function () {
     assert.equal((await loadModel(latest!.files[0]!)).step, 4);
   });
 
-  it('is refused if its ranks have different data, which a split with Math.random does not cause', async () => {
+  it('is refused if its ranks have different data, which a split with Math.random does not cause @slow', async () => {
     await using split = new Job();
     split.setWorld({ sizeOfRank1: 40 });
     const { code, message } = await split.run({ worldSize: 2 });

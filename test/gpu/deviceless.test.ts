@@ -230,7 +230,7 @@ describe('compiling for a GPU without one @e2e @linux', function () {
   });
 
   for (const { name } of gpuModels)
-    it(`compiles a small job with hayate plan --gpu ${name}${name === 'rtx5090' ? '' : ' @long'}`, async () => {
+    it(`compiles a small job with hayate plan --gpu ${name}${name === 'rtx5090' ? ' @slow' : ' @long'}`, async () => {
       const { stdout } = await plan(withPlugin, `--json --gpu ${name}`, ...small);
       assert.partialDeepStrictEqual(JSON.parse(stdout), { engine: 'xla', gpu: { name } });
     });

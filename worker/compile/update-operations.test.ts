@@ -158,7 +158,11 @@ describe('memory.sharding: Auto', function () {
 
   it('says if the measured link is far from the one that it assumed', async () => {
     const planned = await plan({ batchSize: 512 }, { clip });
-    const adviceAt = (bitsPerSecond: number, changes: Partial<AllReduceInputs> = {}, sharding = planned.sharding.kind) => {
+    const adviceAt = (
+      bitsPerSecond: number,
+      changes: Partial<AllReduceInputs> = {},
+      sharding = planned.sharding.kind,
+    ) => {
       const cluster = { ...clusterOf(planned, (32 * weights) / bitsPerSecond), ...changes };
       const agreed = { plan: planAllReduce(cluster), constants: cluster.constants };
       return bandwidthAdvice({ plannedBitsPerSecond: planned.machine.link.bitsPerSecond, sharding }, agreed);

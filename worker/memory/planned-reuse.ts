@@ -20,7 +20,10 @@ export function plannedReuse({ steady, baseBytes }: Plan): { allocatedBytes: num
 export function bytesWithoutRecycling(plan: Plan): number | undefined {
   const { steady, baseBytes, peak } = plan;
   const beforePeak = steady.liveBytes.slice(0, peak.event);
-  const freedBytes = beforePeak.reduce((sum, bytes, at) => sum + Math.max(0, (beforePeak[at - 1] ?? baseBytes) - bytes), 0);
+  const freedBytes = beforePeak.reduce(
+    (sum, bytes, at) => sum + Math.max(0, (beforePeak[at - 1] ?? baseBytes) - bytes),
+    0,
+  );
   // The end of the step holds all tensors, but the event of the peak may also need much scratch memory.
   const bytes = Math.max(baseBytes + plannedReuse(plan).allocatedBytes, peak.bytes + freedBytes);
   return bytes > peak.bytes ? bytes : undefined;

@@ -12,6 +12,7 @@ import { movesSinceTraining, nodesToAvoid } from '../failure/avoided-nodes.ts';
 import { lossOfNode } from '../failure/lost-nodes.ts';
 import type { Observed } from '../observe.ts';
 import { capacityFor } from '../placement/competition.ts';
+import type { PodFailureReason } from '../reasons.ts';
 import {
   areApart,
   attemptOf,
@@ -23,7 +24,6 @@ import {
   unfitNode,
   withoutBlame,
 } from '../restart.ts';
-import type { PodFailureReason } from '../reasons.ts';
 
 /** Within this time, a kubelet tries three times to start a container, and a worker to reach the storage. */
 const comparisonMs = 35_000;

@@ -107,7 +107,7 @@ describe('A job with persistent checkpoints', () => {
   it('replaces only a pod that is deleted @slow', () =>
     restarts('deleted', ['w0-a1', 'w1-a2'], () => kubectl('delete', 'pod', 'deleted-w1-a1')));
 
-  it('resumes from the latest checkpoint after a suspension', () =>
+  it('resumes from the latest checkpoint after a suspension @slow', () =>
     restarts('suspended', ['w0-a2', 'w1-a2'], async () => {
       const suspend = (value: boolean) =>
         kubectl('patch', 'trainingjob', 'suspended', '--type=merge', `--patch={"spec":{"suspend":${value}}}`);
@@ -120,7 +120,7 @@ describe('A job with persistent checkpoints', () => {
   it('is unaffected by a kubelet restart @slow', () =>
     continues('kubelet', () => onNode('kill $(cat /run/kubelet.pid)')));
 
-  it('is unaffected by an operator failover', () =>
+  it('is unaffected by an operator failover @slow', () =>
     continues('led', async () => {
       const before = await leader();
       await killContainer(before.split('_')[0] ?? '', operatorNamespace);

@@ -37,7 +37,7 @@ describe('npm run release', () => {
     });
   });
 
-  it('explains a refused push, and writes no files', async () => {
+  it('explains a refused push, and writes no files @slow', async () => {
     const output = path.join(directory, 'dist');
     using registry = await startRegistry({ directory, isReadOnly: true });
     const args = ['--registry', `localhost:${registry.port}/ml`, '--output', output, '--images', 'operator'];

@@ -247,7 +247,7 @@ describe('splitting the global batch over ranks, micro-batches and validation ba
       for (const key of ['losses', 'weights', 'metrics'] as const) assertClose(sharded[key], whole[key], 0.03);
     });
 
-    it('gathers NF4 weights bit for bit, next to adapters in bfloat16', async () => {
+    it('gathers NF4 weights bit for bit, next to adapters in bfloat16 @slow', async () => {
       const job: Job = { program: 'quantizedModel', samples: 12, updates: 2, worldSize: 3, precision: 'bfloat16' };
       const sharded = await train({ ...job, engine: 'xla', step: { sharding: 'Full', regathered: 1 } });
       const whole = await train({ ...job, engine: 'xla', step: { sharding: 'None' } });

@@ -13,13 +13,20 @@ const programs = globSync('**/*.ts', { cwd: here }).filter(
 );
 /** XLA compiles each program, and each-layer.test.ts covers the layers of the others. */
 const quickOnXla = /^kinds|attention|vae|transfer-cnn|mnist-core/;
+/** These take the longest to compile. */
+const slowOnXla = /transformer|tagger|attention/;
 const steps = 40;
+
+function tagOnXla(file: string): string {
+  if (!quickOnXla.test(file)) return ' @long';
+  return slowOnXla.test(file) ? ' @slow' : '';
+}
 const [batchSize, seed] = [16, 1];
 
 for (const engine of testEngines) {
   describe(`typical user programs on the ${engine} engine${engine === 'wasm' ? '' : ' @native'}`, () => {
     for (const file of programs.toSorted()) {
-      it(`learn: ${file}${engine === 'xla' && !quickOnXla.test(file) ? ' @long' : ''}`, async () => {
+      it(`learn: ${file}${engine === 'xla' ? tagOnXla(file) : ''}`, async () => {
         const program = await loadProgram({ module: file }, here);
         const training = await build(engine, program);
         const { losses, warnings } = await train(training, steps);

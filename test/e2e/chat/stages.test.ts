@@ -117,7 +117,7 @@ describe('stages of a tiny model @e2e', function () {
     assert.deepEqual(readdirSync(path.join(directory, checkpoints, 'models/default')), ['chat', 'chat-dpo', 'more']);
   });
 
-  it('merge LoRA into a fully fine-tuned model in S3, and refuse a job that is missing', async () => {
+  it('merge LoRA into a fully fine-tuned model in S3, and refuse a job that is missing @slow', async () => {
     const s3 = await startS3Server();
     try {
       env = { ...env, ...s3.env };

@@ -255,7 +255,7 @@ describe('memory budget', function () {
     });
   }
 
-  it('gives the same results with all techniques on XLA @native', async () => {
+  it('gives the same results with all techniques on XLA @native @slow', async () => {
     const recomputing = { recomputation: maxRecomputationLevel, forwardSegments: 3 };
     const { validation: _, ...tied } = languageModel('tied');
     const cases: [TrainingProgram, Partial<BuildRequest>][] = [

@@ -13,7 +13,15 @@ describe('withRecorded', () => {
   function limitsWith(microBatches: number) {
     const plan = planAllReduce({ buckets, worldSize: 2, constants, order: 'Priority', algorithm: 'OneShot' });
     const built = { layerGradients: [mib / 4], microBatches };
-    const run = { rank: 0, worldSize: 2, settings: {}, trained: {}, validations: [], built, agreed: { plan, constants } };
+    const run = {
+      rank: 0,
+      worldSize: 2,
+      settings: {},
+      trained: {},
+      validations: [],
+      built,
+      agreed: { plan, constants },
+    };
     const intervals = [
       { kind: 'backward', layer: 1, startMs: 0, endMs: 1500 },
       { kind: 'wait', layer: 1, startMs: 1500, endMs: 3000 },
