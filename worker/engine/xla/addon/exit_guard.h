@@ -18,10 +18,19 @@ class ExitGuard {
   ExitGuard(const ExitGuard&) = delete;
   ExitGuard& operator=(const ExitGuard&) = delete;
 
-  // Call this as late as possible. Exit handlers run in reverse order, and this handler must run before XLA's handlers.
-  static void InstallHandler() { on_exit(ExitIfBusy, nullptr); }
+  // Call this on a thread that may call exit(). Exit handlers run in reverse order, and this handler must run before
+  // those of XLA, which a running compilation keeps adding. So the handler is installed again at the last moment, by a
+  // thread-local destructor: exit() runs those just before the handlers.
+  static void InstallHandler() {
+    on_exit(ExitIfBusy, nullptr);
+    thread_local const LastInstallation last_installation;
+  }
 
  private:
+  struct LastInstallation {
+    ~LastInstallation() { on_exit(ExitIfBusy, nullptr); }
+  };
+
   static void ExitIfBusy(int status, void*) {
     if (count_ == 0) return;
     fflush(stdout);
