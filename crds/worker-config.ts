@@ -421,7 +421,7 @@ export const finalReport = z.object({
   memory: z.object({
     predictedPeakBytes: z.number(),
     measuredPeakBytes: z.number(),
-    /** What the plan would need at least if it reused no buffer. Only on rank 0, if no other technique saves memory. */
+    /** What the plan would need at least if it reused no buffer. Only on rank 0, and not with XLA or recomputation. */
     withoutRecyclingBytes: z.number().optional(),
     /** Host memory: the rank's peak resident size, and the predicted memory request of the whole pod. */
     host: z.object({ peakBytes: z.number(), podRequestBytes: z.number(), ranksPerPod: z.int() }).optional(),

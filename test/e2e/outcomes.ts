@@ -59,7 +59,8 @@ export function assertExampleSucceeded(stdout: string): string {
   assert.ok(finished.ranks.length > 1);
   assert.equal(new Set(finished.ranks.map((rank) => rank.weightsDigest)).size, 1);
   assert.equal(finished.memory.measuredPeakBytes, finished.memory.predictedPeakBytes);
-  // XLA reuses the buffers within a segment itself, so the plan of a small model has little left to recycle.
-  if (finished.engine !== 'xla') assert.ok(finished.memory.measuredPeakBytes < finished.memory.withoutRecyclingBytes);
+  // XLA reuses the buffers within a segment itself, so Hayate cannot tell what that saves.
+  if (finished.engine === 'xla') assert.equal(finished.memory.withoutRecyclingBytes, null);
+  else assert.ok(finished.memory.measuredPeakBytes < finished.memory.withoutRecyclingBytes);
   return finished.ranks[0]!.weightsDigest;
 }

@@ -123,7 +123,7 @@ const figure = [
   ...heading(
     32,
     'Scheduled all-reduce',
-    'AlexNet’s gradients on four ranks, with emulated links and compute times, at the link speed that gains most',
+    'AlexNet’s gradients on four ranks, with emulated links and compute times, at the load that gains most',
   ),
   ...timeline(70, 'DDP order', timelines.ddp, axisMs),
   ...timeline(136, 'Hayate', timelines.scheduled, axisMs),

@@ -393,10 +393,12 @@ function readData(
 }
 
 /** Build info that only rank 0 needs, for checkpoints and reports. */
-function rank0Info({ model, plan, graph, optimizer, strategy }: CompiledTraining): Partial<BuildSummary> {
-  // These techniques allocate the same tensor several times in a step, which would overstate the saving.
-  const allocatesOnce = strategy.recomputation === 0 && strategy.sharding === 'None' && strategy.microBatches === 1;
-  const withoutRecyclingBytes = allocatesOnce ? bytesWithoutRecycling(plan) : undefined;
+function rank0Info({ model, plan, graph, optimizer, strategy, request }: CompiledTraining): Partial<BuildSummary> {
+  // Recomputation and micro-batches allocate the same tensor several times in a step, which would overstate the saving.
+  const allocatesOnce = strategy.recomputation === 0 && strategy.microBatches === 1;
+  // XLA reuses the memory within a segment, which the plan does not see.
+  const seesAllTensors = request.engine.compiler === undefined;
+  const withoutRecyclingBytes = allocatesOnce && seesAllTensors ? bytesWithoutRecycling(plan) : undefined;
   return {
     model,
     optimizer: describeOptimizer(optimizer),
