@@ -12,6 +12,8 @@ export interface Item {
   /** Python modules. */
   imports?: readonly string[];
   env?: Readonly<Record<string, string>>;
+  /** Further variables of a dry run, for tests that would take too long on CPUs. */
+  dryRunEnv?: Readonly<Record<string, string>>;
 }
 
 const tests = (name: string, titles: RegExp, timeoutSeconds: number, needs: Partial<Item> = {}): Item => ({
@@ -49,7 +51,7 @@ const named: readonly Item[] = [
   tests('two-levels', /shard in two levels/, 420, { minMemoryGiB: 20 }),
   tests('experts', /mixture of experts/, 420),
   tests('sinks-and-latent', /^sinks and latent attention/, 120),
-  tests('bfloat16', /^BFloat16 against autocast/, 600, peft),
+  tests('bfloat16', /^BFloat16 against autocast/, 600, { ...peft, dryRunEnv: { MODELS: 'qwen3' } }),
   tests('sharded-qlora', /^the chat example.* with sharded-qlora on/, 300),
   tests('five-kills', /despite five kills/, 420, { minMemoryGiB: 70 }),
   tests('cut-link', /whose link is cut/, 300, { minMemoryGiB: 20 }),

@@ -32,6 +32,7 @@ export function taskOf(item: Item, { gpus, python, modules, testFiles, env }: Ho
     env: {
       ...env,
       ...item.env,
+      ...(first === undefined && item.dryRunEnv),
       CUDA_VISIBLE_DEVICES: visible,
       HAYATE_ENGINE: '',
       HAYATE_TEST_DEVICE: first ? 'gpu' : 'cpu',
