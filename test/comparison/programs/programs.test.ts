@@ -13,7 +13,7 @@ const programs = globSync('**/*.ts', { cwd: here }).filter(
 );
 /** XLA compiles each program, and each-layer.test.ts covers the layers of the others. */
 const quickOnXla = /^kinds|attention|vae|transfer-cnn|mnist-core/;
-/** These take the longest to compile. */
+/** The programs that take the longest to compile. */
 const slowOnXla = /transformer|tagger|attention/;
 const steps = 40;
 
