@@ -22,7 +22,7 @@ export interface StockRun {
  * the engine does. The first step is excluded because it creates the optimizer state.
  */
 export async function runStock({ program, parameters, batchSize, seed, steps }: StockRun) {
-  // `buildModel` needs the backends that this registers.
+  // Select the CPU backend for `buildModel`. TensorFlow.js would otherwise start a second WASM backend of its own.
   await captureBackend();
   const { backend, backendName } = await openBackend();
   const model = await buildModel({ program, parameters, batchSize, seed });

@@ -41,8 +41,8 @@ export interface Measured {
   exposedSeconds: readonly number[];
   /** Wall time of the timed steps divided by their number. */
   windowSeconds: number;
-  /** Peak live bytes per step, predicted by the memory plan. `stock` has no plan, and repeats its measured peak. */
-  predictedPeakBytes: number;
+  /** Peak live bytes per step, predicted by the memory plan; null for `stock`, which has no plan. */
+  predictedPeakBytes: number | null;
   /** Peak live bytes counted by the engine; null if it has no counter. */
   measuredPeakBytes: number | null;
   /** Peak device allocator usage; null if unknown. */
@@ -126,7 +126,7 @@ async function stock(options: TrainOptions): Promise<Measured> {
   const { seconds, peakBytes } = await runStock(options);
   const windowSeconds = seconds.reduce((sum, each) => sum + each, 0) / seconds.length;
   const none = { allocatorPeakBytes: null, allocatorReservedBytes: null };
-  const peaks = { predictedPeakBytes: peakBytes, measuredPeakBytes: peakBytes, ...none };
+  const peaks = { predictedPeakBytes: null, measuredPeakBytes: peakBytes, ...none };
   return { seconds, exposedSeconds: [0], windowSeconds, ...peaks };
 }
 

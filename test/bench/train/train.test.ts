@@ -8,7 +8,7 @@ import type { Compilation } from './compilation.ts';
 const main = fileURLToPath(new URL('../main.ts', import.meta.url));
 const small = ['--model', 'resnet50', '--image-size', '32', '--width', '0.125', '--batch', '4'];
 
-type Measured = 'stepSeconds' | 'windowSeconds' | 'predictedPeakBytes' | 'processPeakBytes';
+type Measured = 'stepSeconds' | 'windowSeconds' | 'measuredPeakBytes' | 'processPeakBytes';
 type Row = Readonly<Record<string, unknown>> & Record<Measured, number>;
 
 async function bench(...args: string[]): Promise<BenchDocument<Row>> {
@@ -22,9 +22,9 @@ describe('bench train @e2e', () => {
       const { bench: name, repeats, results } = await bench('train', ...small, '--steps', '3', '--engine', engine);
       const [result] = results as [Row];
       assert.deepEqual([name, repeats, results.length], ['train', 3, 1]);
-      const { stepSeconds, windowSeconds, processPeakBytes, predictedPeakBytes: predicted, ...rest } = result;
+      const { stepSeconds, windowSeconds, processPeakBytes, measuredPeakBytes: measured, ...rest } = result;
       assert.ok(stepSeconds > 0 && windowSeconds > 0);
-      assert.ok(processPeakBytes > predicted);
+      assert.ok(measured > 0 && processPeakBytes > measured);
       assert.deepEqual(rest, {
         model: 'resnet50',
         batch: 4,
@@ -37,7 +37,7 @@ describe('bench train @e2e', () => {
         optimizer: 'momentum',
         samplesPerSecond: 4 / stepSeconds,
         exposedCommunicationSeconds: 0,
-        measuredPeakBytes: predicted,
+        predictedPeakBytes: engine === 'wasm' ? measured : null,
         allocatorPeakBytes: null,
         allocatorReservedBytes: null,
       });

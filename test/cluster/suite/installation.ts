@@ -25,7 +25,7 @@ describe('A Helm installation', () => {
     await run('kubectl', ['apply', '--dry-run=server', '--warnings-as-errors', '--filename=-'], objects);
   });
 
-  it('can be upgraded, uninstalled and reinstalled from install.yaml without affecting a running job @slow', async () => {
+  it('can be upgraded, uninstalled and reinstalled from install.yaml without affecting a running job', async () => {
     await applySmallProgram();
     const training = { program: smallProgram, parameters: { batchMs: 200 }, globalBatchSize: 8, steps: 1_000_000 };
     await createJob({ client }, mnistJob('untouched', { workers: { replicas: 2 }, training }));
