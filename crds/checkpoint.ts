@@ -26,9 +26,9 @@ const fields = z.object({
   everySeconds: z
     .int32()
     .min(1)
-    .optional()
+    .default(1800)
     .describe(
-      'Also save a checkpoint once this much time has passed since the previous one. To save by time alone, set a large everySteps.',
+      'Seconds between checkpoints. The job saves once everySteps or everySeconds has passed, whichever comes first. To save by steps alone, set a large everySeconds.',
     ),
   timeoutSeconds: z
     .int32()

@@ -136,7 +136,7 @@ const specFields = z.object({
   training,
   communication,
   memory: memory.default({ recycling: true, sharding: 'Auto' }),
-  checkpoint: checkpoint.default({ everySteps: 100, keep: 2, directory: 'checkpoints' }),
+  checkpoint: checkpoint.default({ everySteps: 100, everySeconds: 1800, keep: 2, directory: 'checkpoints' }),
   failurePolicy,
   activeDeadlineSeconds: z
     .int32()

@@ -547,6 +547,7 @@ spec:
                   description: Checkpoint settings. A checkpoint holds the weights, optimizer state, step and data position.
                   default:
                     everySteps: 100
+                    everySeconds: 1800
                     keep: 2
                     directory: checkpoints
                   x-kubernetes-validations:
@@ -566,7 +567,8 @@ spec:
                       format: int32
                     everySeconds:
                       type: integer
-                      description: Also save a checkpoint once this much time has passed since the previous one. To save by time alone, set a large everySteps.
+                      description: Seconds between checkpoints. The job saves once everySteps or everySeconds has passed, whichever comes first. To save by steps alone, set a large everySeconds.
+                      default: 1800
                       minimum: 1
                       maximum: 2147483647
                       format: int32

@@ -25,7 +25,7 @@ const document = {
     timeoutSeconds: 5,
   },
   memory: { recycling: true, sharding: 'Auto' },
-  checkpoint: { everySteps: 5, keep: 2, directory: 'checkpoints' },
+  checkpoint: { everySteps: 5, everySeconds: 1800, keep: 2, directory: 'checkpoints' },
   startupSeconds: 5,
 } as const;
 

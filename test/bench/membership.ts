@@ -50,7 +50,6 @@ export async function run(argv: string[]): Promise<void> {
     heartbeatMs: heartbeatIntervalMs(worldSize, heartbeatTimeoutMs),
     helloMs: times.helloMs,
     clock,
-    stopStep: () => 0,
     decide: (step, metrics) => ({ step, metrics, isBest: false }),
   });
   const members = fork(import.meta.filename);
@@ -98,6 +97,7 @@ async function start(rank: number, { port, worldSize, credentials }: Settings): 
     clock,
     onSlow: () => {},
     onLoss: () => {},
+    prepareStop: () => 0,
     onStop: () => {},
     onValidationDecision: () => {},
     onEnd: (error) => {

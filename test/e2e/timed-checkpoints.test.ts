@@ -8,7 +8,7 @@ describe('checkpoint.everySeconds @e2e', () => {
     this.timeout(120_000);
     const rig = new WorkerRig();
     const setting = { worldSize: 2, steps: 60, parameters: { batchMs: 40 } };
-    const run = async (attempt: number, everySeconds?: number) => {
+    const run = async (attempt: number, everySeconds = 1800) => {
       const workers = rig.start({ ...setting, attempt, checkpoint: { everySeconds, keep: 100 } });
       for (const worker of workers) assert.equal((await worker.ended).code, 0, worker.output);
       return { output: workers[0]!.output, ...rig.reports(2)[0]! };

@@ -283,7 +283,7 @@ export class WorkerRig {
         timeoutSeconds,
       },
       memory: { recycling: true, sharding: setting.sharding ?? 'None' },
-      checkpoint: { everySteps, keep: 2, directory: checkpointDirectory, ...checkpoint },
+      checkpoint: { everySteps, everySeconds: 1800, keep: 2, directory: checkpointDirectory, ...checkpoint },
       gracePeriodSeconds: setting.gracePeriodSeconds,
       startupSeconds,
       rejoin: setting.rejoin,

@@ -16,7 +16,6 @@ describe('Coordinator', () => {
       heartbeatMs: 60_000,
       helloMs: 60_000,
       clock: () => 0,
-      stopStep: () => 0,
       decide: (step, metrics) => ({ step, metrics, isBest: false }),
       onWarning: received.resolve,
     });
@@ -44,7 +43,6 @@ describe('Coordinator', () => {
       heartbeatMs: 1,
       helloMs: 60_000,
       clock: () => nowMs,
-      stopStep: () => 0,
       decide: (step, metrics) => ({ step, metrics, isBest: false }),
     });
     try {
@@ -75,7 +73,6 @@ describe('Coordinator', () => {
       heartbeatMs: 1,
       helloMs: 60_000,
       clock: () => nowMs,
-      stopStep: () => 0,
       decide: (step, metrics) => ({ step, metrics, isBest: false }),
     });
     try {
@@ -114,7 +111,6 @@ describe('Coordinator', () => {
       heartbeatMs: 60_000,
       helloMs: 60_000,
       clock: () => 0,
-      stopStep: () => 0,
       decide: (step, metrics) => ({ step, metrics, isBest: false }),
       answer: () => (asked.resolve(), tokenized.promise),
     });

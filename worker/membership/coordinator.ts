@@ -34,8 +34,6 @@ export interface CoordinatorOptions {
   helloMs: number;
   /** Monotonic milliseconds. */
   clock: () => number;
-  /** Returns the step after which all ranks should stop. It must be far enough ahead for every rank to learn of it. */
-  stopStep: () => number;
   /** Makes the early-stopping decision from the global validation metrics after `step`. */
   decide: (step: number, metrics: Readonly<Record<string, number>>) => ValidationDecision;
   /** Called before `decide`, if validation computes a confusion matrix. */
@@ -82,8 +80,6 @@ export class Coordinator {
   /** The hello message of each unanswered question, which identifies the rank that asks. */
   readonly #blockedCalls = new Set<Hello>();
   #advances = 0;
-  /** The latest of the steps that the ranks have reported as their earliest chance to stop. */
-  #unreachedStep = 0;
   #quorum: Quorum = emptyQuorum;
   #lastTickMs: number;
   #state: { chunks: readonly Uint8Array[]; pendingRanks: Set<number>; onSent: OnSent } | undefined;
@@ -140,8 +136,6 @@ export class Coordinator {
           if (rank === undefined && this.#apply({ kind, hello: value }, connection)) rank = value.rank;
         } else if (rank === undefined) {
           reject(connection, { class: 'configuration', reason: 'the first message must be a hello', retry: false });
-        } else if (kind === 'stopRequest') {
-          this.#apply({ kind, rank, afterStep: Math.max(this.#options.stopStep(), this.#unreachedStep) });
         } else if (kind === 'validationReport') {
           this.#onValidationReport(rank, value);
         } else if (kind === 'gather') {
@@ -150,7 +144,6 @@ export class Coordinator {
           this.#options.onWarning?.(value);
         } else {
           if (kind === 'heartbeat') this.#losses.add(rank, value.step, value.losses);
-          if (kind === 'heartbeat') this.#unreachedStep = Math.max(this.#unreachedStep, value.unreachedStep ?? 0);
           if (kind === 'heartbeat' && value.totals) this.#stragglers.record(rank, value.totals);
           const knownAdvances = this.#quorum.joined.get(rank)?.startup?.advances ?? 0;
           if (kind === 'heartbeat' && (value.startup?.advances ?? 0) > knownAdvances) this.restartStartupTimeout();

@@ -19,6 +19,7 @@ const options = {
   heartbeatTimeoutMs: 2000,
   clock: () => performance.now(),
   onLoss: () => {},
+  prepareStop: () => 0,
   onStop: () => {},
   onValidationDecision: () => {},
   onEnd: () => {},

@@ -44,6 +44,8 @@ export interface MemberOptions extends DialOptions {
   heartbeatTimeoutMs: number;
   /** Called with the global mean loss of each step. The final loss arrives before {@link Member.done} returns. */
   onLoss: (loss: number, step: number) => void;
+  /** Must keep this rank from starting another step until `onStop` is called. Returns the step that is running. */
+  prepareStop: () => number;
   onStop: (stop: Stop) => void;
   onValidationDecision: (decision: ValidationDecision) => void;
   /** Returns this rank's startup progress for each heartbeat. Returns undefined once the rank is training. */
@@ -90,7 +92,6 @@ export class Member {
   #left = false;
   #isDiagnosing = false;
   #step = 0;
-  #unreachedStep = 0;
   #losses: number[] = [];
   #totals: StepTotals | undefined;
 
@@ -188,17 +189,6 @@ export class Member {
     this.#losses.push(loss);
   }
 
-  /**
-   * Call after each micro-batch, with the earliest step after which this rank can still stop. Ranks do not wait for
-   * each other within a step, so a rank may be many micro-batches ahead of rank 0. Rank 0 is told at once, because it
-   * must not choose a final step that this rank has passed.
-   */
-  advanced(unreachedStep: number): void {
-    if (unreachedStep <= this.#unreachedStep) return;
-    this.#unreachedStep = unreachedStep;
-    this.#sendHeartbeat();
-  }
-
   /** Sends this rank's validation metrics. The response arrives through `onValidationDecision`. */
   reportValidation(value: ValidationReport): void {
     this.#sendHeartbeat();
@@ -267,6 +257,8 @@ export class Member {
         return this.#constants.resolve(value);
       case 'start':
         return this.#start.resolve(value);
+      case 'prepareStop':
+        return this.#link?.send({ $case: 'stopPrepared', value: { runningStep: this.#options.prepareStop() } });
       case 'stop':
         return this.#options.onStop(value);
       case 'validationDecision':
@@ -316,12 +308,7 @@ export class Member {
   }
 
   #sendHeartbeat(): void {
-    const progress = {
-      step: this.#step,
-      unreachedStep: this.#unreachedStep,
-      losses: this.#losses,
-      totals: this.#totals,
-    };
+    const progress = { step: this.#step, losses: this.#losses, totals: this.#totals };
     this.#link?.send({ $case: 'heartbeat', value: { ...progress, startup: this.#options.startup?.() } });
     this.#losses = [];
   }

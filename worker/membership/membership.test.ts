@@ -55,7 +55,6 @@ describe('membership over gRPC', () => {
       heartbeatMs: 50,
       helloMs: 300,
       clock,
-      stopStep: () => 12,
       decide: (step, metrics) => ({ step, metrics, isBest: true, stopReason: 'enough' }),
     };
     const coordinator = await listenAsRank0(options, port);
@@ -85,6 +84,7 @@ describe('membership over gRPC', () => {
       heartbeatTimeoutMs: 2000,
       clock,
       onLoss: (loss) => losses.push(loss),
+      prepareStop: () => 12,
       onStop: (stop) => stops.push(stop),
       onValidationDecision: (decision) => decisions.push(decision),
       onEnd: (error) => ends.push(error),
@@ -367,24 +367,16 @@ describe('membership over gRPC', () => {
     assert.equal(target.toString(), 'abc');
   });
 
-  it('stops all ranks at a common step on a stop request', async () => {
+  it('stops all ranks after the highest step that any rank is running, whichever ranks ask', async () => {
     const { coordinator } = await listen();
-    const members = group(coordinator);
+    const stops = [12, 12, 13].map((step) => ({ step, ...Promise.withResolvers<Stop>() }));
+    const members = stops.map(({ step, resolve }, rank) =>
+      member(coordinator, rank, { prepareStop: () => step, onStop: resolve }),
+    );
     await start(members);
+    members[0]!.member.requestStop();
     members[1]!.member.requestStop();
-    members[2]!.member.requestStop();
-    await Promise.all(members.map((m) => m.member.done({ step: 12, weightsDigest: 'w' })));
-    for (const m of members) assert.deepEqual(m.stops, [{ afterStep: 12, requestedBy: m.stops[0]?.requestedBy }]);
-  });
-
-  it('does not stop at a step that a rank with faster micro-batches has passed', async () => {
-    const { coordinator } = await listen();
-    const members = group(coordinator);
-    await start(members);
-    members[1]!.member.advanced(13);
-    members[1]!.member.requestStop();
-    await Promise.all(members.map((m) => m.member.done({ step: 13, weightsDigest: 'w' })));
-    for (const m of members) assert.deepEqual(m.stops, [{ afterStep: 13, requestedBy: 1 }]);
+    for (const { promise } of stops) assert.deepEqual(await promise, { afterStep: 13, requestedBy: 0 });
   });
 
   it('reports a port that is in use', async () => {

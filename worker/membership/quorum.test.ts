@@ -72,6 +72,7 @@ const message = (rank: number, m: (QuorumEvent & { kind: 'message' })['message']
   rank,
   message: m,
 });
+const stopRequest = (rank: number) => message(rank, { $case: 'stopRequest', value: {} });
 const noFaults = ranks.map((r) => message(r, { $case: 'linkReport', value: { unreachable: [], downAdapters: [] } }));
 const joined = [...ranks.map((r) => hello(r)), ...ranks.map((r) => peerInfo(r))];
 const training = () =>
@@ -156,7 +157,7 @@ describe('transition', () => {
       { kind: 'tick' },
       { kind: 'lost', rank: 2, message: 'late' },
       { kind: 'paused', ms: 9000 },
-      { kind: 'stopRequest', rank: 1, afterStep: 4 },
+      stopRequest(1),
       message(3, { $case: 'abort', value: { class: 'program', blamedRank: 3, message: 'late' } }),
       message(1, { $case: 'done', value: { step: 1, weightsDigest: '' } }),
     );
@@ -267,8 +268,24 @@ describe('transition', () => {
     assert.deepEqual(start?.$case === 'start' && start.value.fetching, [2, 3]);
   });
 
+  it('announces the highest running step once every rank has prepared a stop, in any order', () => {
+    const steps = fc.array(fc.nat(9), { minLength: 4, maxLength: 4 });
+    fc.assert(
+      fc.property(steps, fc.shuffledSubarray(ranks, { minLength: 4 }), (runningSteps, order) => {
+        const answers = order.map((r) =>
+          message(r, { $case: 'stopPrepared', value: { runningStep: runningSteps[r]! } }),
+        );
+        const waiting = play(group(4), [stopRequest(2), ...answers.slice(1), stopRequest(1), answers[1]!], training());
+        assert.deepEqual(broadcasts(waiting.effects), [{ $case: 'prepareStop', value: {} }]);
+        const { effects } = play(group(4), [...answers, stopRequest(3)], waiting.quorum);
+        const value = { afterStep: Math.max(...runningSteps), requestedBy: 2 };
+        assert.deepEqual(broadcasts(effects), [{ $case: 'stop', value }]);
+      }),
+    );
+  });
+
   it('aborts immediately on a stop request before training', () => {
-    const { quorum } = play(group(4), [hello(0), hello(1), { kind: 'stopRequest', rank: 1, afterStep: 9 }]);
+    const { quorum } = play(group(4), [hello(0), hello(1), stopRequest(1)]);
     assert.ok(quorum.phase === 'aborted' && quorum.abort.class === 'terminated' && quorum.abort.blamedRank === 1);
   });
 
@@ -340,7 +357,7 @@ describe('a check of the links', () => {
 
   it('ignores the consequences of the failure, such as a NaN from an aborted all-reduce', () => {
     const nan = abortOf(3, { class: 'nonFinite', blamedRank: 3, message: 'NaN' });
-    assert.deepEqual(after(nan, { kind: 'stopRequest', rank: 0, afterStep: 9 }, ...reports), ['networkFailed', 2]);
+    assert.deepEqual(after(nan, stopRequest(0), ...reports), ['networkFailed', 2]);
   });
 
   it('blames a rank that is killed meanwhile, but not one that exits after its report', () => {

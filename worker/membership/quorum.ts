@@ -4,17 +4,7 @@ import type { LinkConstants } from '../communication/types.ts';
 import { rankNames } from '../format.ts';
 import { blame, linkCheckMs, mayBeNetworkFailure } from './blame.ts';
 import type { CoordinatorMessage, MemberMessage } from './channel.ts';
-import type {
-  Abort,
-  Done,
-  Hello,
-  LinkReport,
-  PeerInfo,
-  RankStartup,
-  Ready,
-  Rejection,
-  Stop,
-} from './generated/control.ts';
+import type { Abort, Done, Hello, LinkReport, PeerInfo, RankStartup, Ready, Rejection } from './generated/control.ts';
 import { findPeerMismatch } from './mismatch.ts';
 
 /*
@@ -29,6 +19,9 @@ import { findPeerMismatch } from './mismatch.ts';
  *   preparing     ready (plan and state digests)      start: the ranks that must fetch rank 0's state
  *   training      heartbeats, done (weights digest)   completed
  *
+ * If a rank requests a stop during training, rank 0 broadcasts prepareStop. Every rank answers with the step that it is
+ * running, and rank 0 broadcasts the highest of these steps as the last one. See step/stop-gate.ts.
+ *
  * Synchronous training needs every rank. If a rank fails, misses heartbeats or differs from rank 0, the attempt aborts
  * and that rank is blamed. The operator then starts the next attempt, which rejects ranks with an older attempt number.
  *
@@ -40,7 +33,7 @@ import { findPeerMismatch } from './mismatch.ts';
  */
 
 /** The version of the control messages. Rank 0 rejects a rank that has another version. */
-export const protocolVersion = 17;
+export const protocolVersion = 18;
 
 /**
  * The time between heartbeats, in both directions. Every heartbeat costs rank 0 CPU time, so larger groups use a longer
@@ -79,27 +72,28 @@ interface Joined {
 
 type ByRank<T> = ReadonlyMap<number, T>;
 
+/** A requested stop, with the answers to prepareStop that have arrived. */
+interface RequestedStop {
+  requestedBy: number;
+  runningSteps: ByRank<number>;
+}
+
 export type Quorum = { joined: ByRank<Joined> } & (
   | { phase: 'joining' }
   | { phase: 'calibrating'; constants: ByRank<LinkConstants> }
   | { phase: 'preparing'; ready: ByRank<Ready> }
-  | { phase: 'training'; done: ByRank<Done>; stop: Stop | undefined }
+  | { phase: 'training'; done: ByRank<Done>; stop: RequestedStop | undefined }
   | { phase: 'diagnosing'; failure: Abort; deadlineMs: number }
   | { phase: 'completed' }
   | { phase: 'aborted'; abort: Abort }
 );
 
 /** The messages that {@link transition} handles as a `message` event, once their sender has joined. */
-type LaterMessage = Exclude<
-  MemberMessage,
-  { $case: 'hello' | 'stopRequest' | 'validationReport' | 'warning' | 'gather' }
->;
+type LaterMessage = Exclude<MemberMessage, { $case: 'hello' | 'validationReport' | 'warning' | 'gather' }>;
 
 export type QuorumEvent =
   | { kind: 'hello'; hello: Hello }
   | { kind: 'message'; rank: number; message: LaterMessage }
-  /** A rank asks all ranks to stop after step `afterStep`, which is far enough ahead to notify them all in time. */
-  | { kind: 'stopRequest'; rank: number; afterStep: number }
   | { kind: 'lost'; rank: number; message: string }
   /** A periodic timeout check. `waiting` lists ranks that are only waiting for another rank, as in an all-gather. */
   | { kind: 'tick'; waiting?: readonly number[] }
@@ -127,8 +121,6 @@ export function transition(group: Group, quorum: Quorum, event: QuorumEvent, now
   switch (event.kind) {
     case 'message':
       return message(group, quorum, event.rank, event.message, nowMs);
-    case 'stopRequest':
-      return stopRequest(quorum, event.rank, event.afterStep);
     case 'lost':
       return abort(quorum, 'peerLost', event.rank, event.message);
     case 'tick':
@@ -196,6 +188,9 @@ function message(
 ): Transition {
   if (!quorum.joined.has(rank)) return unchanged(quorum);
   if (kind === 'abort') return failed(group, quorum, rank, value, nowMs);
+  if (kind === 'stopRequest') return stopRequest(quorum, rank);
+  if (kind === 'stopPrepared' && quorum.phase === 'training')
+    return stopPrepared(group, quorum, rank, value.runningStep);
   if (kind === 'peerInfo' && quorum.phase === 'joining') return peerInfo(group, quorum, rank, value);
   if (kind === 'constants' && quorum.phase === 'calibrating') return constants(group, quorum, rank, value);
   if (kind === 'ready' && quorum.phase === 'preparing') return ready(group, quorum, rank, value);
@@ -271,14 +266,25 @@ function done(group: Group, quorum: Quorum & { phase: 'training' }, rank: number
   return advance({ phase: 'completed', joined: quorum.joined }, { $case: 'completed', value: {} });
 }
 
-/** If training has not started, aborts the attempt. During training, tells all ranks to stop after the same step. */
-function stopRequest(quorum: Quorum, rank: number, afterStep: number): Transition {
+/** If training has not started, aborts the attempt. During training, asks all ranks to prepare a stop. */
+function stopRequest(quorum: Quorum, rank: number): Transition {
   if (quorum.phase !== 'training') {
     return abort(quorum, 'terminated', rank, `rank ${rank} received SIGTERM before training started`);
   }
   if (quorum.stop !== undefined) return unchanged(quorum);
-  const stop = { afterStep, requestedBy: rank };
-  return advance({ ...quorum, stop }, { $case: 'stop', value: stop });
+  const stop = { requestedBy: rank, runningSteps: new Map() };
+  return advance({ ...quorum, stop }, { $case: 'prepareStop', value: {} });
+}
+
+/** Records the step that a rank is running. Once all ranks have answered, tells them to stop after the highest step. */
+function stopPrepared(group: Group, quorum: Quorum & { phase: 'training' }, rank: number, step: number): Transition {
+  const { stop } = quorum;
+  if (stop === undefined || stop.runningSteps.has(rank)) return unchanged(quorum);
+  const runningSteps = withFirst(stop.runningSteps, rank, step);
+  const next = { ...quorum, stop: { ...stop, runningSteps } };
+  if (runningSteps.size < group.worldSize) return unchanged(next);
+  const value = { afterStep: Math.max(...runningSteps.values()), requestedBy: stop.requestedBy };
+  return advance(next, { $case: 'stop', value });
 }
 
 function tick(group: Group, quorum: Quorum, nowMs: number, waiting: readonly number[] = []): Transition {

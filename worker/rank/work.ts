@@ -8,6 +8,7 @@ import { formatValidation } from '../format.ts';
 import type { Rank0Questions } from '../io/hub/rank0.ts';
 import type { Stop } from '../membership/generated/control.ts';
 import { parseListRequest } from '../models/hugging-face/weight-files.ts';
+import { closeStopGate } from '../step/stop-gate.ts';
 import { type Attempt, beginAttempt, openSaver, type Resources, reportProgress, reportWarning } from './attempt.ts';
 import type { Finished, Notice, StepEvent } from './compute/link.ts';
 import { type Context, times } from './context.ts';
@@ -119,7 +120,7 @@ function groupHandlers(attempt: Attempt): GroupHandlers {
   return {
     startup: () => telemetry.startup,
     onLoss: (loss, step) => telemetry.recordLoss(loss, step),
-    stopStep: () => telemetry.unreachedStep,
+    prepareStop: () => closeStopGate(compute.stopGate),
     onStop: (stop) => {
       attempt.stop = stop;
       compute.stop(stop.afterStep);
@@ -246,8 +247,7 @@ function stepEventHandler(
         if (event.warning !== undefined) log.warn(event.warning);
         return;
       case 'microBatch':
-        telemetry.microBatchEnded(event);
-        return member.advanced(telemetry.unreachedStep);
+        return telemetry.microBatchEnded(event);
       case 'recorded':
         return telemetry.recorded(event.recorded);
       case 'completions':

@@ -94,7 +94,7 @@ export class Evaluator {
             `validation is still running after ${count} samples and ${longMs / 1000} s; validation.data must be finite`,
           );
         }
-        await turn(); // lets a stop request arrive
+        await turn(); // lets the main thread's messages arrive
       }
     } finally {
       opened?.close();

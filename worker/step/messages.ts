@@ -84,6 +84,8 @@ export interface RunRequest {
   /** Monotonic milliseconds. */
   clock: () => number;
   post: (message: TrainingEvent) => void;
+  /** Called after the last pass of each step. Blocks while the ranks are agreeing on a stop. See stop-gate.ts. */
+  awaitStopDecision?: (step: number) => void;
   /** Returns the last step to run if a stop has been requested, and undefined otherwise. */
   stopAfter: () => number | undefined;
   /**

@@ -23,7 +23,7 @@ export async function runTraining(request: RunRequest): Promise<Finished> {
     }));
     if (due.shouldValidate) await (due.shouldStop ? validator?.cancel() : validator?.run());
     await checkpointer.save(due);
-    await setImmediate(); // Yields to the event loop, so that a stop request can arrive.
+    await setImmediate(); // Yields to the event loop, so that the main thread's messages can arrive.
   }
 
   await validator?.close();

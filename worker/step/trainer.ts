@@ -107,6 +107,7 @@ export class Trainer {
     const lastPass = await this.#runPasses();
     this.#completedSteps = step;
 
+    this.#request.awaitStopDecision?.(step);
     const due = afterStep({ step, steps, checkpointEverySteps, ...dueAfter(step), stopAfter: stopAfter() });
     const { shouldStop, shouldDrain } = due;
     if (shouldStop) this.stop();
@@ -161,7 +162,7 @@ export class Trainer {
       this.#hasPendingUpdate = false;
       this.#pollInFlight();
       if (this.#inFlight.endedMs !== undefined) this.#reportInFlight();
-      await setImmediate(); // Yields to the event loop, so that a stop request can arrive.
+      await setImmediate(); // Yields to the event loop, so that the main thread's messages can arrive.
     }
     return await this.#runPass(schedules[lastIndex]!, lastIndex);
   }

@@ -140,7 +140,13 @@ describe('predictionLines', () => {
 
   it('suggests ephemeral storage for the checkpoints unless they are on a volume or in S3', () => {
     const request = (checkpoint: object) => {
-      const keep = checkpointsInPod({ everySteps: 100, keep: 2, directory: 'checkpoints', ...checkpoint });
+      const keep = checkpointsInPod({
+        everySteps: 100,
+        everySeconds: 1800,
+        keep: 2,
+        directory: 'checkpoints',
+        ...checkpoint,
+      });
       return /request (\S+) of ephemeral/.exec(predictionLines({ ...onGpu, parameters: 2 ** 33 }, keep).join())?.[1];
     };
     // The weights take 32 GiB, and a checkpoint 96 GiB.

@@ -246,7 +246,7 @@ function configOf(options: DistributedOptions, rank: number): WorkerConfig {
       recycling: true,
       sharding: options.sharding ?? 'None',
     },
-    checkpoint: { everySteps: 2 ** 31 - 1, keep: 1, directory: 'checkpoints' },
+    checkpoint: { everySteps: 2 ** 31 - 1, everySeconds: 1800, keep: 1, directory: 'checkpoints' },
     startupSeconds: timeoutSeconds,
   };
 }

@@ -115,6 +115,7 @@ export interface MemberMessage {
     | { readonly $case: "warning"; readonly value: Warning }
     | { readonly $case: "gather"; readonly value: Gather }
     | { readonly $case: "linkReport"; readonly value: LinkReport }
+    | { readonly $case: "stopPrepared"; readonly value: StopPrepared }
     | undefined;
 }
 
@@ -132,6 +133,7 @@ export interface CoordinatorMessage {
     | { readonly $case: "validationDecision"; readonly value: ValidationDecision }
     | { readonly $case: "gather"; readonly value: Gather }
     | { readonly $case: "checkLinks"; readonly value: CheckLinks }
+    | { readonly $case: "prepareStop"; readonly value: PrepareStop }
     | undefined;
 }
 
@@ -244,11 +246,7 @@ export interface Heartbeat {
     | StepTotals
     | undefined;
   /** Set until the member trains. */
-  readonly startup?:
-    | RankStartup
-    | undefined;
-  /** The earliest step after which the member can still stop. Set only if a step has several micro-batches. */
-  readonly unreachedStep?: number | undefined;
+  readonly startup?: RankStartup | undefined;
 }
 
 export interface RankStartup {
@@ -307,6 +305,15 @@ export interface Warning {
 
 /** The member received SIGTERM. */
 export interface StopRequest {
+}
+
+/** Each member must answer with StopPrepared, and must not start another step until it receives Stop. */
+export interface PrepareStop {
+}
+
+export interface StopPrepared {
+  /** The step that the member is running, which is the earliest step after which it can stop. */
+  readonly runningStep: number;
 }
 
 export interface Stop {
@@ -982,6 +989,9 @@ export const MemberMessage: MessageFns<MemberMessage> = {
       case "linkReport":
         LinkReport.encode(message.body.value, writer.uint32(98).fork()).join();
         break;
+      case "stopPrepared":
+        StopPrepared.encode(message.body.value, writer.uint32(106).fork()).join();
+        break;
     }
     return writer;
   },
@@ -1095,6 +1105,14 @@ export const MemberMessage: MessageFns<MemberMessage> = {
             message.body = { $case: "linkReport", value: LinkReport.decode(reader, reader.uint32()) };
             continue;
           }
+          case 13: {
+            if (tag !== 106) {
+              break;
+            }
+
+            message.body = { $case: "stopPrepared", value: StopPrepared.decode(reader, reader.uint32()) };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1150,6 +1168,9 @@ export const CoordinatorMessage: MessageFns<CoordinatorMessage> = {
         break;
       case "checkLinks":
         CheckLinks.encode(message.body.value, writer.uint32(98).fork()).join();
+        break;
+      case "prepareStop":
+        PrepareStop.encode(message.body.value, writer.uint32(106).fork()).join();
         break;
     }
     return writer;
@@ -1262,6 +1283,14 @@ export const CoordinatorMessage: MessageFns<CoordinatorMessage> = {
             }
 
             message.body = { $case: "checkLinks", value: CheckLinks.decode(reader, reader.uint32()) };
+            continue;
+          }
+          case 13: {
+            if (tag !== 106) {
+              break;
+            }
+
+            message.body = { $case: "prepareStop", value: PrepareStop.decode(reader, reader.uint32()) };
             continue;
           }
         }
@@ -2043,7 +2072,7 @@ export const Start: MessageFns<Start> = {
 };
 
 function createBaseHeartbeat(): Heartbeat {
-  return { step: 0, losses: [], totals: undefined, startup: undefined, unreachedStep: undefined };
+  return { step: 0, losses: [], totals: undefined, startup: undefined };
 }
 
 export const Heartbeat: MessageFns<Heartbeat> = {
@@ -2063,9 +2092,6 @@ export const Heartbeat: MessageFns<Heartbeat> = {
     }
     if (message.startup !== undefined) {
       RankStartup.encode(message.startup, writer.uint32(34).fork()).join();
-    }
-    if (message.unreachedStep !== undefined) {
-      writer.uint32(40).uint32(message.unreachedStep);
     }
     return writer;
   },
@@ -2123,14 +2149,6 @@ export const Heartbeat: MessageFns<Heartbeat> = {
             }
 
             message.startup = RankStartup.decode(reader, reader.uint32());
-            continue;
-          }
-          case 5: {
-            if (tag !== 40) {
-              break;
-            }
-
-            message.unreachedStep = reader.uint32();
             continue;
           }
         }
@@ -2649,6 +2667,87 @@ export const StopRequest: MessageFns<StopRequest> = {
       while (reader.pos < end) {
         const tag = reader.uint32();
         switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBasePrepareStop(): PrepareStop {
+  return {};
+}
+
+export const PrepareStop: MessageFns<PrepareStop> = {
+  encode(_: PrepareStop, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): PrepareStop {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePrepareStop() as any;
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+};
+
+function createBaseStopPrepared(): StopPrepared {
+  return { runningStep: 0 };
+}
+
+export const StopPrepared: MessageFns<StopPrepared> = {
+  encode(message: StopPrepared, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.runningStep !== 0) {
+      writer.uint32(8).uint32(message.runningStep);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): StopPrepared {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseStopPrepared() as any;
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.runningStep = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;

@@ -8,6 +8,7 @@ import { answeringQuestions, type Questions } from '../../io/hub/rank0.ts';
 import { withLocation } from '../../program/error-location.ts';
 import type { ValidationOutcome } from '../../program/validation/early-stopping.ts';
 import type { SnapshotBuffer } from '../../step/memory-snapshots.ts';
+import { openStopGate, setLastStep } from '../../step/stop-gate.ts';
 import { WorkerError } from '../termination.ts';
 import type { ReadBaseRequest } from './base-weights.ts';
 import type { Initialized, InitializeRequest } from './initialize.ts';
@@ -59,6 +60,7 @@ export class ComputeLink {
   readonly #cancelled = new Int32Array(new SharedArrayBuffer(4));
   #over = false;
   #training: TrainingHandlers | undefined;
+  readonly stopGate = openStopGate();
   /** Resolves during {@link build}, if the model starts from pretrained weights. */
   readonly pretrained = this.#next('pretrained');
 
@@ -117,7 +119,7 @@ export class ComputeLink {
    * thread overwrites it at each checkpoint.
    */
   train(state: TrainingState, allReduce: GradientAllReduce, handlers: TrainingHandlers): Promise<Finished> {
-    const finished = this.#request({ kind: 'start', state, allReduce }, 'finished');
+    const finished = this.#request({ kind: 'start', state, allReduce, stopGate: this.stopGate }, 'finished');
     this.#training = handlers;
     void this.#release();
     return finished;
@@ -125,7 +127,8 @@ export class ComputeLink {
 
   /** Stops training after `afterStep` steps. May be called before training starts. */
   stop(afterStep: number): void {
-    this.#post({ kind: 'stop', afterStep });
+    setLastStep(this.stopGate, afterStep);
+    this.#post({ kind: 'stop' });
   }
 
   sendValidationDecision(decision: ValidationOutcome): void {

@@ -13,6 +13,7 @@ import type { PretrainedSource } from '../../program/pretrained.ts';
 import type { ValidationOutcome } from '../../program/validation/early-stopping.ts';
 import type { DeviceSchedule } from '../../step/gradient-reducer.ts';
 import type { Finished, TrainingEvent } from '../../step/messages.ts';
+import type { StopGate } from '../../step/stop-gate.ts';
 import type { Context } from '../context.ts';
 import type { ReadBaseRequest } from './base-weights.ts';
 import type { Initialized, InitializeRequest } from './initialize.ts';
@@ -46,12 +47,9 @@ export type ToCompute =
   /** Sent before `start` to a rank that takes in-memory snapshots. See SnapshotBuffer. */
   | { kind: 'keepSnapshots'; state: TrainingState; step: Int32Array }
   /** Start training from `state`. Its replicated tensors are bitwise identical on all ranks. */
-  | { kind: 'start'; state: TrainingState; allReduce: GradientAllReduce }
-  /**
-   * Stop after `afterStep` steps. The response is `finished`. All ranks get the same `afterStep`, so that no rank waits
-   * for a peer that has exited.
-   */
-  | { kind: 'stop'; afterStep: number }
+  | { kind: 'start'; state: TrainingState; allReduce: GradientAllReduce; stopGate: StopGate }
+  /** The stop gate has received the last step. This message ends the wait for a `validationDecision`. */
+  | { kind: 'stop' }
   | { kind: 'validationDecision'; decision: ValidationOutcome }
   | { kind: 'checkpointDecision'; isAgreed: boolean }
   | ({ kind: 'storeResponse' } & Call<Uint8Array | undefined>);

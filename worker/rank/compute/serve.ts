@@ -53,6 +53,7 @@ import { DeviceReducer, type GradientReducer, HostReducer, singleRankReducer } f
 import type { SnapshotBuffer } from '../../step/memory-snapshots.ts';
 import { runTraining } from '../../step/run.ts';
 import { StateLock } from '../../step/state-lock.ts';
+import { lastStepOf, passStopGate } from '../../step/stop-gate.ts';
 import { BaseWeights } from './base-weights.ts';
 import { describeOptimizer, identify } from './identify.ts';
 import { type InitializeRequest, initialize } from './initialize.ts';
@@ -103,7 +104,6 @@ class Compute {
   #module: string | undefined;
   #snapshotBuffer: SnapshotBuffer | undefined;
   #stepsDone: number | undefined;
-  #stopAfter: number | undefined;
   #checkpointDecision = Promise.withResolvers<boolean>();
   #pendingValidation: { isLast: boolean; resolve: (decision: ValidationOutcome | undefined) => void } | undefined;
 
@@ -157,7 +157,6 @@ class Compute {
       case 'storeResponse':
         return this.#storeCalls.receive(message);
       case 'stop':
-        this.#stopAfter = Math.min(message.afterStep, this.#stopAfter ?? Infinity);
         // Stop waiting for a validation result, because other ranks may stop without validating. The exception is the
         // validation after the last step: every rank runs it, so keep waiting for its result.
         if (this.#pendingValidation?.isLast === false) this.#pendingValidation.resolve(undefined);
@@ -290,7 +289,7 @@ class Compute {
     this.#post({ kind: 'done' });
   }
 
-  async #start({ state, allReduce }: Start): Promise<void> {
+  async #start({ state, allReduce, stopGate }: Start): Promise<void> {
     const { training, config } = this.#requireBuilt();
     const steps = totalSteps(config.training, training.data.samples, state);
     this.#built = { training, config, steps };
@@ -319,7 +318,8 @@ class Compute {
       checkpointEverySeconds: config.checkpoint.everySeconds,
       clock: () => performance.now(),
       post: (message) => this.#post(message),
-      stopAfter: () => this.#stopAfter,
+      awaitStopDecision: (step) => passStopGate(stopGate, step),
+      stopAfter: () => lastStepOf(stopGate),
       reportValidation: (measured) => this.#requestDecision(measured),
     });
     this.#post(finished);

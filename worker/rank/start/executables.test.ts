@@ -40,11 +40,16 @@ describe('sharing executables between ranks', () => {
       ...timing,
       group: { ...hello, ...timing, startDeadlineMs: timing.startupMs, mergeConstants },
       answer: answersOf({} as Rank0, { read: () => assert.fail() }, compiled.promise),
-      stopStep: () => 0,
       decide: () => assert.fail(),
     });
     const rank0 = `127.0.0.1:${coordinator.port}`;
-    const handlers = { onSlow: ignore, onLoss: ignore, onStop: ignore, onValidationDecision: ignore };
+    const handlers = {
+      onSlow: ignore,
+      onLoss: ignore,
+      prepareStop: () => 0,
+      onStop: ignore,
+      onValidationDecision: ignore,
+    };
     member = new Member({
       ...timing,
       ...handlers,

@@ -58,7 +58,13 @@ describe('gracePeriodProblem', () => {
     );
   });
 
-  it('accepts a job that saves often', () => {
-    assert.equal(gracePeriodProblem({ ...job, intervalSeconds: 900 }), undefined);
+  it('accepts a job that saves at least every ten minutes, which the default interval does not', () => {
+    assert.equal(gracePeriodProblem({ ...job, intervalSeconds: 600 }), undefined);
+    assert.match(gracePeriodProblem({ ...job, intervalSeconds: 601 })!, /may lose 10 min 1 s/);
+    assert.match(gracePeriodProblem({ ...job, intervalSeconds: 1800 })!, /may lose 30 min/);
+  });
+
+  it('counts a whole step as lost, however often checkpoints are due', () => {
+    assert.match(gracePeriodProblem({ ...job, stepSeconds: 900, intervalSeconds: 60 })!, /may lose 15 min/);
   });
 });

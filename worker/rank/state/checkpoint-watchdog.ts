@@ -41,22 +41,28 @@ export interface StopTimes {
   microBatches: number;
   /** How long the latest checkpoint took to write, or 0 if none has been written. */
   writeSeconds: number;
+  /** The time after which a periodic checkpoint is due. */
   intervalSeconds: number;
 }
 
-/** After a stop request, training continues for this many passes and then to the end of a step. See `unreachedStep`. */
-const passesUntilStop = 3;
+/**
+ * The host enqueues passes ahead of the GPU. When a stop is requested, the GPU may therefore have this many passes left
+ * of one step, and the host may already have begun the next step.
+ */
+const queuedPasses = 2;
 /** A short grace period causes a warning only if stopping the job could lose more training time than this. */
-const maxLostSeconds = 1800;
+const maxLostSeconds = 600;
 
 /** Returns a warning if the grace period is too short for a final checkpoint, and a stop would lose much training. */
 export function gracePeriodProblem(times: StopTimes): string | undefined {
   const { graceSeconds, stepSeconds, microBatches, writeSeconds, intervalSeconds } = times;
-  const stopSeconds = ((passesUntilStop + microBatches - 1) * stepSeconds) / microBatches + writeSeconds;
-  if (stopSeconds <= graceSeconds || intervalSeconds <= maxLostSeconds) return undefined;
+  const stopSeconds = ((queuedPasses + microBatches) * stepSeconds) / microBatches + writeSeconds;
+  // A checkpoint that is due waits for the end of the running step.
+  const lostSeconds = Math.max(intervalSeconds, stepSeconds);
+  if (stopSeconds <= graceSeconds || lostSeconds <= maxLostSeconds) return undefined;
   return (
     `stopping with a checkpoint takes ${formatSeconds(stopSeconds)} or more, but the grace period is ` +
-    `${formatSeconds(graceSeconds)}, so a preemption or a resize may lose ${formatSeconds(intervalSeconds)} of training; ` +
-    'raise terminationGracePeriodSeconds in workers.template, or set checkpoint.everySeconds'
+    `${formatSeconds(graceSeconds)}, so a preemption or a resize may lose ${formatSeconds(lostSeconds)} of training; ` +
+    'raise terminationGracePeriodSeconds in workers.template, or lower checkpoint.everySeconds'
   );
 }

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { planBuckets } from '../../communication/schedule/buckets.ts';
 import { planAllReduce } from '../../communication/schedule/plan.ts';
 import type { Operation } from '../../communication/schedule/predict-step.ts';
-import { finalReport, type Run, unreachedStep, withAdvice, withRecorded } from './report.ts';
+import { finalReport, type Run, withAdvice, withRecorded } from './report.ts';
 
 const mib = 2 ** 20;
 const buckets = planBuckets([{ index: 0, layer: 1, elements: mib / 4 }], { bucketBytes: mib });
@@ -77,27 +77,5 @@ describe('withAdvice', () => {
       /34\.4 % of its time\. Predicted throughput: 1\.21× with twice the globalBatchSize/,
     );
     assert.equal(adviceAfter(600), undefined);
-  });
-});
-
-describe('unreachedStep', () => {
-  /** Step 8 is running, and each of its 16 micro-batches takes `seconds`. */
-  const stopStepAt = (done: number, seconds: number) =>
-    unreachedStep({
-      step: 7,
-      built: { microBatches: 16 },
-      recent: [{ seconds: 16 * seconds, exposedSeconds: 0 }],
-      microBatch: done > 0 ? { done, seconds } : undefined,
-    } as unknown as Run);
-
-  it('is the running step, or the next one during its last passes', () => {
-    assert.deepEqual(
-      [0, 1, 13, 14, 15].map((done) => stopStepAt(done, 4)),
-      [8, 8, 8, 9, 9],
-    );
-  });
-
-  it('leaves half a second for the request to arrive, if passes are short', () => {
-    assert.equal(stopStepAt(0, 0.001), 7 + Math.ceil(502 / 16));
   });
 });

@@ -188,21 +188,6 @@ export function stepSeconds(run: Run): number | undefined {
   return mean(run.recent.map(({ seconds }) => seconds));
 }
 
-/** A stop request reaches all ranks within this time. */
-const stopDelaySeconds = 0.5;
-
-/**
- * Returns the earliest step after which this rank can still stop, if a stop is requested now. The margin is counted in
- * passes, so a job with many micro-batches usually stops at the end of the running step. Two passes of the margin cover
- * the pass that a GPU is running and the pass that it has queued.
- */
-export function unreachedStep(run: Run): number {
-  const microBatches = run.built?.microBatches ?? 1;
-  const passSeconds = run.microBatch?.seconds ?? (stepSeconds(run) ?? 1) / microBatches;
-  const marginPasses = 2 + Math.ceil(stopDelaySeconds / Math.max(passSeconds, 1e-4));
-  return run.step + Math.ceil(((run.microBatch?.done ?? 0) + marginPasses) / microBatches);
-}
-
 /**
  * Estimates the remaining training time. The estimate uses the duration of recent steps, plus the mean time per step
  * for validation and checkpoints. The time already spent in the current step is subtracted, but never more than the

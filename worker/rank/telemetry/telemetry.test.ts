@@ -45,7 +45,7 @@ function config(): WorkerConfig {
       timeoutSeconds: 5,
     },
     memory: { recycling: true, sharding: 'Auto' as const },
-    checkpoint: { everySteps: 5, keep: 2, directory: 'checkpoints' },
+    checkpoint: { everySteps: 5, everySeconds: 1800, keep: 2, directory: 'checkpoints' },
     startupSeconds: 5,
   } satisfies Partial<WorkerConfig>;
   const parsed = parseWorkerConfig(encodeWorkerConfig(document));

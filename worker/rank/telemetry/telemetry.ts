@@ -61,7 +61,6 @@ import {
   remainingSeconds,
   stepSeconds,
   throughputOf,
-  unreachedStep,
   withAdvice,
   withPoint,
   withRecorded,
@@ -279,10 +278,6 @@ export class Telemetry {
     return { ...this.#run.trained, exposedSeconds: this.#run.exposedSeconds };
   }
 
-  get unreachedStep(): number {
-    return unreachedStep(this.#run);
-  }
-
   get history(): History {
     const run = this.#pending.reduce((each, step) => withPoint(each, step, step.ownLoss), this.#run);
     return historyOf(run, this.#context.config, this.#context.now());
@@ -402,7 +397,7 @@ export class Telemetry {
     if (rank > 0 || hasWarned || recent.length < stepsUntilTimed) return;
     // Skip the first step, which also loads the kernels.
     const seconds = stepSeconds({ ...this.#run, recent: recent.slice(1) })!;
-    const { everySteps, everySeconds = Infinity } = config.checkpoint;
+    const { everySteps, everySeconds } = config.checkpoint;
     const message = gracePeriodProblem({
       graceSeconds: gracePeriodMs(config) / 1000,
       stepSeconds: seconds,
