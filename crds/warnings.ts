@@ -19,6 +19,7 @@ export const warningConditions = {
   RowsTruncated: 'WorkerWarning',
   AttentionFallback: 'WorkerWarning',
   LowHostMemory: 'WorkerWarning',
+  LowDiskSpace: 'WorkerWarning',
   ShortGracePeriod: 'WorkerWarning',
   LongWarmup: 'WorkerWarning',
   UnseededData: 'WorkerWarning',

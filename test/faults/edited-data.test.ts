@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { cpSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import * as fc from 'fast-check';
-import { overlapProblem } from '../../worker/data/content-split.ts';
+import { overlapProblem, splitHashOf } from '../../worker/data/content-split.ts';
 import { libvips } from '../../worker/data/image/libraries.ts';
 import { createScope, withScope } from '../../worker/data/scope.ts';
 import { fixture } from '../../worker/models/hugging-face/testing/fine-tune.ts';
@@ -154,6 +154,26 @@ describe('data that is edited between a job, its resumption and a second stage',
       await fc.assert(property(true), { numRuns: 4, examples: [[leaking]], endOnFailure: true });
     });
   }
+
+  it('keeps the best model if a training image is added, but not if a validation image is @e2e', async () => {
+    const rig = new WorkerRig();
+    await using _ = { [Symbol.asyncDispose]: () => rig.close() };
+    const { base, settings } = programs['image-classification'];
+    const reasonsAfter = async (attempt: number, ids: number[]) => {
+      const rows = ids.map((id): Row => ({ id, file: id % 2 ? 'a' : 'b', label: 'a' }));
+      const data = await write('image-classification', path.join(rig.directory, 'data'), rows);
+      const parameters = { model: fixture(base), data, validationSplit: 0.3, lrSchedulerType: 'constant', ...settings };
+      const job = { ...patience, program: { builtin: 'image-classification' }, worldSize: 1, parameters } as const;
+      const { warnings = [] } = (await complete(rig, { ...job, attempt, steps: attempt })).reports[0]!;
+      return warnings.map(({ reason }) => reason).sort();
+    };
+    const isValidated = (id: number) => splitHashOf(`${id}.png`) < 0.3;
+    const spare = range(60).slice(20);
+    const withTrained = [...range(20), spare.find((id) => !isValidated(id))!];
+    await reasonsAfter(1, range(20));
+    assert.deepEqual(await reasonsAfter(2, withTrained), ['DatasetChanged']);
+    assert.ok((await reasonsAfter(3, [...withTrained, spare.find(isValidated)!])).includes('BestModelReset'));
+  });
 
   it('is warned of by real jobs @e2e', () => check('causal-lm', leaking, true));
 });

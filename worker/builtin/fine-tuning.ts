@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { countBelow, planSplit, sortedHashes } from '../data/content-split.ts';
+import { includesHash, planSplit, sortedHashes } from '../data/content-split.ts';
 import { dataScope, sharedAcrossThreads } from '../data/scope.ts';
 import { formatInteger } from '../format.ts';
 import { probability } from '../models/hugging-face/architectures/architecture.ts';
@@ -141,6 +141,6 @@ export function splitData(
   }
   return {
     splitOf: (hash: number): Split => (hash < lowestTrainedHash ? 'validation' : 'training'),
-    isInData: (hash: number) => sorted[countBelow(sorted, hash)] === hash,
+    isInData: (hash: number) => includesHash(sorted, hash),
   };
 }

@@ -1,8 +1,9 @@
 import { isDeepStrictEqual } from 'node:util';
 import { z } from 'zod';
 import { splitHashOf } from '../data/content-split.ts';
-import { type ImageFolder, imageFolder } from '../data/image/folder.ts';
+import { describeImages, type ImageFolder, imageFolder } from '../data/image/folder.ts';
 import { subdirectories } from '../data/image/listing.ts';
+import { registerInput } from '../data/opened-inputs.ts';
 import { sharedAcrossThreads } from '../data/scope.ts';
 import { pretrainedLabels } from '../models/hugging-face/build-model.ts';
 import { modelError } from '../models/hugging-face/config.ts';
@@ -71,6 +72,8 @@ async function dataset(split: Split, parameters: Parameters): Promise<IndexedDat
   const hashes = sharedAcrossThreads(`hashes of the images in ${data}`, () => nameHashes(all));
   const { splitOf } = splitData(parameters, 'image', data, () => [hashes]);
   const indices = Uint32Array.from(hashes.keys()).filter((index) => splitOf(hashes[index]!) === split);
+  // Each split gets its own digest, so that a new training image does not count as a change of the validation data.
+  if (validationData === undefined) registerInput('rows', () => describeImages(data, all, indices));
   const getItem: IndexedDataset['getItem'] = (index, random) => all.getItem(indices[index]!, random);
   return { numSamples: indices.length, getItem, classes: all.classes };
 }

@@ -124,7 +124,7 @@ describe('the sources of a built-in program', function () {
     );
     assert.ok(spelled(training[0]!.x.input_ids).startsWith(expected));
     const data = write('a.jsonl', [plain, { ...plain, system: 'x' }]);
-    const { program } = await open({ data });
+    const { program } = await open({ data, validationData: data });
     const parameters = parseParameters(program, { model: server.path('model'), data, validationData: data });
     const { tokenizer, prompts } = await program.validation!.completions!(parameters);
     assert.equal(spelled(tokenizer.encode(prompts[0]!)), 'u-q.a');
@@ -153,6 +153,20 @@ describe('the sources of a built-in program', function () {
     const data = [write('a.jsonl', texts('abc')), write('b.jsonl', texts('d'))];
     const { lines } = await open({ data, validationData: write('c.jsonl', texts('ddeeb')) });
     assert.match(lines.at(-1)!, /^validation data: 5 rows.*; 3 rows also in the training data$/);
+  });
+
+  it('count the validation pairs whose prompt is also trained', async () => {
+    const pairs = (prompt: unknown, answers: string) =>
+      answers.split('').map((chosen) => ({ prompt, chosen, rejected: 'z' }));
+    const lineOf = async (given: object) => (await open(given, 'dpo')).lines.at(-1)!;
+    // Of the answers to x, only e and i are held out.
+    const shared = await lineOf({ data: write('a.jsonl', pairs('x', 'abcei')) });
+    assert.match(shared, /^validation data: 2 rows.*; 2 pairs with a prompt that is also in the training data$/);
+    const separate = await lineOf({ data: write('a.jsonl', [...pairs('x', 'ei'), ...pairs('xa', 'b')]) });
+    assert.match(separate, /^validation data: 2 rows.* padding$/);
+    const chat = (content: string) => [{ role: 'user', content }];
+    const validationData = write('b.jsonl', [...pairs(chat('x'), 'k'), ...pairs(chat('y'), 'ab')]);
+    assert.match(await lineOf({ data: write('a.jsonl', pairs(chat('x'), 'ab')), validationData }), /; 1 pair with a/);
   });
 
   it('have a digest for each split, which does not depend on the other', async () => {
@@ -187,6 +201,12 @@ describe('the sources of a built-in program', function () {
     );
     assert.equal(await countOf((completion) => ({ prompt: 'x', completion })), 'e,i');
     assert.equal(await countOf(chat), 'e,i');
+    for (const role of ['system', 'developer'])
+      assert.equal(
+        await countOf((letter) => ({ messages: [{ role, content: 'b' }, ...chat(letter).messages] })),
+        'e,i',
+      );
+    assert.equal(await countOf((completion) => ({ system: 'c', prompt: 'x', completion })), 'e,i');
     assert.equal(await countOf(chat, { chatTemplate, sequenceLength: 16 }), 'e,i');
     assert.equal(await countOf((chosen) => ({ prompt: 'x', chosen, rejected: 'z' }), {}, 'dpo'), 'e,i');
   });

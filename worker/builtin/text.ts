@@ -1,6 +1,6 @@
 import { configVariable } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
-import { sortedHashes } from '../data/content-split.ts';
+import { includesHash, sortedHashes } from '../data/content-split.ts';
 import { checksumOf, nameOf, registerInput } from '../data/opened-inputs.ts';
 import { SkipBudget } from '../data/sample-error.ts';
 import { dataScope, sharedAcrossThreads, withScope } from '../data/scope.ts';
@@ -68,6 +68,14 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
     const sources = [...data, ...validationData];
     const key = data.map(({ corpus }) => [corpus.checksum, corpus.numRows]);
     const { splitOf, isInData } = splitData(parameters, 'row', key, () => data.map(({ corpus }) => corpus.splitHashes));
+    // Pairs are split by prompt and chosen answer, so the pairs of one prompt can be in both splits.
+    const promptsInTraining = sharedAcrossThreads(JSON.stringify(['trained prompts', key]), () =>
+      sortedHashes(
+        data.map(({ corpus }) =>
+          corpus.promptHashes.filter((_, row) => splitOf(corpus.splitHashes[row]!) === 'training'),
+        ),
+      ),
+    );
     const partsOf = (split: Split, shape: SampleShape) => {
       const isSeparate = split === 'validation' && validationData.length > 0;
       const isHeldOut = split === 'validation' && !isSeparate;
@@ -78,8 +86,10 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
         const isInOtherSplit = splitHashes.length > 0 && !splitHashes.some((_, row) => includes(row));
         if (isInOtherSplit && (isHeldOut || weight === undefined)) return [];
         const trainedRows = isSeparate ? splitHashes.filter(isInData).length : 0;
+        const hasTrainedPrompt = (hash: number, row: number) => includes(row) && includesHash(promptsInTraining, hash);
+        const trainedPrompts = split === 'validation' ? corpus.promptHashes.filter(hasTrainedPrompt).length : 0;
         const name = `${split} data${suffix}`;
-        const options = { name, tokenizer, padId: 0, includes, isHeldOut, trainedRows, ...shape };
+        const options = { name, tokenizer, padId: 0, includes, isHeldOut, trainedRows, trainedPrompts, ...shape };
         return { corpus, source, options, weight: isHeldOut ? undefined : weight };
       });
     };

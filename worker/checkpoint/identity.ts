@@ -258,7 +258,7 @@ function changedAspects(before: JobIdentity, now: JobIdentity) {
   const { batchSize, globalBatchSize } = before.schedule;
   if (batchSize !== now.schedule.batchSize || globalBatchSize !== now.schedule.globalBatchSize)
     ignored.add('firstBatch');
-  // If digests of the rows are available, ignore the digests of the files. In built-in text programs, one file digest
+  // If digests of the rows are available, ignore the digests of the files. In built-in programs, one file digest
   // covers both the training and the validation files. A change to one dataset would thus be reported for both.
   if (isKnown('dataRows')) ignored.add('dataFiles').add('validationFiles');
   // New training rows can change the sequence length. The validation samples then change too, even if their rows are

@@ -7,7 +7,7 @@ import type { Storage } from '../io/storage/storage.ts';
 import { StorageError } from '../io/storage/storage-error.ts';
 import { errno, faultyDisk } from '../io/storage/testing/faulty-disk.ts';
 import { beginAttempt } from './job-directory.ts';
-import { checkFreeSpace } from './preflight.ts';
+import { checkFreeSpace, type StorageNeeds } from './preflight.ts';
 
 describe('storage checks at the start of an attempt', () => {
   let directory: string;
@@ -63,18 +63,43 @@ describe('storage checks at the start of an attempt', () => {
     await assert.rejects(beginAttempt({ directory, jobUid: 'job', attempt: 1 }, {}, denied), { code: 'unusable' });
     await assert.rejects(beginAttempt({ directory, jobUid: 'job', attempt: 2 }, {}, denied), { code: 'failed' });
   });
+});
 
-  it('require space for one checkpoint if the volume reports its size', async () => {
-    const state = { step: 0, tensors: [{ name: 'w', shape: [1 << 20], data: new Float32Array(1 << 20) }] };
-    const withCapacity = (blocks: number, bavail: number): Storage =>
-      faultyDisk({
-        statfs: () => Promise.resolve({ blocks, bavail, bsize: 1 << 20 }),
-      });
-    await checkFreeSpace(directory, state, withCapacity(9, 4));
-    await checkFreeSpace(directory, state, withCapacity(0, 0));
-    await assert.rejects(checkFreeSpace(directory, state, withCapacity(9, 3)), {
-      code: 'noSpace',
-      message: /3.00 MiB are free and a checkpoint takes 4.00 MiB; free space/,
-    });
+describe('checkFreeSpace', () => {
+  const gib = 2 ** 30;
+  /** Full fine-tuning with Adam, whose weights take 100 GiB. */
+  const job: StorageNeeds = {
+    checkpointBytes: 300 * gib,
+    frozenBytes: 0,
+    bestBytes: 100 * gib,
+    exportBytes: 100 * gib,
+    keep: 2,
+    checkpointsBySteps: 10,
+    storedCheckpoints: 0,
+    hasStoredBest: false,
+  };
+  const check = (freeGib: number, changes: Partial<StorageNeeds> = {}) =>
+    checkFreeSpace('volume', freeGib * gib, { ...job, ...changes });
+
+  it('requires space for one checkpoint', () => {
+    assert.throws(() => check(299), { code: 'noSpace', message: /299\S* GiB are free and a checkpoint takes 300/ });
   });
+
+  const cases: Record<string, [neededGib: number, Partial<StorageNeeds>]> = {
+    'the kept checkpoints, a new one and the best model': [1000, {}],
+    'the export of the last and the best model, if that is more than a new checkpoint': [
+      1100,
+      { exportBytes: 200 * gib },
+    ],
+    'frozen weights once': [1050, { frozenBytes: 50 * gib }],
+    'only the checkpoints that a job writes, if it keeps them all': [3300, { keep: 1000 }],
+    'checkpoints by time in a job of few steps': [1000, { checkpointsBySteps: 1 }],
+    'nothing twice after a restart': [600, { storedCheckpoints: 1, hasStoredBest: true }],
+  };
+  for (const [name, [neededGib, changes]] of Object.entries(cases)) {
+    it(`counts ${name}`, () => {
+      assert.equal(check(neededGib, changes), undefined);
+      assert.equal(check(neededGib - 1, changes)?.reason, 'LowDiskSpace');
+    });
+  }
 });

@@ -1,8 +1,6 @@
+import type { Warning } from '@hayate/crds/warnings.ts';
 import { formatBytes } from '../format.ts';
-import type { Storage } from '../io/storage/storage.ts';
-import { codeOf, failedTo, StorageError } from '../io/storage/storage-error.ts';
-import type { TrainingState } from './state.ts';
-import { allTensors, totalBytes } from './state-buffer.ts';
+import { codeOf, StorageError } from '../io/storage/storage-error.ts';
 
 /** Errors that persist until the volume, its permissions or the manifest change. */
 const permanentCodes: ReadonlySet<string | undefined> = new Set([
@@ -25,12 +23,59 @@ export function startError(error: StorageError, hasWritten: boolean): StorageErr
   return new StorageError(isPermanent ? 'unusable' : error.code, error.message, error.cause);
 }
 
-/** Checks before training that `directory` has room for a checkpoint of `state`. Throws StorageError if not. */
-export async function checkFreeSpace(directory: string, state: TrainingState, storage: Storage): Promise<void> {
-  const freeBytes = await storage.freeBytes(directory).catch(failedTo('check free space', directory));
-  const neededBytes = totalBytes(allTensors(state).map(({ name, shape }) => ({ name, shape })));
-  if (freeBytes >= neededBytes) return;
-  const details = `${formatBytes(freeBytes)} are free and a checkpoint takes ${formatBytes(neededBytes)}`;
-  const advice = 'free space there, enlarge the volume, or change checkpoint.directory';
-  throw new StorageError('noSpace', `not enough space for checkpoints in ${directory}: ${details}; ${advice}`);
+/** What a job will write to its checkpoint directory, and what it has already written there. */
+export interface StorageNeeds {
+  /** The weights and the optimizer state of one checkpoint. */
+  checkpointBytes: number;
+  /** The frozen weights that are not stored yet. All checkpoints share one copy of them. */
+  frozenBytes: number;
+  /** 0 if the job keeps no best model. */
+  bestBytes: number;
+  /** One exported model. A job that keeps a best model exports that model too. */
+  exportBytes: number;
+  keep: number;
+  /** How many checkpoints `checkpoint.everySteps` gives in the whole job, including the final checkpoint. */
+  checkpointsBySteps: number;
+  storedCheckpoints: number;
+  hasStoredBest: boolean;
+}
+
+/** Time and stops add an unknown number of checkpoints, so a job is assumed to write at least this many. */
+const minCheckpoints = 3;
+
+/**
+ * Checks the free space of `directory` before training. Returns a warning if the job will run out of space later.
+ * @throws StorageError if there is no room for the next checkpoint
+ */
+export function checkFreeSpace(directory: string, freeBytes: number, needs: StorageNeeds): Warning | undefined {
+  const { checkpointBytes, frozenBytes, bestBytes, exportBytes, keep } = needs;
+  const free = `${formatBytes(freeBytes)} are free`;
+  if (freeBytes < checkpointBytes + frozenBytes) {
+    const details = `${free} and a checkpoint takes ${formatBytes(checkpointBytes + frozenBytes)}`;
+    const advice = 'free space there, enlarge the volume, or change checkpoint.directory';
+    throw new StorageError('noSpace', `not enough space for checkpoints in ${directory}: ${details}; ${advice}`);
+  }
+
+  const written = Math.max(needs.checkpointsBySteps, minCheckpoints);
+  const kept = Math.min(keep, written);
+  // A new checkpoint is written before the oldest one is deleted. The export comes last, when no checkpoint is written.
+  const replacementBytes = written > keep ? checkpointBytes : 0;
+  const allExportBytes = (bestBytes > 0 ? 2 : 1) * exportBytes;
+  const peakBytes = frozenBytes + kept * checkpointBytes + bestBytes + Math.max(replacementBytes, allExportBytes);
+  const storedBytes = Math.min(needs.storedCheckpoints, kept) * checkpointBytes + (needs.hasStoredBest ? bestBytes : 0);
+  const neededBytes = peakBytes - storedBytes;
+  if (freeBytes >= neededBytes) return undefined;
+
+  const parts = [
+    `${kept} × ${formatBytes(checkpointBytes)} for the checkpoints that it keeps`,
+    frozenBytes > 0 && `${formatBytes(frozenBytes)} for the frozen weights`,
+    bestBytes > 0 && `${formatBytes(bestBytes)} for the best model`,
+    replacementBytes > allExportBytes
+      ? `${formatBytes(replacementBytes)} for a new checkpoint before the oldest is deleted`
+      : `${formatBytes(allExportBytes)} for the export`,
+    storedBytes > 0 && `less ${formatBytes(storedBytes)} that it has already stored`,
+  ];
+  const needed = `it needs about ${formatBytes(neededBytes)} (${parts.filter(Boolean).join(', ')})`;
+  const advice = `free space there${keep > 1 ? ', lower checkpoint.keep,' : ''} or enlarge the volume`;
+  return { reason: 'LowDiskSpace', message: `the job will fill ${directory}: ${free}, but ${needed}; ${advice}` };
 }

@@ -39,6 +39,19 @@ describe('the split by content', () => {
     assert.match(down.warning!, /none of the 3 rows for training/);
   });
 
+  it('warns if copies of a row make the validation share far larger than was asked', () => {
+    const distinct = Array.from({ length: 100 }, (_, at) => at / 100);
+    const warningWith = (copies: number, size: number) =>
+      plan([...distinct, ...Array<number>(copies).fill(0)], size).warning;
+    assert.match(warningWith(100, 0.1)!, /holds out 110 of the 200 rows \(55.0 %\), as rows with the same text/);
+    assert.match(warningWith(30, 5)!, /holds out 31 of the 130 rows/);
+    assert.match(warningWith(200, 0.5)!, /holds out 250 of the 300 rows/);
+    assert.equal(warningWith(10, 0.1), undefined);
+    assert.equal(plan([...distinct, ...distinct, ...distinct], 0.1).warning, undefined);
+    // A small dataset can have a large share by chance, without any copies.
+    assert.equal(plan([0.01, 0.02, 0.03, 0.5], 0.1).warning, undefined);
+  });
+
   it('refuses data that cannot be split', () => {
     for (const size of [0.1, 0.9, 1, 5]) assert.throws(() => plan([0.5, 0.5], size), /too few rows \(2\)/);
     assert.throws(() => plan([0.25, 0.5], 2), /lower validationSplit/);

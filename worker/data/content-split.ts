@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { ProgramError } from '../errors/program-error.ts';
-import { formatInteger } from '../format.ts';
+import { formatInteger, formatPercent } from '../format.ts';
 
 /*
  * The built-in programs hold out validation data by content. Each row has a hash between 0 and 1, and the rows below a
@@ -17,11 +17,13 @@ export function splitHashOf(content: string): number {
   return digest.readUIntBE(0, splitHashBits / 8) / 2 ** splitHashBits;
 }
 
+const copiesOf = { row: 'rows with the same text', image: 'images with the same name' };
+
 export interface ContentSplit {
   /** The boundary: rows with a lower hash are validated. It is 0 if all rows are trained. */
   lowestTrainedHash: number;
   validatedHashes: Float64Array;
-  /** Set if the boundary was moved, because one split would have been empty. */
+  /** Set if the boundary was moved, because one split would have been empty, or if copies enlarge the split. */
   warning?: string;
 }
 
@@ -45,6 +47,8 @@ export function countBelow(sorted: Float64Array, limit: number): number {
   return low;
 }
 
+export const includesHash = (sorted: Float64Array, hash: number) => sorted[countBelow(sorted, hash)] === hash;
+
 /**
  * Chooses the boundary between validation and training. Rows with equal hashes are always in the same split.
  * @param sorted the result of {@link sortedHashes}
@@ -60,16 +64,32 @@ export function planSplit(sorted: Float64Array, size: number, noun: 'row' | 'ima
   if (requested === 0) count = withEqualRows(1);
   else if (requested === total && size < 1) count = countBelow(sorted, sorted[total - 1]!);
   if (count === 0 || count === total) {
-    const equal = noun === 'row' ? 'rows with the same text' : 'images with the same name';
+    const equal = copiesOf[noun];
     const problem = `data has too few ${noun}s (${total}) for a validationSplit of ${size}, as ${equal} share a split`;
     throw new ProgramError('badData', `${problem}; add data, lower validationSplit, or set validationData`);
   }
   const split = { lowestTrainedHash: sorted[count]!, validatedHashes: sorted.subarray(0, count) };
-  if (count === requested) return split;
-  const emptySplit = requested === 0 ? 'validation' : 'training';
-  const problem = `a validationSplit of ${size} leaves none of the ${formatInteger(total)} ${noun}s for ${emptySplit}`;
-  const advice = `add data, or set validationSplit to a number of ${noun}s`;
-  return { ...split, warning: `${problem}, so the ${noun} with the nearest hash was moved there; ${advice}` };
+  const all = `${formatInteger(total)} ${noun}s`;
+  const warnings: string[] = [];
+  if (count !== requested) {
+    const emptySplit = requested === 0 ? 'validation' : 'training';
+    const problem = `a validationSplit of ${size} leaves none of the ${all} for ${emptySplit}`;
+    const advice = `add data, or set validationSplit to a number of ${noun}s`;
+    warnings.push(`${problem}, so the ${noun} with the nearest hash was moved there; ${advice}`);
+  }
+  if (isEnlargedByCopies(split.validatedHashes, size < 1 ? size * total : size, total)) {
+    const share = `${formatInteger(count)} of the ${all} (${formatPercent(count / total)})`;
+    const problem = `a validationSplit of ${size} holds out ${share}, as ${copiesOf[noun]} share a split`;
+    warnings.push(`${problem}; remove the copies, or set validationData`);
+  }
+  return warnings.length === 0 ? split : { ...split, warning: warnings.join('. ') };
+}
+
+/** Whether copies of rows have more than doubled the validation rows, or more than halved the training rows. */
+function isEnlargedByCopies(validated: Float64Array, expected: number, total: number): boolean {
+  const copies = validated.reduce((count, hash, at) => count + Number(hash === validated[at - 1]), 0);
+  const tolerated = Math.min(expected, (total - expected) / 2);
+  return Math.min(copies, validated.length - expected) > tolerated;
 }
 
 /**

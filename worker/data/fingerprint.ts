@@ -18,7 +18,7 @@ export interface DatasetFingerprint extends SampleDigests {
   numSamples: number | undefined;
   /** Digest of the names and sizes of the files that Hayate's dataset functions opened. Empty if there are none. */
   files: string;
-  /** For a built-in text program, a digest of all rows in the dataset split. Empty for other programs. */
+  /** For a built-in fine-tuning program, a digest of the split's rows or images. Empty for other programs. */
   rows: string;
 }
 

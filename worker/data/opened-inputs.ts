@@ -10,7 +10,7 @@ import { crc32 } from 'node:zlib';
 
 /**
  * The kind of a registered input. `rows` stands for the rows selected for one split, such as the validation split. Only
- * the built-in text programs register `rows`.
+ * the built-in fine-tuning programs register `rows`.
  */
 type Kind = 'files' | 'tokenizer' | 'rows';
 

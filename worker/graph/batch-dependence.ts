@@ -45,16 +45,21 @@ export function comparesSamples(graph: Graph, batchSize: number): boolean {
 }
 
 const dependentSamples = 'samples depend on each other';
+export const noMeanLoss = 'the loss is no mean over samples';
 
 /**
  * Explains why a sample's gradient depends on the other samples of its batch. Undefined if no reason is known.
- * @param hasMeanLosses whether each custom loss is a mean over samples
+ * @param lossObstacle the reason that was found in a custom loss, if any
  */
-export function sampleDependence(graph: Graph, batchSize: number, hasMeanLosses: boolean): string | undefined {
+export function sampleDependence(
+  graph: Graph,
+  batchSize: number,
+  lossObstacle: string | undefined,
+): string | undefined {
   if (graph.variables.some(({ kind }) => kind === 'averaged'))
     return 'the model keeps batch statistics, as batch normalization does';
   if (comparesSamples(graph, batchSize)) return dependentSamples;
-  return hasMeanLosses && !hasNonlinearAggregate(graph) ? undefined : 'the loss is no mean over samples';
+  return lossObstacle ?? (hasNonlinearAggregate(graph) ? noMeanLoss : undefined);
 }
 
 /** Finds the reasons against padding a batch with masked samples that {@link sampleDependence} does not find. */

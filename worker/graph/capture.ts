@@ -32,7 +32,7 @@ import { withOutputMasks } from './loss/masks.ts';
 import { normalizeLoss } from './loss/mean.ts';
 import { computeMetrics, packStatistics, yOf } from './loss/metrics.ts';
 import { type Objective, objectiveOf } from './loss/objective.ts';
-import { type CustomLossCall, isCustomLossMean, Padding, paddingStartsOf } from './loss/padding.ts';
+import { type CustomLossCall, customLossObstacle, Padding, paddingStartsOf } from './loss/padding.ts';
 import { expertImbalance, loadBalancingTerms, recordRouting } from './loss/routing.ts';
 import type { MetricLayout } from './loss/statistics.ts';
 import {
@@ -131,8 +131,8 @@ async function captureStep<P>(ofStep: CaptureRequest<P>, keepsStacks: boolean): 
     );
     const notes = unfusedAttentionNotes(session.unfusedLayers);
     const described = session.describe(variables);
-    const hasMeanLosses = customLosses.every((call) => isCustomLossMean(backend, call));
-    const splitObstacle = sampleDependence(graph, batchSize, hasMeanLosses);
+    const [lossObstacle] = customLosses.flatMap((call) => customLossObstacle(backend, call) ?? []);
+    const splitObstacle = sampleDependence(graph, batchSize, lossObstacle);
     return { graph, initial, described, objective, countGraph, isSingleMean, splitObstacle, notes };
   });
   if (paddingStarts.length === 0) return captured;

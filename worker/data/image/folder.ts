@@ -1,6 +1,7 @@
 import { statSync } from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { crc32 } from 'node:zlib';
 import { asUnavailable } from '../../errors/data-unavailable.ts';
 import { adviceOnPath, ProgramError, textOf } from '../../errors/program-error.ts';
 import { OutsideFolderError, readListed } from '../../io/local-files.ts';
@@ -89,9 +90,17 @@ export function imageFolder(folder: string | URL, options: ImageFolderOptions = 
 const sizedFiles = 1024;
 
 function describeListing(root: string, listing: Listing) {
-  const sizeOf = (index: number) => statSync(path.join(root, pathAt(listing, index)), { throwIfNoEntry: false })?.size;
-  return [checksumOf(new Uint8Array(listing.paths)), spread(listing.labels.length, sizedFiles).map(sizeOf)];
+  const sizes = spread(listing.labels.length, sizedFiles).map((index) => sizeOf(root, pathAt(listing, index)));
+  return [checksumOf(new Uint8Array(listing.paths)), sizes];
 }
+
+/** Describes the images at `indices` for the dataset's fingerprint. The folder's other images have no effect. */
+export function describeImages(root: string, { pathOf }: ImageFolder, indices: Uint32Array) {
+  const sizes = spread(indices.length, sizedFiles).map((at) => sizeOf(root, pathOf(indices[at]!)));
+  return [indices.reduce((checksum, index) => crc32(`${pathOf(index)}\0`, checksum), 0), sizes];
+}
+
+const sizeOf = (root: string, file: string) => statSync(path.join(root, file), { throwIfNoEntry: false })?.size;
 
 function scan(root: string, given: readonly string[] | undefined): { classes: readonly string[]; listing: Listing } {
   const scope = dataScope();

@@ -68,6 +68,8 @@ export interface Corpus extends CorpusIndex, Description {
   rowHashes: Float64Array;
   /** For each row, the hash of its text that decides its validation split, or NaN if the row has no tokens. */
   splitHashes: Float64Array;
+  /** For each preference pair, the hash of its prompt, or NaN if the pair has no tokens. Empty for other formats. */
+  promptHashes: Float64Array;
 }
 
 export interface CorpusRequest {
@@ -77,8 +79,8 @@ export interface CorpusRequest {
   columns: RowFormat;
 }
 
-/** Increase this number whenever a code change may turn the same rows and settings into different tokens or labels. */
-export const encodingVersion = 6;
+/** Increase this number whenever a change may turn the same rows and settings into other tokens, labels or hashes. */
+export const encodingVersion = 7;
 
 /** Datasets below this size are not cached, because tokenizing them takes less time than starting a thread. */
 const minCachedBytes = 256 << 10;
@@ -90,9 +92,9 @@ const waitingIntervalMs = 250;
 const maxUnusedNames = 64;
 /**
  * How many numbers the index stores for each sequence. They are the sequence's length, the position of its first label,
- * its row, its kind, and the two halves of each of the row's two hashes.
+ * its row, its kind, and the two halves of each of the row's three hashes.
  */
-const indexFields = 8;
+const indexFields = 10;
 
 /**
  * Returns the tokens of the files. It tries the local cache first, then the job's storage or rank 0, and otherwise
@@ -274,8 +276,8 @@ function joined(parts: readonly Uint32Array[], Memory: new (bytes: number) => Ar
 
 function indexOf(
   entries: Uint32Array,
-  { numRows }: Description,
-): CorpusIndex & Pick<Corpus, 'rowHashes' | 'splitHashes'> {
+  { numRows, formats }: Description,
+): CorpusIndex & Pick<Corpus, 'rowHashes' | 'splitHashes' | 'promptHashes'> {
   const count = entries.length / indexFields;
   const field = (offset: number) => {
     const values = new Uint32Array(new SharedArrayBuffer(4 * count));
@@ -286,13 +288,17 @@ function indexOf(
   for (let at = 0; at < count; at++) ends[at] = (ends[at - 1] ?? 0) + entries[indexFields * at]!;
   const rowHashes = new Float64Array(new SharedArrayBuffer(8 * numRows));
   const splitHashes = new Float64Array(new SharedArrayBuffer(8 * numRows)).fill(Number.NaN);
+  const hasPairs = formats.includes('preference');
+  const promptHashes = new Float64Array(new SharedArrayBuffer(hasPairs ? 8 * numRows : 0)).fill(Number.NaN);
   const joinHalves = (at: number) => entries[at]! * 2 ** 32 + entries[at + 1]!;
   for (let at = 0; at < entries.length; at += indexFields) {
     const row = entries[at + 2]!;
     rowHashes[row] = joinHalves(at + 4);
-    if (entries[at]! > 0) splitHashes[row] = joinHalves(at + 6) / 2 ** splitHashBits;
+    if (entries[at] === 0) continue;
+    splitHashes[row] = joinHalves(at + 6) / 2 ** splitHashBits;
+    if (hasPairs) promptHashes[row] = joinHalves(at + 8) / 2 ** splitHashBits;
   }
-  return { ends, firstLabels: field(1), rows: field(2), kinds: field(3), rowHashes, splitHashes };
+  return { ends, firstLabels: field(1), rows: field(2), kinds: field(3), rowHashes, splitHashes, promptHashes };
 }
 
 /** Reads, encodes and appends all rows in their order, with at most `maxPending` requests in flight. */
@@ -451,13 +457,14 @@ async function findChat(files: readonly DataFile[], columns: RowFormat): Promise
   });
 }
 
-/** Returns the high and the low half of the row's entries in `rowHashes` and in `splitHashes`. */
-function hashOf({ sequences, splitHash }: EncodedRow, label = ''): number[] {
+/** Returns the high and the low half of the row's entries in `rowHashes`, `splitHashes` and `promptHashes`. */
+function hashOf({ sequences, splitHash, promptHash = 0 }: EncodedRow, label = ''): number[] {
   const hash = createHash('sha256').update(label);
   for (const tokens of sequences) hash.update(Uint32Array.of(tokens.length)).update(tokens);
   const digest = hash.digest();
-  const splitBits = splitHash * 2 ** splitHashBits;
-  return [digest.readUInt32LE(0) >>> 11, digest.readUInt32LE(4), Math.floor(splitBits / 2 ** 32), splitBits % 2 ** 32];
+  const halvesOf = (bits: number) => [Math.floor(bits / 2 ** 32), bits % 2 ** 32];
+  const textHalves = [splitHash, promptHash].flatMap((fraction) => halvesOf(fraction * 2 ** splitHashBits));
+  return [digest.readUInt32LE(0) >>> 11, digest.readUInt32LE(4), ...textHalves];
 }
 
 function indexEntries({ sequences, rejected }: EncodedRow, row: number, format: TextFormat, hash: number[]): number[] {

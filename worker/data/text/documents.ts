@@ -188,8 +188,8 @@ export function exampleOf(cells: Cells, format: TextFormat, options: RowFormat):
 
 /**
  * The text that decides a row's validation split. It does not depend on the row's format, so a prompt and its
- * completion have the same text as their chat, and as a preference pair that chooses that completion. A class label is
- * left out, so that correcting it does not move the row.
+ * completion have the same text as their chat, and as a preference pair that chooses that completion. Class labels and
+ * system messages are left out, so that correcting a label or rewording the system prompt moves no row.
  */
 export function splitTextOf(example: Exclude<Example, { kind: 'untrained' }>): string {
   switch (example.kind) {
@@ -199,11 +199,28 @@ export function splitTextOf(example: Exclude<Example, { kind: 'untrained' }>): s
     case 'completion':
       return example.prompt + example.text;
     case 'chat':
-      return example.turns.map(({ message }) => message.content).join('');
+      return contentOf(example.turns.filter(({ message }) => !systemRoles.includes(message.role)));
     case 'preference':
       return splitTextOf(example.chosen);
   }
 }
+
+/** The text that comes before the answer, including any system message. */
+export function promptTextOf(document: Document): string {
+  if (document.kind === 'chat') return contentOf(document.turns.slice(0, promptLengthOf(document)));
+  return document.kind === 'completion' ? document.prompt : '';
+}
+
+/** The number of a chat's messages that come before its first trained answer. It is 0 for other documents. */
+export function promptLengthOf(document: Document): number {
+  if (document.kind !== 'chat') return 0;
+  return document.turns.findIndex(({ message, isTrained }) => isTrained && message.role === 'assistant');
+}
+
+/** Some models call the system role `developer`. */
+const systemRoles = ['system', 'developer'];
+
+const contentOf = (turns: readonly Turn[]) => turns.map(({ message }) => message.content).join('');
 
 const messagesColumn = (cells: Cells) =>
   cells.has('conversations') && !cells.isMapped('messages') ? 'conversations' : 'messages';

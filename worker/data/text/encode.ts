@@ -9,6 +9,8 @@ import {
   commonLength,
   type Document,
   exampleOf,
+  promptLengthOf,
+  promptTextOf,
   type RowFormat,
   splitTextOf,
   type TextFormat,
@@ -34,6 +36,8 @@ export interface EncodedRow {
   unused: string[];
   /** Decides the row's validation split. NaN if the row is marked as not trained. */
   splitHash: number;
+  /** Identifies the prompt of a preference pair. */
+  promptHash?: number;
 }
 
 /** The text from one special token to the next. A piece can be tokenized alone, since no token spans two pieces. */
@@ -93,7 +97,8 @@ export class Encoder {
     const [chosenStart, rejectedStart] = documents.map(promptLengthOf);
     if (chosenStart === rejectedStart)
       for (const tokens of pair) for (let at = firstLabelOf(tokens); at >= first; at--) tokens[at]! |= labelBit;
-    return { sequences: [...chosen, ...rejected], rejected: rejected.length, unused, splitHash };
+    const promptHash = splitHashOf(promptTextOf(example.chosen));
+    return { sequences: [...chosen, ...rejected], rejected: rejected.length, unused, splitHash, promptHash };
   }
 
   #encode(document: Document): Uint32Array[] {
@@ -217,8 +222,3 @@ export function firstLabelOf(tokens: Uint32Array): number {
 
 const labelled = (ids: readonly number[], first: number) =>
   Uint32Array.from(ids).map((id, at) => (at < first ? id : id | labelBit));
-
-function promptLengthOf(document: Document): number {
-  if (document.kind !== 'chat') return 0;
-  return document.turns.findIndex(({ message, isTrained }) => isTrained && message.role === 'assistant');
-}

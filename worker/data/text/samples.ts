@@ -38,6 +38,8 @@ export interface SampleOptions {
   isHeldOut?: boolean;
   /** For validation data, how many of the selected rows also occur in the training data. Default: none. */
   trainedRows?: number;
+  /** For validation data, how many of the selected pairs have a prompt that is in the training data. Default: none. */
+  trainedPrompts?: number;
 }
 
 /** Returns one padded sample per row. A long text is split into several samples. */
@@ -217,7 +219,15 @@ function report(
   first: () => Uint32Array,
   { unlabelled = 0, note, warning }: { unlabelled?: number; note?: string; warning?: string | undefined } = {},
 ) {
-  const { name, tokenizer, sequenceLength, includes = () => true, isHeldOut, trainedRows = 0 } = options;
+  const {
+    name,
+    tokenizer,
+    sequenceLength,
+    includes = () => true,
+    isHeldOut,
+    trainedRows = 0,
+    trainedPrompts = 0,
+  } = options;
   const { kept, cut, dropped, longest, positions } = counts;
   let numRows = 0;
   let untrained = 0;
@@ -252,6 +262,7 @@ function report(
     `${count(numSamples, 'sample')} of ${formatInteger(sequenceLength)} tokens, ${padding} padding`,
     note,
     trainedRows > 0 && `${count(trainedRows, 'row')} also in the training data`,
+    trainedPrompts > 0 && `${count(trainedPrompts, 'pair')} with a prompt that is also in the training data`,
     unused.length > 0 && `not used: ${unused.join(', ')}`,
   ];
   const loss = ([fate, number]: [string, number]) =>

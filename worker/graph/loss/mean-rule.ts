@@ -8,8 +8,9 @@ import { dependentsOf, type Graph, inputsOf, type Node, type ValueId } from '../
 export interface LossTrace extends Pick<Graph, 'values' | 'nodes' | 'constants'> {
   /** The arguments of the loss. */
   feeds: readonly { value: ValueId }[];
-  /** The numerators and denominators of the loss terms. Each term of the loss is a sum divided by a count. */
-  totals: readonly ValueId[];
+  randomInputs: readonly { value: ValueId }[];
+  /** Each term of the loss is a sum divided by a count. */
+  totals: readonly { sum: ValueId; count: ValueId }[];
 }
 
 /** How a value grows with the batch size, as an exponent: 1 for a sum, 0 for a mean, and NaN for neither. */
@@ -21,8 +22,10 @@ const linearKernels = new Set('Add AddN Cast Concat Identity Mean Neg Pack Resha
 export function isMeanOverSamples(single: LossTrace, double: LossTrace): boolean {
   const kernelsOf = ({ nodes }: LossTrace) => nodes.map(({ kernel }) => kernel).join();
   if (kernelsOf(single) !== kernelsOf(double)) return false;
-  const fromData = dependentsOf(single.nodes, single.feeds);
-  const degrees = new Map<ValueId, Degree>(single.feeds.map(({ value }) => [value, 0]));
+  // Random numbers that are drawn for each sample behave like one more argument of the loss.
+  const data = [...single.feeds, ...single.randomInputs];
+  const fromData = dependentsOf(single.nodes, data);
+  const degrees = new Map<ValueId, Degree>(data.map(({ value }) => [value, 0]));
 
   const describe = (id: ValueId, twin: ValueId): Operand => {
     const { shape } = single.values[id]!;
@@ -43,7 +46,23 @@ export function isMeanOverSamples(single: LossTrace, double: LossTrace): boolean
         : degreeOfResult(node, inputs, batchAxis >= 0);
     for (const id of node.outputs) degrees.set(id, degree);
   }
-  return single.totals.every((id, at) => describe(id, double.totals[at]!).degree === 1);
+  return single.totals.every(({ sum, count }, at) => {
+    const twin = double.totals[at]!;
+    return describe(sum, twin.sum).degree === 1 && describe(count, twin.count).degree === 1;
+  });
+}
+
+/** Explains why the random numbers of a loss keep its batch from being split. Undefined if they do not. */
+export function randomnessObstacle(single: LossTrace, double: LossTrace): string | undefined {
+  const sizesOf = ({ values, randomInputs }: LossTrace) =>
+    randomInputs.map(({ value }) => elementsOf(values[value]!.shape));
+  const doubledSizes = sizesOf(double);
+  if (sizesOf(single).some((size, at) => size === doubledSizes[at]))
+    return 'the loss draws random numbers for the whole batch instead of for each sample';
+  // The counts of a global batch are summed before its step, when the step's random numbers are not known yet.
+  const fromRandom = dependentsOf(single.nodes, single.randomInputs);
+  const hasRandomCount = single.totals.some(({ count }) => fromRandom.has(count));
+  return hasRandomCount ? 'the count of the loss depends on random numbers' : undefined;
 }
 
 interface Operand {

@@ -36,6 +36,10 @@ describe('a global batch that the ranks do not divide', () => {
     'a loss of tf.losses': (tf, y, p) => tf.losses.meanSquaredError(y, p),
     'a sum of shares': (tf, y, p) => tf.sum(tf.mul(tf.squaredDifference(y, p), 1 / p.size)),
     'a weighted loss of tf.losses': (tf, y, p) => tf.mul(2, tf.losses.meanSquaredError(y, p, 0.5)),
+    'random numbers for each sample that cancel': (tf, y, p) => {
+      const noise = tf.add(tf.randomNormal(p.shape), tf.mean(tf.randomUniform([p.shape[0], 4]), 1, true));
+      return tf.mean(tf.squaredDifference(tf.add(y, noise), tf.add(p, noise)));
+    },
     'a sum and a count': (tf, y, p) => ({ sum: tf.sum(tf.squaredDifference(y, p)), count: p.size }),
   };
   for (const [name, loss] of Object.entries(squaredErrors)) {
@@ -81,7 +85,7 @@ describe('a global batch that the ranks do not divide', () => {
     'a softmax over the batch': (tf, y, p) => tf.mean(tf.mul(y, tf.transpose(tf.logSoftmax(tf.transpose(p))))),
     'over all pairs': (tf, y, p) => tf.mean(tf.square(tf.sub(p, tf.reshape(y, [1, -1])))),
     'a ratio per class': (tf, y, p) => tf.mean(tf.div(tf.sum(tf.mul(y, p), 0), tf.sum(tf.add(y, p), 0))),
-    noisy: (tf, _, p) => tf.mean(tf.mul(p, tf.randomNormal(p.shape))),
+    'a noisy sum': (tf, _, p) => tf.sum(tf.mul(p, tf.randomNormal(p.shape))),
     'weighted by position': (tf, _, p) => tf.mean(tf.mul(tf.reshape(p, [-1]), tf.range(0, p.size))),
     'a running sum': (tf, _, p) => tf.mean(tf.cumsum(p)),
     'that of the first sample': (tf, _, p) => tf.mean(tf.slice(p, 0, 1)),
@@ -96,6 +100,16 @@ describe('a global batch that the ranks do not divide', () => {
       await assert.rejects(capture(loss, 3, 4), refusal);
     });
   }
+
+  it('is refused with the true reason if samples share random numbers, or if the count is random', async () => {
+    const shared: Loss = (tf, _, p) => tf.mean(tf.mul(p, tf.randomUniform([1])));
+    await assert.rejects(capture(shared, 8, 3), /because the loss draws random numbers for the whole batch/);
+    const sampled: Loss = (tf, _, p) => {
+      const mask = tf.round(tf.randomUniform(p.shape));
+      return { sum: tf.sum(tf.mul(p, mask)), count: tf.sum(mask) };
+    };
+    await assert.rejects(capture(sampled, 8, 3), /because the count of the loss depends on random numbers/);
+  });
 
   it('checks the loss of long sequences of many classes, whose number is written into it', async () => {
     const classes = 3000;

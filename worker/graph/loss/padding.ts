@@ -7,11 +7,13 @@ import type { CaptureBackend } from '../../engine/capture/capture-backend.ts';
 import type { DType } from '../../engine/tensor.ts';
 import { type Tensor, tf } from '../../engine/tf.ts';
 import { GraphError } from '../../errors/graph-error.ts';
+import { noMeanLoss } from '../batch-dependence.ts';
 import type { SampleMaskFeed } from '../graph.ts';
+import { override } from '../../engine/override.ts';
 import { Recording } from '../recording.ts';
 import { type Mask, masked } from './masks.ts';
 import { type Mean, type Ratio, toRatio } from './mean.ts';
-import { isMeanOverSamples, type LossTrace } from './mean-rule.ts';
+import { isMeanOverSamples, type LossTrace, randomnessObstacle } from './mean-rule.ts';
 
 /** The arguments of a custom loss. `y` and `prediction` may be lists or records of tensors. */
 export interface LossArguments {
@@ -94,18 +96,18 @@ export class Padding {
 }
 
 /**
- * Whether a custom loss is a mean over samples. Only such a loss keeps its value if its batch is padded or split. This
- * function starts new traces of the loss, so call it only after the trace of the training step has ended.
+ * Explains why a custom loss changes its value if its batch is padded or split. Returns undefined for a mean over
+ * samples, which may draw random numbers for each sample. This function starts new traces of the loss, so call it only
+ * after the trace of the training step has ended.
  */
-export function isCustomLossMean(backend: CaptureBackend, { loss, given }: CustomLossCall): boolean {
+export function customLossObstacle(backend: CaptureBackend, { loss, given }: CustomLossCall): string | undefined {
   try {
-    return isMeanOverSamples(
-      trace(backend, loss, given, tracedSamples),
-      trace(backend, loss, given, 2 * tracedSamples),
-    );
+    const single = trace(backend, loss, given, tracedSamples);
+    const double = trace(backend, loss, given, 2 * tracedSamples);
+    return randomnessObstacle(single, double) ?? (isMeanOverSamples(single, double) ? undefined : noMeanLoss);
   } catch (error) {
     // A loss that fails at another batch size has its batch size hard-coded.
-    if (error instanceof GraphError) return false;
+    if (error instanceof GraphError) return noMeanLoss;
     throw error;
   }
 }
@@ -119,13 +121,15 @@ function trace(backend: CaptureBackend, loss: CustomLoss, like: LossArguments, s
     feeds.push({ value: recording.valueOf(tensor) });
     return tensor;
   };
+  // TensorFlow.js seeds each random tensor with Math.random, which tells the recording that the tensor is no constant.
+  using _random = override(Math, { random: () => (recording.pendingSeed = 0.5) });
   const totals = backend.record(recording, () =>
     loss(mapTensors(like, feed) as LossArguments)
       .map((mean) => toRatio(mean, samples))
-      .flatMap(({ sum, count }) => [recording.valueOf(sum), recording.valueOf(count)]),
+      .map(({ sum, count }) => ({ sum: recording.valueOf(sum), count: recording.valueOf(count) })),
   );
-  const { values, nodes, constants } = recording;
-  return { values, nodes, constants, feeds, totals };
+  const { values, nodes, constants, randomInputs } = recording;
+  return { values, nodes, constants, randomInputs, feeds, totals };
 }
 
 function samplesOf(batch: LossArguments, { start, size }: Run): LossArguments {

@@ -1,10 +1,10 @@
 import type { History } from '../../checkpoint/history.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
-import type { SavedModel } from '../../graph/saved-model.ts';
+import type { SavedModel, TensorSpec } from '../../graph/saved-model.ts';
 import { joinLocation } from '../../io/storage/location.ts';
 import { type Content, chunksOf, type Storage } from '../../io/storage/storage.ts';
 import { StorageError, storageError } from '../../io/storage/storage-error.ts';
-import { copiedFiles, exportsAdapter } from '../../program/pretrained.ts';
+import { copiedFiles, exportsAdapter, originOf, type WeightMapping } from '../../program/pretrained.ts';
 import { layersFormat, type ModelFile, type TrainedModel } from '../files/layers-format.ts';
 import { dequantized } from '../files/quantized-weights.ts';
 import {
@@ -23,6 +23,17 @@ export type ModelFormat = 'tfjs' | 'safetensors' | 'huggingface' | 'page';
 /** Returns the Hugging Face format if the model supports it, and otherwise TensorFlow.js and safetensors. */
 export function defaultFormats({ layers }: TrainedModel): ModelFormat[] {
   return exportProblem(layers) === undefined ? ['huggingface'] : ['tfjs', 'safetensors'];
+}
+
+/** Selects the weights that the {@link defaultFormats} hold. A weight is listed once for each format that holds it. */
+export function exportedWeights(layers: SavedModel | undefined, weights: readonly TensorSpec[]): TensorSpec[] {
+  if (layers === undefined || exportProblem(layers) !== undefined) return [...weights, ...weights];
+  const pretrained = layers.pretrained!;
+  const isAdapter = exportsAdapter(pretrained);
+  const isExported = (mapping: WeightMapping) =>
+    !mapping.isReference && (!isAdapter || mapping.role !== 'backbone' || originOf(mapping) !== 'base');
+  const names = new Set(pretrained.weights.filter(isExported).map(({ name }) => name));
+  return weights.filter(({ name }) => names.has(name));
 }
 
 export function trainedModel(layers: SavedModel, state: TrainingState, history?: History): TrainedModel {

@@ -14,7 +14,7 @@ import type { BuildSummary, IdentifiedBuild } from '../../compile/summary.ts';
 import { totalSteps } from '../../data/epochs.ts';
 import type { PeerInfo, Start } from '../../membership/generated/control.ts';
 import type { MatchSummary } from '../../models/files/initial-weights.ts';
-import { type Attempt, openSaver, reportProgress } from '../attempt.ts';
+import { type Attempt, openSaver, reportProgress, reportWarning } from '../attempt.ts';
 import type { GradientAllReduce } from '../compute/messages.ts';
 import type { Group } from '../group/group.ts';
 import { decodeMetadata, encodeMetadata } from '../group/metadata.ts';
@@ -195,8 +195,12 @@ async function prepareSaver(
   saver.markUnusable(unusable);
   saver.setIdentity(identity);
   saver.setModel(build.model, frozen);
-  const hasStepsLeft = state.step < totalSteps(config.training, build.datasetSize, state);
-  if (config.rank === 0 && hasStepsLeft) await saver.checkFreeSpace(state);
+  const steps = totalSteps(config.training, build.datasetSize, state);
+  if (config.rank === 0 && state.step < steps) {
+    const checkpointsBySteps = Math.ceil(steps / config.checkpoint.everySteps);
+    const warning = await saver.checkFreeSpace(state, { checkpointsBySteps, savesBest: build.savesBest === true });
+    if (warning !== undefined) reportWarning(attempt, group, warning);
+  }
   if (otherJob === undefined) return frozen;
   if (state.earlyStopping !== undefined) await saver.inheritBest(otherJob, reporterOf(attempt, group));
   saver.save(state, history && { ...history, warnings: [...warnings] });

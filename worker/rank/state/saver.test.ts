@@ -13,6 +13,7 @@ import { restore } from '../weights/testing/restore.ts';
 import { Saver, type SaverOptions } from './saver.ts';
 
 const layout = { tensors: [{ name: 'head', shape: [5_000_000] }], frozen: [{ name: 'stem', shape: [3] }] };
+const shortJob = { checkpointsBySteps: 1, savesBest: false };
 
 describe('Saver with a state buffer', function () {
   this.timeout(60_000);
@@ -105,13 +106,36 @@ describe('Saver with a state buffer', function () {
     }
   });
 
+  it('warns of a small volume, but counts the files that an earlier attempt has stored as its own', async () => {
+    const state = allocateState({
+      tensors: [
+        { name: 'w', shape: [256] },
+        { name: 'w/m', shape: [256] },
+      ],
+    });
+    const warningAt = async (blocks: number, bavail: number) => {
+      const saver = open({ storage: faultyDisk({ statfs: async () => ({ blocks, bavail, bsize: 1024 }) }) });
+      return (await saver.checkFreeSpace(state, { checkpointsBySteps: 9, savesBest: true }))?.reason;
+    };
+    // In KiB: 2 for the checkpoint, 1 for the best model, and 4 for two models in two formats.
+    assert.deepEqual(
+      [await warningAt(9, 7), await warningAt(9, 6), await warningAt(0, 0)],
+      [undefined, 'LowDiskSpace', undefined],
+    );
+    const earlier = open({});
+    earlier.saveBest(state, undefined);
+    earlier.save(state, undefined);
+    await earlier.flush();
+    assert.deepEqual([await warningAt(9, 4), await warningAt(9, 3)], [undefined, 'LowDiskSpace']);
+  });
+
   it('needs no free space for frozen weights that are already stored', async () => {
     const saver = open({ storage: faultyDisk({ statfs: async () => ({ blocks: 9, bavail: 1, bsize: 20_000_000 }) }) });
     const state = allocateState(layout);
     saver.setModel(undefined, { tensors: state.frozen! });
-    await assert.rejects(saver.checkFreeSpace(state), { code: 'noSpace' });
+    await assert.rejects(saver.checkFreeSpace(state, shortJob), { code: 'noSpace' });
     saver.setModel(undefined, { tensors: state.frozen!, stored: [] });
-    await saver.checkFreeSpace(state);
+    await saver.checkFreeSpace(state, shortJob);
   });
 
   it('writes a best model that is queued during the previous one, before the next checkpoint', async () => {

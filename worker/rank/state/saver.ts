@@ -26,7 +26,7 @@ import { joinLocation } from '../../io/storage/location.ts';
 import { chunksOf, type FileAccess } from '../../io/storage/storage.ts';
 import { failedTo } from '../../io/storage/storage-error.ts';
 import { holdsBaseModel } from '../../models/export/hugging-face.ts';
-import { defaultFormats, trainedModel, writeModel } from '../../models/export/write-model.ts';
+import { defaultFormats, exportedWeights, trainedModel, writeModel } from '../../models/export/write-model.ts';
 import { readModel } from '../../models/files/read-model.ts';
 import { baseOpener } from '../../models/hugging-face/base-model.ts';
 
@@ -100,10 +100,32 @@ export class Saver {
     this.#later = await beginAttempt(this.#options, jobInfo, storage);
   }
 
-  /** Throws StorageError if there is not enough space for a checkpoint of `state`. */
-  async checkFreeSpace(state: TrainingState): Promise<void> {
-    const unwritten = { ...state, frozen: this.#unwrittenFrozen };
-    await checkFreeSpace(attemptDirectory(this.#options), unwritten, this.#options.storage);
+  /**
+   * Returns a warning if the volume cannot hold all that the job will write. Call it after {@link setModel}.
+   * @throws StorageError if there is not enough space for a checkpoint of `state`
+   */
+  async checkFreeSpace(
+    state: TrainingState,
+    { checkpointsBySteps, savesBest }: { checkpointsBySteps: number; savesBest: boolean },
+  ): Promise<Warning | undefined> {
+    const { directory, keep, storage } = this.#options;
+    const ownDirectory = attemptDirectory(this.#options);
+    const freeBytes = await storage.freeBytes(ownDirectory).catch(failedTo('check free space', ownDirectory));
+    if (freeBytes === Infinity) return undefined;
+    const unshardedBytes = (tensors: readonly TensorSpec[]) =>
+      totalBytes(tensors.map(({ name, shape }) => ({ name, shape })));
+    const weights = withoutSlots(state.tensors);
+    const { tensors: frozen, referenced = [] } = this.#frozen;
+    return checkFreeSpace(directory, freeBytes, {
+      checkpointBytes: unshardedBytes(state.tensors),
+      frozenBytes: unshardedBytes(this.#unwrittenFrozen),
+      bestBytes: savesBest ? unshardedBytes(weights) : 0,
+      exportBytes: unshardedBytes(exportedWeights(this.#model, [...weights, ...frozen, ...referenced])),
+      keep,
+      checkpointsBySteps,
+      storedCheckpoints: (await listCheckpoints(this.#options, storage)).length,
+      hasStoredBest: (await findBestModel(this.#options, storage)) !== undefined,
+    });
   }
 
   /** Marks checkpoint files as unusable, so that they do not count toward the number of checkpoints to keep. */
