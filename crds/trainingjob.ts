@@ -266,18 +266,24 @@ export type Phase = (typeof phases)[number];
 const validation = z.object({ step: z.int(), metrics: z.record(z.string(), decimal) });
 
 const decimals = {
-  loss: decimal.optional(),
-  samplesPerSecond: decimal.optional(),
-  tokensPerSecond: decimal.optional().describe('Tokens of all ranks, including padding.'),
+  loss: decimal.optional().describe('Loss of the global batch in step lossStep. Unset if that loss is not finite.'),
+  samplesPerSecond: decimal.optional().describe('training.globalBatchSize divided by stepSeconds.'),
+  tokensPerSecond: decimal
+    .optional()
+    .describe('Tokens of the global batch, including padding tokens, divided by stepSeconds.'),
   modelFlopsUtilization: decimal.optional().describe("Model FLOPs per second as a fraction of the GPUs' peak (MFU)."),
   gradientNorm: decimal
     .optional()
-    .describe('Global norm of the gradients before clip.globalNorm, with the XLA engine.'),
-  stepSeconds: decimal.optional(),
+    .describe(
+      'Global norm of the gradients in the latest optimizer update, before clip.globalNorm. Needs the XLA engine.',
+    ),
+  stepSeconds: decimal.optional().describe("Mean time of rank 0's last 20 steps, without validation and checkpoints."),
   remainingSeconds: decimal.optional().describe('Estimated time until the last step.'),
   firstStepSeconds: decimal.optional().describe("Elapsed time of the attempt's first step, while it runs."),
   validationSeconds: decimal.optional().describe('Elapsed time of a validation with its completions, while it runs.'),
-  exposedCommunicationSeconds: decimal.optional(),
+  exposedCommunicationSeconds: decimal
+    .optional()
+    .describe("The part of stepSeconds in which rank 0's device was idle because it waited for other ranks."),
   stepLowerBoundSeconds: decimal
     .optional()
     .describe(
@@ -322,7 +328,12 @@ export const progress = z.object({
   validation: validation.optional().describe('Latest validation metrics.'),
   best: validation.optional().describe('Validation metrics of the best model so far.'),
   stoppedEarly: z.string().max(1024).optional().describe('Reason for early stopping.'),
-  memory: z.object({ predicted: decimal, measured: decimal, device: decimal.optional() }).optional(),
+  memory: z
+    .object({ predicted: decimal, measured: decimal, device: decimal.optional() })
+    .optional()
+    .describe(
+      "Peak memory of rank 0 in this attempt, in bytes. predicted: by the plan. measured: the live tensors. device: as the GPU's allocator reports it.",
+    ),
   sharding: z.string().max(64).optional().describe('The value of memory.sharding that the plan uses. Never Auto.'),
   network: z
     .object({

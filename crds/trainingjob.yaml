@@ -1219,15 +1219,15 @@ spec:
                           format: int32
                     loss:
                       type: string
-                      description: A decimal number encoded as a string.
+                      description: Loss of the global batch in step lossStep. Unset if that loss is not finite.
                       maxLength: 32
                     samplesPerSecond:
                       type: string
-                      description: A decimal number encoded as a string.
+                      description: training.globalBatchSize divided by stepSeconds.
                       maxLength: 32
                     tokensPerSecond:
                       type: string
-                      description: Tokens of all ranks, including padding.
+                      description: Tokens of the global batch, including padding tokens, divided by stepSeconds.
                       maxLength: 32
                     modelFlopsUtilization:
                       type: string
@@ -1235,11 +1235,11 @@ spec:
                       maxLength: 32
                     gradientNorm:
                       type: string
-                      description: Global norm of the gradients before clip.globalNorm, with the XLA engine.
+                      description: Global norm of the gradients in the latest optimizer update, before clip.globalNorm. Needs the XLA engine.
                       maxLength: 32
                     stepSeconds:
                       type: string
-                      description: A decimal number encoded as a string.
+                      description: Mean time of rank 0's last 20 steps, without validation and checkpoints.
                       maxLength: 32
                     remainingSeconds:
                       type: string
@@ -1255,7 +1255,7 @@ spec:
                       maxLength: 32
                     exposedCommunicationSeconds:
                       type: string
-                      description: A decimal number encoded as a string.
+                      description: The part of stepSeconds in which rank 0's device was idle because it waited for other ranks.
                       maxLength: 32
                     stepLowerBoundSeconds:
                       type: string
@@ -1318,6 +1318,7 @@ spec:
                       maxLength: 1024
                     memory:
                       type: object
+                      description: "Peak memory of rank 0 in this attempt, in bytes. predicted: by the plan. measured: the live tensors. device: as the GPU's allocator reports it."
                       required:
                         - predicted
                         - measured

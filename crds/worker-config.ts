@@ -400,12 +400,14 @@ export const finalReport = z.object({
   seconds: z.number(),
   /** Steps run by this process and their total duration. `dataSeconds` is the part spent waiting for data. */
   trained: z.object({ steps: z.int(), seconds: z.number(), dataSeconds: z.number() }),
-  /** Tokens per step across all ranks, including padding. */
+  /** Tokens per step across all ranks, including padding tokens. */
   tokensPerStep: z.number().optional(),
   warnings: reportedWarnings.optional(),
   communication: z.object({
     network: network.optional(),
+    /** The bytes that the rank sent in the last attempt. `networkBytes` is the part that went to other pods. */
     bytesByCollective: z.record(z.string(), z.number()),
+    networkBytes: z.number().optional(),
     bucketsByCollective: z.record(z.string(), z.number()),
     exposedSeconds: z.number(),
     /** The lower bound of the last recorded step. Only rank 0 records steps. */

@@ -24,3 +24,8 @@ export function describePadding(globalBatchSize: number, worldSize: number, micr
   const percent = Number(((100 * paddingSamples) / places).toPrecision(2));
   return `fills ${paddingSamples} of the ${places} places of a step, which wastes ${percent}% of the computation`;
 }
+
+/** The samples that `rank` trains on in one step, without padding. `batchSize` is the size of a rank's padded batch. */
+export function samplesOfRank(globalBatchSize: number, batchSize: number, rank: number): number {
+  return Math.max(0, Math.min(batchSize, globalBatchSize - rank * batchSize));
+}

@@ -126,7 +126,7 @@ function speed() {
     timeSeriesPanel({
       title: 'Step time',
       description:
-        'Mean across workers. Data wait is time without a batch, and should be near 0. Exposed communication is all-reduce time that does not overlap with compute. Below 10% of the step is healthy. Above a third, the network or a straggler is the bottleneck: see the next panel.',
+        'Mean across workers. Data wait is time in which the device is idle without a batch, and should be near 0. Exposed communication is time in which the device is idle because it waits for other ranks. Below 10% of the step is healthy. Above a third, the network or a straggler is the bottleneck: see the next panel.',
       queries: {
         compute: `${perStep('hayate_step_seconds')} - ${perStep('hayate_data_wait_seconds')} - ${perStep('hayate_exposed_communication_seconds')}`,
         'data wait': perStep('hayate_data_wait_seconds'),
@@ -140,7 +140,7 @@ function speed() {
     timeSeriesPanel({
       title: 'Exposed communication by rank',
       description:
-        'Fraction of time that each rank waits for the all-reduce. If all ranks are high, the network is slow or the batch is too small for the world size. A rank that is much lower than the others is a straggler: check its node.',
+        'Fraction of time that each rank waits for the other ranks. If all ranks are high, the network is slow or the batch is too small for the world size. A rank that is much lower than the others is a straggler: check its node.',
       queries: {
         'rank {{rank}}': `sum by (rank) (rate(hayate_exposed_communication_seconds_sum{${selector}}[$__rate_interval])) / sum by (rank) (rate(hayate_step_seconds_sum{${selector}}[$__rate_interval]))`,
       },
@@ -182,7 +182,7 @@ function efficiency() {
     }),
     statPanel({
       title: 'Tokens per second',
-      description: 'Throughput of all workers combined, including padding.',
+      description: 'Throughput of all workers combined, including padding tokens.',
       queries: { 'tokens/s': `sum(rate(hayate_tokens_total{${selector}}[$__rate_interval]))` },
       unit: 'short',
       noValue: 'no tokens',
@@ -263,22 +263,43 @@ function storage() {
 }
 
 function resources() {
+  const networkBytesOfPod = `sum by (instance, content) (rate(hayate_communication_bytes_total{${selector}, link="network"}[$__rate_interval]))`;
+  const bandwidthOfPod = `max by (instance) (hayate_network_bandwidth_bytes_per_second{${selector}})`;
   return [
     timeSeriesPanel({
-      title: 'All-reduce traffic by algorithm',
+      title: 'Network utilization',
       description:
-        'Bytes per second sent by all workers. `one-shot` and `recursive-doubling` are used for small buckets, `two-shot` for large ones. If the total approaches the network bandwidth, use fewer workers with larger batches.',
+        'Bytes that a pod sends to other pods, as a fraction of the bandwidth that the job measured at startup. Traffic within a pod does not count. Near 100%, the network is the bottleneck: use a larger batch, or send fewer bytes with communication.quantization.',
       queries: {
-        '{{collective}}': `sum by (collective) (rate(hayate_communication_bytes_total{${selector}}[$__rate_interval]))`,
+        '{{content}}': `avg by (content) (${networkBytesOfPod} / on (instance) group_left () ${bandwidthOfPod})`,
+      },
+      unit: 'percentunit',
+      stacked: true,
+      width: 12,
+    }),
+    timeSeriesPanel({
+      title: 'Traffic by link and content',
+      description:
+        'Bytes per second sent by all ranks. `network` connects pods, and `pod` connects the ranks of one pod, for example over NVLink. Only sharded jobs send weights.',
+      queries: {
+        '{{link}}: {{content}}': `sum by (link, content) (rate(hayate_communication_bytes_total{${selector}}[$__rate_interval]))`,
       },
       unit: 'Bps',
       stacked: true,
       width: 12,
     }),
+    timeSeriesPanel({
+      title: 'Peak memory per step',
+      description:
+        "The highest peak of any rank in its last step. `measured` is the size of the live tensors. On GPUs, `device` is what the allocator reports, including the libraries' workspaces.",
+      queries: { '{{kind}}': `max by (kind) (hayate_step_memory_peak_bytes{${selector}})` },
+      unit: 'bytes',
+      width: 12,
+    }),
     tablePanel({
       title: 'Memory by rank',
       description:
-        'Peak memory, as predicted before the first step and as measured. On CPUs the two are equal. On GPUs the prediction is an upper bound for `device`, the peak of the allocator. Please report a peak above the prediction.',
+        'Peak memory of the attempt, as predicted before the first step and as measured. On CPUs the two are equal. On GPUs the prediction is an upper bound for `device`, the peak of the allocator. Please report a peak above the prediction.',
       queries: {
         bytes: `max by (rank, kind) (last_over_time(hayate_memory_peak_bytes{${selector}}[$__range]))`,
       },

@@ -228,7 +228,7 @@ function defineCommands(program: Command) {
       'mnist --trace step.json',
       'Break down the time of a recorded training step',
       'Compares the step time with its lower bound. Shows when each gradient bucket was ready, when its all-reduce ' +
-        'started and finished, and how long the next forward pass waited for it. Rank 0 records the 11th step, then ' +
+        'started and finished, and how long the next forward pass waited for it. Rank 0 records the 10th step, then ' +
         'steps at growing intervals, and saves them in checkpoints.',
     )
       .addArgument(source)

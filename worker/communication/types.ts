@@ -39,7 +39,7 @@ export interface Bucket {
   layer: number;
   elements: number;
   parts: readonly BucketPart[];
-  /** If set, the bucket holds host-side counts, such as token counts, and no gradients. See step/loss-scales.ts. */
+  /** If set, the bucket holds host-side counts, such as token counts, and no gradients. See step/micro-batches.ts. */
   holdsCounts?: boolean;
   /** 2 if the bucket is all-reduced in bfloat16. Defaults to 4. */
   elementBytes?: number | undefined;
@@ -51,8 +51,8 @@ export interface Bucket {
   shards?: number | undefined;
   /** Buckets with the same `region` number share one buffer. Read each bucket before filling the next bucket. */
   region?: number;
-  /** How often the collective runs per step. Defaults to 1. */
-  repeats?: number;
+  /** Set if the collective runs once before the first step, and not in the steps. */
+  runsOnlyAtStartup?: boolean;
 }
 
 export function bucketBytes({ elements, elementBytes = 4 }: Pick<Bucket, 'elements' | 'elementBytes'>): number {

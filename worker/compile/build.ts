@@ -16,7 +16,7 @@ import type { EvaluationGraph } from '../graph/capture.ts';
 import type { Graph } from '../graph/graph.ts';
 import { type CaptureRequest, ofOneMicroBatch } from '../graph/model.ts';
 import type { SavedModel } from '../graph/saved-model.ts';
-import { type Plan, passesOfStep } from '../memory/plan.ts';
+import { type Plan } from '../memory/plan.ts';
 import { describeLora } from '../models/pretrained-weights.ts';
 import type { OptimizerOptions, TrainingProgram } from '../program/define.ts';
 import { type Monitor, monitorOf } from '../program/validation/monitor.ts';
@@ -263,10 +263,11 @@ export function describeTraining(training: CompiledTraining): BuildSummary {
   const { microBatches } = training.strategy;
   const ofPass = ofOneMicroBatch({ ...request, example: training.data.example });
   const gpu = request.engine.allReduce?.device;
+  const globalBatchSize = globalBatchSizeOf(request, training.machine.worldSize);
   const choosesSharding = gpu !== undefined && (request.sharding ?? 'Auto') === 'Auto';
   return {
     kind: 'built',
-    buckets: request.singleRank ? [] : withRepeats(training),
+    buckets: request.singleRank ? [] : allBuckets(training),
     awaitsAll: training.update.awaitsAll,
     sharding: training.sharding.kind,
     layout: stateLayout(training, request),
@@ -279,7 +280,7 @@ export function describeTraining(training: CompiledTraining): BuildSummary {
     choices: [...training.notes, ...training.optimizerCosts],
     engine: request.engine.name,
     parameters: parameterCount(graph),
-    stepWork: stepWork(graph, gpu, training.machine.precision, request.batchSize / ofPass.batchSize),
+    stepWork: stepWork(graph, gpu, training.machine.precision, globalBatchSize / ofPass.batchSize),
     datasetSize: training.data.samples,
     operations: training.update.operations,
     plannedBitsPerSecond: choosesSharding ? training.machine.link.bitsPerSecond : undefined,
@@ -297,18 +298,6 @@ function layerGradientsOf({ variables, layerCount }: Graph): number[] {
 
 function bfloat16WeightsOf({ constants, values }: Graph): Set<string> {
   return new Set(constants.flatMap(({ value, weight }) => (weight && values[value]!.storage === 'bf16' ? weight : [])));
-}
-
-function withRepeats(training: PlannedTraining): Bucket[] {
-  const submits = new Map<number, number>();
-  for (const { schedule, count } of passesOfStep(training.plan, training.strategy.microBatches, 'steady')) {
-    for (const event of schedule.events)
-      if (event.kind === 'submit') submits.set(event.bucket, (submits.get(event.bucket) ?? 0) + count);
-  }
-  return allBuckets(training).map((bucket) => {
-    const repeats = bucket.repeats ?? submits.get(bucket.id) ?? 1;
-    return repeats === 1 ? bucket : { ...bucket, repeats };
-  });
 }
 
 export function parameterCount(graph: Graph): number {

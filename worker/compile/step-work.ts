@@ -2,22 +2,23 @@ import type { EngineSettings } from '../engine/engine.ts';
 import { gpuModelOf } from '../engine/gpu-models.ts';
 import { elementsOf } from '../engine/tensor.ts';
 import { macCount } from '../graph/cost-model.ts';
-import type { Graph, Node } from '../graph/graph.ts';
+import type { Graph, Node, ValueId } from '../graph/graph.ts';
 
+/** The work of all ranks in one step. The samples that pad an uneven batch do not count. */
 export interface StepWork {
-  /** The number of tokens in this rank's batch, including padding. Unset if the model takes no token ids. */
+  /** The tokens of the global batch, including padding tokens. Unset if the model takes no token ids. */
   tokens?: number;
   /** FLOPs of the matmuls, convolutions and attention in the forward and backward passes, without recomputation. */
   modelFlops: number;
-  /** The GPU's peak FLOP/s at the job's precision. Unset on CPUs and unknown GPUs. */
+  /** One GPU's peak FLOP/s at the job's precision. Unset on CPUs and unknown GPUs. */
   peakFlopsPerSecond?: number;
 }
 
 /**
- * Counts the tokens and FLOPs that one rank processes in a step.
+ * Counts the tokens and FLOPs of a step.
  * @param graph the traced pass, before activation recomputation is added
  * @param gpu the name of the device, for example 'NVIDIA H200'
- * @param passes the rank's batch size, divided by the batch size of `graph`
+ * @param passes the global batch size, divided by the batch size of `graph`
  */
 export function stepWork(
   graph: Graph,
@@ -40,9 +41,14 @@ export function stepWork(
 
 /**
  * Counts a node's multiply-accumulates for MFU. Attention is counted as in PaLM (arXiv:2204.02311, appendix B). A
- * causal mask does not reduce the count, and the scores that the backward pass recomputes are left out.
+ * causal mask does not reduce the count, and the scores that the backward pass recomputes are left out. With a sliding
+ * window, each query attends to at most the window's keys.
  */
 function modelMacs(graph: Graph, node: Node): number {
   const macs = macCount(graph, { ...node, attrs: { ...node.attrs, causal: false } });
-  return node.kernel === 'AttentionGrad' ? (4 * macs) / 5 : macs;
+  if (!node.kernel.startsWith('Attention')) return macs;
+  const keys = graph.values[node.inputs['k'] as ValueId]!.shape[1]!;
+  const window = (node.attrs['window'] as number | undefined) ?? keys;
+  const macsInWindow = (macs * Math.min(window, keys)) / keys;
+  return node.kernel === 'AttentionGrad' ? (4 * macsInWindow) / 5 : macsInWindow;
 }

@@ -3,6 +3,7 @@ import type { Level, Phase } from '../communication/types.ts';
 import type { CommunicationBuffer, Computation, ElementType } from './computation.ts';
 import type { GpuMemory } from './device-memory.ts';
 import type { KernelCall } from './kernel-call.ts';
+import type { StallTimer } from './stall-timer.ts';
 import type { DType, Floats, Handle, HostData } from './tensor.ts';
 import type { Updates } from './updates.ts';
 
@@ -60,6 +61,8 @@ export interface Engine extends Diagnostics {
   send(handle: Handle, target: Float32Array, first?: number): Transfer;
   /** Peak bytes that `run(call)` allocates: its outputs plus scratch memory. */
   runBytes(call: KernelCall, shapes: (tensor: number) => { shape: readonly number[]; dtype: DType }): number;
+  /** Blocks until the device has finished all enqueued work, like `torch.cuda.synchronize`. */
+  synchronize(): void;
   dispose(): void;
 }
 
@@ -147,6 +150,7 @@ export interface DeviceMemory {
 
 /** Instrumentation for tests, benchmarks and reports. Training does not depend on it. */
 export interface Diagnostics {
+  readonly stalls: StallTimer;
   /** Total size of live buffers. Tensors that share a buffer count once. */
   liveBytes(): number;
   /** Highest {@link liveBytes} since the last reset, including kernel scratch memory. */
@@ -214,11 +218,8 @@ export interface DeviceAllReduce {
    * @returns the start and end timing marks if `isTimed` is true. They can be read after {@link join}.
    */
   start(collective: DeviceCollective, tensor: Handle, isTimed?: boolean): TimedTransfer | undefined;
-  /**
-   * Makes later GPU executions wait for the bucket's collectives. It blocks neither the host nor device-to-host copies.
-   * @param isTimed whether the wait counts towards {@link waitedSeconds}
-   */
-  join(bucket: number, isTimed?: boolean): void;
+  /** Makes later GPU executions wait for the bucket's collectives. Blocks neither the host nor device-to-host copies. */
+  join(bucket: number): void;
   /** Starts an all-reduce of up to 1,024 values from host memory. It does not wait for the compute stream. */
   startFromHost(bucket: number, values: Float32Array): void;
   /** Blocks until the sums of {@link startFromHost} have arrived. Throws like {@link check}. */
@@ -228,8 +229,6 @@ export interface DeviceAllReduce {
    * All ranks must call this method with arrays of the same sizes. It blocks, and throws like {@link check}.
    */
   broadcast(arrays: readonly Uint8Array[]): void;
-  /** Returns the seconds that the GPU has waited for timed {@link join} calls, and resets that total to zero. */
-  waitedSeconds(): number;
   /** Throws AllReduceError after a failure. Values read from the GPU are valid only if a later check succeeds. */
   check(): void;
   /** Closes the communicator. Peers that still depend on this rank fail. */

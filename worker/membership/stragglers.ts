@@ -55,8 +55,6 @@ function slowest(window: readonly StepTotals[], minShare: number): Straggler | u
   const perStep = (part: (totals: StepTotals) => number) => window.map((totals) => part(totals) / totals.steps);
   // `median` takes the lower of two middle values. So with two ranks, the faster rank is the baseline.
   const stepSeconds = median(perStep(({ seconds }) => seconds));
-  // Check the data time first. With a masked loss, the ranks exchange token counts, so all ranks wait for a rank that
-  // loads data slowly. That wait counts as compute time, so checking compute time first would blame the wrong rank.
   const parts = [
     ['data', perStep(({ dataSeconds }) => dataSeconds)],
     ['compute', perStep(({ seconds, dataSeconds, exposedSeconds }) => seconds - dataSeconds - exposedSeconds)],

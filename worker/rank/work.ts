@@ -248,6 +248,10 @@ function stepEventHandler(
         return;
       case 'microBatch':
         return telemetry.microBatchEnded(event);
+      case 'gradientNorm':
+        return telemetry.recordGradientNorm(event.norm, event.step);
+      case 'collectives':
+        return telemetry.countCollectives(event.submissions);
       case 'recorded':
         return telemetry.recorded(event.recorded);
       case 'completions':

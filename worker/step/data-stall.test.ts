@@ -4,12 +4,9 @@ import { DataStallDetector } from './data-stall.ts';
 /** The warnings from 100 steps with the given data wait and compute times. */
 function warnings(waitMs: (step: number) => number, computeMs: number): string[] {
   const data = new DataStallDetector();
-  let nowMs = 5000;
   return Array.from({ length: 100 }, (_, step) => {
-    const startedMs = nowMs;
-    const readyMs = startedMs + waitMs(step);
-    nowMs = readyMs + computeMs;
-    return data.ready(startedMs, readyMs) ?? [];
+    const dataSeconds = waitMs(step) / 1000;
+    return data.record({ seconds: dataSeconds + computeMs / 1000, dataSeconds, exposedSeconds: 0 }) ?? [];
   }).flat();
 }
 

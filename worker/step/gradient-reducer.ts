@@ -6,6 +6,7 @@ import { type AllReducePlan, type Bucket, gradientBuckets, type LinkConstants } 
 import type { CompiledTraining } from '../compile/build.ts';
 import { allBuckets } from '../compile/plan-counts.ts';
 import type { DeviceAllReduce, Engine } from '../engine/engine.ts';
+import type { StallTimer } from '../engine/stall-timer.ts';
 import type { Handle } from '../engine/tensor.ts';
 import type { StepClock } from './recorder.ts';
 
@@ -28,11 +29,8 @@ export interface GradientReducer {
   markReady(part: BucketRegion & { first: number }, gradient: Handle): void;
   /** Starts the asynchronous all-reduce of a complete bucket. */
   submit(bucket: number, isTimed?: boolean): void;
-  /**
-   * Makes later kernels wait for the bucket's all-reduce. Returns the seconds spent blocking. Throws AllReduceError.
-   * @param isTimed whether the time that the GPU waits counts toward {@link waitedSeconds}
-   */
-  await(bucket: number, isTimed?: boolean): number;
+  /** Makes later kernels wait for the bucket's all-reduce. Throws AllReduceError. */
+  await(bucket: number): void;
   /**
    * Returns the timing of a bucket's all-reduce. Call it after `await`. On a GPU, the timing is available only if the
    * bucket was submitted with `isTimed`.
@@ -52,8 +50,33 @@ export interface GradientReducer {
    * data is valid.
    */
   check(): void;
-  /** How long the GPU has waited for all-reduces, as measured since the previous call. */
-  waitedSeconds(): number;
+}
+
+/**
+ * Counts the collectives of a rank, and times the waits for them. Every collective of training and validation passes
+ * through a reducer, so the reducers call the meter, and none is missed. A single rank has no meter.
+ */
+export class CollectiveMeter {
+  /** How often each bucket has been submitted. The array is in shared memory, so that the main thread can read it. */
+  readonly submissions: Uint32Array;
+  readonly #stalls: StallTimer;
+
+  constructor(stalls: StallTimer, bucketCount: number) {
+    this.submissions = new Uint32Array(new SharedArrayBuffer(Uint32Array.BYTES_PER_ELEMENT * bucketCount));
+    this.#stalls = stalls;
+  }
+
+  submitted(bucket: number): void {
+    if (bucket < this.submissions.length) this.submissions[bucket]! += 1;
+  }
+
+  beginWait(): void {
+    this.#stalls.begin();
+  }
+
+  endWait(): void {
+    this.#stalls.end('communication');
+  }
 }
 
 /** All-reduces gradients in host memory. An eager engine updates its variables directly from the host buffers. */
@@ -72,10 +95,12 @@ export class HostReducer implements GradientReducer {
   };
   readonly #engine: Engine;
   readonly #allReduce: AllReduce;
+  readonly #meter: CollectiveMeter | undefined;
 
-  constructor(engine: Engine, allReduce: AllReduce) {
+  constructor(engine: Engine, allReduce: AllReduce, meter?: CollectiveMeter) {
     this.#engine = engine;
     this.#allReduce = allReduce;
+    this.#meter = meter;
   }
 
   markReady({ bucket, first, offset, length }: BucketRegion & { first: number }, gradient: Handle): void {
@@ -86,11 +111,14 @@ export class HostReducer implements GradientReducer {
   }
 
   submit(bucket: number): void {
+    this.#meter?.submitted(bucket);
     this.#allReduce.submit(bucket);
   }
 
-  await(bucket: number): number {
-    return this.#allReduce.await(bucket);
+  await(bucket: number): void {
+    this.#meter?.beginWait();
+    this.#allReduce.await(bucket);
+    this.#meter?.endWait();
   }
 
   transferOf(bucket: number): Transfer | undefined {
@@ -121,10 +149,6 @@ export class HostReducer implements GradientReducer {
   }
 
   check(): void {} // `await` already throws on failure
-
-  waitedSeconds(): number {
-    return 0;
-  }
 }
 
 /** Returns the reducer of an eager engine, whose gradients are always reduced in host memory. */
@@ -155,6 +179,7 @@ export class DeviceReducer implements GradientReducer {
   readonly clock: StepClock;
   readonly #allReduce: DeviceAllReduce;
   readonly #buckets: readonly Bucket[];
+  readonly #meter: CollectiveMeter | undefined;
   /** Undefined if buckets are always launched in the order in which they are submitted. */
   readonly #schedule: DeviceSchedule | undefined;
   /** The gradient buffer of each bucket, and the bucket's offset in it. */
@@ -174,9 +199,11 @@ export class DeviceReducer implements GradientReducer {
     allReduce: DeviceAllReduce,
     buckets: readonly Bucket[],
     schedule?: DeviceSchedule,
+    meter?: CollectiveMeter,
   ) {
     this.#allReduce = allReduce;
     this.#buckets = buckets;
+    this.#meter = meter;
     this.#schedule = schedule && usesPriority(schedule.plan) ? schedule : undefined;
     this.clock = {
       now: () => engine.mark(),
@@ -190,15 +217,17 @@ export class DeviceReducer implements GradientReducer {
   }
 
   submit(bucket: number, isTimed = false): void {
+    this.#meter?.submitted(bucket);
     this.#timed.delete(bucket);
     for (const launch of this.#takeLaunches(bucket)) this.#launch(launch, isTimed);
     if (this.#schedule !== undefined && this.#submitted.size === gradientBuckets(this.#buckets).length)
       this.#endPass(this.#schedule);
   }
 
-  await(bucket: number, isTimed = false): number {
-    this.#allReduce.join(bucket, isTimed);
-    return 0;
+  await(bucket: number): void {
+    this.#meter?.beginWait();
+    this.#allReduce.join(bucket);
+    this.#meter?.endWait();
   }
 
   transferOf(bucket: number): Transfer | undefined {
@@ -209,21 +238,20 @@ export class DeviceReducer implements GradientReducer {
   copyBack(): void {} // reduced in place
 
   submitValues(bucket: number, values: Float32Array): void {
+    this.#meter?.submitted(bucket);
     this.#allReduce.startFromHost(bucket, values);
   }
 
   awaitValues(bucket: number): Float32Array {
+    this.#meter?.beginWait();
     const sums = this.#allReduce.awaitOnHost(bucket);
+    this.#meter?.endWait();
     this.check();
     return sums;
   }
 
   check(): void {
     this.#allReduce.check();
-  }
-
-  waitedSeconds(): number {
-    return this.#allReduce.waitedSeconds();
   }
 
   /** Records that `bucket` was submitted, and returns the launches that can start now. */

@@ -4,41 +4,39 @@ import type { Completion } from '../checkpoint/history.ts';
 import type { TrainingState } from '../checkpoint/state.ts';
 import type { RecordedStep } from '../communication/timeline/recorded-step.ts';
 import type { CompiledTraining } from '../compile/build.ts';
-import type { DeviceMemory } from '../engine/engine.ts';
 import type { Handle } from '../engine/tensor.ts';
 import type { ValidationReport } from '../membership/generated/control.ts';
 import type { ValidationOutcome } from '../program/validation/early-stopping.ts';
 import type { GradientReducer } from './gradient-reducer.ts';
 import type { SnapshotBuffer } from './memory-snapshots.ts';
 import { type StateLock } from './state-lock.ts';
+import type { Peaks, Times } from './step-meter.ts';
 
-export interface StepDone {
+export interface StepDone extends Times, Peaks {
   kind: 'step';
   /** The number of completed steps. */
   step: number;
-  /** This rank's loss, averaged over its micro-batches. The mean over all ranks is the loss of the global batch. */
+  /**
+   * This rank's loss, averaged over its micro-batches. The mean over all ranks is the loss of the global batch.
+   * Undefined if the loss of any micro-batch is not finite.
+   */
   loss: number | undefined;
   /**
-   * The mean loss of this rank's samples, which is shown until the mean over all ranks is known. Unlike `loss`, it is
-   * not weighted by the rank's share of the tokens. If the loss function has several terms, `ownLoss` equals `loss`.
+   * The mean loss of this rank's samples. A checkpoint stores it for the HTML report if the mean over all ranks is not
+   * known yet. Unlike `loss`, it is not weighted by the rank's share of the tokens. If the loss function has several
+   * terms, `ownLoss` equals `loss`.
    */
   ownLoss: number | undefined;
   /** Learning rate of the update that uses the step's gradients. */
   learningRate: number;
   /**
-   * The global gradient norm before clipping, from the latest optimizer update. With several ranks, the norm is one
-   * step behind. Set only by the XLA engine, and only if `clip.globalNorm` is configured.
+   * Whether a `gradientNorm` event follows for this step. The norm is computed in the optimizer update, which usually
+   * runs during the next step. Only the XLA engine reports the norm, and only with `clip.globalNorm`.
    */
-  gradientNorm?: number;
+  hasGradientNorm?: boolean;
   /** With `communication.quantization`: the relative rounding error of this rank's gradients. */
   quantizationError?: number | undefined;
-  seconds: number;
-  /** Time that the compute thread waited for data. */
-  dataSeconds: number;
-  exposedSeconds: number;
-  measuredPeakBytes: number;
   skippedSteps?: number;
-  deviceMemory?: DeviceMemory;
   warning?: string;
 }
 
@@ -98,6 +96,8 @@ export interface RunRequest {
 export type TrainingEvent =
   | StepDone
   | MicroBatchDone
+  /** The global norm of the gradients of `step`, before clipping. See {@link StepDone.hasGradientNorm}. */
+  | { kind: 'gradientNorm'; step: number; norm: number }
   /** With a `reason`, the warning also becomes a condition of the job. */
   | { kind: 'warning'; message: string; reason?: WarningReason }
   /** {@link RunRequest.snapshotBuffer} holds the state at `position`. */
@@ -121,4 +121,5 @@ export interface Finished {
   /** The reason for early stopping, as a user-facing message. */
   stoppedEarly?: string | undefined;
   measuredPeakBytes: number;
+  deviceMemory?: Peaks['deviceMemory'];
 }

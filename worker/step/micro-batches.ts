@@ -1,3 +1,4 @@
+import { samplesOfRank } from '@hayate/crds/world-size.ts';
 import { globalBatchSizeOf } from '../compile/build.ts';
 import { type CountPlan, countsDependOnData } from '../compile/plan-counts.ts';
 import { feedSpecs } from '../data/batch.ts';
@@ -7,7 +8,6 @@ import type { DataShard, StepRange } from '../data/source.ts';
 import type { HostData } from '../engine/tensor.ts';
 import { ProgramError } from '../errors/program-error.ts';
 import { batchFeeds } from '../graph/graph.ts';
-import { DataStallDetector } from './data-stall.ts';
 import type { RunRequest } from './messages.ts';
 import { readNow } from './readers.ts';
 import type { StepContext } from './step-context.ts';
@@ -26,9 +26,6 @@ export interface MicroBatch {
    * Undefined if the loss has several terms.
    */
   lossWeight?: number | undefined;
-  startedMs: number;
-  /** Time spent waiting for the data. */
-  dataSeconds: number;
 }
 
 /** This rank's batch for one step, counted in advance. */
@@ -44,8 +41,10 @@ interface CountedBatch {
  *
  * A loss term such as the mean over tokens is computed as a sum, times a scale factor. The factor divides the sum by
  * the count of the global batch, so the result does not depend on how the batch is split over ranks and micro-batches.
- * The counts of a step are all-reduced during the previous step, so that they never queue behind gradients. From the
- * first step until {@link close}, exactly one all-reduce of counts is in flight. See docs/design/engines-and-memory.md.
+ *
+ * Each pass loads and counts one micro-batch of the next step, so that loading overlaps with computation. The last pass
+ * starts the all-reduce of the counts before it sends its gradients, so that the counts do not queue behind those
+ * gradients. See docs/design/engines-and-memory.md.
  */
 export class MicroBatchSource {
   readonly shard: DataShard & StepRange & { globalBatchSize: number };
@@ -54,10 +53,9 @@ export class MicroBatchSource {
   readonly #batches: AsyncIterator<PreparedBatch>;
   /** For each micro-batch of a step, a list that holds its sample mask. The lists are empty if nothing is padded. */
   readonly #masks: readonly Feeds[];
-  readonly #stalls = new DataStallDetector();
-  #dataMs = 0;
-  /** The number of steps whose batches have been counted. */
-  #countedSteps: number;
+  readonly #countsNeedData: boolean;
+  /** The one-based step that `#ahead` belongs to. */
+  #aheadStep: number;
   #current: (CountedBatch & { scales: Feeds }) | undefined;
   #ahead: CountedBatch | undefined;
 
@@ -68,7 +66,20 @@ export class MicroBatchSource {
     this.#trainer = trainer;
     this.#batches = data.training(feedSpecs(graph), this.shard);
     this.#masks = sampleMasksOf(request, this.shard.globalBatchSize);
-    this.#countedSteps = request.state.step;
+    this.#countsNeedData = countsDependOnData(request.training.counts?.graph);
+    this.#aheadStep = request.state.step;
+  }
+
+  /** If the loss needs counts, call before the first pass of each step. Waits until all ranks have counted the batch. */
+  async beginStep(plan: CountPlan): Promise<void> {
+    const isFirstStep = this.#ahead === undefined;
+    if (isFirstStep) for (const index of this.#masks.keys()) await this.#countAhead(plan, index);
+    const batch = this.#ahead!;
+    // The optimizer divides the gradients by the passes of all ranks. The scale includes this factor to cancel the
+    // division.
+    const passes = this.#request.worldSize * this.#masks.length;
+    const scales = Array.from(this.#globalCounts(batch), (count) => Float32Array.of(count === 0 ? 0 : passes / count));
+    this.#current = { ...batch, scales };
   }
 
   /**
@@ -76,19 +87,13 @@ export class MicroBatchSource {
    * call.
    */
   async next(index: number): Promise<MicroBatch> {
-    const { clock, post, training } = this.#request;
-    const startedMs = clock();
-    this.#dataMs = 0;
-    if (training.counts !== undefined && index === 0) await this.#beginStep(training.counts);
+    const { counts } = this.#request.training;
+    if (counts !== undefined) await this.#countAhead(counts, index);
     const { microBatches, scales = [] } = this.#current ?? {};
     const { data = await this.#load(), firstCount = 0 } = microBatches?.[index] ?? {};
-    const warning = this.#stalls.ready(startedMs, startedMs + this.#dataMs);
-    if (warning !== undefined) post({ kind: 'warning', message: warning });
     return {
       feeds: [...data, ...this.#masks[index]!, ...scales],
-      lossWeight: training.counts?.isSingleMean ? firstCount * scales[0]![0]! : undefined,
-      startedMs,
-      dataSeconds: this.#dataMs / 1000,
+      lossWeight: counts?.isSingleMean ? firstCount * scales[0]![0]! : undefined,
     };
   }
 
@@ -99,40 +104,40 @@ export class MicroBatchSource {
   }
 
   async #load(): Promise<Feeds> {
-    const { clock } = this.#request;
-    const startedMs = clock();
-    const { feeds } = (await this.#batches.next()).value as PreparedBatch;
-    this.#dataMs += clock() - startedMs;
-    return feeds;
-  }
-
-  async #beginStep(plan: CountPlan): Promise<void> {
-    const batch = this.#ahead ?? (await this.#countNextBatch(plan));
-    // The optimizer divides the gradients by the passes of all ranks. The scale includes this factor to cancel the
-    // division.
-    const passes = this.#request.worldSize * this.#masks.length;
-    const scales = Array.from(this.#globalCounts(batch), (count) => Float32Array.of(count === 0 ? 0 : passes / count));
-    this.#current = { ...batch, scales };
-    this.#ahead = await this.#countNextBatch(plan);
-  }
-
-  /** Counts the batch of the next step, if any remains, and starts the all-reduce of the counts. */
-  async #countNextBatch(plan: CountPlan): Promise<CountedBatch> {
-    const { reducer, steps } = this.#request;
-    const needsData = countsDependOnData(plan.graph);
-    const unusedData = batchFeeds(plan.graph).map(() => new Float32Array());
-    const microBatches: CountedBatch['microBatches'] = [];
-    let counts = new Float32Array(plan.terms);
-    this.#countedSteps += 1;
-    for (const mask of this.#countedSteps <= steps ? this.#masks : []) {
-      // The data is copied, because the loader reuses its buffers.
-      const data = needsData ? (await this.#load()).map((feed) => feed.slice()) : undefined;
-      const ownCounts = this.#count(plan, [...(data ?? unusedData), ...mask]);
-      microBatches.push({ data, firstCount: ownCounts[0]! });
-      counts = counts.map((count, term) => count + ownCounts[term]!);
+    const { stalls } = this.#trainer.context.engine;
+    // A prefetched batch arrives before the event loop's next turn. Only a later batch is timed, because timing costs a
+    // CPU engine its head start.
+    let isLate = false;
+    const nextTurn = setImmediate(() => {
+      isLate = true;
+      stalls.begin();
+    });
+    try {
+      return ((await this.#batches.next()).value as PreparedBatch).feeds;
+    } finally {
+      clearImmediate(nextTurn);
+      if (isLate) stalls.end('data');
     }
-    if (plan.bucket !== undefined) reducer.submitValues(plan.bucket.id, counts);
-    return { microBatches, counts };
+  }
+
+  /** Counts a micro-batch of the next step, if a step remains. After the last one, starts the all-reduce of the counts. */
+  async #countAhead(plan: CountPlan, index: number): Promise<void> {
+    const { reducer, steps } = this.#request;
+    if (index === 0) {
+      this.#aheadStep += 1;
+      this.#ahead = { microBatches: [], counts: new Float32Array(plan.terms) };
+    }
+    const batch = this.#ahead!;
+    if (this.#aheadStep <= steps) {
+      // The data is copied, because the loader reuses its buffers.
+      const data = this.#countsNeedData ? (await this.#load()).map((feed) => feed.slice()) : undefined;
+      const countedData = data ?? batchFeeds(plan.graph).map(() => new Float32Array());
+      const ownCounts = this.#count(plan, [...countedData, ...this.#masks[index]!]);
+      batch.microBatches.push({ data, firstCount: ownCounts[0]! });
+      batch.counts = batch.counts.map((count, term) => count + ownCounts[term]!);
+    }
+    const isLast = index === this.#masks.length - 1;
+    if (isLast && plan.bucket !== undefined) reducer.submitValues(plan.bucket.id, batch.counts);
   }
 
   #globalCounts({ counts }: CountedBatch): Float32Array {
@@ -150,7 +155,7 @@ export class MicroBatchSource {
     const invalid = counts.find((count) => !Number.isFinite(count) || count < 0);
     if (invalid === undefined) return counts;
     const problem = `the count of the loss is ${invalid}; it must be finite and at least 0, so check the masks`;
-    throw new ProgramError('badBatch', `the batch of step ${this.#countedSteps}: ${problem}`);
+    throw new ProgramError('badBatch', `the batch of step ${this.#aheadStep}: ${problem}`);
   }
 }
 
@@ -167,7 +172,7 @@ function shardOf({ training, state, rank, worldSize, maxWorldSize, steps }: RunR
 function sampleMasksOf({ training, rank }: RunRequest, globalBatchSize: number): Feeds[] {
   const { graph, request, strategy, microBatchSize } = training;
   const isPadded = graph.feeds.some(({ part }) => part === 'sampleMask');
-  const realSamples = Math.min(request.batchSize, globalBatchSize - rank * request.batchSize);
+  const realSamples = samplesOfRank(globalBatchSize, request.batchSize, rank);
   const maskOf = (index: number) =>
     Float32Array.from({ length: microBatchSize }, (_, at) => Number(index * microBatchSize + at < realSamples));
   return Array.from({ length: strategy.microBatches }, (_, index) => (isPadded ? [maskOf(index)] : []));

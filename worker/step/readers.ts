@@ -31,7 +31,7 @@ export class StepReader {
     return { data, transfer: this.#engine.send(handle, data) };
   };
 
-  /** Advances to the next pass. Call it after all operations of the current pass have been enqueued. */
+  /** Advances to the next pass. Call it before the pass enqueues its operations. */
   next(): void {
     this.#passes += 1;
   }

@@ -76,7 +76,12 @@ export class StepRecorder {
     if (event.kind === 'await' && this.#hasBegunBackward) this.#waiting = { bucket: event.bucket, needed: now };
   }
 
-  /** Called after the last event of a pass. */
+  /** Called before a step waits for the other ranks' counts, such as their numbers of tokens. */
+  awaitCounts(): void {
+    this.#startActivity({ kind: 'wait', layer: 0 });
+  }
+
+  /** Called after the last event of a pass, and after the counts have arrived. */
   pause(): void {
     this.#startActivity({ kind: 'between', layer: 0 });
   }

@@ -16,8 +16,6 @@ export interface StepContext {
   reader: (handle: Handle, which: number) => Reading;
   /** Called after each operation. The trainer uses it to poll whether the device has finished the previous step. */
   afterEvent?: () => void;
-  /** Whether to record waits for collectives as exposed (non-overlapped) communication. True only in training steps. */
-  timesWaits?: boolean;
   seed: number;
   rank: number;
 }

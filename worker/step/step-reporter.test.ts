@@ -3,6 +3,7 @@ import { buildTraining } from '../compile/build.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
 import type { LossFunction, TrainingProgram } from '../program/define.ts';
 import { singleRankReducer } from './gradient-reducer.ts';
+import type { StepDone } from './messages.ts';
 import { postedOf, trainSingleRank } from './testing/train-single-rank.ts';
 
 /** The loss is w·x, so the gradient is x: (3, 4) times the number of the step. */
@@ -14,18 +15,41 @@ const linear: TrainingProgram = {
 };
 
 describe('the reported gradient norm @native', () => {
-  for (const [singleRank, expected] of [
-    [true, [5, 10, 15]],
-    [false, [undefined, 5, 10]],
-  ] as const) {
-    it(`is that of the latest update before clipping, ${singleRank ? 'without' : 'with'} an all-reduce`, async () => {
+  /** Each step has two equal samples. The second sample of step 2 is NaN if `isPoisoned`. */
+  const pairs = (isPoisoned: boolean) => () =>
+    [1, 2, 3, 4].map((step) => {
+      const x = Float32Array.of(3 * step, 4 * step, 3 * step, 4 * step);
+      return { x: isPoisoned && step === 2 ? x.fill(Number.NaN, 2) : x, y: new Float32Array(2) };
+    });
+  const splits = {
+    'one pass': { singleRank: true },
+    'micro-batches': { singleRank: true, microBatchSize: 1 },
+    'an all-reduce': { singleRank: false },
+    'an all-reduce and micro-batches': { singleRank: false, microBatchSize: 1 },
+    'a skipped step, which has neither a norm nor a loss': { singleRank: true, microBatchSize: 1, maxSkippedSteps: 1 },
+  };
+  for (const [name, split] of Object.entries(splits)) {
+    it(`is that of each step's mean gradient before clipping, with ${name}`, async () => {
       const engine = await openTestEngine('xla');
       try {
-        const request = { program: linear, parameters: {}, batchSize: 1, seed: 7, recycling: true, engine, singleRank };
-        const steps = postedOf(await trainSingleRank(await buildTraining(request), { steps: 3 }), 'step');
+        const skips = 'maxSkippedSteps' in split;
+        const program = { ...linear, data: pairs(skips) };
+        const request = { program, parameters: {}, batchSize: 2, seed: 7, recycling: true, engine, ...split };
+        const result = await trainSingleRank(await buildTraining(request), { steps: 4, checkpointEverySteps: 3 });
+        const applied = skips ? [1, 3, 4] : [1, 2, 3, 4];
         assert.deepEqual(
-          steps.map(({ gradientNorm }) => gradientNorm),
-          expected,
+          postedOf(result, 'gradientNorm').map(({ step, norm }) => [step, norm]),
+          applied.map((step) => [step, 5 * step]),
+        );
+        const stepsWith = (has: (done: StepDone) => boolean | undefined) =>
+          postedOf(result, 'step').flatMap((done) => (has(done) ? [done.step] : []));
+        assert.deepEqual(
+          stepsWith(({ hasGradientNorm }) => hasGradientNorm),
+          applied,
+        );
+        assert.deepEqual(
+          stepsWith(({ loss }) => loss !== undefined),
+          applied,
         );
       } finally {
         engine.dispose();

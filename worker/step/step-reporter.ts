@@ -2,10 +2,12 @@ import { gradientBuckets } from '../communication/types.ts';
 import type { CompiledTraining } from '../compile/build.ts';
 import { AllReduceError } from '../errors/all-reduce-error.ts';
 import { NonFiniteError } from '../errors/non-finite.ts';
+import { DataStallDetector } from './data-stall.ts';
 import type { Deviations } from './deviations.ts';
 import type { GradientReducer } from './gradient-reducer.ts';
-import type { MicroBatchDone, StepDone } from './messages.ts';
+import type { StepDone, TrainingEvent } from './messages.ts';
 import type { Reading } from './step-context.ts';
+import type { Peaks, StepMeter, Times } from './step-meter.ts';
 import type { Weights } from './weights.ts';
 
 /** The pass of one micro-batch, which may still be running on the device. */
@@ -14,17 +16,18 @@ export interface InFlightPass {
   step: number;
   /** The zero-based position of the micro-batch in its step. */
   index: number;
-  startedMs: number;
-  /** When the loss reached the host. This marks the end of the pass, even if the pass is reported much later. */
-  endedMs?: number;
-  dataSeconds: number;
-  exposedSeconds: number;
+  /** All values that the pass copies to the host. The pass ends when the last of them arrives. */
+  readings: Reading[];
+  /** Set when the pass has ended, which may be long before the pass is reported. */
+  times?: Times;
   loss: Reading | undefined;
   lossWeight?: number | undefined;
-  /** The squared gradient norm, which is read asynchronously after the loss. */
-  squaredNorm: Reading | undefined;
-  /** The rounding error of quantized gradients. Like `squaredNorm`, it is read asynchronously. */
+  /** The squared norms of the gradient sums that the optimizer applied in this pass, and the step of each sum. */
+  squaredNorms: { step: number; reading: Reading }[];
+  /** The rounding error of quantized gradients. */
   roundingError?: Reading | undefined;
+  /** Set only in the last pass of a step. */
+  ofStep?: Peaks & Pick<StepDone, 'hasGradientNorm'>;
 }
 
 export interface StepReporterOptions {
@@ -32,23 +35,19 @@ export interface StepReporterOptions {
   reducer: GradientReducer;
   weights: Weights;
   deviations: Deviations;
-  /** Monotonic milliseconds. */
-  clock: () => number;
-  post: (done: StepDone | MicroBatchDone) => void;
+  meter: StepMeter;
+  post: (event: TrainingEvent) => void;
 }
 
-/**
- * Sums over the passes of a step. `loss`, `lossWeight` and `finitePasses` leave out a pass whose loss is not finite.
- */
-const noPasses = { loss: 0, lossWeight: 0, finitePasses: 0, seconds: 0, dataSeconds: 0, exposedSeconds: 0 };
+/** Sums over the passes of a step. */
+const noPasses = { loss: 0, lossWeight: 0, seconds: 0, dataSeconds: 0, exposedSeconds: 0 };
 
 /** Completes passes in order: waits for the loss, checks that it is finite, and reports the micro-batch or the step. */
 export class StepReporter {
   readonly #options: StepReporterOptions;
+  readonly #dataStalls = new DataStallDetector();
   #loss: number | undefined;
-  #ownLoss: number | undefined;
   #sums = { ...noPasses };
-  #lastMs = -Infinity;
 
   constructor(options: StepReporterOptions) {
     this.#options = options;
@@ -63,57 +62,49 @@ export class StepReporter {
    * @throws NonFiniteError or AllReduceError
    */
   end(pass: InFlightPass, hasPendingUpdate: boolean): void {
-    const { step, index, startedMs, endedMs, lossWeight = 1 } = pass;
-    const { training, reducer, weights, clock, post } = this.#options;
-    for (const read of [pass.loss, pass.squaredNorm, pass.roundingError]) {
-      if (read !== undefined) training.request.engine.transfers?.wait(read.transfer);
-    }
+    const { step, index, lossWeight = 1 } = pass;
+    const { training, reducer, weights, meter, post } = this.#options;
+    for (const { transfer } of pass.readings) training.request.engine.transfers?.wait(transfer);
     reducer.check();
     const loss = pass.loss?.data[0] ?? Number.NaN;
-    const sums = this.#sums;
-    if (Number.isFinite(loss)) {
-      sums.loss += loss;
-      sums.lossWeight += lossWeight;
-      sums.finitePasses += 1;
-    } else if (training.skipVote === undefined) {
+    if (!Number.isFinite(loss) && training.skipVote === undefined) {
       if (hasPendingUpdate) this.#awaitAllReduce();
       weights.diagnose(step - 2);
       throw new NonFiniteError(step - 1, 'the loss');
     }
-    const sinceMs = Math.max(startedMs, this.#lastMs);
-    this.#lastMs = Math.max(sinceMs, endedMs ?? clock());
-    const seconds = (this.#lastMs - sinceMs) / 1000;
-    sums.seconds += seconds;
-    sums.dataSeconds += pass.dataSeconds;
-    sums.exposedSeconds += pass.exposedSeconds + reducer.waitedSeconds();
-    const done = index + 1;
-    post(done < training.strategy.microBatches ? { kind: 'microBatch', done, seconds } : this.#endStep(pass));
+    const times = pass.times ?? meter.lap();
+    const sums = this.#sums;
+    sums.loss += loss;
+    sums.lossWeight += lossWeight;
+    sums.seconds += times.seconds;
+    sums.dataSeconds += times.dataSeconds;
+    sums.exposedSeconds += times.exposedSeconds;
+
+    const dataWarning = this.#dataStalls.record(times);
+    if (dataWarning !== undefined) post({ kind: 'warning', message: dataWarning });
+    if (pass.ofStep === undefined) post({ kind: 'microBatch', done: index + 1, seconds: times.seconds });
+    else post(this.#endStep(pass, pass.ofStep));
+    for (const { step, reading } of pass.squaredNorms)
+      post({ kind: 'gradientNorm', step, norm: weights.gradientScale * Math.sqrt(reading.data[0]!) });
   }
 
-  #endStep({ step, squaredNorm, roundingError }: InFlightPass): StepDone {
+  #endStep({ step, roundingError }: InFlightPass, ofStep: NonNullable<InFlightPass['ofStep']>): StepDone {
     const { training, weights, deviations } = this.#options;
-    const { engine } = training.request;
-    const { loss, lossWeight, finitePasses, ...times } = this.#sums;
+    const { loss, lossWeight, ...times } = this.#sums;
     this.#sums = { ...noPasses };
-    if (finitePasses > 0) this.#loss = loss / finitePasses;
-    if (lossWeight > 0) this.#ownLoss = loss / lossWeight;
-    const gradientNorm = Math.sqrt(squaredNorm?.data[0] ?? -1);
-    const quantizationError = roundingError?.data[0];
-    const measuredPeakBytes = engine.peakBytes();
-    const device = engine.deviceMemory();
-    const warning = deviations.warning({ peakBytes: measuredPeakBytes, device });
+    this.#loss = finiteOrUndefined(loss / training.strategy.microBatches);
+    const quantizationError = finiteOrUndefined(roundingError?.data[0]);
+    const warning = deviations.warning({ peakBytes: ofStep.measuredPeakBytes, device: ofStep.deviceMemory });
     return {
       kind: 'step',
       step,
       loss: this.#loss,
-      ownLoss: this.#ownLoss,
+      ownLoss: finiteOrUndefined(loss / lossWeight),
       learningRate: weights.learningRateOf(step - 1),
       ...times,
-      measuredPeakBytes,
-      ...(Number.isFinite(gradientNorm) && { gradientNorm }),
-      ...(Number.isFinite(quantizationError) && { quantizationError }),
+      ...ofStep,
+      ...(quantizationError !== undefined && { quantizationError }),
       ...(weights.skippedSteps > 0 && { skippedSteps: weights.skippedSteps }),
-      ...(device !== undefined && { deviceMemory: device }),
       ...(warning !== undefined && { warning }),
     };
   }
@@ -130,4 +121,8 @@ export class StepReporter {
       if (error instanceof AllReduceError) throw error;
     }
   }
+}
+
+function finiteOrUndefined(value: number | undefined): number | undefined {
+  return Number.isFinite(value) ? value : undefined;
 }

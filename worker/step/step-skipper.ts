@@ -64,21 +64,22 @@ export class StepSkipper {
 
   /**
    * Call after the last pass of the one-based `step`. Awaits all gradients, and then applies or discards them.
-   * @returns the seconds that this thread blocked on all-reduces
+   * @returns whether the gradients were applied
    * @throws NonFiniteError if `maxSkippedSteps` steps have already been skipped
    */
-  endStep(context: StepContext, step: number): number {
+  endStep(context: StepContext, step: number): boolean {
     const { reducer } = context;
-    const { exposedSeconds } = trainStep(this.#waits, context, [], step);
+    trainStep(this.#waits, context, [], step);
     const hasFiniteGradients = this.#checkGradients(context, step);
     reducer.submitValues(this.#voteBucket, Float32Array.of(Number(this.#foundNonFinite || !hasFiniteGradients)));
-    if (reducer.awaitValues(this.#voteBucket)[0] === 0) {
+    const isApplied = reducer.awaitValues(this.#voteBucket)[0] === 0;
+    if (isApplied) {
       trainStep(this.#updates, context, [], step);
       this.#averages = this.#copyAverages();
     } else {
       this.#skip(step);
     }
-    return exposedSeconds;
+    return isApplied;
   }
 
   #checkGradients(context: StepContext, step: number): boolean {

@@ -9,8 +9,6 @@ import type { StepRecorder } from './recorder.ts';
 import type { Reading, StepContext } from './step-context.ts';
 
 export interface StepResult {
-  /** Time that this thread blocked on all-reduces. */
-  exposedSeconds: number;
   /** The values that the step copies to the host: the loss, or the outputs of a forward pass. */
   read: Reading[];
 }
@@ -33,7 +31,7 @@ export function trainStep(
   step: number,
   { pass = step, recorder }: PassOptions = {},
 ): StepResult {
-  const result: StepResult = { exposedSeconds: 0, read: [] };
+  const result: StepResult = { read: [] };
   const now: CurrentStep = { batch, step, pass, result, isTimed: recorder?.needsTimesOf(step + 1) === true };
   for (const [index, event] of events.entries()) {
     recorder?.before(event);
@@ -84,9 +82,7 @@ const handlers: {
   submit: ({ bucket }, { reducer }, { isTimed }) => reducer.submit(bucket, isTimed),
 
   // A bucket's all-reduced gradients are applied in the next step, just before that step uses the bucket's weights.
-  await: ({ bucket }, { reducer, timesWaits }, { result }) => {
-    result.exposedSeconds += reducer.await(bucket, timesWaits);
-  },
+  await: ({ bucket }, { reducer }) => reducer.await(bucket),
   update: (event, { optimizer, reducer }, { step }) =>
     optimizer.update(event.variable, asHostReducer(reducer).reducedGradient(event), step - 1, event.first, event.pass),
   average: (event, { optimizer, reducer }, { step }) =>

@@ -2,6 +2,7 @@ import { setImmediate } from 'node:timers/promises';
 import { type Counters, countersOf, type TrainingState } from '../checkpoint/state.ts';
 import { type RecordedStep, recordedBuckets } from '../communication/timeline/recorded-step.ts';
 import { peakBytes } from '../compile/budget/peak.ts';
+import type { ValueId } from '../graph/graph.ts';
 import type { Schedule } from '../memory/event.ts';
 import { passesOfStep } from '../memory/plan.ts';
 import { type AfterStep, type AfterStepInputs, afterStep } from './after-step.ts';
@@ -12,6 +13,7 @@ import { MicroBatchSource } from './micro-batches.ts';
 import { StepReader } from './readers.ts';
 import { Recordings } from './recordings.ts';
 import type { Reading, StepContext } from './step-context.ts';
+import { StepMeter } from './step-meter.ts';
 import { type InFlightPass, StepReporter } from './step-reporter.ts';
 import { StepSkipper } from './step-skipper.ts';
 import { trainStep } from './train-step.ts';
@@ -34,13 +36,15 @@ export class Trainer {
   /** How long the last step waited for its all-reduce. Set only if that step applied its update immediately. */
   drainMs: number | undefined;
   readonly #request: RunRequest;
-  readonly #stepContext: StepContext;
   readonly #microBatches: MicroBatchSource;
   readonly #losses: StepReader;
   readonly #constraints: Constraints;
   readonly #skipper: StepSkipper | undefined;
+  readonly #meter: StepMeter;
   readonly #reporter: StepReporter;
   readonly #recordings: Recordings | undefined;
+  /** Where the optimizer leaves the squared global gradient norm. Undefined if the engine does not report the norm. */
+  readonly #squaredNorm: ValueId | undefined;
   #completedSteps: number;
   /** The gradients of the last step have not been applied yet. */
   #hasPendingUpdate = false;
@@ -68,13 +72,13 @@ export class Trainer {
       constrain: (variable, step) => this.#constraints.apply(variable, step),
       afterEvent: () => this.#pollInFlight(),
     };
-    this.#stepContext = { ...this.context, timesWaits: true };
+    if (training.plan.prologue) trainStep(training.plan.prologue, this.context, [], state.step);
+    this.#meter = new StepMeter(engine, clock);
     const deviations = new Deviations(graph, peakBytes(training), ledger);
-    this.#reporter = new StepReporter({ training, reducer, weights, deviations, clock, post });
+    this.#reporter = new StepReporter({ training, reducer, weights, deviations, meter: this.#meter, post });
     this.#recordings = openRecordings(request);
     this.#microBatches = new MicroBatchSource(request, this);
-    if (training.plan.prologue) trainStep(training.plan.prologue, this.context, [], state.step);
-    engine.resetPeak();
+    this.#squaredNorm = graph.residents?.find(({ kind }) => kind === 'squaredNorm')?.value;
   }
 
   get completedSteps(): number {
@@ -102,8 +106,9 @@ export class Trainer {
    * runs during the next step. If a task needs the updated weights, the update runs before this method returns.
    */
   async step(dueAfter: DueAfter): Promise<AfterStep> {
-    const { training, steps, checkpointEverySteps, stopAfter } = this.#request;
+    const { steps, checkpointEverySteps, stopAfter } = this.#request;
     const step = this.#completedSteps + 1;
+    this.#meter.beginStep();
     const lastPass = await this.#runPasses();
     this.#completedSteps = step;
 
@@ -112,14 +117,7 @@ export class Trainer {
     const { shouldStop, shouldDrain } = due;
     if (shouldStop) this.stop();
     this.#recordings?.ended(step, shouldDrain);
-    let drainSeconds = 0;
-    if (this.#skipper !== undefined) drainSeconds = this.#skipper.endStep(this.#stepContext, step);
-    else if (shouldDrain) drainSeconds = trainStep(training.plan.drain, this.#stepContext, [], step).exposedSeconds;
-    this.drainMs = shouldDrain ? 1000 * drainSeconds : undefined;
-    this.#hasPendingUpdate = !shouldDrain && this.#skipper === undefined;
-    this.#inFlight = { ...lastPass, exposedSeconds: lastPass.exposedSeconds + drainSeconds };
-    this.#pollInFlight();
-    if (shouldDrain || this.#inFlight.endedMs !== undefined) this.#reportInFlight();
+    this.#endStep(lastPass, shouldDrain);
     return due;
   }
 
@@ -140,15 +138,15 @@ export class Trainer {
 
   /** Calls `finalState` to copy the state to the host, and then frees the device memory. */
   async finish(finalState: () => Promise<TrainingState>): Promise<Finished> {
-    const { graph, engine, ledger } = this.context;
+    const { graph, ledger } = this.context;
     await this.#microBatches.close();
     const state = await finalState();
-    const measuredPeakBytes = engine.peakBytes();
+    const { stepPeak: _, ...peaks } = this.#meter.peaks();
     for (const { value } of graph.constants) ledger.release(value);
     for (const { value, kind } of graph.residents ?? []) if (kind !== 'slot') ledger.release(value);
     this.#constraints.free();
     this.weights.free();
-    return { kind: 'finished', state, loss: this.#reporter.loss, stopped: false, ...this.#stop, measuredPeakBytes };
+    return { kind: 'finished', state, loss: this.#reporter.loss, stopped: false, ...this.#stop, ...peaks };
   }
 
   /** Runs a pass for each micro-batch of the next step. Returns the last pass, which has not been reported yet. */
@@ -161,7 +159,7 @@ export class Trainer {
       this.#inFlight = await this.#runPass(schedules[index]!, index);
       this.#hasPendingUpdate = false;
       this.#pollInFlight();
-      if (this.#inFlight.endedMs !== undefined) this.#reportInFlight();
+      if (this.#inFlight.times !== undefined) this.#reportInFlight();
       await setImmediate(); // Yields to the event loop, so that the main thread's messages can arrive.
     }
     return await this.#runPass(schedules[lastIndex]!, lastIndex);
@@ -169,27 +167,73 @@ export class Trainer {
 
   /** Starts the pass of the micro-batch at `index`, and then reports the previous pass. */
   async #runPass(schedule: Schedule, index: number): Promise<InFlightPass> {
-    const { strategy, sharding } = this.#request.training;
+    const { strategy, sharding, counts } = this.#request.training;
     const step = this.#completedSteps;
     const isLast = index === strategy.microBatches - 1;
     this.#pollInFlight();
-    const { feeds, ...microBatch } = await this.#microBatches.next(index);
     const recorder = this.#recordings?.recorderOf(step + 1, { isFirst: index === 0, isLast });
+    if (index === 0 && counts !== undefined) {
+      recorder?.awaitCounts();
+      await this.#microBatches.beginStep(counts);
+      recorder?.pause();
+    }
+    const { feeds, lossWeight } = await this.#microBatches.next(index);
     const pass = step * strategy.microBatches + index;
-    const { exposedSeconds, read } = trainStep(schedule, this.#stepContext, feeds, step, { pass, recorder });
     this.#losses.next();
+    const { read: readings } = trainStep(schedule, this.context, feeds, step, { pass, recorder });
     this.#reportInFlight();
-    const [loss, ...statistics] = read;
-    this.#skipper?.checkLoss(this.#stepContext, loss as Reading);
+    const [loss, ...statistics] = readings;
+    this.#skipper?.checkLoss(this.context, loss as Reading);
     const roundingError = sharding.quantizedBits === undefined ? undefined : statistics.pop();
-    return { step: step + 1, index, ...microBatch, exposedSeconds, loss, squaredNorm: statistics[0], roundingError };
+    const updatedStep = this.#stepUpdatedIn(isLast);
+    const hasNorm = this.#squaredNorm !== undefined && updatedStep !== undefined;
+    const squaredNorms = hasNorm ? [{ step: updatedStep, reading: statistics[0]! }] : [];
+    return { step: step + 1, index, readings, loss, lossWeight, squaredNorms, roundingError };
+  }
+
+  /** Whether the optimizer update waits for an all-reduce. Otherwise the last pass of a step updates the weights. */
+  get #defersUpdates(): boolean {
+    return this.#request.training.buckets.length > 0;
+  }
+
+  /** The one-based step whose gradients the current pass applies, if any. */
+  #stepUpdatedIn(isLastPass: boolean): number | undefined {
+    if (this.#defersUpdates) return this.#hasPendingUpdate ? this.#completedSteps : undefined;
+    return isLastPass ? this.#completedSteps + 1 : undefined;
+  }
+
+  /** Applies the step's gradients if they cannot wait for the next step, and reports the step if it has ended. */
+  #endStep(lastPass: InFlightPass, shouldDrain: boolean): void {
+    const { engine, ledger } = this.context;
+    const { step, readings, squaredNorms } = lastPass;
+    const stalledSeconds = shouldDrain ? engine.stalls.totalSeconds('communication') : 0;
+    this.#hasPendingUpdate = !shouldDrain && this.#skipper === undefined;
+    let isSkipped = false;
+    if (this.#skipper !== undefined) isSkipped = !this.#skipper.endStep(this.context, step);
+    else if (shouldDrain) trainStep(this.#request.training.plan.drain, this.context, [], step);
+
+    const hasGradientNorm = this.#squaredNorm !== undefined && !isSkipped;
+    if (hasGradientNorm && this.#defersUpdates && !this.#hasPendingUpdate) {
+      const reading = this.#losses.read(ledger.handleOf(this.#squaredNorm), readings.length);
+      readings.push(reading);
+      squaredNorms.push({ step, reading });
+    }
+    // Whatever follows a drain has to wait for the device. Wait here, so that the time counts toward this step.
+    if (shouldDrain) engine.synchronize();
+    this.drainMs = shouldDrain ? 1000 * (engine.stalls.totalSeconds('communication') - stalledSeconds) : undefined;
+
+    this.#inFlight = { ...lastPass, ofStep: { ...this.#meter.peaks(), hasGradientNorm } };
+    this.#pollInFlight();
+    if (shouldDrain || this.#inFlight.times !== undefined) this.#reportInFlight();
+    if (shouldDrain) this.#meter.pause();
   }
 
   #pollInFlight(): void {
     const pass = this.#inFlight;
-    if (pass === undefined || pass.endedMs !== undefined) return;
-    const { transfer = 0 } = pass.roundingError ?? pass.squaredNorm ?? pass.loss ?? {};
-    if (this.context.engine.transfers?.arrived(transfer) ?? true) pass.endedMs = this.#request.clock();
+    if (pass === undefined || pass.times !== undefined) return;
+    const { transfers } = this.context.engine;
+    const hasEnded = transfers === undefined || pass.readings.every(({ transfer }) => transfers.arrived(transfer));
+    if (hasEnded) pass.times = this.#meter.lap();
   }
 
   #reportInFlight(): void {

@@ -96,7 +96,7 @@ export class Weights {
     const { update } = this.#opsOf(step, rate, false);
     const corrections =
       'step' in update ? [update.beta1, update.beta2].map((beta) => 1 / (1 - beta ** update.step)) : [1, 1];
-    return Float32Array.of(rate, this.#gradientScale, ...corrections);
+    return Float32Array.of(rate, this.gradientScale, ...corrections);
   }
 
   /**
@@ -107,7 +107,7 @@ export class Weights {
   update(variable: number, sum: ReducedGradient, step: number, first = 0, pass: Pass = 'update'): void {
     const [handle, ...slots] = this.#handles[variable] as [Handle, ...Handle[]];
     const op = this.#optimizerStepOf(variable, step, first, pass);
-    if (!this.#eager.update(handle, slots, sum, this.#gradientScale, op, first)) {
+    if (!this.#eager.update(handle, slots, sum, this.gradientScale, op, first)) {
       throw this.#nonFinite(variable, step);
     }
   }
@@ -157,7 +157,7 @@ export class Weights {
   }
 
   /** The factor that turns a gradient sum over ranks and micro-batches into a mean. */
-  get #gradientScale(): number {
+  get gradientScale(): number {
     return 1 / (this.#job.worldSize * this.#job.microBatches);
   }
 

@@ -17,6 +17,7 @@ export function stepLines({ timeline, step, gap, buckets }: StepAnalysis): strin
   const others = timeline.steps.flatMap((one) => (one === step ? [] : one.step));
   return [
     `  step ${step.step} on rank ${timeline.rank} of ${timeline.worldSize}${others.length === 0 ? '' : `; also recorded: ${others.join(', ')}`}`,
+    ...(timeline.microBatches === undefined ? [] : [microBatchesNote(timeline.microBatches)]),
     '',
     ratio < 1.01
       ? `  took ${formatSeconds(seconds)}, within 1 % of the lower bound`
@@ -39,6 +40,10 @@ export function stepLines({ timeline, step, gap, buckets }: StepAnalysis): strin
       ]),
     ]),
   ];
+}
+
+function microBatchesNote(microBatches: number): string {
+  return `  A step has ${microBatches} micro-batches. These times cover only one: the last backward pass and the next forward pass.`;
 }
 
 export function bucketLines({ timeline, step, buckets }: StepAnalysis, id: number): string[] {

@@ -162,7 +162,7 @@ function weightsText({ worldSize }: FinalReport, ranks: readonly FinalReport[]):
 }
 
 function communicationRows(first: FinalReport, ranks: readonly FinalReport[]): string[] {
-  const { bytesByCollective, bucketsByCollective, network } = first.communication;
+  const { bytesByCollective, bucketsByCollective, network, networkBytes } = first.communication;
   const used = Object.entries(bytesByCollective).filter(([, bytes]) => bytes > 0);
   const sent = used.map(([collective, bytes]) => {
     const buckets = bucketsByCollective[collective];
@@ -170,18 +170,29 @@ function communicationRows(first: FinalReport, ranks: readonly FinalReport[]): s
   });
   if (first.steps === 0) return [];
   if (sent.length === 0) return [row('all-reduce', 'none (single rank)')];
-  const exposed = Math.max(...ranks.map((r) => r.communication.exposedSeconds));
-  const { steps, seconds } = first.trained;
-  const share = seconds > 0 ? ` (${formatPercent(exposed / seconds)} of the time)` : '';
-  const perStep = formatSeconds(exposed / Math.max(1, steps));
+  const { steps } = first.trained;
+  const scope = steps < first.steps ? `rank 0, in the last ${count(steps, 'step')}` : 'rank 0';
+  const totalBytes = used.reduce((sum, [, bytes]) => sum + bytes, 0);
+  const usesLinksWithinPod = networkBytes !== undefined && networkBytes < totalBytes;
   const { limits } = first.communication;
   return [
-    row('all-reduce', `${sent.join(', ')} (rank 0)`),
-    row('', `${perStep} exposed communication per step${share}, slowest rank`),
+    row('all-reduce', `${sent.join(', ')} (${scope})`),
+    ...(usesLinksWithinPod ? [row('', `${formatBytes(networkBytes)} of that crossed the network between pods`)] : []),
+    row('', exposedText(ranks)),
     ...(limits === undefined ? [] : [row('', slowdownText(limits))]),
     ...(network?.nodes === undefined ? [] : [row('network', networkText(network))]),
     ...sentencesOf(network?.advice).map((sentence, at) => row(at === 0 ? 'advice' : '', sentence)),
   ];
+}
+
+/** Describes the rank that waited longest for the other ranks. That rank is the fastest one, and not a straggler. */
+function exposedText(ranks: readonly FinalReport[]): string {
+  const [longest] = ranks.toSorted((a, b) => b.communication.exposedSeconds - a.communication.exposedSeconds);
+  const { rank, trained, communication } = longest!;
+  const perStep = formatSeconds(communication.exposedSeconds / Math.max(1, trained.steps));
+  const share =
+    trained.seconds > 0 ? ` (${formatPercent(communication.exposedSeconds / trained.seconds)} of the time)` : '';
+  return `${perStep} exposed communication per step${share}; rank ${rank} waited longest`;
 }
 
 type Limits = NonNullable<FinalReport['communication']['limits']>;
@@ -351,6 +362,7 @@ export function finishedEvent(result: JobResult): object {
       network: first?.communication.network ?? null,
       slowdown: first?.communication.limits ? slowdownOf(first.communication.limits) : null,
       bytesByCollective: first?.communication.bytesByCollective ?? {},
+      networkBytes: first?.communication.networkBytes ?? null,
       bucketsByCollective: first?.communication.bucketsByCollective ?? {},
       exposedSeconds: largest((r) => r.communication.exposedSeconds),
       reasons: first?.communication.reasons ?? [],

@@ -234,7 +234,7 @@ describe('reportLines', () => {
       '  validation  loss 0.0812, accuracy 97.9 %',
       '  weights     13703473a104a46f, identical on all 4 ranks',
       '  all-reduce  one-shot 36.2 MiB in 2 buckets (rank 0)',
-      '              17.5 ms exposed communication per step (17.5 % of the time), slowest rank',
+      '              17.5 ms exposed communication per step (17.5 % of the time); rank 3 waited longest',
       '  memory      6.64 MiB peak, exactly as planned',
       '              without memory recycling, at least 17.8 MiB: 62.7 % saved',
       '  restarts    none',
@@ -332,7 +332,7 @@ describe('reportLines', () => {
     };
     assert.match(
       printed({ copies: 0.001, straggler: 0.018, other: 0.001 }),
-      /slowest rank\n +the last recorded step took 1\.20 times its lower bound; main cause: straggler rank/,
+      /waited longest\n +the last recorded step took 1\.20 times its lower bound; main cause: straggler rank/,
     );
     assert.match(printed({ other: 0.0005 }), /within 1 % of its lower bound/);
   });
@@ -407,6 +407,7 @@ describe('finishedEvent', () => {
         bucketsByCollective: { 'one-shot': 2, 'two-shot': 0 },
         exposedSeconds: 7,
         network: null,
+        networkBytes: null,
         reasons: ['bucket 0: one-shot, since it is small'],
       },
       memory: {

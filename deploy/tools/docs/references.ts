@@ -91,7 +91,7 @@ function metricsSections(): string[] {
   operator.watchLeadership(() => false);
   operator.watchQueue('', () => 0);
   // Pass a stub, because only the metric definitions are needed. The omitted fields are read only during a scrape.
-  const worker = createMetrics({ config: { job: {} }, engine: {} } as MetricsSource);
+  const worker = createMetrics({ config: { job: {} } } as MetricsSource);
   return [
     'See [Monitoring](../guides/monitoring.md) for scraping, dashboards and example queries.',
     '## Job metrics',

@@ -58,13 +58,12 @@ async function stubbedReducer({ buckets, request: { engine } }: CompiledTraining
       const call = { kernel: segmentKernel, inputs: { tensors: [0] }, attrs: { computation: copies.get(bucket) } };
       engine.run({ ...call, outputs: [] }, { tensors: [buffers.get(bucket)!] });
     },
-    await: () => 0,
+    await: () => {},
     transferOf: () => undefined,
     copyBack: () => {},
     submitValues: (bucket, values) => void counts.set(bucket, values.slice()),
     awaitValues: (bucket) => counts.get(bucket)!,
     check: () => {},
-    waitedSeconds: () => 0,
   };
 }
 

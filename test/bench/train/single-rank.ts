@@ -4,6 +4,7 @@ import type { CompiledTraining } from '../../../worker/compile/build.ts';
 import { initializeState, stateLayout } from '../../../worker/compile/initial-state.ts';
 import type { DeviceMemory } from '../../../worker/engine/engine.ts';
 import { type GradientReducer, singleRankReducer } from '../../../worker/step/gradient-reducer.ts';
+import type { StepDone } from '../../../worker/step/messages.ts';
 import { Trainer } from '../../../worker/step/trainer.ts';
 
 /** Engines autotune and compile during the first step and the first weight update, so those are not timed. */
@@ -37,6 +38,7 @@ export async function trainSingleRank(
   const exposedSeconds: number[] = [];
   const losses: number[] = [];
   const endedMs: number[] = [];
+  const stepPeaks: StepDone['stepPeak'][] = [];
   const { engine } = training.request;
   let deviceMemory: DeviceMemory | undefined;
   let exact = true;
@@ -54,9 +56,8 @@ export async function trainSingleRank(
     post: (message) => {
       if (message.kind !== 'step') return;
       endedMs.push(performance.now());
-      if (message.step === warmupSteps) {
-        engine.resetPeak(); // exclude autotuning
-      }
+      // The peaks of the warm-up steps include autotuning.
+      if (message.step > warmupSteps) stepPeaks.push(message.stepPeak);
       if (message.step === counted) {
         deviceMemory = engine.deviceMemory();
         observer?.start();
@@ -74,18 +75,19 @@ export async function trainSingleRank(
     stopAfter: () => observed + 1,
   });
   while (trainer.shouldContinue()) {
-    await trainer.step(() => ({ isValidationStep: false }));
+    // Drain the pipeline before the pause, as for a snapshot, so that the pause counts toward no step.
+    await trainer.step((step) => ({ isValidationStep: false, isSnapshotTime: step === defaultWarmUpSteps }));
     if (trainer.completedSteps === defaultWarmUpSteps) await pause?.();
     await setImmediate(); // as in runTraining
   }
-  const peakBytes = engine.peakBytes();
+  const peakBytes = Math.max(...stepPeaks.map(({ measuredBytes }) => measuredBytes));
   // Disposing an XLA engine frees its buffers anyway.
   if (engine.compiler === undefined) await trainer.finish(async () => state);
   const [first, last] = [endedMs[warmupSteps - 1], endedMs[counted - 1]] as [number, number];
   return {
     peakBytes,
     /** Peak device allocator usage during the timed steps; undefined without an allocator. */
-    allocatorPeakBytes: deviceMemory?.peak,
+    allocatorPeakBytes: deviceMemory && Math.max(...stepPeaks.map(({ deviceBytes = 0 }) => deviceBytes)),
     /** Bytes that the allocator has reserved on the device. */
     allocatorReservedBytes: deviceMemory?.reserved,
     firstStepSeconds: seconds[0] as number,

@@ -39,7 +39,6 @@ describe('TensorBoard @e2e', () => {
       steps: 12,
       config: {
         job: { uid: 'u', namespace: 'team', name: 'net', attempt: 1 },
-        training: { globalBatchSize: 8 } as never,
       },
       directory,
       step,
@@ -47,16 +46,9 @@ describe('TensorBoard @e2e', () => {
       storage: defaultStorage,
       onFailure: assert.fail,
     });
-    const same = {
-      kind: 'step',
-      learningRate: 0,
-      seconds: 0.5,
-      dataSeconds: 0,
-      exposedSeconds: 0.25,
-      measuredPeakBytes: 0,
-    } as const;
+    const same = { timeMs: 0, learningRate: 0, seconds: 0.5, samplesPerSecond: 16, exposedSeconds: 0.25 };
     for (let done = step + 1; done <= end; done++) {
-      run.stepped({ ...same, step: done, loss: loss + done, ownLoss: 0 });
+      run.stepped({ ...same, step: done, loss: loss + done });
       if (done % 4 === 0) run.validated({ step: done, metrics: { loss, accuracy: 0.5 }, isBest: true });
     }
     await run.close();

@@ -1,28 +1,71 @@
-import { type AllReducePlan, bucketBytes, type Collective, type ScheduledBucket, shardedSentBytes } from '../types.ts';
+import {
+  type AllReducePlan,
+  bucketBytes,
+  bucketWords,
+  type Collective,
+  type ScheduledBucket,
+  shardedSentBytes,
+} from '../types.ts';
 import { programOf } from './program.ts';
 
-export type SentBytes = Readonly<Partial<Record<Collective, number>>>;
+/** `network` connects two pods, even if they share a node. `pod` connects two ranks of one pod, like NVLink. */
+type Link = 'network' | 'pod';
 
-/** The bytes that one rank sends in `steps` steps, for each collective algorithm. Empty if `plan` is undefined. */
-export function sentBytes(plan: AllReducePlan | undefined, rank: number, steps: number): SentBytes {
-  const bytes: Partial<Record<Collective, number>> = {};
-  if (plan === undefined) return bytes;
-  for (const bucket of plan.buckets)
-    bytes[bucket.collective] =
-      (bytes[bucket.collective] ?? 0) + Math.round(steps * (bucket.repeats ?? 1) * bytesPerStep(bucket, plan, rank));
-  return bytes;
+/** `other` is the little data that ranks need to agree: token counts, gradient norms and votes. */
+type Content = 'gradients' | 'weights' | 'other';
+
+/** The payload that one rank has sent with one algorithm, over one kind of link, for one kind of content. */
+export interface SentBytes {
+  collective: Collective;
+  link: Link;
+  content: Content;
+  bytes: number;
 }
 
-function bytesPerStep(bucket: ScheduledBucket, { worldSize, ranksPerHost }: AllReducePlan, rank: number): number {
-  const { collective, shards, elements, elementBytes = 4 } = bucket;
-  if (worldSize === 1 || elements === 0) return 0;
-  if (shards !== undefined) return shardedSentBytes(bucket);
-  // NCCL does not report its algorithm, so assume a ring. NCCL's definition of bus bandwidth assumes a ring too.
-  if (collective === 'nccl') return (2 * (worldSize - 1) * bucketBytes(bucket)) / worldSize;
-  const shape = { elements, chunkElements: elements, rank, worldSize, ranksPerHost };
-  const program = programOf(collective, shape);
-  return program.reduce(
-    (sum, step) => sum + (step.kind === 'send' ? elementBytes * step.length * step.to.length : 0),
-    0,
-  );
+/**
+ * Returns the bytes that `rank` has sent, with one entry for each combination of labels that `plan` can produce.
+ * @param submissions how often each bucket of `plan` has been submitted, by the bucket's id
+ */
+export function sentBytes(plan: AllReducePlan, rank: number, submissions: ArrayLike<number>): SentBytes[] {
+  const totals = new Map<string, SentBytes>();
+  for (const bucket of plan.buckets) {
+    const { collective } = bucket;
+    const content = contentOf(bucket);
+    const bytesByLink = bytesPerSubmission(bucket, plan, rank);
+    for (const link of ['network', 'pod'] as const) {
+      if (bytesByLink[link] === 0) continue;
+      const key = `${collective} ${link} ${content}`;
+      const earlierBytes = totals.get(key)?.bytes ?? 0;
+      const bytes = earlierBytes + Math.round((submissions[bucket.id] ?? 0) * bytesByLink[link]);
+      totals.set(key, { collective, link, content, bytes });
+    }
+  }
+  return [...totals.values()];
+}
+
+function contentOf({ phase, parts }: ScheduledBucket): Content {
+  if (phase === 'all-gather') return 'weights';
+  return parts.length > 0 ? 'gradients' : 'other';
+}
+
+function bytesPerSubmission(bucket: ScheduledBucket, plan: AllReducePlan, rank: number): Record<Link, number> {
+  const { worldSize, ranksPerHost } = plan;
+  const { collective, level } = bucket;
+  const bytes = { network: 0, pod: 0 };
+  if (worldSize === 1 || bucket.elements === 0) return bytes;
+  if (level !== undefined) return { ...bytes, [level === 'betweenPods' ? 'network' : 'pod']: shardedSentBytes(bucket) };
+  if (collective === 'nccl') {
+    // NCCL does not report its algorithm, so assume a ring, as NCCL's definition of bus bandwidth does. A ring leaves
+    // each pod once. NCCL spreads that traffic over the pod's network adapters, so each rank gets an equal share.
+    const ringBytes = (2 * (worldSize - 1) * bucketBytes(bucket)) / worldSize;
+    const network = worldSize > ranksPerHost ? ringBytes / ranksPerHost : 0;
+    return { network, pod: ringBytes - network };
+  }
+  const words = bucketWords(bucket);
+  const podOf = (someRank: number) => Math.floor(someRank / ranksPerHost);
+  for (const step of programOf(collective, { elements: words, chunkElements: words, rank, worldSize, ranksPerHost })) {
+    if (step.kind !== 'send') continue;
+    for (const peer of step.to) bytes[podOf(peer) === podOf(rank) ? 'pod' : 'network'] += 4 * step.length;
+  }
+  return bytes;
 }

@@ -25,12 +25,14 @@ export interface DelayBreakdown {
 /** Computes how much longer a recorded step took than its lower bound, and splits that delay by cause. */
 export function delayBreakdown(timeline: Timeline, step: RecordedStep): DelayBreakdown {
   const seconds = recordedSeconds(step);
+  // Counts, such as the number of tokens, are a few bytes. A wait for them is thus a wait for a late rank.
+  const countsSeconds = secondsIn(step, ['wait'], 0);
   if (isSharded(timeline)) {
     // With sharding, use the compute time as the lower bound, because the network model covers only all-reduces.
     const copies = secondsIn(step, ['markReady']);
-    const sharding = secondsIn(step, ['wait']);
-    const causes = { copies, straggler: 0, slowLink: 0, sharding, other: 0 };
-    return { seconds, lowerBoundSeconds: seconds - copies - sharding, causes };
+    const sharding = secondsIn(step, ['wait']) - countsSeconds;
+    const causes = { copies, straggler: countsSeconds, slowLink: 0, sharding, other: 0 };
+    return { seconds, lowerBoundSeconds: seconds - copies - sharding - countsSeconds, causes };
   }
   const lowerBoundSeconds = lowerBoundOf(timeline, step, () => 0);
   // Use each layer's shortest copy time across all steps, because a longer time may include preemption by the OS.
@@ -40,7 +42,7 @@ export function delayBreakdown(timeline: Timeline, step: RecordedStep): DelayBre
   const waits = waitsOf(timeline, step);
   const excess = Math.max(0, seconds - lowerBoundSeconds);
   const copies = Math.min(excess, withCopies - lowerBoundSeconds);
-  const straggler = Math.min(excess - copies, total(waits.map(({ late }) => late)));
+  const straggler = Math.min(excess - copies, countsSeconds + total(waits.map(({ late }) => late)));
   const slowLink = Math.min(excess - copies - straggler, total(waits.map(({ slow }) => slow)));
   const other = seconds - lowerBoundSeconds - copies - straggler - slowLink;
   return { seconds, lowerBoundSeconds, causes: { copies, straggler, slowLink, other } };

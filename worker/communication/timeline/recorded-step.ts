@@ -11,7 +11,7 @@ export type Activity = z.output<typeof activity>;
 
 const interval = z.object({
   kind: activity,
-  /** Layer 1 is closest to the input. 0 means no particular layer. */
+  /** Layer 1 is closest to the input. 0 means no particular layer, as in a wait for the other ranks' token counts. */
   layer: z.int().min(0),
   startMs: ms,
   endMs: ms,
@@ -50,6 +50,8 @@ export const timeline = z.object({
   rank: z.int().min(0),
   worldSize: z.int().min(2),
   ranksPerHost: z.int().min(1),
+  /** Set if a step has several passes. A recording then covers only the last backward pass and the next forward pass. */
+  microBatches: z.int().min(2).optional(),
   order: z.enum(['Priority', 'FIFO']) satisfies z.ZodType<AllReducePlan['order']>,
   chunkBytes: z.number(),
   /** The network's latency and bandwidth, measured at startup. */
@@ -84,7 +86,7 @@ export type Timeline = z.output<typeof timeline>;
 
 /** Selects the buckets that a timeline shows. Omits counters, such as token counts, and data sent only at startup. */
 export function recordedBuckets<T extends Bucket>(buckets: readonly T[]): T[] {
-  return buckets.filter(({ holdsCounts, repeats }) => !holdsCounts && repeats !== 0);
+  return buckets.filter(({ holdsCounts, runsOnlyAtStartup }) => !holdsCounts && !runsOnlyAtStartup);
 }
 
 /** Returns the time from the start of the backward pass to the end of the next forward pass. */

@@ -42,7 +42,7 @@ export interface ShardedBuffer extends BucketBuffer {
   axis: Axis;
 }
 
-type BucketPurpose = Pick<Bucket, 'phase' | 'layer' | 'parts' | 'repeats'>;
+type BucketPurpose = Pick<Bucket, 'phase' | 'layer' | 'parts' | 'runsOnlyAtStartup'>;
 
 interface Shaped {
   shape: readonly number[];
@@ -110,10 +110,10 @@ export class ShardedBuffers {
   }
 
   addRows(rowLength: number, axis: Axis, purpose: BucketPurpose, type: ElementType, region?: string): ShardedBuffer {
-    const { phase, layer, parts, repeats } = purpose;
+    const { phase, layer, parts, runsOnlyAtStartup } = purpose;
     const { level, size: shards } = axis;
     const elements = rowLength * bucketRows({ phase, shards });
-    const fields = { layer, elements, parts, phase, level, shards, ...(repeats !== undefined && { repeats }) };
+    const fields = { layer, elements, parts, phase, level, shards, ...(runsOnlyAtStartup && { runsOnlyAtStartup }) };
     return { ...this.addBucket(fields, type, region && `${region} ${level}`), axis };
   }
 

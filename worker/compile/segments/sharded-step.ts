@@ -313,9 +313,7 @@ export class ShardedStep implements GradientExchange<ShardCopies> {
     const buffers = packing.axes.toReversed().map((axis) => {
       const bucket = { phase: 'all-gather', layer, parts: [] } as const;
       const holdsMasterWeights = isQuantized && axis.level === 'betweenPods';
-      // The float32 master weights are all-gathered only once, before the first step. `repeats: 0` records that this
-      // all-gather does not run during a step.
-      if (holdsMasterWeights) return this.#buffers.add(packing, axis, { ...bucket, repeats: 0 }, 'f32');
+      if (holdsMasterWeights) return this.#buffers.add(packing, axis, { ...bucket, runsOnlyAtStartup: true }, 'f32');
       return this.#buffers.add(packing, axis, bucket, type, isPerUpdate(axis) ? undefined : region);
     });
     const perUpdate = buffers.filter(({ axis }) => isPerUpdate(axis));

@@ -93,7 +93,6 @@ export class EmulatedAllReduce {
         write(this.#resultOf(bucket, now.round, rank), now);
       },
       broadcast: () => assert.fail('the emulated all-reduce cannot broadcast'),
-      waitedSeconds: () => 0,
       check: () => {},
       close: () => {},
     };

@@ -2,6 +2,7 @@ import type { TensorInfo } from '@tensorflow/tfjs-core';
 import { EngineError, outOfMemory } from '../../errors/engine-error.ts';
 import { type EagerEngine, type EngineName, type Transfer } from '../engine.ts';
 import { type KernelCall, mapInputs } from '../kernel-call.ts';
+import { HostStallTimer } from '../stall-timer.ts';
 import { type DType, elementsOf, type Handle, type HostData, ofType } from '../tensor.ts';
 import type { OptimizerStep, ReducedGradient } from '../updates.ts';
 import type { Device } from './device.ts';
@@ -10,6 +11,7 @@ import { applyMean, applyUpdate, Norms } from './optimizer.ts';
 
 /** Calls the kernels of a TensorFlow.js backend directly, without Tensor objects, `tidy` or a tape. */
 export class KernelEngine implements EagerEngine {
+  readonly stalls = new HostStallTimer(() => this.synchronize());
   readonly name: EngineName;
   private readonly device: Device;
   private readonly norms = new Norms();
@@ -76,6 +78,10 @@ export class KernelEngine implements EagerEngine {
     const numbers = this.numbersOf(reduced);
     this.device.invalidate?.(infoOf(variable));
     return applyMean(this.partOf(variable, first, numbers), numbers, scale);
+  }
+
+  synchronize(): void {
+    // Each kernel has finished when `run` returns.
   }
 
   deviceMemory(): undefined {

@@ -23,6 +23,7 @@ import {
 } from '../engine.ts';
 import { roundToHalves, widenBfloat16 } from '../host-kernels.ts';
 import type { KernelCall } from '../kernel-call.ts';
+import type { StallTimer } from '../stall-timer.ts';
 import { type DType, elementsOf, type Floats, filledBytes, type Handle, type HostData, ofType } from '../tensor.ts';
 import type { Executables } from './executables.ts';
 import { evicted, HostRegions } from './host-regions.ts';
@@ -52,6 +53,7 @@ export class XlaEngine implements Engine {
   readonly name = 'xla';
   readonly compiler: Compiler;
   readonly transfers: Transfers;
+  readonly stalls: StallTimer;
   readonly allReduce: DeviceAllReduce | undefined;
   readonly #client: PjrtClient;
   readonly #executables: Executables;
@@ -69,6 +71,7 @@ export class XlaEngine implements Engine {
     this.#executables = executables;
     this.#hostRegions = new HostRegions(client);
     this.transfers = client;
+    this.stalls = client.stalls;
     this.allReduce = allReduce;
     this.compiler = {
       settings,
@@ -151,6 +154,10 @@ export class XlaEngine implements Engine {
       target.set(widenBfloat16(halves));
     }
     return 0;
+  }
+
+  synchronize(): void {
+    this.#client.synchronize();
   }
 
   liveBytes(): number {

@@ -103,6 +103,8 @@ export type FromCompute =
   /** The response to a message that has no result. Such messages must not overlap. */
   | { kind: 'done' }
   | Initialized
+  /** Sent before the first step of a job with several ranks. See CollectiveMeter. */
+  | { kind: 'collectives'; submissions: Uint32Array }
   | TrainingEvent
   | Finished
   | ComputeFailure;

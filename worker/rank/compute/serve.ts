@@ -23,6 +23,7 @@ import {
 import { forEvaluation } from '../../compile/evaluation-only.ts';
 import { stateLayout } from '../../compile/initial-state.ts';
 import { warmupWarnings } from '../../compile/optimizer/learning-rate.ts';
+import { allBuckets } from '../../compile/plan-counts.ts';
 import { memoryOptionsOf, type PoolSizes, targetOf } from '../../compile/plan-target.ts';
 import type { BuildSummary, DeviceHandshake } from '../../compile/summary.ts';
 import { DataThread } from '../../data/data-thread.ts';
@@ -49,7 +50,13 @@ import { loadProgram, moduleFile } from '../../program/load.ts';
 import { parseJobParameters, withValidationSchedule } from '../../program/parameters.ts';
 import { initialWeightsSource } from '../../program/pretrained.ts';
 import type { ValidationOutcome } from '../../program/validation/early-stopping.ts';
-import { DeviceReducer, type GradientReducer, HostReducer, singleRankReducer } from '../../step/gradient-reducer.ts';
+import {
+  CollectiveMeter,
+  DeviceReducer,
+  type GradientReducer,
+  HostReducer,
+  singleRankReducer,
+} from '../../step/gradient-reducer.ts';
 import type { SnapshotBuffer } from '../../step/memory-snapshots.ts';
 import { runTraining } from '../../step/run.ts';
 import { StateLock } from '../../step/state-lock.ts';
@@ -299,6 +306,11 @@ class Compute {
     const isSharded = shardCount(stateLayout(training)) !== undefined;
     const base = this.#base!;
     base.close();
+    const hasPeers = config.worldSize > 1;
+    const meter = hasPeers
+      ? new CollectiveMeter(training.request.engine.stalls, allBuckets(training).length)
+      : undefined;
+    if (meter !== undefined) this.#post({ kind: 'collectives', submissions: meter.submissions });
     const finished = await runTraining({
       training,
       // If `stateLock` is set, all checkpoints share one buffer, and a checkpoint is skipped while that buffer is busy.
@@ -306,7 +318,7 @@ class Compute {
       // can agree to skip the same checkpoints.
       stateLock: isLarge || isSharded ? this.#stateLock : undefined,
       agreeOnCheckpoint: isSharded ? (isReady) => this.#proposeCheckpoint(isReady) : undefined,
-      reducer: openReducer(training, allReduce, state.step),
+      reducer: openReducer(training, allReduce, state.step, meter),
       state: { ...state, frozen: [...(state.frozen ?? []), ...base.unused] },
       uploaded: base.uploaded,
       rank: config.rank,
@@ -420,11 +432,16 @@ function describeDevice(allReduce: DeviceAllReduce, rank: number): DeviceHandsha
   return { device, library, uniqueId: rank === 0 ? allReduce.getUniqueId() : new Uint8Array() };
 }
 
-function openReducer(training: CompiledTraining, allReduce: GradientAllReduce, firstStep: number): GradientReducer {
+function openReducer(
+  training: CompiledTraining,
+  allReduce: GradientAllReduce,
+  firstStep: number,
+  meter: CollectiveMeter | undefined,
+): GradientReducer {
   const { engine, singleRank } = training.request;
   if (singleRank && training.buckets.length > 0) return singleRankReducer(training);
-  if (allReduce.kind === 'host') return new HostReducer(engine, openAllReduce(allReduce.shared, firstStep));
-  return new DeviceReducer(engine, deviceAllReduce(engine), allReduce.plan.buckets, allReduce);
+  if (allReduce.kind === 'host') return new HostReducer(engine, openAllReduce(allReduce.shared, firstStep), meter);
+  return new DeviceReducer(engine, deviceAllReduce(engine), allReduce.plan.buckets, allReduce, meter);
 }
 
 function deviceAllReduce({ name, allReduce }: Engine): DeviceAllReduce {

@@ -1,235 +1,298 @@
-import type { Network, WorkerConfig } from '@hayate/crds/worker-config.ts';
+import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { Counter, Gauge, Histogram, type Metric, Registry } from 'prom-client';
-import type { ValidationResult } from '../../checkpoint/history.ts';
-import type { DelayBreakdown } from '../../communication/timeline/delay-breakdown.ts';
-import type { StepWork } from '../../compile/step-work.ts';
-import { type MemoryAccount, partsOf } from '../../engine/device-memory.ts';
-import type { DeviceMemory, EngineName, EngineSettings } from '../../engine/engine.ts';
-import type { StepDone } from '../../step/messages.ts';
+import { nodeBitsPerSecond } from '../../communication/schedule/cost.ts';
+import { partsOf } from '../../engine/device-memory.ts';
+import type { Times } from '../../step/step-meter.ts';
 import type { CompilationTotals } from './compilation.ts';
+import { limitsOf, memoryOf, type Run, sentBytesOf, throughputOf, workDoneBy } from './report.ts';
 
 export interface MetricsSource {
   /** Provides the namespace, job name and rank labels of every metric. */
-  config: Pick<WorkerConfig, 'job' | 'rank' | 'worldSize' | 'training'>;
-  /** Constant for the life of the process. */
-  engine: { engine: EngineName } & EngineSettings;
-  bytesByCollective: () => Samples;
+  config: Pick<WorkerConfig, 'job' | 'rank'>;
+  /** The statistics from which the job's status and final report are built too. */
+  run: () => Run;
   compilation: () => CompilationTotals;
-  /** Seconds by phase. Undefined until the first step has ended. */
-  timeToFirstStep?: () => Samples | undefined;
-  network: () => Network | undefined;
-  memory: () => {
-    predictedBytes: number;
-    measuredBytes: number;
-    device: DeviceMemory | undefined;
-    account: MemoryAccount | undefined;
-  };
 }
 
 export type Metrics = ReturnType<typeof createMetrics>;
 
-const secondsBuckets = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60];
+const secondsBuckets = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 120, 300];
 
-export function createMetrics(source: MetricsSource) {
-  const { job, rank, worldSize, training } = source.config;
+/**
+ * Creates a worker's Prometheus metrics. Only the histograms have a state of their own. Every other metric reads its
+ * value from `source` on each scrape, and is absent while the value is unknown.
+ */
+export function createMetrics({ config, run, compilation }: MetricsSource) {
   const registry = new Registry();
-  registry.setDefaultLabels({ namespace: job.namespace, job_name: job.name, rank });
-  const registers = [registry];
-  const histogram = (name: string, help: string) => new Histogram({ name, help, buckets: secondsBuckets, registers });
-  const counter = (name: string, help: string) => new Counter({ name, help, registers });
-  const gauge = <Label extends string>(name: string, help: string, ...labelNames: Label[]) =>
-    new Gauge({ name, help, labelNames, registers });
-
-  const seconds = histogram('hayate_step_seconds', 'Duration of a training step.');
+  registry.setDefaultLabels({ namespace: config.job.namespace, job_name: config.job.name, rank: config.rank });
+  const histogram = (name: string, help: string) =>
+    new Histogram({ name, help, buckets: secondsBuckets, registers: [registry] });
+  const seconds = histogram(
+    'hayate_step_seconds',
+    'Duration of a training step, with all its micro-batches. Validation and checkpoints are not part of any step.',
+  );
   const exposed = histogram(
     'hayate_exposed_communication_seconds',
-    'Time per step that compute was blocked on the gradient all-reduce.',
+    'Time per step in which the device was idle because it waited for other ranks: for gradients, weights, token counts or votes.',
   );
-  const dataWait = histogram('hayate_data_wait_seconds', 'Time per step that compute waited for the data loader.');
-  const loss = gauge('hayate_loss', 'Mean loss over all ranks in a recent step.');
-  const learningRate = gauge('hayate_learning_rate', 'Learning rate of the last step.');
-  const validation = gauge(
-    'hayate_validation',
-    'Latest validation result by metric: loss, accuracy (0 to 1) and others.',
-    'metric',
+  const dataWait = histogram(
+    'hayate_data_wait_seconds',
+    'Time per step in which the device was idle because it waited for the data loader.',
   );
-  const lowerBound = gauge(
-    'hayate_step_lower_bound_seconds',
-    'Lower bound on the duration of the last recorded step, with optimal communication.',
-  );
-  const delay = gauge(
-    'hayate_step_delay_seconds',
-    'Time by which the last recorded step exceeded its lower bound, by cause.',
-    'cause',
-  );
-  const done = gauge('hayate_step', 'Number of completed steps.');
-  const microBatches = counter(
-    'hayate_micro_batches_total',
-    'Forward and backward passes that this rank has finished.',
-  );
-  const samples = counter('hayate_samples_total', 'Samples that this rank has trained on.');
-  const tokens = counter(
-    'hayate_tokens_total',
-    'Tokens that this rank has trained on, including padding. Absent if the model takes no token ids.',
-  );
-  const flops = counter(
-    'hayate_model_flops_total',
-    "FLOPs of this rank's matmuls, convolutions and attention, without recomputation.",
-  );
-  const utilization = gauge(
-    'hayate_model_flops_utilization',
-    "Model FLOPs per second in the last 20 steps, as a fraction of the GPU's peak. Absent on CPUs and unknown GPUs.",
-  );
-  const gradientNorm = gauge(
-    'hayate_gradient_norm',
-    'Global norm of the gradients before clipping, in a recent step. Needs clip.globalNorm and the XLA engine.',
-  );
-  const quantizationError = gauge(
-    'hayate_gradient_quantization_error',
-    "Norm of the rounding errors of this rank's last gradients, relative to their norm. Needs communication.quantization.",
-  );
-  const skipped = counter(
-    'hayate_skipped_steps_total',
-    'Optimizer steps skipped for a non-finite loss or gradient, including those before a restart.',
-  );
-  const snapshotStep = gauge('hayate_snapshot_step', "Step of this rank's last in-memory snapshot in this attempt.");
-  const snapshotSeconds = counter(
-    'hayate_snapshot_seconds_total',
-    "Time that this rank's in-memory snapshots have paused training.",
-  );
-  const engine = gauge(
-    'hayate_engine_info',
-    'Always 1. Labels give the engine, device and matmul precision.',
-    'engine',
-    'device',
-    'precision',
-  );
-  // These metrics are unknown before the first step. Remove their initial value, so that they are not reported as 0.
-  const unknown = [loss, learningRate, lowerBound, snapshotStep, tokens, utilization, gradientNorm, quantizationError];
-  for (const metric of unknown) metric.remove();
-  const { engine: name, device, precision } = source.engine;
-  engine.set({ engine: name, device, precision }, 1);
-  for (const metric of scrapedMetrics(source)) registry.registerMetric(metric);
+  const scrapedMetrics = [
+    ...trainingMetrics(run),
+    ...workMetrics(run),
+    ...communicationMetrics(run),
+    ...memoryMetrics(run),
+    ...startupMetrics(run, compilation),
+    ...processMetrics(),
+  ];
+  for (const metric of scrapedMetrics) registry.registerMetric(metric);
   return {
     registry,
-    microBatch: () => microBatches.inc(),
-    step: (step: StepDone) => {
-      microBatches.inc();
-      seconds.observe(step.seconds);
-      exposed.observe(step.exposedSeconds);
-      dataWait.observe(step.dataSeconds);
-      done.set(step.step);
-      skipped.reset();
-      skipped.inc(step.skippedSteps ?? 0);
-      learningRate.set(step.learningRate);
-      samples.inc(training.globalBatchSize / worldSize);
-      if (step.gradientNorm !== undefined) gradientNorm.set(step.gradientNorm);
-      if (step.quantizationError !== undefined) quantizationError.set(step.quantizationError);
-    },
-    worked: (work: StepWork, modelFlopsUtilization: number | undefined) => {
-      flops.inc(work.modelFlops);
-      if (work.tokens !== undefined) tokens.inc(work.tokens);
-      if (modelFlopsUtilization !== undefined) utilization.set(modelFlopsUtilization);
-    },
-    /** Mean over all ranks. */
-    loss: (mean: number) => loss.set(mean),
-    validated: ({ metrics }: ValidationResult) => {
-      for (const [metric, value] of Object.entries(metrics)) validation.set({ metric }, value);
-    },
-    recorded: ({ lowerBoundSeconds, causes }: DelayBreakdown) => {
-      lowerBound.set(lowerBoundSeconds);
-      for (const [cause, seconds] of Object.entries(causes)) delay.set({ cause }, seconds);
-    },
-    memorySnapshot: (step: number, pauseSeconds: number) => {
-      snapshotStep.set(step);
-      snapshotSeconds.inc(pauseSeconds);
+    observeStep: (times: Times) => {
+      seconds.observe(times.seconds);
+      exposed.observe(times.exposedSeconds);
+      dataWait.observe(times.dataSeconds);
     },
     render: async () => ({ contentType: registry.contentType, text: await registry.metrics() }),
   };
 }
 
-type Sample = number | undefined;
-type Samples = Readonly<Record<string, Sample>>;
+/** The value of one time series, and the values of its labels. */
+type Series = readonly [labels: Record<string, string>, value: number | undefined];
 
 /**
- * Creates a metric that calls `read` on each scrape, and is omitted if `read` returns undefined. If the name ends in
- * `_total`, the metric is a counter.
- * @param label if set, `read` returns an object with one number for each value of this label
+ * Creates a metric that calls `read` on each scrape. A series whose value is undefined or not finite is left out. If
+ * the name ends in `_total`, the metric is a counter.
  */
-function scraped(name: string, help: string, read: () => Sample | Samples, label?: string): Metric {
+function labeled(name: string, help: string, labelNames: string[], read: () => readonly Series[]): Metric {
   function collect(this: Pick<Gauge, 'reset' | 'remove' | 'inc'>) {
-    const value = read();
     this.reset();
-    if (value === undefined) return this.remove();
-    if (typeof value === 'number') return this.inc(value);
-    for (const [key, sample] of Object.entries(value)) if (sample !== undefined) this.inc({ [label!]: key }, sample);
+    // After a reset, prom-client reports a metric without labels as 0.
+    if (labelNames.length === 0) this.remove();
+    for (const [labels, value] of read()) if (Number.isFinite(value)) this.inc(labels, value);
   }
-  const options = { name, help, labelNames: label === undefined ? [] : [label], registers: [], collect };
+  const options = { name, help, labelNames, registers: [], collect };
   return name.endsWith('_total') ? new Counter(options) : new Gauge(options);
 }
 
-function scrapedMetrics({ bytesByCollective, memory, compilation, timeToFirstStep, network }: MetricsSource): Metric[] {
+function unlabeled(name: string, help: string, read: () => number | undefined): Metric {
+  return labeled(name, help, [], () => [[{}, read()]]);
+}
+
+/** @param read returns one number for each value of `label` */
+function byLabel(
+  name: string,
+  help: string,
+  label: string,
+  read: () => Readonly<Record<string, number | undefined>> | undefined,
+): Metric {
+  return labeled(name, help, [label], () =>
+    Object.entries(read() ?? {}).map(([key, value]) => [{ [label]: key }, value]),
+  );
+}
+
+function trainingMetrics(run: () => Run): Metric[] {
+  const hasStarted = () => run().built !== undefined;
   return [
-    scraped(
+    unlabeled(
+      'hayate_step',
+      'Number of completed steps, including those before a restart. Absent until training has started or resumed.',
+      () => (hasStarted() ? run().step : undefined),
+    ),
+    unlabeled(
+      'hayate_loss',
+      'Loss of the global batch in the latest step that all ranks have reported. Absent if that loss is not finite.',
+      () => run().loss,
+    ),
+    unlabeled('hayate_learning_rate', 'Learning rate of the last step.', () => run().lastStep?.learningRate),
+    unlabeled(
+      'hayate_gradient_norm',
+      "Global norm of the global batch's gradients before clipping, in the latest optimizer update. Needs clip.globalNorm and the XLA engine.",
+      () => run().gradientNorm,
+    ),
+    unlabeled(
+      'hayate_gradient_quantization_error',
+      "Norm of the rounding errors of this rank's last gradients, relative to their norm. Needs communication.quantization.",
+      () => run().lastStep?.quantizationError,
+    ),
+    byLabel(
+      'hayate_validation',
+      'Latest validation result by metric: loss, accuracy (0 to 1) and others.',
+      'metric',
+      () => run().validations.at(-1)?.metrics,
+    ),
+    unlabeled(
+      'hayate_skipped_steps_total',
+      'Optimizer steps skipped for a non-finite loss or gradient, including those before a restart. Absent until training has started or resumed.',
+      () => (hasStarted() ? run().skippedSteps : undefined),
+    ),
+    unlabeled(
+      'hayate_snapshot_step',
+      "Step of this rank's last in-memory snapshot in this attempt.",
+      () => run().snapshots?.step,
+    ),
+    unlabeled(
+      'hayate_snapshot_seconds_total',
+      "Time that this rank's in-memory snapshots have paused training.",
+      () => run().snapshots?.pauseSeconds ?? 0,
+    ),
+  ];
+}
+
+function workMetrics(run: () => Run): Metric[] {
+  return [
+    unlabeled(
+      'hayate_micro_batches_total',
+      'Forward and backward passes that this rank has finished in this attempt.',
+      () => workDoneBy(run()).microBatches,
+    ),
+    unlabeled(
+      'hayate_samples_total',
+      "Samples in this rank's batches in this attempt, including skipped steps. The samples that pad an uneven batch do not count.",
+      () => workDoneBy(run()).samples,
+    ),
+    unlabeled(
+      'hayate_tokens_total',
+      'Tokens in the samples of hayate_samples_total, including padding tokens and tokens without a loss. Absent if the model takes no token ids.',
+      () => workDoneBy(run()).tokens,
+    ),
+    unlabeled(
+      'hayate_model_flops_total',
+      'FLOPs of the matmuls, convolutions and attention for the samples of hayate_samples_total, without recomputation. A sliding window reduces the count. A causal mask and the boundaries of packed documents do not.',
+      () => workDoneBy(run()).modelFlops,
+    ),
+    unlabeled(
+      'hayate_model_flops_utilization',
+      "Model FLOPs per second of the whole job in the last 20 steps, as a fraction of its GPUs' peak. Absent on CPUs and unknown GPUs.",
+      () => throughputOf(run()).modelFlopsUtilization,
+    ),
+  ];
+}
+
+function communicationMetrics(run: () => Run): Metric[] {
+  return [
+    labeled(
+      'hayate_communication_bytes_total',
+      'Bytes that this rank has sent in the collectives of training and validation in this attempt. `link` is `network` between pods, or `pod` within one. `content` is `gradients`, `weights` or `other`. Leaves out protocol headers, checkpoints and the transfers at startup. For an all-reduce on GPUs, assumes a ring.',
+      ['link', 'content', 'collective'],
+      () => sentBytesOf(run()).map(({ bytes, ...labels }) => [labels, bytes]),
+    ),
+    unlabeled(
+      'hayate_network_bandwidth_bytes_per_second',
+      'Rate at which one pod can send to the other pods, measured with an all-reduce at startup. Absent with one pod.',
+      () => {
+        const { agreed } = run();
+        if (agreed === undefined || agreed.plan.worldSize <= agreed.plan.ranksPerHost) return undefined;
+        return nodeBitsPerSecond(agreed.constants, agreed.plan) / 8;
+      },
+    ),
+    byLabel(
+      'hayate_bus_bandwidth_bytes_per_second',
+      'Bus bandwidth of the all-reduce at startup. The label is the network between nodes. Absent with one rank.',
+      'network',
+      () => {
+        const { network } = run();
+        return network && { [network.name]: network.busBytesPerSecond };
+      },
+    ),
+    unlabeled(
+      'hayate_step_lower_bound_seconds',
+      'Lower bound on the duration of the last recorded step, with optimal communication. Only on rank 0, and absent with micro-batches.',
+      () => limitsOf(run())?.stepLowerBoundSeconds,
+    ),
+    byLabel(
+      'hayate_step_delay_seconds',
+      'Time by which the last recorded step exceeded its lower bound, by cause. Only on rank 0, and absent with micro-batches.',
+      'cause',
+      () => limitsOf(run())?.causes,
+    ),
+  ];
+}
+
+function memoryMetrics(run: () => Run): Metric[] {
+  return [
+    byLabel(
+      'hayate_step_memory_peak_bytes',
+      "Peak memory of the last step: `measured` is the size of the live tensors, and `device` is what the GPU's allocator reports.",
+      'kind',
+      () => {
+        const peak = run().lastStep?.stepPeak;
+        return { measured: peak?.measuredBytes, device: peak?.deviceBytes };
+      },
+    ),
+    byLabel(
+      'hayate_memory_peak_bytes',
+      "Peak memory of this attempt, including validation: `predicted` by the plan, `measured` as the size of the live tensors, and `device` as the GPU's allocator reports it.",
+      'kind',
+      () => {
+        const memory = memoryOf(run());
+        const predicted = run().built?.predictedPeakBytes;
+        return { predicted, measured: memory?.measuredBytes, device: memory?.deviceBytes };
+      },
+    ),
+    unlabeled(
+      'hayate_device_memory_limit_bytes',
+      "Size of the GPU's memory pool. Absent on CPUs.",
+      () => run().deviceMemory?.limit,
+    ),
+    byLabel(
+      'hayate_device_memory_planned_bytes',
+      "The GPU's memory by part: `tensors`, `collectives` and `headroom` in the pool, the allowances for `context`, `executables` and `communicators`, and `unused`.",
+      'part',
+      () => {
+        const account = run().built?.memoryAccount;
+        return account && partsOf(account);
+      },
+    ),
+    unlabeled(
+      'hayate_device_memory_free_bytes',
+      'GPU memory that no process holds. Below the planned `unused`, an allowance is too low or the GPU is shared.',
+      () => run().deviceMemory?.free,
+    ),
+  ];
+}
+
+function startupMetrics(run: () => Run, compilation: () => CompilationTotals): Metric[] {
+  return [
+    labeled(
+      'hayate_engine_info',
+      'Always 1. Labels give the engine, device and matmul precision.',
+      ['engine', 'device', 'precision'],
+      () => {
+        const { engine, settings } = run();
+        return [[{ engine, device: settings.device, precision: settings.precision }, 1]];
+      },
+    ),
+    byLabel(
       'hayate_time_to_first_step_seconds',
       'Time from the start of the attempt to the end of its first step, by what the rank waited for. Absent until then.',
-      () => timeToFirstStep?.() ?? {},
       'phase',
+      () => run().timeToFirstStep,
     ),
-    scraped(
+    unlabeled(
       'hayate_compilation_seconds_total',
       'Time spent compiling or loading XLA executables, or waiting for rank 0 to compile them.',
       () => compilation().seconds,
     ),
-    scraped(
+    byLabel(
       'hayate_executables_total',
       'XLA executables by source: compiled by this rank, or cached (on disk or by rank 0).',
-      () => ({ compiled: compilation().compiled, cached: compilation().cached }),
       'source',
+      () => ({ compiled: compilation().compiled, cached: compilation().cached }),
     ),
-    scraped(
-      'hayate_communication_bytes_total',
-      'Bytes of gradients sent, by collective.',
-      bytesByCollective,
-      'collective',
-    ),
-    scraped(
-      'hayate_bus_bandwidth_bytes_per_second',
-      'Bus bandwidth of the all-reduce at startup. The label is the network between nodes. Absent with one rank.',
-      () => ({ [network()?.name ?? '']: network()?.busBytesPerSecond }),
-      'network',
-    ),
-    scraped(
-      'hayate_memory_peak_bytes',
-      'Peak live engine memory: predicted by the plan, measured, and reported by the GPU allocator.',
-      () => ({ predicted: memory().predictedBytes, measured: memory().measuredBytes, device: memory().device?.peak }),
-      'kind',
-    ),
-    scraped(
-      'hayate_device_memory_limit_bytes',
-      "Size of the GPU's memory pool. Absent on CPUs.",
-      () => memory().device?.limit,
-    ),
-    scraped(
-      'hayate_device_memory_planned_bytes',
-      "The GPU's memory by part: `tensors`, `collectives` and `headroom` in the pool, the allowances for `context`, `executables` and `communicators`, and `unused`.",
-      () => {
-        const { account } = memory();
-        return account === undefined ? {} : partsOf(account);
-      },
-      'part',
-    ),
-    scraped(
-      'hayate_device_memory_free_bytes',
-      'GPU memory that no process holds. Below the planned `unused`, an allowance is too low or the GPU is shared.',
-      () => memory().device?.free,
-    ),
-    scraped('process_cpu_seconds_total', 'User and system CPU time of the process.', () => {
+  ];
+}
+
+function processMetrics(): Metric[] {
+  return [
+    unlabeled('process_cpu_seconds_total', 'User and system CPU time of the process.', () => {
       const { user, system } = process.cpuUsage();
       return (user + system) / 1e6;
     }),
-    scraped('process_resident_memory_bytes', 'Resident memory of the process.', residentBytes),
-    scraped(
+    unlabeled('process_resident_memory_bytes', 'Resident memory of the process.', residentBytes),
+    unlabeled(
       'process_start_time_seconds',
       'Start time of the process since the Unix epoch.',
       () => performance.timeOrigin / 1000,
@@ -238,7 +301,7 @@ function scrapedMetrics({ bytesByCollective, memory, compilation, timeToFirstSte
 }
 
 /** Returns the resident set size. Without /proc, Node throws, so this returns undefined to keep the scrape working. */
-function residentBytes(): Sample {
+function residentBytes(): number | undefined {
   try {
     return process.memoryUsage.rss();
   } catch {

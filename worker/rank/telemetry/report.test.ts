@@ -28,7 +28,7 @@ describe('withRecorded', () => {
       { kind: 'forward', layer: 1, startMs: 3000, endMs: 3500 },
     ] as const;
     const recorded = withRecorded(run as unknown as Run, { step: 10, intervals: [...intervals], buckets: [] });
-    return finalReport(recorded, { seconds: 1, bytesByCollective: {} }).communication.limits;
+    return finalReport(recorded, { seconds: 1 }).communication.limits;
   }
 
   it('compares the step with its lower bound', () => {

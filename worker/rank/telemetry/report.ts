@@ -1,6 +1,7 @@
 import { redactUrls } from '@hayate/crds/redact.ts';
 import type { ReportedWarning } from '@hayate/crds/warnings.ts';
 import type { FinalReport, Network, Straggler, WorkerConfig, WorkerReport } from '@hayate/crds/worker-config.ts';
+import { samplesOfRank, splitBatch } from '@hayate/crds/world-size.ts';
 import {
   withStep as extendCurve,
   type History,
@@ -9,6 +10,7 @@ import {
   type ValidationResult,
 } from '../../checkpoint/history.ts';
 import type { RunResult } from '../../checkpoint/result.ts';
+import { type SentBytes, sentBytes } from '../../communication/collective/sent-bytes.ts';
 import { type DelayBreakdown, delayBreakdown } from '../../communication/timeline/delay-breakdown.ts';
 import { type RecordedStep, recordedBuckets, type Timeline } from '../../communication/timeline/recorded-step.ts';
 import type { AllReducePlan, LinkConstants } from '../../communication/types.ts';
@@ -17,9 +19,13 @@ import type { DeviceMemory, EngineName, EngineSettings } from '../../engine/engi
 import type { MatchSummary } from '../../models/files/initial-weights.ts';
 import { isCausal } from '../../models/hugging-face/config.ts';
 import type { StepDone } from '../../step/messages.ts';
+import type { StepScalars } from '../../step/step-scalars.ts';
 import { bandwidthAdvice, waitingAdvice } from './network-advice.ts';
 
-/** The statistics of one rank's training run. {@link withStep} updates the statistics after each step. */
+/**
+ * The statistics of one rank's training run. {@link withStep} updates the statistics after each step. The metrics, the
+ * job's status and the final report all take their numbers from here.
+ */
 export interface Run {
   job: { uid: string; attempt: number };
   rank: number;
@@ -28,6 +34,10 @@ export interface Run {
   /** If the job sets training.epochs, this is 0 until the size of the dataset is known. */
   totalSteps: number;
   step: number;
+  /** The last step of this attempt. */
+  lastStep?: StepDone;
+  /** The skipped steps of all attempts. */
+  skippedSteps: number;
   /** The finished micro-batches of the running step, and the duration of the last one. Unset if there are none. */
   microBatch?: { done: number; seconds: number } | undefined;
   predictions?: Predictions;
@@ -50,6 +60,10 @@ export interface Run {
   /** The start of this attempt's first step and the end of its latest step, on the monotonic clock. */
   period?: { startMs: number; endMs: number };
   exposedSeconds: number;
+  /** How often the compute thread has submitted each bucket so far. See CollectiveMeter. */
+  submissions?: ArrayLike<number>;
+  /** The step of the last in-memory snapshot, and the total time for which snapshots have paused training. */
+  snapshots?: { step: number; pauseSeconds: number };
   straggler?: Straggler | undefined;
   network?: Network;
   /** The warnings of all ranks. Set on rank 0 only. */
@@ -91,6 +105,7 @@ export function beginRun(config: WorkerConfig, engine: EngineName, settings: Eng
     globalBatchSize: config.training.globalBatchSize,
     totalSteps: config.training.steps ?? 0,
     step: 0,
+    skippedSteps: 0,
     engine,
     settings,
     recent: [],
@@ -107,6 +122,8 @@ export function withStep(run: Run, done: StepDone, nowMs = 0): Run {
   return {
     ...run,
     step,
+    lastStep: done,
+    skippedSteps: done.skippedSteps ?? 0,
     microBatch: undefined,
     recent: [...run.recent, { seconds, exposedSeconds }].slice(-recentSteps),
     trained: {
@@ -118,14 +135,13 @@ export function withStep(run: Run, done: StepDone, nowMs = 0): Run {
     period: { startMs: run.period?.startMs ?? nowMs - 1000 * seconds, endMs: nowMs },
     measuredPeakBytes: Math.max(run.measuredPeakBytes, measuredPeakBytes),
     ...(deviceMemory === undefined ? {} : { deviceMemory }),
-    ...(done.gradientNorm !== undefined && { gradientNorm: done.gradientNorm }),
   };
 }
 
-/** Adds a step to the training curves. `loss` is the loss of the global batch. */
-export function withPoint(run: Run, done: StepDone, loss: number | undefined): Run {
-  if (!isFinite(loss)) return run;
-  const { step, seconds, exposedSeconds: waitedSeconds, learningRate, gradientNorm } = done;
+/** Adds a step to the training curves, unless the step has no loss. */
+export function withPoint(run: Run, scalars: StepScalars): Run {
+  const { step, loss, seconds, exposedSeconds: waitedSeconds, learningRate, gradientNorm } = scalars;
+  if (loss === undefined) return run;
   const point = { step, loss, seconds, waitedSeconds, learningRate };
   return { ...run, spans: extendCurve(run.spans, { ...point, ...(gradientNorm !== undefined && { gradientNorm }) }) };
 }
@@ -163,6 +179,7 @@ export function withRecorded(run: Run, step: RecordedStep): Run {
     rank,
     worldSize,
     ranksPerHost: plan.ranksPerHost,
+    ...(built.microBatches > 1 && { microBatches: built.microBatches }),
     order: plan.order,
     chunkBytes: plan.chunkBytes,
     constants,
@@ -201,9 +218,9 @@ export function remainingSeconds(run: Run, nowMs: number): number | undefined {
   return (totalSteps - step) * seconds - Math.min(seconds, (nowMs - period.endMs) / 1000);
 }
 
-function tokensPerStepOf({ built, worldSize }: Run): Pick<History, 'tokensPerStep'> {
+function tokensPerStepOf({ built }: Run): Pick<History, 'tokensPerStep'> {
   const tokens = built?.stepWork?.tokens;
-  return tokens === undefined ? {} : { tokensPerStep: worldSize * tokens };
+  return tokens === undefined ? {} : { tokensPerStep: tokens };
 }
 
 /** Returns the tokens per second of all ranks, and the model FLOPs utilization (0 to 1). Both cover recent steps. */
@@ -211,10 +228,29 @@ export function throughputOf(run: Run): Pick<WorkerReport, 'tokensPerSecond' | '
   const seconds = stepSeconds(run);
   if (!seconds || run.built?.stepWork === undefined) return {};
   const { tokens, modelFlops, peakFlopsPerSecond } = run.built.stepWork;
+  const flopsPerSecondOfGpu = modelFlops / run.worldSize / seconds;
   return {
-    ...(tokens !== undefined && { tokensPerSecond: (run.worldSize * tokens) / seconds }),
-    ...(peakFlopsPerSecond !== undefined && { modelFlopsUtilization: modelFlops / seconds / peakFlopsPerSecond }),
+    ...(tokens !== undefined && { tokensPerSecond: tokens / seconds }),
+    ...(peakFlopsPerSecond !== undefined && { modelFlopsUtilization: flopsPerSecondOfGpu / peakFlopsPerSecond }),
   };
+}
+
+/** What this rank has processed in this attempt. The samples that pad an uneven batch do not count. */
+export function workDoneBy({ built, trained, microBatch, globalBatchSize, worldSize, rank }: Run) {
+  const { batchSize } = splitBatch(globalBatchSize, worldSize);
+  const samples = trained.steps * samplesOfRank(globalBatchSize, batchSize, rank);
+  const { tokens, modelFlops = 0 } = built?.stepWork ?? {};
+  return {
+    microBatches: trained.steps * (built?.microBatches ?? 1) + (microBatch?.done ?? 0),
+    samples,
+    tokens: tokens === undefined ? undefined : (samples * tokens) / globalBatchSize,
+    modelFlops: (samples * modelFlops) / globalBatchSize,
+  };
+}
+
+/** The bytes that this rank has sent in this attempt. Empty before training starts, and with a single rank. */
+export function sentBytesOf({ agreed, rank, submissions = [] }: Run): SentBytes[] {
+  return agreed === undefined ? [] : sentBytes(agreed.plan, rank, submissions);
 }
 
 export function historyOf(run: Run, { job, training }: WorkerConfig, now: Date): History {
@@ -261,6 +297,7 @@ export function workerReport(run: Run): WorkerReport {
   const exposed = mean(run.recent.map(({ exposedSeconds }) => exposedSeconds));
   const microBatches = run.built?.microBatches ?? 1;
   const limits = limitsOf(run);
+  const memory = memoryOf(run);
   return {
     job: run.job,
     step: run.step,
@@ -280,14 +317,15 @@ export function workerReport(run: Run): WorkerReport {
     ...(run.mlflowRun !== undefined && { mlflowRun: run.mlflowRun }),
     ...(seconds === undefined || seconds === 0 ? {} : { samplesPerSecond: run.globalBatchSize / seconds }),
     ...throughputOf(run),
-    ...(run.gradientNorm !== undefined && { gradientNorm: run.gradientNorm }),
+    ...(isFinite(run.gradientNorm) && { gradientNorm: run.gradientNorm }),
     ...(seconds === undefined ? {} : { stepSeconds: seconds }),
     ...(exposed === undefined ? {} : { exposedCommunicationSeconds: exposed }),
     ...(run.straggler && { straggler: run.straggler }),
     ...(run.network && { network: run.network }),
     ...(run.warnings && { warnings: run.warnings }),
     ...(limits && { stepLowerBoundSeconds: limits.stepLowerBoundSeconds }),
-    ...(run.built === undefined ? {} : { memory: memoryNow(run, run.built), sharding: run.built.sharding }),
+    ...(memory && { memory }),
+    ...(run.built && { sharding: run.built.sharding }),
     ...(run.checkpoint === undefined ? {} : { checkpoint: run.checkpoint }),
     ...(run.overdueCheckpointStep !== undefined && { overdueCheckpointStep: run.overdueCheckpointStep }),
     ...(run.weightsDigest === undefined ? {} : { weightsDigest: run.weightsDigest }),
@@ -295,30 +333,32 @@ export function workerReport(run: Run): WorkerReport {
 }
 
 /** The lower bound of the last recorded step. Undefined with micro-batches, of which a recording covers only one. */
-function limitsOf({ delay, built }: Run): FinalReport['communication']['limits'] {
+export function limitsOf({ delay, built }: Run): FinalReport['communication']['limits'] {
   if (delay === undefined || built?.microBatches !== 1) return undefined;
   return { stepLowerBoundSeconds: delay.lowerBoundSeconds, causes: delay.causes };
 }
 
-function memoryNow(
-  { measuredPeakBytes, deviceMemory }: Run,
-  { predictedPeakBytes }: BuildSummary,
-): WorkerReport['memory'] {
+/** The peak memory of this attempt. Undefined until a peak has been measured. */
+export function memoryOf({ built, measuredPeakBytes, deviceMemory }: Run): WorkerReport['memory'] {
+  if (built === undefined || measuredPeakBytes === 0) return undefined;
   return {
-    predictedBytes: predictedPeakBytes,
+    predictedBytes: built.predictedPeakBytes,
     measuredBytes: measuredPeakBytes,
     ...(deviceMemory === undefined ? {} : { deviceBytes: deviceMemory.peak }),
   };
 }
 
-export function finalReport(
-  run: Run,
-  end: { seconds: number; bytesByCollective: Readonly<Record<string, number>>; host?: FinalReport['memory']['host'] },
-): FinalReport {
+export function finalReport(run: Run, end: { seconds: number; host?: FinalReport['memory']['host'] }): FinalReport {
   if (run.outcome !== undefined) return run.outcome.final;
   const buckets = run.agreed?.plan.buckets ?? [];
   const bucketsByCollective: Record<string, number> = {};
   for (const { collective } of buckets) bucketsByCollective[collective] = (bucketsByCollective[collective] ?? 0) + 1;
+  const bytesByCollective: Record<string, number> = {};
+  let networkBytes = 0;
+  for (const { collective, link, bytes } of sentBytesOf(run)) {
+    bytesByCollective[collective] = (bytesByCollective[collective] ?? 0) + bytes;
+    if (link === 'network') networkBytes += bytes;
+  }
   const limits = limitsOf(run);
   const { withoutRecyclingBytes } = run.built?.stepMemory ?? {};
   return {
@@ -343,7 +383,8 @@ export function finalReport(
     ...(run.warnings && { warnings: run.warnings }),
     communication: {
       ...(run.network && { network: run.network }),
-      bytesByCollective: { ...end.bytesByCollective },
+      bytesByCollective,
+      networkBytes,
       bucketsByCollective,
       exposedSeconds: run.exposedSeconds,
       ...(limits && { limits }),

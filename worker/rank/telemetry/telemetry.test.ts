@@ -10,12 +10,11 @@ import {
   workerReport as workerReportSchema,
 } from '@hayate/crds/worker-config.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
-import type { MemoryAccount } from '../../engine/device-memory.ts';
-import { type DeviceMemory, hostFloat32 } from '../../engine/engine.ts';
+import { hostFloat32 } from '../../engine/engine.ts';
 import type { Context } from '../context.ts';
 import { serveTelemetry, type TelemetryOptions, type TelemetryServer } from './http.ts';
 import { createMetrics } from './metrics.ts';
-import { beginRun, finalReport, remainingSeconds, stepSeconds, withStep, workerReport } from './report.ts';
+import { beginRun, finalReport, type Run, remainingSeconds, stepSeconds, withStep, workerReport } from './report.ts';
 import { Telemetry, writeReport } from './telemetry.ts';
 
 const host = '127.0.0.1';
@@ -81,6 +80,7 @@ const step = (n: number, seconds: number) => ({
   dataSeconds: seconds / 8,
   exposedSeconds: seconds / 4,
   measuredPeakBytes: 100 * n,
+  stepPeak: { measuredBytes: 90 },
 });
 
 describe('reports', () => {
@@ -110,26 +110,18 @@ describe('reports', () => {
   });
 
   it('reports tokens per second, MFU, the gradient norm and the network, also as metrics', async () => {
-    const stepWork = { tokens: 8192, modelFlops: 1e14, peakFlopsPerSecond: 1e15 };
-    const done = { ...step(1, 0.25), gradientNorm: 1.5 };
-    const run = { ...withStep(beginRun(config(), 'xla', hostFloat32), done), built: { ...built, stepWork } };
-    const { tokensPerSecond, modelFlopsUtilization, gradientNorm } = workerReportSchema.parse(workerReport(run));
-    assert.deepEqual([tokensPerSecond, modelFlopsUtilization, gradientNorm], [65_536, 0.4, 1.5]);
-
-    const metrics = createMetrics({
-      config: config(),
-      engine: { engine: 'xla', ...hostFloat32 },
-      bytesByCollective: () => ({}),
-      compilation: () => ({ seconds: 0, compiled: 0, cached: 0 }),
-      network: () => ({ name: 'IB', nodes: 2, busBytesPerSecond: 3e11 }),
-      memory: () => ({ predictedBytes: 0, measuredBytes: 0, device: undefined, account: undefined }),
-    });
+    const stepWork = { tokens: 16_384, modelFlops: 2e14, peakFlopsPerSecond: 1e15 };
+    let run: Run = { ...beginRun(config(), 'xla', hostFloat32), network: { name: 'IB', busBytesPerSecond: 3e11 } };
+    const compilation = () => ({ seconds: 0, compiled: 0, cached: 0 });
+    const metrics = createMetrics({ config: config(), run: () => run, compilation });
     const optional = /^hayate_(?:tokens_total|model_flops_utilization|gradient_norm)\{.* (.*)$/gm;
     const values = async () => [...(await metrics.render()).text.matchAll(optional)].map(([, value]) => Number(value));
     assert.deepEqual(await values(), []);
-    metrics.step(done);
-    metrics.worked(stepWork, modelFlopsUtilization);
-    assert.deepEqual(await values(), [8192, 0.4, 1.5]);
+
+    run = { ...withStep(run, step(1, 0.25)), built: { ...built, stepWork }, gradientNorm: 1.5 };
+    const { tokensPerSecond, modelFlopsUtilization, gradientNorm } = workerReportSchema.parse(workerReport(run));
+    assert.deepEqual([tokensPerSecond, modelFlopsUtilization, gradientNorm], [65_536, 0.4, 1.5]);
+    assert.deepEqual(await values(), [1.5, 8192, 0.4]);
     assert.match(
       (await metrics.render()).text,
       /^hayate_bus_bandwidth_bytes_per_second\{network="IB".* 300000000000$/m,
@@ -198,9 +190,7 @@ describe('reports', () => {
       ...step(1, 1),
       deviceMemory,
     });
-    const report = finalReportSchema.parse(
-      finalReport(withStep(run, step(2, 1)), { seconds: 3, bytesByCollective: {} }),
-    );
+    const report = finalReportSchema.parse(finalReport(withStep(run, step(2, 1)), { seconds: 3 }));
     assert.deepEqual([report.device, report.precision, report.memory.devicePeakBytes], ['gpu', 'tf32', 12]);
     assert.equal(workerReport({ ...run, built }).memory?.deviceBytes, 12);
   });
@@ -210,7 +200,6 @@ describe('reports', () => {
     try {
       const report = finalReport(withStep(beginRun(config(), 'wasm', hostFloat32), step(10, 1)), {
         seconds: 3,
-        bytesByCollective: { 'one-shot': 12 },
       });
       const file = await writeReport(directory, report);
       assert.deepEqual(finalReportSchema.parse(JSON.parse(readFileSync(file, 'utf8'))), report);
@@ -225,7 +214,7 @@ describe('reports', () => {
     process.env['TEST_ACCESS_KEY_ID'] = 'research';
     try {
       const model = 's3://research/models/team/job';
-      const report = finalReport(beginRun(config(), 'wasm', hostFloat32), { seconds: 3, bytesByCollective: {} });
+      const report = finalReport(beginRun(config(), 'wasm', hostFloat32), { seconds: 3 });
       const file = await writeReport(directory, { ...report, model, initialWeights: ['from https://h/research/m'] });
       const written = finalReportSchema.parse(JSON.parse(readFileSync(file, 'utf8')));
       assert.deepEqual([written.model, written.initialWeights], [model, ['from https://h/***/m']]);
@@ -238,7 +227,7 @@ describe('reports', () => {
   it('names the directory when the report cannot be written', async () => {
     const file = path.join(mkdtempSync(path.join(tmpdir(), 'hayate-report-')), 'file');
     writeFileSync(file, '');
-    const report = finalReport(beginRun(config(), 'wasm', hostFloat32), { seconds: 3, bytesByCollective: {} });
+    const report = finalReport(beginRun(config(), 'wasm', hostFloat32), { seconds: 3 });
     await assert.rejects(writeReport(file, report), {
       name: 'StorageError',
       message: new RegExp(`could not write the report of rank 0 in ${file}/reports: ENOTDIR`),
@@ -250,16 +239,9 @@ describe('reports', () => {
 describe('telemetry server', () => {
   let server: TelemetryServer;
   let ready = false;
-  let device: DeviceMemory | undefined;
-  let account: MemoryAccount | undefined;
-  const metrics = createMetrics({
-    network: () => undefined,
-    config: config(),
-    compilation: () => ({ compiled: 2, cached: 1, seconds: 3 }),
-    engine: { engine: 'xla', device: 'gpu', precision: 'tf32' },
-    bytesByCollective: () => ({ 'one-shot': 5, 'two-shot': 7 }),
-    memory: () => ({ predictedBytes: 10, measuredBytes: 11, device, account }),
-  });
+  let run = beginRun(config(), 'xla', { device: 'gpu', precision: 'tf32' });
+  const compilation = () => ({ compiled: 2, cached: 1, seconds: 3 });
+  const metrics = createMetrics({ config: config(), run: () => run, compilation });
   /** Labels that every metric of this worker carries. */
   const who = 'namespace="n",job_name="j",rank="0"';
   const options: TelemetryOptions = {
@@ -311,20 +293,28 @@ describe('telemetry server', () => {
     );
   });
 
-  it('omits the loss before the first step', async () => {
-    assert.doesNotMatch((await get('/metrics')).text, /^hayate_(loss|learning_rate)\b/m);
+  it('omits what is unknown before training starts, instead of reporting 0', async () => {
+    const unknown = /^hayate_(loss|learning_rate|step|skipped_steps_total|(step_)?memory_peak_bytes)\b/m;
+    assert.doesNotMatch((await get('/metrics')).text, unknown);
   });
 
   it('follows Prometheus conventions for names and units', async () => {
-    metrics.step(step(3, 0.02));
-    metrics.validated({ step: 3, metrics: { loss: 0.5, accuracy: 0.75 }, isBest: true });
-    metrics.loss(1.5);
+    const parts = [{ variable: 0, first: 0, offset: 0, length: 32 }];
+    const buckets = [{ id: 0, layer: 1, elements: 32, parts, collective: 'two-shot', reason: '' }] as const;
+    const plan = { worldSize: 2, ranksPerHost: 1, order: 'Priority', chunkBytes: 0, buckets } as const;
+    const constants = { alphaSeconds: 0, betaSecondsPerByte: 1 / 1024, gammaSecondsPerByte: 0, overheadSeconds: 0 };
+    const validations = [{ step: 3, metrics: { loss: 0.5, accuracy: 0.75 }, isBest: true }];
+    run = { ...withStep(run, step(3, 0.02)), built, validations, loss: 1.5 };
+    run = { ...run, agreed: { plan, constants }, submissions: [3] };
+    metrics.observeStep(step(3, 0.02));
     const once = await lines();
     const text = await lines();
     const has = (line: string) => assert.ok(text.split('\n').includes(line), `${line} not in\n${text}`);
-    has('hayate_communication_bytes_total{collective="two-shot"} 7');
+    has('hayate_communication_bytes_total{collective="two-shot",link="network",content="gradients"} 384');
+    has('hayate_network_bandwidth_bytes_per_second 1024');
+    has('hayate_step_memory_peak_bytes{kind="measured"} 90');
     has('hayate_memory_peak_bytes{kind="predicted"} 10');
-    has('hayate_memory_peak_bytes{kind="measured"} 11');
+    has('hayate_memory_peak_bytes{kind="measured"} 300');
     has('hayate_engine_info{engine="xla",device="gpu",precision="tf32"} 1');
     has('hayate_step 3');
     has('hayate_samples_total 32');
@@ -345,8 +335,9 @@ describe('telemetry server', () => {
   it('reports device memory only on a GPU', async () => {
     assert.doesNotMatch(await lines(), /kind="device"|^hayate_device_memory_/m);
     const allowances = { contextBytes: 1, executablesBytes: 2, communicatorsBytes: 3 };
-    account = { totalBytes: 110, poolBytes: 99, peakBytes: 90, collectiveBytes: 30, ...allowances };
-    device = { inUse: 5, peak: 12, limit: 99, largest: 4, reserved: 20, free: 7 };
+    const memoryAccount = { totalBytes: 110, poolBytes: 99, peakBytes: 90, collectiveBytes: 30, ...allowances };
+    const deviceMemory = { inUse: 5, peak: 12, limit: 99, largest: 4, reserved: 20, free: 7 };
+    run = { ...run, built: { ...built, memoryAccount }, deviceMemory };
     const text = await lines();
     assert.match(text, /^hayate_memory_peak_bytes\{kind="device"\} 12$/m);
     assert.match(text, /^hayate_device_memory_limit_bytes 99$/m);

@@ -24,7 +24,6 @@ import {
   withValidation,
 } from '../../checkpoint/history.ts';
 import { type RunResult, redactedReport } from '../../checkpoint/result.ts';
-import { type SentBytes, sentBytes } from '../../communication/collective/sent-bytes.ts';
 import type { RecordedStep } from '../../communication/timeline/recorded-step.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
 import { totalSteps } from '../../data/epochs.ts';
@@ -39,6 +38,7 @@ import type { MatchSummary } from '../../models/files/initial-weights.ts';
 import type { MetricsReport } from '../../program/callbacks.ts';
 import { programDirectory } from '../../program/directory.ts';
 import type { MicroBatchDone, StepDone } from '../../step/messages.ts';
+import { PendingScalars, type StepScalars } from '../../step/step-scalars.ts';
 import { CallbackRunner } from '../callbacks/runner.ts';
 import type { Finished } from '../compute/link.ts';
 import type { StartupProgress } from '../compute/messages.ts';
@@ -60,7 +60,6 @@ import {
   type Run,
   remainingSeconds,
   stepSeconds,
-  throughputOf,
   withAdvice,
   withPoint,
   withRecorded,
@@ -69,7 +68,7 @@ import {
 } from './report.ts';
 
 interface RestoredRun {
-  state?: { step: number; samples?: number | undefined };
+  state?: { step: number; samples?: number | undefined; skippedSteps?: number | undefined };
   /** Set if an earlier attempt finished training. */
   outcome?: RunResult | undefined;
   history?: History | undefined;
@@ -97,10 +96,8 @@ export class Telemetry {
   #advances = 0;
   #coordinator: { startup: GroupStartup } | undefined;
   #saving: WorkerReport['saving'];
-  #firstStep = 0;
   #run: Run;
-  /** Steps are plotted once their mean loss over all ranks arrives. Until then, they wait in this list. */
-  readonly #pending: (StepDone & { timeMs: number })[] = [];
+  readonly #scalars: PendingScalars;
   #ready = false;
   #lostPeer: WorkerReport['lostPeer'];
   #unreached: { reachability: Reachability; warnAtMs: number } | undefined;
@@ -115,20 +112,9 @@ export class Telemetry {
     this.#run = beginRun(context.config, context.engine, context.settings);
     this.#compilation = new CompilationTracker(context.config.rank, context.clock, (line) => context.log.info(line));
     this.#phases = new PhaseTracker(context.clock, startMs, (line) => context.log.info(line));
-    this.#metrics = createMetrics({
-      config: context.config,
-      engine: { engine: context.engine, ...context.settings },
-      bytesByCollective: () => this.#bytesByCollective(),
-      compilation: () => this.#compilation.totals,
-      timeToFirstStep: () => this.#run.timeToFirstStep,
-      network: () => this.#run.network,
-      memory: () => ({
-        predictedBytes: this.#run.built?.predictedPeakBytes ?? 0,
-        measuredBytes: this.#run.measuredPeakBytes,
-        device: this.#run.deviceMemory,
-        account: this.#run.built?.memoryAccount,
-      }),
-    });
+    this.#scalars = new PendingScalars(this.#run, (scalars) => this.#plot(scalars));
+    const compilation = () => this.#compilation.totals;
+    this.#metrics = createMetrics({ config: context.config, run: () => this.#run, compilation });
   }
 
   /**
@@ -155,7 +141,7 @@ export class Telemetry {
   }
 
   async close(): Promise<void> {
-    for (const step of this.#pending.splice(0)) this.#plot(step, step.ownLoss);
+    this.#scalars.flush();
     await Promise.all([
       this.#board?.close(),
       this.#callbacks?.end('interrupted', times.callbacksInterruptedMs),
@@ -180,7 +166,8 @@ export class Telemetry {
   }
 
   memorySnapshotTaken(step: number, pauseSeconds: number): void {
-    this.#metrics.memorySnapshot(step, pauseSeconds);
+    const earlierSeconds = this.#run.snapshots?.pauseSeconds ?? 0;
+    this.#run = { ...this.#run, snapshots: { step, pauseSeconds: earlierSeconds + pauseSeconds } };
   }
 
   #status(): WorkerReport | undefined {
@@ -260,11 +247,6 @@ export class Telemetry {
     this.#download = { ...progress, ...this.#transferTimeLeft(describeTransfer(progress), bytes, totalBytes) };
   }
 
-  #bytesByCollective(): SentBytes {
-    const { agreed, rank, step } = this.#run;
-    return sentBytes(agreed?.plan, rank, step - this.#firstStep);
-  }
-
   /** The current /status response. Undefined before training and on ranks other than 0. */
   get lastReport(): WorkerReport | undefined {
     return this.#ready && this.#run.rank === 0 ? workerReport(this.#run) : undefined;
@@ -279,7 +261,7 @@ export class Telemetry {
   }
 
   get history(): History {
-    const run = this.#pending.reduce((each, step) => withPoint(each, step, step.ownLoss), this.#run);
+    const run = this.#scalars.provisional().reduce(withPoint, this.#run);
     return historyOf(run, this.#context.config, this.#context.now());
   }
 
@@ -303,6 +285,7 @@ export class Telemetry {
       agreed,
       totalSteps: totalSteps(this.#context.config.training, built.datasetSize, earlier.state),
       step,
+      skippedSteps: earlier.state?.skippedSteps ?? 0,
       lossStep: step,
       spans,
       validations,
@@ -322,8 +305,6 @@ export class Telemetry {
     };
     this.#run = withAdvice(this.#run, this.#context.config.communication);
     if (this.#run.rank === 0) for (const warning of warnings) this.recordWarning(warning);
-    for (const last of validations.slice(-1)) this.#metrics.validated(last);
-    this.#firstStep = step;
     this.#download = undefined;
     this.#preparation = {};
     this.#ready = true;
@@ -376,18 +357,15 @@ export class Telemetry {
 
   microBatchEnded({ done, seconds }: MicroBatchDone): void {
     this.#run = { ...this.#run, microBatch: { done, seconds } };
-    this.#metrics.microBatch();
   }
 
   stepped(step: StepDone): void {
     this.#run = withStep(this.#run, step, this.#context.clock());
     this.#phases.stepEnded();
     if (!this.#run.timeToFirstStep) this.#run = { ...this.#run, timeToFirstStep: this.#phases.timeToFirstStep };
-    this.#metrics.step(step);
-    const { built } = this.#run;
-    if (built?.stepWork) this.#metrics.worked(built.stepWork, throughputOf(this.#run).modelFlopsUtilization);
+    this.#metrics.observeStep(step);
     if (this.#run.trained.steps === stepsUntilTimed) this.#checkGracePeriod(0);
-    this.#pending.push({ ...step, timeMs: this.#context.now().getTime() });
+    this.#scalars.add(step, this.#context.now().getTime());
   }
 
   #checkGracePeriod(writeSeconds: number): void {
@@ -408,22 +386,21 @@ export class Telemetry {
     if (message !== undefined) this.warn({ reason: 'ShortGracePeriod', message });
   }
 
-  #plot(done: StepDone & { timeMs: number }, loss: number | undefined): void {
-    const { step, timeMs, learningRate, gradientNorm, seconds } = done;
-    this.#run = withPoint(this.#run, done, loss);
-    this.#board?.stepped({ ...done, loss });
+  #plot(scalars: StepScalars): void {
+    const { step, timeMs, loss, gradientNorm, learningRate, samplesPerSecond } = scalars;
+    this.#run = withPoint(this.#run, scalars);
+    this.#board?.stepped(scalars);
     const metrics = {
       ...(loss !== undefined && { loss }),
       ...(gradientNorm !== undefined && { gradientNorm }),
       learningRate,
-      samplesPerSecond: this.#context.config.training.globalBatchSize / Math.max(seconds, 1e-9),
+      samplesPerSecond,
     };
     this.#publish({ kind: 'step', step, timeMs, metrics });
   }
 
   recorded(step: RecordedStep): void {
     this.#run = withAdvice(withRecorded(this.#run, step), this.#context.config.communication);
-    if (this.#run.delay !== undefined) this.#metrics.recorded(this.#run.delay);
   }
 
   recordStraggler(straggler: Straggler | undefined): void {
@@ -452,9 +429,18 @@ export class Telemetry {
   }
 
   recordLoss(loss: number, step: number): void {
-    if (this.#pending[0]?.step === step) this.#plot(this.#pending.shift()!, Number.isNaN(loss) ? undefined : loss);
     this.#run = { ...this.#run, loss, lossStep: step };
-    this.#metrics.loss(loss);
+    this.#scalars.setLoss(step, loss);
+  }
+
+  recordGradientNorm(norm: number, step: number): void {
+    this.#run = { ...this.#run, gradientNorm: norm };
+    this.#scalars.setGradientNorm(step, norm);
+  }
+
+  /** @param submissions shared memory in which the compute thread counts the collectives of each bucket */
+  countCollectives(submissions: Uint32Array): void {
+    this.#run = { ...this.#run, submissions };
   }
 
   /** Marks the checkpoint of `step` as overdue if `write` is late or fails. */
@@ -486,7 +472,6 @@ export class Telemetry {
   validated(result: ValidationResult): void {
     this.#run = { ...this.#run, validations: withValidation(this.#run.validations, result) };
     this.#phases.validated();
-    this.#metrics.validated(result);
     this.#board?.validated(result);
     const { step, metrics } = result;
     this.#publish({ kind: 'validation', step, timeMs: this.#context.now().getTime(), metrics });
@@ -502,7 +487,7 @@ export class Telemetry {
     this.#run = { ...this.#run, predictions: { ...this.#run.predictions, confusionMatrix } };
   }
 
-  ended({ state, stoppedEarly, measuredPeakBytes }: Finished, weightsDigest: string): void {
+  ended({ state, stoppedEarly, measuredPeakBytes, deviceMemory }: Finished, weightsDigest: string): void {
     this.#phases.enter('training');
     this.#run = {
       ...this.#run,
@@ -510,6 +495,7 @@ export class Telemetry {
       weightsDigest,
       ...(stoppedEarly !== undefined && { stoppedEarly }),
       measuredPeakBytes: Math.max(this.#run.measuredPeakBytes, measuredPeakBytes),
+      ...(deviceMemory && { deviceMemory }),
     };
   }
 
@@ -528,11 +514,10 @@ export class Telemetry {
       this.#callbacks?.end('finished', times.callbacksFinishedMs),
       this.#mlflow?.end('FINISHED', times.callbacksFinishedMs),
     ]);
-    const bytesByCollective = this.#bytesByCollective();
     const ranksPerPod = this.#context.config.processesPerWorker;
     const podRequestBytes = ranksPerPod * (this.#run.built?.hostBytes ?? 0);
     const host = { peakBytes: 1024 * process.resourceUsage().maxRSS, podRequestBytes, ranksPerPod };
-    const final = finalReport(this.#run, { seconds, bytesByCollective, host });
+    const final = finalReport(this.#run, { seconds, host });
     if (isWritable('.')) await writeReport('.', final);
     return { report: workerReport(this.#run), final };
   }

@@ -6,20 +6,18 @@ import { systemCalls } from '../../io/storage/file-system.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import type { Storage } from '../../io/storage/storage.ts';
 import { faultyDisk } from '../../io/storage/testing/faulty-disk.ts';
-import type { StepDone } from '../../step/messages.ts';
+import type { StepScalars } from '../../step/step-scalars.ts';
 import { Event } from './generated/event.ts';
 import { TensorBoardRun } from './run.ts';
 
-const stepDone = (step: number): StepDone => ({
-  kind: 'step',
+const scalarsOf = (step: number): StepScalars => ({
+  timeMs: 0,
   step,
   loss: 0,
-  ownLoss: 0,
   learningRate: 0.1,
   seconds: 0.5,
-  dataSeconds: 0,
+  samplesPerSecond: 16,
   exposedSeconds: 0.25,
-  measuredPeakBytes: 0,
 });
 
 function eventsIn(file: string): Event[] {
@@ -46,7 +44,6 @@ describe('TensorBoard event files', () => {
     new TensorBoardRun({
       config: {
         job: { uid, namespace: 'team', name: 'net', attempt: 1 },
-        training: { globalBatchSize: 8 } as never,
       },
       steps,
       directory,
@@ -63,11 +60,11 @@ describe('TensorBoard event files', () => {
 
   it('contain every step of a short run, and at most 10,000 of a long one, including the last', async () => {
     const short = open(3);
-    for (const step of [1, 2, 3]) short.stepped(stepDone(step));
+    for (const step of [1, 2, 3]) short.stepped(scalarsOf(step));
     await short.close();
     assert.deepEqual(stepsIn('team/net'), [1, 2, 3]);
     const long = open(25_000, defaultStorage, 'b');
-    for (let step = 1; step <= 25_000; step++) long.stepped(stepDone(step));
+    for (let step = 1; step <= 25_000; step++) long.stepped(scalarsOf(step));
     await long.close();
     const kept = stepsIn('team/net.2');
     assert.deepEqual([kept.length, kept[0], kept[1], kept.at(-1)], [8334, 3, 6, 25_000]);
@@ -102,12 +99,12 @@ describe('TensorBoard event files', () => {
     const run = open(9, small);
     const turn = () => new Promise((resolve) => setTimeout(resolve, 5));
     for (let step = 1; step <= 8; step++) {
-      run.stepped(stepDone(step));
+      run.stepped(scalarsOf(step));
       await turn();
     }
     while (failures.length === 0) await turn();
     capacity = Infinity;
-    run.stepped(stepDone(9));
+    run.stepped(scalarsOf(9));
     await run.close();
     assert.deepEqual(stepsIn('team/net'), [1, 2, 3, 4, 5, 6, 7, 8, 9]);
     assert.equal(failures.length, 1);

@@ -5,11 +5,11 @@ import type { ValidationResult } from '../../checkpoint/history.ts';
 import { isS3, joinLocation } from '../../io/storage/location.ts';
 import type { Storage } from '../../io/storage/storage.ts';
 import { storageError } from '../../io/storage/storage-error.ts';
-import type { StepDone } from '../../step/messages.ts';
+import type { StepScalars } from '../../step/step-scalars.ts';
 import { fileHeader, scalarsEvent } from './record.ts';
 
 export interface TensorBoardOptions {
-  config: Pick<WorkerConfig, 'job' | 'training'>;
+  config: Pick<WorkerConfig, 'job'>;
   directory: string;
   /** Steps completed before this attempt. */
   step: number;
@@ -37,15 +37,14 @@ export class TensorBoardRun {
     this.#training = this.#open('.', options.step + 1);
   }
 
-  stepped({ step, loss, learningRate, gradientNorm, seconds, exposedSeconds }: StepDone): void {
-    const { steps, config } = this.#options;
-    const { globalBatchSize } = config.training;
+  stepped({ step, loss, learningRate, gradientNorm, samplesPerSecond, exposedSeconds }: StepScalars): void {
+    const { steps } = this.#options;
     if (step % Math.ceil(steps / maxPoints) !== 0 && step !== steps) return;
     const values = {
       ...(loss !== undefined && { loss }),
       'training/learning_rate': learningRate,
       ...(gradientNorm !== undefined && { 'training/gradient_norm': gradientNorm }),
-      'training/samples_per_second': globalBatchSize / Math.max(seconds, 1e-9),
+      'training/samples_per_second': samplesPerSecond,
       'training/exposed_communication_seconds': exposedSeconds,
     };
     this.#training.append(scalarsEvent({ step, values }, this.#options.now()));

@@ -67,6 +67,10 @@ export interface NativeClient extends Pick<Diagnostics, 'mark' | 'between' | 'cl
   address(buffer: number): number;
   hasComputeStream(): boolean;
   adoptProbedStream(): void;
+  /** See xla/addon/cuda/stalls.h. `cause` is an index into `stallCauses`. */
+  beginStall(): void;
+  endStall(cause: number): void;
+  stalledMs(cause: number): number;
   memory(): Omit<DeviceMemory, 'free'>;
   pin(memory: Uint8Array): void;
   dispose(): void;
@@ -98,11 +102,10 @@ export interface NativeAllReduce {
     isTimed: boolean,
     isWithinPod: boolean,
   ): { started: number; ended: number } | undefined;
-  join(bucket: number, isTimed: boolean): void;
+  join(bucket: number): void;
   startFromHost(bucket: number, values: Float32Array): void;
   awaitOnHost(bucket: number, sums: Float32Array): void;
   broadcast(memory: Uint8Array): void;
-  takeWaitedMs(): number;
   /** Throws ABORTED, CANCELLED or DEADLINE_EXCEEDED if the all-reduce has failed. */
   check(): void;
   close(): void;

@@ -109,8 +109,8 @@ export class NcclAllReduce implements DeviceAllReduce {
     );
   }
 
-  join(bucket: number, isTimed = false): void {
-    if (this.#membership !== undefined) this.#attempt(() => this.#native.join(bucket, isTimed));
+  join(bucket: number): void {
+    if (this.#membership !== undefined) this.#attempt(() => this.#native.join(bucket));
   }
 
   startFromHost(bucket: number, values: Float32Array): void {
@@ -135,10 +135,6 @@ export class NcclAllReduce implements DeviceAllReduce {
       // Free the broadcast buffer now. The memory plan leaves no room for it once the weights are on the GPU.
       this.#native.allocate(0);
     });
-  }
-
-  waitedSeconds(): number {
-    return this.#attempt(() => this.#native.takeWaitedMs()) / 1000;
   }
 
   check(): void {

@@ -5,6 +5,7 @@ import { elementBytes, type TensorType } from '../../computation.ts';
 import { type DeviceMemory, type MemoryPool, type Transfer } from '../../engine.ts';
 import type { NativeClient } from '../../install/xla/addon-api.ts';
 import type { LoadedPlugin } from '../../install/xla/load.ts';
+import { HostStallTimer, type StallTimer, stallCauses } from '../../stall-timer.ts';
 import type { BufferId, Executable, PjrtClient, XlaOptions } from './client.ts';
 import { attempt } from './errors.ts';
 
@@ -31,6 +32,7 @@ export class AddonClient implements PjrtClient {
   readonly fingerprint: string;
   readonly plugin: LoadedPlugin;
   readonly pool: MemoryPool | undefined;
+  readonly stalls: StallTimer;
   readonly #open: Device['open'];
   #native: NativeClient | undefined;
   #free = { bytes: 0, readMs: -Infinity };
@@ -53,6 +55,7 @@ export class AddonClient implements PjrtClient {
         return this.memory()!.reserved;
       },
     };
+    this.stalls = this.platform === 'cuda' ? this.#gpuStallTimer() : new HostStallTimer(() => this.synchronize());
     if (this.pool === undefined) this.#native = device.open();
     openClients.add(this);
   }
@@ -110,6 +113,10 @@ export class AddonClient implements PjrtClient {
       for (let output = first; output < end; output++) outputs.push(output);
       return outputs;
     });
+  }
+
+  synchronize(): void {
+    attempt('XLA execution', () => this.native.synchronize());
   }
 
   upload(data: ArrayBufferView, { type, shape }: TensorType): BufferId {
@@ -177,6 +184,14 @@ export class AddonClient implements PjrtClient {
   clearMarks(): void {
     if (this.platform === 'cuda') attempt('timing', () => this.native.clearMarks());
     this.#hostMarksMs.length = 0;
+  }
+
+  #gpuStallTimer(): StallTimer {
+    return {
+      begin: () => attempt('timing', () => this.native.beginStall()),
+      end: (cause) => attempt('timing', () => this.native.endStall(stallCauses.indexOf(cause))),
+      totalSeconds: (cause) => attempt('timing', () => this.native.stalledMs(stallCauses.indexOf(cause))) / 1000,
+    };
   }
 
   memory(): DeviceMemory | undefined {

@@ -18,7 +18,7 @@ export interface Executable {
 export type XlaOptions = Readonly<Record<string, boolean | number | string>>;
 
 /** One device of a PJRT plugin. Tensors are dense and row-major. Every call may throw an EngineError. */
-export interface PjrtClient extends Pick<Diagnostics, 'mark' | 'between' | 'clearMarks'> {
+export interface PjrtClient extends Pick<Diagnostics, 'mark' | 'between' | 'clearMarks' | 'stalls'> {
   readonly platform: 'cpu' | 'cuda';
   readonly deviceName: string;
   /** The CUDA compute capability, such as 9.0. It is 0 on the CPU. */
@@ -37,6 +37,8 @@ export interface PjrtClient extends Pick<Diagnostics, 'mark' | 'between' | 'clea
   unload(executable: Executable): void;
   /** Enqueues an execution. The caller must still destroy donated buffers. Errors may surface only in a download. */
   execute(executable: Executable, parameters: readonly BufferId[]): BufferId[];
+  /** Blocks until all enqueued executions have finished. */
+  synchronize(): void;
 
   /** Copies `data` to the device without synchronizing. `data` may be shared memory, and can be reused at once. */
   upload(data: ArrayBufferView, type: TensorType): BufferId;

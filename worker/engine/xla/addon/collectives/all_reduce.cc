@@ -46,16 +46,9 @@ void GpuAllReduce::Start(const Launch& launch) {
   communicator().Start(launch, compute_);
 }
 
-void GpuAllReduce::WaitFor(size_t bucket) {
+void GpuAllReduce::Join(size_t bucket) {
   if (const cuda::Event done = communicator().Finish(bucket))
     cuda::Check(driver_.stream_wait(compute_, done, 0), "waiting for a collective");
-}
-
-void GpuAllReduce::Join(size_t bucket, bool is_timed) {
-  if (!is_timed) return WaitFor(bucket);
-  const cuda::Event before = events_.Record(compute_);
-  WaitFor(bucket);
-  waits_.emplace_back(before, events_.Record(compute_));
 }
 
 char* GpuAllReduce::Pinned(size_t bucket) {
@@ -87,7 +80,7 @@ void GpuAllReduce::Broadcast(std::span<char> memory) {
     const size_t bytes = std::min(buffer.size(), memory.size() - first);
     if (is_root) cuda::Check(driver_.to_device(address, &memory[first], bytes, compute_), what);
     Start({0, Collective::kBroadcast, buffer.data(), bytes, nccl::kUint8});
-    WaitFor(0);
+    Join(0);
     cuda::Check(driver_.stream_synchronize(compute_), what);
     // Check for failure before copying, so that a failed broadcast cannot corrupt `memory`. This rank may still need
     // the state in `memory` to restart.
@@ -95,20 +88,6 @@ void GpuAllReduce::Broadcast(std::span<char> memory) {
     if (!is_root) cuda::Check(driver_.to_host(&memory[first], address, bytes, compute_), what);
   }
   cuda::Check(driver_.stream_synchronize(compute_), what);
-}
-
-double GpuAllReduce::TakeWaited() {
-  double waited_ms = 0;
-  while (!waits_.empty() && events_.IsComplete(waits_.front().second)) {
-    const auto [before, after] = waits_.front();
-    float elapsed_ms = 0;
-    cuda::Check(driver_.event_elapsed(&elapsed_ms, before, after), "reading the elapsed time");
-    waited_ms += elapsed_ms;
-    events_.Release(before);
-    events_.Release(after);
-    waits_.pop_front();
-  }
-  return waited_ms;
 }
 
 }  // namespace hayate

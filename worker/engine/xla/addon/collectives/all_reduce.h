@@ -1,10 +1,8 @@
 // The interface that the compute thread uses to run GPU collectives. Only AwaitOnHost and Broadcast wait for the GPU.
 #pragma once
 
-#include <deque>
 #include <map>
 #include <memory>
-#include <utility>
 
 #include "collectives/arena.h"
 #include "collectives/communicator.h"
@@ -14,7 +12,7 @@ namespace hayate {
 class GpuAllReduce {
  public:
   explicit GpuAllReduce(Client& client)
-      : driver_(cuda::Load()), client_(client), compute_(client.plugin.compute_stream), events_(0) {}
+      : driver_(cuda::Load()), client_(client), compute_(client.plugin.compute_stream) {}
   // Aborts the NCCL communicator and frees the communication buffers.
   ~GpuAllReduce();
 
@@ -27,20 +25,16 @@ class GpuAllReduce {
   // Runs a collective on a range of the gradient buffer, after all work that is already enqueued on the compute stream.
   void Start(const Launch& launch);
   // Makes the compute stream wait until all collectives that were started for `bucket` have completed or failed.
-  void Join(size_t bucket, bool is_timed);
+  void Join(size_t bucket);
   // All-reduces float32 values from the host, independently of the compute stream.
   void StartFromHost(size_t bucket, std::span<const char> values);
   void AwaitOnHost(size_t bucket, std::span<char> sums);
   // Copies rank 0's host `memory` to all ranks. The data passes through the gradient buffers and overwrites them.
   void Broadcast(std::span<char> memory);
-  // Returns how many ms the compute stream has waited in Join, and resets that total. A wait counts only if it has
-  // finished and `is_timed` was true.
-  double TakeWaited();
 
  private:
   const Arena& arena() const;
   char* Pinned(size_t bucket);
-  void WaitFor(size_t bucket);
 
   const cuda::Driver& driver_;
   Client& client_;
@@ -49,9 +43,6 @@ class GpuAllReduce {
   std::unique_ptr<Communicator> communicator_;
   // Maps each bucket passed to StartFromHost to its slot of pinned host memory.
   std::map<size_t, size_t> host_slots_;
-  GpuEvents events_;
-  // The CUDA events that were recorded before and after each Join call with `is_timed`.
-  std::deque<std::pair<cuda::Event, cuda::Event>> waits_;
 };
 
 }  // namespace hayate

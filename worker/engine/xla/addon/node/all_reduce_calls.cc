@@ -63,11 +63,10 @@ void AddAllReduceCalls(const Exports& exports) {
   exports.Add("allocate",
               [](Call call) { return reinterpret_cast<uintptr_t>(AllReduceOf(call).Allocate(call.integer(0))); });
   exports.Add("start", [](Call call) { return StartLaunch(call); });
-  exports.Add("join", [](Call call) { AllReduceOf(call).Join(call.integer(0), call.flag(1)); });
+  exports.Add("join", [](Call call) { AllReduceOf(call).Join(call.integer(0)); });
   exports.Add("startFromHost", [](Call call) { AllReduceOf(call).StartFromHost(call.integer(0), call.span(1)); });
   exports.Add("awaitOnHost", [](Call call) { AllReduceOf(call).AwaitOnHost(call.integer(0), call.span(1)); });
   exports.Add("broadcast", [](Call call) { AllReduceOf(call).Broadcast(call.span(0)); });
-  exports.Add("takeWaitedMs", [](Call call) { return AllReduceOf(call).TakeWaited(); });
   exports.Add("check", [](Call call) { AllReduceOf(call).communicator().ThrowIfFailed(); });
   exports.Add("close", [](Call call) {
     if (call.slot()) call.state().all_reduce.reset();

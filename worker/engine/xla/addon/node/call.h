@@ -11,6 +11,7 @@
 
 #include "collectives/all_reduce.h"
 #include "cuda/clock.h"
+#include "cuda/stalls.h"
 #include "failure.h"
 #include "pjrt/client.h"
 
@@ -22,6 +23,7 @@ struct ClientState {
   Client client;
   // GPU only.
   std::optional<GpuClock> clock;
+  std::optional<GpuStalls> stalls;
   // This member is declared last, so that it is destroyed first. Its collectives must be aborted before the destructor
   // of `client` waits for the GPU.
   std::optional<GpuAllReduce> all_reduce;
@@ -64,6 +66,7 @@ struct Call {
   }
   Client& client() const { return state().client; }
   GpuClock& clock() const { return state().clock.value(); }
+  GpuStalls& stalls() const { return state().stalls.value(); }
 };
 
 // Rethrows the current exception as a JavaScript error whose `code` is the name of a status code.

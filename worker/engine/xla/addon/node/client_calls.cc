@@ -60,10 +60,14 @@ void AddGpuCalls(const Exports& exports) {
   exports.Add("adoptProbedStream", [](Call call) {
     call.client().plugin.compute_stream = TakeProbedStream();
     call.state().clock.emplace(call.client().plugin.compute_stream);
+    call.state().stalls.emplace(call.client().plugin.compute_stream);
   });
   exports.Add("mark", [](Call call) { return call.clock().Mark(); });
   exports.Add("between", [](Call call) { return call.clock().Between(call.integer(0), call.integer(1)); });
   exports.Add("clearMarks", [](Call call) { call.clock().Clear(); });
+  exports.Add("beginStall", [](Call call) { call.stalls().Begin(); });
+  exports.Add("endStall", [](Call call) { call.stalls().End(call.integer(0)); });
+  exports.Add("stalledMs", [](Call call) { return call.stalls().TotalMs(call.integer(0)); });
   exports.Add("resetPeak", [](Call call) { call.client().plugin.ClearMemoryStats(); });
   exports.Add("pin", [](Call call) { call.client().Pin(call.span(0)); });
   exports.Add("memory", [](Call call) {

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { Worker } from 'node:worker_threads';
 import type { Bucket, Phase } from '../../../../communication/types.ts';
-import { DeviceReducer, type DeviceSchedule } from '../../../../step/gradient-reducer.ts';
+import { CollectiveMeter, DeviceReducer, type DeviceSchedule } from '../../../../step/gradient-reducer.ts';
 import { calibrateDevices } from '../../../connect-devices.ts';
 import type { Handle } from '../../../tensor.ts';
 import { openPjrtClient } from '../../pjrt/open.ts';
@@ -40,7 +40,8 @@ const commands = {
   /** The last bucket is the host bucket. */
   prepare(schedule: DeviceSchedule) {
     buckets = schedule.plan.buckets.slice(0, -1);
-    reducer = new DeviceReducer(clock, allReduce, schedule.plan.buckets, schedule);
+    const meter = new CollectiveMeter(client.stalls, schedule.plan.buckets.length);
+    reducer = new DeviceReducer(clock, allReduce, schedule.plan.buckets, schedule, meter);
     const type = buckets[0]?.elementBytes === 2 ? 'bf16' : 'f32';
     // The first buffer moves the gradients away from the start of the arena.
     gradients = allReduce.allocate([
@@ -63,7 +64,7 @@ const commands = {
     allReduce.check();
     for (const { started, ended } of buckets.flatMap(({ id }) => reducer.transferOf(id) ?? []))
       assert.ok(client.between(started, ended) >= 0);
-    assert.ok(allReduce.waitedSeconds() >= 0);
+    assert.ok(client.stalls.totalSeconds('communication') >= 0);
     return { sums, counts };
   },
   /** All-reduces the host bucket while rank 0's compute stream waits for a bucket that no other rank starts. */
