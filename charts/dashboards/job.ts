@@ -304,6 +304,9 @@ function resources() {
         bytes: `max by (rank, kind) (last_over_time(hayate_memory_peak_bytes{${selector}}[$__range]))`,
       },
       transformations: [
+        // Prometheus returns the ranks in no particular order, and as text, in which 10 comes before 2.
+        { id: 'convertFieldType', options: { conversions: [{ targetField: 'rank', destinationType: 'number' }] } },
+        { id: 'sortBy', options: { sort: [{ field: 'rank' }] } },
         { id: 'groupingToMatrix', options: { rowField: 'rank', columnField: 'kind', valueField: 'Value' } },
       ],
       columns: [

@@ -12,6 +12,7 @@ import { type Dashboard, dashboards, interpolate, type Selection } from './expre
 import { type MonitoredCluster, startMonitoredCluster } from './monitored-cluster.ts';
 import { emptyPanels, runQuery } from './panels.ts';
 import { findPrometheus, prometheusMissing } from './prometheus.ts';
+import { grafanaMissing, hasGrafana, loadGrafana, tableOf } from './tables.ts';
 
 const root = path.resolve(import.meta.dirname, '../../..');
 const rules = path.join(root, 'charts/hayate/alerts.yaml');
@@ -103,6 +104,8 @@ describe('dashboards and alerts over a real run @e2e @slow', function () {
   before(async function () {
     const program = findPrometheus('prometheus');
     if (program === undefined) skipTest(this, prometheusMissing);
+    // The operator runs in this process, and would miss scrapes if Grafana's library were loaded later.
+    if (hasGrafana()) loadGrafana();
     const from = Math.floor(Date.now() / 1000);
     directory = await mkdtemp(path.join(tmpdir(), 'hayate-dashboards-'));
     monitored = await startMonitoredCluster(program, directory, [rules]);
@@ -155,6 +158,21 @@ describe('dashboards and alerts over a real run @e2e @slow', function () {
       assert.ok(monitored !== undefined);
       assert.deepEqual(await emptyPanels(monitored.prometheus, dashboard, selection), []);
     });
+
+    for (const panel of dashboard.panels.filter(({ type }) => type === 'table'))
+      it(`give the table "${panel.title}" two rows, and only columns that it names`, async function () {
+        if (!hasGrafana()) skipTest(this, grafanaMissing);
+        const answers = await Promise.all(panel.targets.map(({ expr }) => evaluate(dashboard, expr, true)));
+        const results = answers.map(({ series }) => series);
+        const { columns, rows } = await tableOf(panel, results);
+        // The run has two jobs, each with two ranks.
+        assert.equal(rows.length, 2);
+        const names = Object.values(panel.transformations!.at(-1)!.options['renameByName'] as object);
+        assert.deepEqual(
+          columns,
+          names.filter((column) => columns.includes(column)),
+        );
+      });
 
     it(`populate the variables of ${name}`, async () => {
       for (const variable of templating.list.filter(({ query }) => query.startsWith('label_values('))) {

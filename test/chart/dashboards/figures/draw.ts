@@ -16,7 +16,7 @@ const head = 52;
 const foot = 34;
 const titleHeight = 30;
 
-function content(panelData: Recording['panels'][number], recording: Recording, size: Size): string {
+function content(panelData: Recording['panels'][number], recording: Recording, size: Size): string | Promise<string> {
   const { type } = panelData.panel;
   switch (type) {
     case 'stat':
@@ -32,25 +32,26 @@ function content(panelData: Recording['panels'][number], recording: Recording, s
   }
 }
 
-function svg(recording: Recording): string {
+async function svg(recording: Recording): Promise<string> {
   const { title, variables, panels, from, to } = recording;
   const width = 24 * cell.width + cell.gap;
   const rows = Math.max(...panels.map(({ panel: { gridPos } }) => gridPos.y + gridPos.h));
   const height = head + rows * cell.height + foot;
   const minutes = Math.round((to - from) / 60);
-  const drawn = panels.map((panelData) => {
+  const drawn: string[] = [];
+  for (const panelData of panels) {
     const { panel } = panelData;
     const { x, y, w, h } = panel.gridPos;
     const size = { width: w * cell.width - cell.gap, height: h * cell.height - cell.gap };
-    return [
+    drawn.push(
       `<g transform="translate(${x * cell.width + cell.gap} ${head + y * cell.height})">`,
       `<rect width="${size.width}" height="${size.height}" rx="6" fill="${colors.panel}" stroke="${colors.border}"/>`,
       text(12, 21, panel.title, 13, colors.text, ' font-weight="600"'),
       `<g transform="translate(0 ${titleHeight})">`,
-      content(panelData, recording, { width: size.width, height: size.height - titleHeight }),
+      await content(panelData, recording, { width: size.width, height: size.height - titleHeight }),
       '</g></g>',
-    ].join('\n');
-  });
+    );
+  }
   const note = `Rendered from the dashboard's queries over a ${minutes}-minute run without GPUs. Not a Grafana screenshot.`;
   return [
     `<svg xmlns="http://www.w3.org/2000/svg" width="${width}" height="${height}" viewBox="0 0 ${width} ${height}" font-family="Inter, system-ui, 'Segoe UI', 'DejaVu Sans', sans-serif">`,
@@ -65,11 +66,17 @@ function svg(recording: Recording): string {
 }
 
 const recordings = JSON.parse(readFileSync(process.argv[2] ?? 'run.json', 'utf8')) as Record<string, Recording>;
-const write = (name: string, recording: Recording) =>
-  writeFileSync(path.resolve(import.meta.dirname, `../../../../docs/figures/dashboard-${name}.svg`), svg(recording));
-for (const [name, recording] of Object.entries(recordings)) write(name, recording);
+const write = async (name: string, recording: Recording) =>
+  writeFileSync(
+    path.resolve(import.meta.dirname, `../../../../docs/figures/dashboard-${name}.svg`),
+    await svg(recording),
+  );
+for (const [name, recording] of Object.entries(recordings)) await write(name, recording);
 
 /** README shows this many rows of the job's dashboard. */
 const topRows = 12;
 const job = recordings['job']!;
-write('job-top', { ...job, panels: job.panels.filter(({ panel: { gridPos } }) => gridPos.y + gridPos.h <= topRows) });
+await write('job-top', {
+  ...job,
+  panels: job.panels.filter(({ panel: { gridPos } }) => gridPos.y + gridPos.h <= topRows),
+});
