@@ -1,19 +1,20 @@
-import { existsSync, realpathSync } from 'node:fs';
+import { existsSync, readFileSync, realpathSync } from 'node:fs';
 import { join } from 'node:path';
 import { listOptional, parseOptional, readOptional } from '@hayate/crds/optional-input.ts';
-import { type FinalReport, finalReport, terminationMessage } from '@hayate/crds/worker-config.ts';
+import { type FinalReport, terminationMessage } from '@hayate/crds/worker-config.ts';
 import { lastLines } from '@hayate/local/kubelet/logs/read-log.ts';
 import { runDirectory, workDirectory } from '@hayate/local/kubelet/pod-process.ts';
+import { collectReports, type FinalReports, readFinalReport } from './final-reports.ts';
 
-/** Reads the final reports from a job's working directory, sorted by rank. */
-export function readReports(directory: string, jobUid: string): FinalReport[] {
+/** Reads the final reports from a job's working directory. */
+export function readReports(directory: string, jobUid: string): FinalReports {
   const path = join(workDirectory(runDirectory(directory), jobUid), 'reports');
-  const reports: FinalReport[] = [];
-  for (const file of listOptional(path)) {
-    const report = file.endsWith('.json') ? finalReport.safeParse(jsonOf(join(path, file))) : undefined;
-    if (report?.success) reports.push(withRealModelPath(report.data));
-  }
-  return reports.sort((a, b) => a.rank - b.rank);
+  const files = listOptional(path)
+    .filter((name) => name.endsWith('.json'))
+    .map((name) => join(path, name));
+  const readings = files.map((file) => readFinalReport(file, () => JSON.parse(readFileSync(file, 'utf8'))));
+  const { ranks, unreadable } = collectReports(readings);
+  return { ranks: ranks.map(withRealModelPath), unreadable };
 }
 
 /** The step of a job's last checkpoint, according to the termination messages of its rank 0. */

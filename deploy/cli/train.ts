@@ -164,10 +164,10 @@ async function trainOn(
   const created: TrainingJob[] = [];
   const startedMs = terminal.now();
   const finish = (followed: FollowedJob) => {
-    const ranks = readReports(cluster.directory, followed.job.metadata.uid);
+    const reports = readReports(cluster.directory, followed.job.metadata.uid);
     const met = conditionOf(followed.job.status ?? {}, 'DependenciesMet');
     const sinceMs = met?.status === 'True' ? Date.parse(met.lastTransitionTime) : startedMs;
-    const result = resultOf(followed, (terminal.now() - sinceMs) / 1000, ranks);
+    const result = resultOf(followed, (terminal.now() - sinceMs) / 1000, reports);
     results.push(result);
     output.finished(result, failureTail(result, cluster.directory));
   };

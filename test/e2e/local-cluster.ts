@@ -99,5 +99,5 @@ export const isFinished = (job: TrainingJob) => job.status?.phase === 'Succeeded
 /** Final weights digests, indexed by rank. */
 export function digests(cluster: Cluster, name: string): string[] {
   const work = readlinkSync(path.join(cluster.directory, 'work', 'default', name));
-  return readReports(cluster.directory, path.basename(work)).map((report) => report.weightsDigest);
+  return readReports(cluster.directory, path.basename(work)).ranks.map((report) => report.weightsDigest);
 }

@@ -22,7 +22,7 @@ describe('a job without a volume for its model', () => {
     const rank = { rank: 0, worldSize: 1, steps: 4, seconds: 1, weightsDigest: 'a', model: '/volume/models/mnist' };
     const communication = { bytesByCollective: {}, bucketsByCollective: {} };
     const ranks = [{ ...rank, trained: { steps: 4, seconds: 1, dataSeconds: 0 }, communication, memory: {} }] as never;
-    const text = reportLines({ state: ended.state, seconds: 1, message: '', ranks }).join('\n');
+    const text = reportLines({ state: ended.state, seconds: 1, message: '', unreadable: [], ranks }).join('\n');
     assert.match(text, /model +lost with its pod; set checkpoint\.volumeClaimName/);
     assert.doesNotMatch(text, /\/volume/);
   });

@@ -4,31 +4,31 @@ import type { FinalReport } from '@hayate/crds/worker-config.ts';
 import { formatBytes, formatMetrics, formatPercent, formatRate, formatSeconds, quoted } from '@hayate/worker/format.ts';
 import { reportUrl } from '@hayate/worker/inspect/model.ts';
 import { delayCauseLabels } from '../delay-causes.ts';
+import type { FinalReports } from '../final-reports.ts';
 import { count, memoryRequest, sentencesOf, shellQuote } from '../format.ts';
 import { sharedVolume } from '../run-directory.ts';
 import type { FollowedJob } from './follow.ts';
 import { failureSummary, isFinished, type JobState, lastRootCause, unrecoverableFailure } from './job-state.ts';
 import { networkText } from './view.ts';
 
-/** The result of a job. `seconds` counts from the job's creation. `ranks` holds the final reports in rank order. */
-export interface JobResult {
+/** The result of a job. `seconds` counts from the job's creation. */
+export interface JobResult extends FinalReports {
   state: JobState;
   seconds: number;
   message: string;
-  ranks: FinalReport[];
 }
 
 export function resultOf(
   { job, state, gone, unrunnableDependency }: FollowedJob,
   seconds: number,
-  ranks: FinalReport[],
+  reports: FinalReports,
 ): JobResult {
   const failed = job.status?.conditions?.find((c) => c.type === 'Failed' && c.status === 'True');
   const unrecoverable = unrecoverableFailure(state);
   const stranded = unrunnableDependency && `the job depends on job ${unrunnableDependency}, which failed`;
   const message = gone ? 'the job was deleted' : (failed?.message ?? unrecoverable?.message ?? stranded ?? '');
   const ended = isFinished(state.phase) ? state : { ...state, phase: 'Failed' as const };
-  return { state: ended, seconds, message, ranks };
+  return { state: ended, seconds, message, ...reports };
 }
 
 export function exitStatus(results: readonly JobResult[]): number {
@@ -36,7 +36,7 @@ export function exitStatus(results: readonly JobResult[]): number {
 }
 
 export function reportLines(result: JobResult, shown: (path: string) => string = (path) => path): string[] {
-  const { state, seconds, ranks } = result;
+  const { state, seconds, ranks, unreadable } = result;
   const first = ranks[0];
   if (state.phase !== 'Succeeded') {
     // The job's message may quote the error of the failed worker. Remove that quote, since it was already printed.
@@ -45,7 +45,10 @@ export function reportLines(result: JobResult, shown: (path: string) => string =
     return [`${state.name} failed after ${formatSeconds(seconds)}${message === '' ? '' : `: ${message}`}`];
   }
   if (first === undefined) {
-    return [`${state.name} finished in ${formatSeconds(seconds)}; its workers left no report`];
+    const finished = `${state.name} finished in ${formatSeconds(seconds)}`;
+    return unreadable.length > 0
+      ? [finished, ...unreadableRows(unreadable)]
+      : [`${finished}; its workers left no report`];
   }
   const { sharding = 'None' } = state.report ?? {};
   return [
@@ -58,7 +61,8 @@ export function reportLines(result: JobResult, shown: (path: string) => string =
     ...initialWeightsRows(state, first),
     ...validationRows(state, first),
     ...completionRows(first),
-    row('weights', weightsText(first, ranks)),
+    row('weights', weightsText(first, result)),
+    ...unreadableRows(unreadable),
     ...communicationRows(first, ranks),
     ...memoryRows(first, ranks),
     ...(sharding === 'None' ? [] : [row('sharding', sharding)]),
@@ -67,6 +71,13 @@ export function reportLines(result: JobResult, shown: (path: string) => string =
     ...(first.mlflowRun === undefined ? [] : [row('MLflow', first.mlflowRun)]),
     ...modelRows(state, first, shown),
   ];
+}
+
+/** Shows only the first problem, because all reports of a job tend to have the same one. `--json` lists them all. */
+function unreadableRows([first, ...others]: readonly string[]): string[] {
+  if (first === undefined) return [];
+  const more = others.length === 0 ? [] : [row('', `${count(others.length, 'other report')} cannot be read either`)];
+  return [row('reports', first), ...more];
 }
 
 function accuracyOf({ validation }: FinalReport): number | undefined {
@@ -149,14 +160,15 @@ function engineText({ engine, device, precision }: FinalReport): string {
   return `engine ${engine}${device === 'gpu' ? ' on a GPU' : ''}${matmuls}`;
 }
 
-function weightsText({ worldSize }: FinalReport, ranks: readonly FinalReport[]): string {
+function weightsText({ worldSize }: FinalReport, { ranks, unreadable }: FinalReports): string {
   const digests = new Set(ranks.map((r) => r.weightsDigest));
   const [digest = ''] = digests;
   if (digests.size > 1) {
     return `DIFFER between ranks: ${ranks.map((r) => `rank ${r.rank} ${r.weightsDigest.slice(0, 12)}`).join(', ')}`;
   }
   if (ranks.length < worldSize) {
-    return `${digest.slice(0, 16)}, the same on ${ranks.length} of ${worldSize} ranks; the others left no report`;
+    const others = unreadable.length > 0 ? 'the others left no readable report' : 'the others left no report';
+    return `${digest.slice(0, 16)}, the same on ${ranks.length} of ${worldSize} ranks; ${others}`;
   }
   return ranks.length === 1 ? digest.slice(0, 16) : `${digest.slice(0, 16)}, identical on all ${ranks.length} ranks`;
 }
@@ -358,6 +370,7 @@ export function finishedEvent(result: JobResult): object {
     ...(first?.completions && { completions: first.completions }),
     stoppedEarly: first?.stoppedEarly ?? null,
     ranks: ranks.map((r) => ({ rank: r.rank, weightsDigest: r.weightsDigest })),
+    ...(result.unreadable.length > 0 && { unreadableReports: result.unreadable }),
     communication: {
       network: first?.communication.network ?? null,
       slowdown: first?.communication.limits ? slowdownOf(first.communication.limits) : null,

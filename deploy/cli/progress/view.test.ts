@@ -222,6 +222,7 @@ const result = (more: Partial<JobResult> = {}): JobResult => ({
   seconds: 44.3,
   message: '',
   ranks: [0, 1, 2, 3].map((r) => rank(r)),
+  unreadable: [],
   ...more,
 });
 
@@ -269,6 +270,17 @@ describe('reportLines', () => {
     assert.match(missing, /the same on 1 of 4 ranks; the others left no report/);
     const memory = { predictedPeakBytes: 1024, measuredPeakBytes: 2048, withoutRecyclingBytes: 4096 };
     assert.match(reportLines(result({ ranks: [rank(0, { memory })] })).join('\n'), /2\.00 KiB peak, planned 1\.00 KiB/);
+  });
+
+  it('tells an unreadable report from a missing one', () => {
+    assert.match(reportLines(result({ ranks: [] })).join('\n'), /its workers left no report$/);
+    const unreadable = ['cannot read 1.json: why', 'cannot read 2.json: why', 'cannot read 3.json: why'];
+    for (const ranks of [[], [rank(0)]]) {
+      const printed = reportLines(result({ ranks, unreadable })).join('\n');
+      assert.match(printed, /reports +cannot read 1.json: why\n +2 other reports cannot be read either/);
+      assert.doesNotMatch(printed, /left no report/);
+    }
+    assert.partialDeepStrictEqual(finishedEvent(result({ unreadable })), { unreadableReports: unreadable });
   });
 
   it('shows GPU memory and precision', () => {

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { type TrainingJob, trainingJobSpec } from '@hayate/crds/trainingjob.ts';
+import { ApiError } from '@hayate/operator/kube/errors.ts';
 import { readFinalReports, reportsThroughApi } from './reports.ts';
 
 describe('final reports in pod logs', () => {
@@ -31,11 +32,35 @@ describe('final reports in pod logs', () => {
       spec: { workers: { replicas: 2, processesPerWorker: 2 } },
       status: { attempt: 2 },
     } as TrainingJob;
-    const found = await readFinalReports({ podLog }, job);
+    const { ranks, unreadable } = await readFinalReports({ podLog }, job);
     assert.deepEqual(
-      found.map(({ rank }) => rank),
+      ranks.map(({ rank }) => rank),
       [0, 1, 2, 3],
     );
+    assert.deepEqual(unreadable, []);
+  });
+
+  it('are unreadable if they are invalid, cut off or forbidden, and missing only if their pod is gone', async () => {
+    const logs = [
+      JSON.stringify({ report: reportOf(0) }),
+      JSON.stringify({ report: { ...reportOf(1), seconds: Number.NaN } }),
+      JSON.stringify({ report: reportOf(2) }).slice(0, 50),
+      new ApiError(403, 'Forbidden', 'cannot get resource "pods/log"'),
+      new ApiError(404, 'NotFound', 'no such pod'),
+    ];
+    const podLog = (_namespace: string, pod: string) => {
+      const log = logs[Number(/-w(\d)/.exec(pod)![1])]!;
+      return typeof log === 'string' ? Promise.resolve(log) : Promise.reject(log);
+    };
+    const spec = { workers: { replicas: logs.length, processesPerWorker: 1 } };
+    const { ranks, unreadable } = await readFinalReports({ podLog }, {
+      metadata: { name: 'moons' },
+      spec,
+    } as TrainingJob);
+    assert.deepEqual([ranks.length, unreadable.length], [1, 3]);
+    assert.match(unreadable[0]!, /log of moons-w1-a1: seconds: .*expected number, received null; check that/);
+    assert.match(unreadable[1]!, /log of moons-w2-a1: .*JSON/);
+    assert.match(unreadable[2]!, /log of moons-w3-a1, .*pods\/log/);
   });
 });
 

@@ -1,17 +1,11 @@
 import { withJobDefaults } from '@hayate/crds/job-defaults.ts';
-import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { podAttemptOf } from '@hayate/crds/recovery.ts';
 import { mapDecimals, type Progress, type TrainingJob } from '@hayate/crds/trainingjob.ts';
-import {
-  type FinalReport,
-  finalReport,
-  type ReportedValidation,
-  type WorkerReport,
-  workerReport,
-} from '@hayate/crds/worker-config.ts';
+import { type ReportedValidation, type WorkerReport, workerReport } from '@hayate/crds/worker-config.ts';
 import { portsOf } from '@hayate/crds/worker-ports.ts';
 import type { KubeClient } from '@hayate/operator/kube/client.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
+import { collectReports, type FinalReports, type ReportReading, readFinalReport } from '../final-reports.ts';
 import { numbersOf } from '../progress/job-state.ts';
 import { workerContainer } from '../progress/worker-log.ts';
 
@@ -73,40 +67,44 @@ function inNumbers({ step, metrics }: NonNullable<Progress['validation']>): Repo
   return { step, metrics: numbersOf(metrics) };
 }
 
-/** Reads the final reports of a job, sorted by rank. Skips ranks whose logs are no longer available. */
-export async function readFinalReports(client: LogReader, job: TrainingJob): Promise<FinalReport[]> {
-  const { processesPerWorker } = job.spec.workers;
+/** Reads the final reports of a job from its pods' logs. Skips pods that no longer exist. */
+export async function readFinalReports(client: LogReader, job: TrainingJob): Promise<FinalReports> {
   const replicas = job.status?.elastic?.replicas ?? job.spec.workers.replicas;
-  const found: FinalReport[] = [];
+  const readings: ReportReading[] = [];
   for (let first = 0; first < replicas; first += maxConcurrentRequests) {
     const workers = Array.from({ length: Math.min(maxConcurrentRequests, replicas - first) }, (_, i) => first + i);
-    const logs = await Promise.all(
-      workers.map((worker) => readPodLogTail(client, job, podOf(job, worker), linesWithReport * processesPerWorker)),
-    );
-    found.push(...logs.flatMap((lines) => lines.flatMap(reportInLine).slice(-processesPerWorker)));
+    const ofPods = await Promise.all(workers.map((worker) => reportsInLog(client, job, podOf(job, worker))));
+    readings.push(...ofPods.flat());
   }
-  return found.sort((a, b) => a.rank - b.rank);
+  return collectReports(readings);
 }
+
+async function reportsInLog(client: LogReader, job: TrainingJob, pod: string): Promise<ReportReading[]> {
+  const { processesPerWorker } = job.spec.workers;
+  try {
+    const lines = await fetchLogTail(client, job, pod, linesWithReport * processesPerWorker);
+    const reportLines = lines.filter(hasReport).slice(-processesPerWorker);
+    return reportLines.map((line) => readFinalReport(`a report in the log of ${pod}`, () => JSON.parse(line).report));
+  } catch (error) {
+    if (error instanceof ApiError && error.code === 404) return [];
+    return [{ problem: `cannot read the log of ${pod}, which has its report: ${(error as Error).message}` }];
+  }
+}
+
+/** Goes by the text, so that a line that was cut off counts as an unreadable report. */
+const hasReport = (line: string) => line.includes('"report":{"');
 
 const podOf = ({ metadata, status }: TrainingJob, worker: number) =>
   `${metadata.name}-w${worker}-a${podAttemptOf({ attempt: 1, ...status }, worker)}`;
 
 /** The last lines of a worker's log. Empty if the log is unavailable. */
-export async function readPodLogTail(
-  client: LogReader,
-  job: TrainingJob,
-  pod: string,
-  lines: number,
-): Promise<string[]> {
-  const read = () => client.podLog(job.metadata.namespace, pod, workerContainer(job), lines);
-  // Retry once, because the first request may have used a connection that broke while it was idle.
-  const text = await read()
-    .catch(read)
-    .catch(() => '');
-  return text.split('\n').filter((line) => line !== '');
+export function readPodLogTail(client: LogReader, job: TrainingJob, pod: string, lines: number): Promise<string[]> {
+  return fetchLogTail(client, job, pod, lines).catch(() => []);
 }
 
-function reportInLine(line: string): FinalReport[] {
-  const parsed = finalReport.safeParse((parseOptional(line) as { report?: unknown } | undefined)?.report);
-  return parsed.success ? [parsed.data] : [];
+async function fetchLogTail(client: LogReader, job: TrainingJob, pod: string, lines: number): Promise<string[]> {
+  const read = () => client.podLog(job.metadata.namespace, pod, workerContainer(job), lines);
+  // Retry once, because the first request may have used a connection that broke while it was idle.
+  const text = await read().catch(read);
+  return text.split('\n').filter((line) => line !== '');
 }
