@@ -2,14 +2,17 @@ import assert from 'node:assert/strict';
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { json } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { PortAllocator } from '@hayate/local/kubelet/port-allocator.ts';
 import { cacheRoot } from '../../worker/engine/install/cache.ts';
 import { fixture } from '../../worker/models/hugging-face/testing/fine-tune.ts';
 import { MlflowRun } from '../../worker/rank/telemetry/mlflow.ts';
-import { complete } from './outcomes.ts';
+import { complete, exitsOf } from './outcomes.ts';
 import { patience, range, WorkerRig } from './worker-group.ts';
 
 const root = path.resolve(import.meta.dirname, '../..');
@@ -34,6 +37,35 @@ function mlflowPython(): string {
   execFileSync(path.join(venv, 'bin/pip'), ['install', '--quiet', 'mlflow[auth]==3.19.0']);
   return path.join(venv, 'bin/python');
 }
+
+describe('A job that logs to MLflow @e2e', () => {
+  it('warns only while the server is down, and is FAILED once it has lost a rank', async () => {
+    let isDown = true;
+    let runStatus: string | undefined;
+    await using server = createServer((request, response) => {
+      void json(request).then((body) => {
+        if (!isDown) runStatus = (body as { status?: string }).status ?? runStatus;
+        response.statusCode = isDown ? 503 : 200;
+        response.end(JSON.stringify({ run: { info: { run_id: 'r1', experiment_id: '0' } } }));
+      });
+    });
+    await once(server.listen(0, '127.0.0.1'), 'listening');
+    const env = { MLFLOW_TRACKING_URI: `http://127.0.0.1:${(server.address() as AddressInfo).port}` };
+    const rig = new WorkerRig();
+    await using _ = { [Symbol.asyncDispose]: () => rig.close() };
+    const [rank0, rank1] = rig.start({ ...patience, worldSize: 2, steps: 1e6, parameters: { batchMs: 200 }, env });
+    const status = async () => JSON.parse((await rank0!.get('/status')).text);
+
+    await rank0!.waitForOutput(/cannot log to MLflow/);
+    assert.partialDeepStrictEqual(await status(), { warnings: [{ reason: 'MlflowFailed' }] });
+    isDown = false;
+    await rank0!.waitForOutput(/MLflow works again/);
+    assert.deepEqual([(await status()).warnings, runStatus], [[], 'RUNNING']);
+    rank1!.signal('SIGKILL');
+    await rank0!.ended;
+    assert.equal(runStatus, 'FAILED');
+  });
+});
 
 describe('A real MLflow server with authentication @long', function () {
   this.timeout(1_200_000);
@@ -139,7 +171,7 @@ describe('A real MLflow server with authentication @long', function () {
   it('takes a backlog, NaN, odd names and many parameters, and continues a run after a restart', async () => {
     const parameters = Object.fromEntries(range(150).map((at) => [`a (${at})/..`, 'é'.repeat(at ? 1 : 9000)]));
     for (const steps of [[0], range(1200).slice(1)]) {
-      const problems: string[] = [];
+      const problems: unknown[] = [];
       const run = new MlflowRun({
         config: { job: { name: 'job', namespace: 'default' }, training: { parameters } } as never,
         firstJobUid: 'uid',
@@ -159,6 +191,30 @@ describe('A real MLflow server with authentication @long', function () {
       (await history(run, 'eval_f_x_')).map(({ value }) => value),
       ['NaN', ...range(1200).slice(1)],
     );
+  });
+
+  it('has one run that is FAILED after a rank has died, KILLED after a drain, and then FINISHED', async () => {
+    const rig = new WorkerRig();
+    await using _ = { [Symbol.asyncDispose]: () => rig.close() };
+    const job = { ...patience, worldSize: 2, env: { ...env, MLFLOW_EXPERIMENT_NAME: 'failures' } };
+    const status = async () => (await onlyRunOf('failures')).info.status;
+    const ends = [
+      ['SIGKILL', 'FAILED'],
+      ['SIGTERM', 'KILLED'],
+    ] as const;
+    for (const [at, [signal, expected]] of ends.entries()) {
+      const [rank0, rank1] = rig.start({ ...job, attempt: at + 1, parameters: { batchMs: 3000 } });
+      // Rank 0 waits only briefly for the server when it fails, so let it open the run first.
+      await rank0!.waitForOutput(/from step \d+ to/);
+      while (!/mlflowRun/.test((await rank0!.get('/status')).text)) await sleep(200);
+      await sleep(5000);
+      assert.equal(await status(), 'RUNNING');
+      rank1!.signal(signal);
+      await exitsOf([rank0!, rank1!]);
+      assert.equal(await status(), expected);
+    }
+    await complete(rig, { ...job, attempt: 3 });
+    assert.equal(await status(), 'FINISHED');
   });
 
   it('refuses a wrong password, which the job survives with a warning that does not show it', async () => {

@@ -61,6 +61,7 @@ export class AttemptRunner {
       const unwind = new AsyncDisposableStack();
       const attempt = { telemetry: this.#telemetry, retained, open: resources, unwind };
       const termination = await work(this.#context, attempt, build).catch(terminationOf);
+      this.#telemetry.attemptEnded(termination);
       const isInvited = retained.announcements.latest.attempt > this.current;
       // A tfjs-node rank cannot rejoin: rejoining starts a new compute thread, but tfjs-node's addon works only on the
       // first thread that loaded it.

@@ -18,7 +18,7 @@ describe('MlflowRun', function () {
   let server: Server;
   let uri: string;
   let calls: Call[];
-  let problems: string[];
+  let problems: (string | undefined)[];
   let fault: 'hangs' | 'resets' | number | undefined;
 
   beforeEach(async () => {
@@ -78,7 +78,7 @@ describe('MlflowRun', function () {
     [401, /status 401 \(check MLFLOW_TRACKING_TOKEN/],
     [503, /status 503 \(no access for Bearer \*\*\*\)/],
   ] as const)
-    it(`warns once if the server fails with ${kind}, and then sends every step`, async () => {
+    it(`warns once if the server fails with ${kind}, and then sends every step and withdraws the warning`, async () => {
       const { run, step } = open({ MLFLOW_TRACKING_TOKEN: 'PLANTED-TOKEN' });
       while (calls.length < 4) await sleep(1);
       fault = kind;
@@ -87,7 +87,7 @@ describe('MlflowRun', function () {
       await sleep(20);
       fault = undefined;
       await run.end('KILLED', 30_000);
-      assert.equal(problems.length, 1);
+      assert.deepEqual(problems.slice(1), [undefined]);
       assert.match(problems[0]!, message);
       assert.doesNotMatch(problems[0]!, /PLANTED/);
       const metrics = calls.flatMap(({ body }) => body.metrics ?? []);
@@ -98,13 +98,23 @@ describe('MlflowRun', function () {
       assert.deepEqual([calls.at(-1)!.body.status, calls.at(-1)!.authorization], ['KILLED', 'Bearer PLANTED-TOKEN']);
     });
 
+  it('keeps a warning after an outage that was too long to keep every step', async () => {
+    fault = 503;
+    const { run, step } = open();
+    while (problems.length === 0) await sleep(1);
+    for (let at = 0; at < 200_007; at++) step(at);
+    fault = undefined;
+    await run.end('FINISHED', 50_000);
+    assert.match(problems.at(-1)!, /works again, but lacks the metrics of 7 steps/);
+  });
+
   it('warns of a server that does not answer, during training or at its end', async () => {
     fault = 'hangs';
     const impatient = open({}, {}, 10).run;
     while (problems.length === 0) await sleep(1);
     await impatient.end('FINISHED', 3_600_000);
     await open({}, {}, 3_600_000).run.end('FINISHED', 10);
-    assert.equal(problems.filter((problem) => problem.includes('did not answer in time')).length, 2);
+    assert.equal(problems.filter((problem) => problem?.includes('did not answer in time')).length, 2);
   });
 
   it('warns of a URI that names no server', async () => {

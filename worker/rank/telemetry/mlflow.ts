@@ -4,10 +4,12 @@ import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { Redactor } from '@hayate/crds/redact.ts';
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
+import type { Termination } from '../../errors/termination.ts';
 import { basicAuthorization, type Headers, httpCall, nameOf, readAtMost } from '../../io/http.ts';
 import type { MetricsReport } from '../../program/callbacks.ts';
 
 type Env = Readonly<Record<string, string | undefined>>;
+type FinalStatus = 'FINISHED' | 'FAILED' | 'KILLED';
 
 export interface MlflowOptions {
   config: Pick<WorkerConfig, 'job' | 'training'>;
@@ -18,8 +20,8 @@ export interface MlflowOptions {
   now: () => Date;
   /** Called with the URL of the run's page. */
   onOpened: (url: string) => void;
-  /** Called with a message for the user, once for each outage. */
-  onProblem: (message: string) => void;
+  /** Called with a message for the user when an outage begins, and with undefined when the server has all metrics. */
+  onProblem: (message: string | undefined) => void;
   times?: typeof defaultTimes;
 }
 
@@ -60,6 +62,15 @@ class RefusedError extends Error {
 }
 
 /**
+ * The status of the run after an attempt that did not finish. Only the operator knows whether the job will restart, so
+ * every failure makes the run `FAILED`, and the next attempt makes it `RUNNING` again.
+ */
+export function statusAfter({ class: cause, reason, rootClass }: Termination): FinalStatus {
+  const wasStopped = cause === 'terminated' || rootClass === 'terminated' || reason === 'PeerTerminated';
+  return wasStopped ? 'KILLED' : 'FAILED';
+}
+
+/**
  * Logs a job's parameters and metrics to an MLflow tracking server in the background. While the server is unavailable,
  * the metrics wait in memory. No method throws, and only `end` waits.
  * Source: https://mlflow.org/docs/latest/api_reference/rest-api.html
@@ -73,8 +84,9 @@ export class MlflowRun {
   readonly #cancelled = new AbortController();
   readonly #logging: Promise<void>;
   #runId: string | undefined;
-  #finalStatus: 'FINISHED' | 'KILLED' | undefined;
+  #finalStatus: FinalStatus | undefined;
   #isFailing = false;
+  #droppedSteps = 0;
 
   constructor(options: MlflowOptions) {
     this.#options = options;
@@ -84,7 +96,10 @@ export class MlflowRun {
 
   report({ kind, step, timeMs: timestamp, metrics }: MetricsReport): void {
     // The limit applies only to steps, so that no validation is lost.
-    if (kind === 'step' && this.#waiting.length >= maxWaitingMetrics) return;
+    if (kind === 'step' && this.#waiting.length >= maxWaitingMetrics) {
+      this.#droppedSteps++;
+      return;
+    }
     for (const [name, value] of Object.entries(metrics)) {
       const key = keyOf(kind === 'validation' ? `eval_${name}` : (stepMetricNames[name] ?? name));
       // JSON has no NaN or Infinity, so MLflow takes them as strings.
@@ -93,7 +108,7 @@ export class MlflowRun {
   }
 
   /** Sends the waiting metrics and ends the run. Only the `status` of the first call is used. */
-  async end(status: 'FINISHED' | 'KILLED', timeoutMs: number): Promise<void> {
+  async end(status: FinalStatus, timeoutMs: number): Promise<void> {
     this.#finalStatus ??= status;
     this.#ending.abort();
     const timer = setTimeout(() => this.#cancelled.abort(), timeoutMs);
@@ -107,6 +122,7 @@ export class MlflowRun {
       isLast = this.#finalStatus !== undefined;
       try {
         await this.#upload(this.#finalStatus);
+        if (this.#isFailing) this.#recovered();
         this.#isFailing = false;
       } catch (error) {
         if (!this.#isFailing) this.#warn(error as Error);
@@ -187,6 +203,13 @@ export class MlflowRun {
     } catch (error) {
       throw signal.aborted ? new Error('it did not answer in time') : error;
     }
+  }
+
+  /** Withdraws the warning, unless the outage was so long that steps were dropped. */
+  #recovered(): void {
+    const dropped = this.#droppedSteps;
+    const message = `MLflow works again, but lacks the metrics of ${dropped} steps; TensorBoard's files have all metrics`;
+    this.#options.onProblem(dropped > 0 ? message : undefined);
   }
 
   #warn({ message }: Error): void {

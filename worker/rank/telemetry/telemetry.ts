@@ -51,7 +51,7 @@ import { TensorBoardRun } from '../tensorboard/run.ts';
 import { CompilationTracker, progressIntervalMs } from './compilation.ts';
 import { serveTelemetry } from './http.ts';
 import { createMetrics, type Metrics } from './metrics.ts';
-import { MlflowRun } from './mlflow.ts';
+import { MlflowRun, statusAfter } from './mlflow.ts';
 import { PhaseTracker } from './phases.ts';
 import {
   beginRun,
@@ -104,6 +104,7 @@ export class Telemetry {
   #board: TensorBoardRun | undefined;
   #callbacks: CallbackRunner | undefined;
   #mlflow: MlflowRun | undefined;
+  #termination: Termination | undefined;
 
   /** @param startMs when the attempt began, according to `context.clock` */
   constructor(context: Context, startMs = context.clock()) {
@@ -140,12 +141,17 @@ export class Telemetry {
     };
   }
 
+  /** Records why the attempt has ended, for {@link close}. `termination` is undefined if training has finished. */
+  attemptEnded(termination: Termination | undefined): void {
+    this.#termination = termination;
+  }
+
   async close(): Promise<void> {
     this.#scalars.flush();
     await Promise.all([
       this.#board?.close(),
       this.#callbacks?.end('interrupted', times.callbacksInterruptedMs),
-      this.#mlflow?.end('KILLED', times.mlflowInterruptedMs),
+      this.#mlflow?.end(this.#termination ? statusAfter(this.#termination) : 'KILLED', times.mlflowInterruptedMs),
     ]);
   }
 
@@ -332,7 +338,12 @@ export class Telemetry {
     const onOpened = (mlflowRun: string) => {
       this.#run = { ...this.#run, mlflowRun };
     };
-    const onProblem = (message: string) => this.warn({ reason: 'MlflowFailed', message });
+    const onProblem = (message: string | undefined) => {
+      const { warnings = [] } = this.#run;
+      this.#run = { ...this.#run, warnings: warnings.filter(({ reason }) => reason !== 'MlflowFailed') };
+      if (message === undefined) this.#context.log.info('MLflow works again, and has all metrics');
+      else this.warn({ reason: 'MlflowFailed', message });
+    };
     return new MlflowRun({ config, firstJobUid, env: process.env, now, onOpened, onProblem });
   }
 
