@@ -4,6 +4,8 @@ import { computeSecondsOf } from '../communication/schedule/predict-step.ts';
 import { gpuModelOf } from '../engine/gpu-models.ts';
 import { captureTraining } from '../graph/capture.ts';
 import type { Graph } from '../graph/graph.ts';
+import type { TrainingProgram } from '../program/define.ts';
+import { causalAttention } from '../program/layers.ts';
 import { loadBuiltin, loadProgram } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';
 import { plain } from '../step/testing/small-programs.ts';
@@ -23,6 +25,29 @@ describe('stepWork', () => {
       assert.deepEqual(stepWork(graph, undefined, 'float32'), { tokens: 128, modelFlops: 128 * perToken });
     });
   }
+
+  it('counts only the keys in a sliding window', async () => {
+    const [length, headSize, window] = [32, 8, 4];
+    const flopsWith = async (slidingWindow?: number) => {
+      const program: TrainingProgram = {
+        model: (tf) => {
+          const input = tf.input({ shape: [length, 1, headSize] });
+          const projected = tf.layers.dense({ units: headSize }).apply(input) as typeof input;
+          const attention = causalAttention(slidingWindow === undefined ? {} : { slidingWindow });
+          return tf.model({
+            inputs: input,
+            outputs: attention.apply([projected, projected, projected]) as typeof input,
+          });
+        },
+        loss: 'meanSquaredError',
+        optimizer: () => ({ kind: 'sgd', learningRate: 0.1 }),
+        data: () => [{ x: new Float32Array(length * headSize), y: new Float32Array(length * headSize) }],
+      };
+      const { graph } = await captureTraining({ program, parameters: {}, batchSize: 1, seed: 1, fusedAttention: true });
+      return stepWork(graph, undefined, 'float32').modelFlops;
+    };
+    assert.equal((await flopsWith()) - (await flopsWith(window)), 12 * length * headSize * (length - window));
+  });
 
   it('counts convolutions, and no tokens in images', async () => {
     const { graph } = await captureTraining({ program: plain, parameters: {}, batchSize: 5, seed: 1 });

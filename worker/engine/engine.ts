@@ -218,7 +218,7 @@ export interface DeviceAllReduce {
    * @returns the start and end timing marks if `isTimed` is true. They can be read after {@link join}.
    */
   start(collective: DeviceCollective, tensor: Handle, isTimed?: boolean): TimedTransfer | undefined;
-  /** Makes later GPU executions wait for the bucket's collectives. Blocks neither the host nor device-to-host copies. */
+  /** Makes later GPU executions wait for the bucket's collectives. Blocks neither the host nor its downloads. */
   join(bucket: number): void;
   /** Starts an all-reduce of up to 1,024 values from host memory. It does not wait for the compute stream. */
   startFromHost(bucket: number, values: Float32Array): void;

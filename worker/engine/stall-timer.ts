@@ -9,7 +9,7 @@ export type StallCause = (typeof stallCauses)[number];
 export interface StallTimer {
   /** Call before a wait. The stall begins once the device has finished all work that is enqueued now. */
   begin(): void;
-  /** Call after the wait. If the wait was enqueued on the device, the stall ends when the device has passed the wait. */
+  /** Call after the wait. If the wait was enqueued on the device, the stall ends when the device continues. */
   end(cause: StallCause): void;
   /** Returns the total seconds of the stalls with this cause that have ended. Never waits for the device. */
   totalSeconds(cause: StallCause): number;

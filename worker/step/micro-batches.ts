@@ -70,7 +70,7 @@ export class MicroBatchSource {
     this.#aheadStep = request.state.step;
   }
 
-  /** If the loss needs counts, call before the first pass of each step. Waits until all ranks have counted the batch. */
+  /** If the loss needs counts, call before each step. Waits until all ranks have counted the step's batch. */
   async beginStep(plan: CountPlan): Promise<void> {
     const isFirstStep = this.#ahead === undefined;
     if (isFirstStep) for (const index of this.#masks.keys()) await this.#countAhead(plan, index);
@@ -120,7 +120,7 @@ export class MicroBatchSource {
     }
   }
 
-  /** Counts a micro-batch of the next step, if a step remains. After the last one, starts the all-reduce of the counts. */
+  /** Counts a micro-batch of the next step, if a step remains. After the last one, starts the counts' all-reduce. */
   async #countAhead(plan: CountPlan, index: number): Promise<void> {
     const { reducer, steps } = this.#request;
     if (index === 0) {

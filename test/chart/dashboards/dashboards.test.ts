@@ -50,7 +50,7 @@ describe('dashboards', () => {
 });
 
 describe('dashboard queries @e2e', () => {
-  it('separate data wait from compute, and count only idle GPUs as held', async function () {
+  it('separate data wait from compute and the network from the links in a pod, and count only idle GPUs as held', async function () {
     const promtool = findPrometheus('promtool');
     if (promtool === undefined) skipTest(this, prometheusMissing);
     const [slow, waiting] = ['slow', 'waiting'].map((name) => `namespace="n",job_name="${name}"`);
@@ -59,6 +59,9 @@ describe('dashboard queries @e2e', () => {
       [`hayate_step_seconds_sum{${slow}}`]: '0+60x10',
       [`hayate_data_wait_seconds_sum{${slow}}`]: '0+45x10',
       [`hayate_exposed_communication_seconds_sum{${slow}}`]: '0+7.5x10',
+      [`hayate_communication_bytes_total{${slow},instance="a",link="network",content="weights"}`]: '0+1500x10',
+      [`hayate_communication_bytes_total{${slow},instance="a",link="pod",content="weights"}`]: '0+60000x10',
+      [`hayate_network_bandwidth_bytes_per_second{${slow},instance="a"}`]: '100x10',
       [`hayate_job_gpus{${slow}}`]: '8x10',
       [`hayate_job_phase{${slow},phase="Running"}`]: '1x10',
       [`hayate_job_state_seconds{${slow},state="Training"}`]: '900+60x10',
@@ -80,6 +83,7 @@ describe('dashboard queries @e2e', () => {
       input_series: Object.entries(series).map(([name, values]) => ({ series: name, values })),
       promql_expr_test: [
         ...expect('job', 'Step time', [0.125, 0.75, 0.125]),
+        ...expect('job', 'Network utilization', [0.25], '{content="weights"}'),
         ...expect('fleet', 'Goodput', [0.5]),
         ...expect('fleet', 'GPUs held while not training', [3], '{namespace="n"}'),
       ],
@@ -193,6 +197,13 @@ describe('dashboards and alerts over a real run @e2e @slow', function () {
       }
     });
   }
+
+  it('answer each query of the monitoring guide', async () => {
+    const guide = readFileSync(path.join(root, 'docs/guides/monitoring.md'), 'utf8');
+    const queries = [...guide.matchAll(/```promql\n(.*?)```/gs)].map(([, text]) => text!.replaceAll('chat', 'unlucky'));
+    assert.ok(queries.length > 0);
+    for (const text of queries) assert.notDeepEqual(await query(text), [], text);
+  });
 
   it('see only documented metrics', async () => {
     const series = await query('count by (__name__) ({__name__=~"hayate_.+"})');

@@ -116,6 +116,19 @@ describe('a recorded step', () => {
     isNear(causes.other, onTime.other);
   });
 
+  it("attributes a wait for the other ranks' token counts to `straggler`, and not to the lower bound", () => {
+    const { timeline, step } = recordingOf([
+      { forwardSeconds: 0.01, backwardSeconds: 0.02, gradientBytes: 400_000, elements: 100_000 },
+    ]);
+    const onTime = delayBreakdown(timeline, step);
+    const [backward, ...next] = step.intervals as [Interval, ...Interval[]];
+    const counts: Interval = { kind: 'wait', layer: 0, startMs: backward.endMs, endMs: backward.endMs + 300 };
+    const later = next.map((one) => ({ ...one, startMs: one.startMs + 300, endMs: one.endMs + 300 }));
+    const late = delayBreakdown(timeline, { ...step, intervals: [backward, counts, ...later] });
+    isNear(late.lowerBoundSeconds, onTime.lowerBoundSeconds);
+    isNear(late.causes.straggler, onTime.causes.straggler + 0.3);
+  });
+
   it('attributes unusually slow sends to `other`', () => {
     const { timeline, step } = recordingOf([
       { forwardSeconds: 0.01, backwardSeconds: 0.02, gradientBytes: 400_000, elements: 100_000 },

@@ -50,7 +50,7 @@ export const timeline = z.object({
   rank: z.int().min(0),
   worldSize: z.int().min(2),
   ranksPerHost: z.int().min(1),
-  /** Set if a step has several passes. A recording then covers only the last backward pass and the next forward pass. */
+  /** Set if a step has several passes. A recording then covers the last backward pass and the next forward pass. */
   microBatches: z.int().min(2).optional(),
   order: z.enum(['Priority', 'FIFO']) satisfies z.ZodType<AllReducePlan['order']>,
   chunkBytes: z.number(),

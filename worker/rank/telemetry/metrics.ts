@@ -160,7 +160,7 @@ function workMetrics(run: () => Run): Metric[] {
     ),
     unlabeled(
       'hayate_model_flops_total',
-      'FLOPs of the matmuls, convolutions and attention for the samples of hayate_samples_total, without recomputation. A sliding window reduces the count. A causal mask and the boundaries of packed documents do not.',
+      'FLOPs of the matmuls, convolutions and attention for the samples of hayate_samples_total, without recomputation. With XLA, a sliding window reduces the count. A causal mask and the boundaries of packed documents do not.',
       () => workDoneBy(run()).modelFlops,
     ),
     unlabeled(
