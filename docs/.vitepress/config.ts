@@ -48,6 +48,7 @@ export default defineConfig({
       {
         text: 'Training guides',
         items: pages(
+          'guides/hugging-face',
           'guides/programs',
           'guides/!(install|scheduling|company-networks|images|monitoring|security|runbook)',
         ),

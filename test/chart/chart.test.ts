@@ -48,6 +48,14 @@ describeChart('the chart', () => {
     assert.ok(!names(none).includes('CustomResourceDefinition trainingjobs.hayate.dev'));
   });
 
+  it('leaves only the CRD after the commands with which the guide uninstalls install.yaml', () => {
+    const isDeleted = ({ kind, metadata }: Rendered) =>
+      metadata.namespace === 'here' ||
+      (/^ClusterRole(Binding)?$/.test(kind) && metadata.labels['app.kubernetes.io/instance'] === 'hayate');
+    const remaining = render({}, ['--no-hooks']).filter((object) => !isDeleted(object));
+    assert.deepEqual(names(remaining), ['CustomResourceDefinition trainingjobs.hayate.dev']);
+  });
+
   it('passes only valid flags to the operator', () => {
     for (const scope of ['cluster', 'namespace']) {
       const { args } = operatorOf(render({ scope }));

@@ -7,7 +7,7 @@ import {
   type Stage,
 } from './random-case.ts';
 
-/** A reason of docs/guides/hugging-face.md for which Hayate may refuse a job. */
+/** A reason of docs/reference/models.md for which Hayate may refuse a job. */
 interface Reason {
   name: string;
   message: RegExp;

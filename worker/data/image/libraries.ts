@@ -1,4 +1,7 @@
-// Loads the native addons sharp and @napi-rs/image on first use. docs/design/data-and-models.md says why both are used.
+/**
+ * Loads two native image libraries on first use. @napi-rs/image decodes ordinary JPEG and PNG files on the calling
+ * thread, and sharp decodes all other files. sharp alone is too slow: it stayed below 600 images/s on 16 cores.
+ */
 import { createRequire } from 'node:module';
 import type * as ImageRs from '@napi-rs/image';
 import type Sharp from 'sharp';

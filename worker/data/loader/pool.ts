@@ -31,7 +31,11 @@ const intervalMs = 400;
  */
 const threadOverheadBytes = 192 << 20;
 
-/** Loads chunks (parts of a batch) of indexed datasets. Starts loader threads if the calling thread is too slow. */
+/**
+ * Loads chunks (parts of a batch) of indexed datasets. Starts loader threads only if the calling thread is too slow,
+ * because each thread costs time and memory: a closure cannot be sent to a thread, so the thread must call the
+ * program's `data` function again.
+ */
 export class LoaderPool {
   readonly cores: number;
   readonly #scope: DataScope;

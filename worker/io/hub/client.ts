@@ -48,6 +48,8 @@ const kinds = {
 /**
  * Reads one model or dataset through the Hugging Face Hub's HTTP API. Uses huggingface_hub's environment variables.
  * Throws DataUnavailableError if a retry may help or `HF_HUB_OFFLINE` is set, and otherwise ProgramError.
+ *
+ * `@huggingface/hub` is not used, because it needs a POST endpoint that a read-only mirror may not serve.
  */
 export class HubClient {
   readonly #kind: keyof typeof kinds;

@@ -92,11 +92,11 @@ export function parseConfig(name: string, json: Json): ParsedConfig {
 }
 
 function unsupportedType(json: Json, type: unknown): string {
-  const guide = 'docs/guides/hugging-face.md';
-  const problem = `model_type ${JSON.stringify(type)} is not supported; choose a model from ${guide}#supported-models`;
+  const list = 'docs/reference/models.md#supported-models';
+  const problem = `model_type ${JSON.stringify(type)} is not supported; choose a model from ${list}`;
   // defineArchitecture can add only text models, so do not suggest it for a multimodal model.
   if ('vision_config' in json && type === json['model_type']) return problem;
-  return `${problem}, or add the type with defineArchitecture (${guide}#add-an-architecture)`;
+  return `${problem}, or add the type with defineArchitecture (docs/guides/architectures.md)`;
 }
 
 /** Matches an unquoted `Infinity`, but not the same word in a string. transformers 4 writes this invalid JSON. */

@@ -43,12 +43,12 @@ describe('fromPretrained', function () {
     use_sliding_window: null,
   };
   const refused: [string, Json, BuildOptions, RegExp][] = [
-    ['llama', { model_type: 'olmo2' }, {}, /"olmo2" is not supported; .*hugging-face.md#supported-models, or add/],
+    ['llama', { model_type: 'olmo2' }, {}, /"olmo2" is not supported; .*models.md#supported-models, or add/],
     [
       'llama',
       { model_type: 'olmoe', num_experts: 8 },
       {},
-      /"olmoe" is not supported; .* defineArchitecture \(docs\/guides\/hugging-face.md#add-an-architecture\)$/,
+      /"olmoe" is not supported; .* defineArchitecture \(docs\/guides\/architectures.md\)$/,
     ],
     [
       'qwen3_5',

@@ -56,13 +56,14 @@ matrix.push(
   ['gemma3-vision, with a saved table', { ...tied, ...saved }],
 );
 
-describe('the guide to Hugging Face models', () => {
-  const guide = readFileSync(join(import.meta.dirname, '../../../../docs/guides/hugging-face.md'), 'utf8');
+describe('the docs of Hugging Face models', () => {
+  const readPage = (file: string) => readFileSync(join(import.meta.dirname, '../../../../docs', file), 'utf8');
+  const page = readPage('reference/models.md');
 
-  const table = guide.slice(guide.indexOf('## Supported models'), guide.indexOf('## Fine-tune with a manifest'));
+  const table = page.slice(page.indexOf('## Supported models'), page.indexOf('## Notes on single models'));
   const rows = Array.from(table.matchAll(/^\| (\w[^|]*?) +\| `(\w+)`/gm), ([, family, type]) => ({ family, type }));
 
-  it('lists the type of every supported model once, and no other @integration', () => {
+  it('list the type of every supported model once, and no other @integration', () => {
     // A multimodal type stands for the type of its text model.
     const wrapped = new Set(multimodalModels.values().map(({ textType }) => textType));
     const listed = rows.map(({ type }) => type!);
@@ -70,7 +71,7 @@ describe('the guide to Hugging Face models', () => {
     assert.deepEqual(listed.toSorted(), [...own, ...multimodalModels.keys()].map(String).sort());
   });
 
-  it('has the families of language models that README names', () => {
+  it('have the families of language models that README names', () => {
     const readme = readFileSync(join(import.meta.dirname, '../../../../README.md'), 'utf8');
     const named = /\[([^\]]+)\]\(\S+#supported-models\)/.exec(readme)![1]!.split(/,\s+|\s+or\s+/);
     const isLanguageModel = (type: string) =>
@@ -79,14 +80,15 @@ describe('the guide to Hugging Face models', () => {
     assert.deepEqual(new Set(named.map((name) => name.replace(/\s+/, ' '))), new Set(families));
   });
 
-  it('shows the tested SmolLM3, in under 40 lines', () => {
+  it('show the tested SmolLM3, in under 40 lines', () => {
     const example = readFileSync(smolLm3, 'utf8');
-    assert.ok(guide.includes(example));
+    assert.ok(readPage('guides/architectures.md').includes(example));
     assert.ok(example.split('\n').length < 40);
   });
 
-  it("has no code with PEFT's merge, which ruins an adapter of a tied head", () => {
-    assert.doesNotMatch(guide, /\.merge_and_unload\(/);
+  it("have no code with PEFT's merge, which ruins an adapter of a tied head", () => {
+    const guide = readPage('guides/hugging-face.md');
+    assert.doesNotMatch(guide + page, /\.merge_and_unload\(/);
     assert.match(guide, /Merge\s+such\s+an\s+adapter\s+with\s+`hayate export --merge`/);
   });
 });
