@@ -1,3 +1,4 @@
+import { z } from 'zod';
 import { nearest } from './nearest.ts';
 import { isObject } from './object-meta.ts';
 import { parseQuantity } from './quantity.ts';
@@ -10,6 +11,22 @@ export interface PodProblem {
   field: string;
   message: string;
 }
+
+const requirements = z
+  .array(z.object({ key: z.string(), operator: z.string(), values: z.array(z.string()).optional() }))
+  .optional();
+const nodeSelectorTerms = z.array(z.object({ matchExpressions: requirements, matchFields: requirements }));
+const nodeAffinity = z.object({
+  requiredDuringSchedulingIgnoredDuringExecution: z.object({ nodeSelectorTerms }).nullish(),
+});
+
+/** The types of the fields of a pod spec that decide on which nodes the pod fits. */
+export const podPlacement = z.object({
+  nodeSelector: z.record(z.string(), z.string()).optional(),
+  affinity: z.object({ nodeAffinity: nodeAffinity.nullish() }).nullish(),
+  tolerations: z.array(z.object({})).nullish(),
+  containers: z.array(z.object({})),
+});
 
 type Fields = Readonly<Record<string, unknown>>;
 

@@ -106,6 +106,7 @@ export function jobController(options: ControllerOptions): Controller {
         networkPolicies: policies.store,
         nodes,
         volumes,
+        isForeign: options.isForeign,
       },
       reports,
       api: client,

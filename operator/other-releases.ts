@@ -7,6 +7,8 @@ import { keyOf } from './kube/object.ts';
 const component = { label: 'hayate.dev/component', value: 'operator' };
 const watches = 'hayate.dev/watches';
 const allNamespaces = '*';
+/** A tenant can write a lease with any duration, so a lease counts for at most this long after its last renewal. */
+const maxLeaseSeconds = 60;
 
 /** Returns the labels and annotations that let other installations of the operator find this operator's lease. */
 export function leaseMetadata(namespace: string | undefined) {
@@ -43,7 +45,7 @@ export class OtherReleases {
     const labelSelector = `${component.label}=${component.value}`;
     const { items } = await client.list<Lease>(leaseResource, { namespace, labelSelector });
     const monotonicMs = clock.monotonicMs();
-    const others = items.filter((lease) => keyOf(lease) !== ownLease);
+    const others = items.filter((lease) => keyOf(lease) !== ownLease && isPlausible(lease));
     this.#seen = new Map(
       others.map((lease): [string, ObservedLease] => {
         const before = this.#seen.get(keyOf(lease));
@@ -70,8 +72,14 @@ export class OtherReleases {
   }
 }
 
+/** A release that watches one namespace has its lease there. A tenant's lease thus cannot claim another namespace. */
+function isPlausible({ metadata }: Lease): boolean {
+  const watched = metadata.annotations?.[watches];
+  return watched === allNamespaces || watched === metadata.namespace;
+}
+
 /** Whether a lease is held and has not expired, by the same rule as in leader election. */
 function isLive({ lease, monotonicMs }: ObservedLease, nowMs: number): boolean {
   const { holderIdentity = '', leaseDurationSeconds = 0 } = lease.spec ?? {};
-  return holderIdentity !== '' && nowMs - monotonicMs < leaseDurationSeconds * 1000;
+  return holderIdentity !== '' && nowMs - monotonicMs < Math.min(leaseDurationSeconds, maxLeaseSeconds) * 1000;
 }

@@ -99,11 +99,11 @@ function verdictOn(dependencies: readonly Dependency[], observed: Observed): Ver
 }
 
 /** Omits the TTL of `job` until every dependent job has recorded that `job` succeeded. This delays its deletion. */
-export function withTtlDeferred({ jobs, stored }: Observed, job: Job): Job {
+export function withTtlDeferred({ namespaceJobs, stored }: Observed, job: Job): Job {
   const { ttlSecondsAfterFinished, ...cleanup } = job.spec.cleanup;
   if (ttlSecondsAfterFinished === undefined) return job;
   const hasRecorded = (other: StoredJob) => statusOf(other).succeededDependencies?.some(({ uid }) => uid === job.uid);
-  return dependentsOf(stored, jobs.list()).every(hasRecorded) ? job : { ...job, spec: { ...job.spec, cleanup } };
+  return dependentsOf(stored, namespaceJobs()).every(hasRecorded) ? job : { ...job, spec: { ...job.spec, cleanup } };
 }
 
 /**
@@ -133,7 +133,7 @@ function awaitedBy(job: StoredJob | undefined): string[] {
 }
 
 /** Looks up a job by name. A job that is being deleted counts as missing, since the user may soon recreate it. */
-function existingJob({ jobs, identity }: Observed, name: string): StoredJob | undefined {
-  const stored = jobs.get(`${identity.namespace}/${name}`);
+function existingJob({ jobNamed }: Observed, name: string): StoredJob | undefined {
+  const stored = jobNamed(name);
   return stored?.metadata.deletionTimestamp ? undefined : stored;
 }

@@ -29,6 +29,7 @@ import { withNodeLoss } from './failure/lost-nodes.ts';
 import { withLoweredBudget } from './failure/memory-retries.ts';
 import type { Poll, PollAnswer } from './failure/poll-answers.ts';
 import { type Shortage, waitingJobs } from './gang/waiting-jobs.ts';
+import { isManaged } from './placement/other-jobs.ts';
 import { attemptOf } from './restart.ts';
 
 /** A stored TrainingJob. Another operator version may have written it, so validate spec and status before use. */
@@ -68,8 +69,12 @@ export interface Observed {
   /** Pods left behind by a deleted job of the same name. */
   orphans: Pod[];
   otherPods: () => Pod[];
-  jobs: Cache<StoredJob>;
-  /** Jobs that wait for nodes, or for quota in this namespace. May include this job. */
+  /** The jobs of this job's namespace, which belong to the same tenant. Includes this job. */
+  namespaceJobs: () => StoredJob[];
+  jobNamed: (name: string) => StoredJob | undefined;
+  /** The other jobs that this operator manages. placement/other-jobs.ts says what to believe of their status. */
+  otherJobs: () => StoredJob[];
+  /** The managed jobs that say that they wait for nodes, or for quota in this namespace. May include this job. */
   waitingJobs: (shortage: Shortage) => StoredJob[];
   podsOf: (other: StoredJob) => Pod[];
   /** Undefined if the operator has no permission to list nodes. */
@@ -97,6 +102,8 @@ export interface Caches {
   volumes?: OptionalCache<PersistentVolume> | undefined;
   services: Cache<Service>;
   networkPolicies: Cache<NetworkPolicy>;
+  /** True for a namespace that another release of the operator manages. */
+  isForeign?: ((namespace: string) => boolean) | undefined;
 }
 
 /** What the workers last told the operator. This data is kept only in memory. See status/progress.ts. */
@@ -127,6 +134,7 @@ export function observe(
   } = stored.metadata;
   const identity = { name, namespace, uid, generation };
   const isOwned = (object: KubeObject) => controllerOf(object)?.uid === uid;
+  const isOurs = (other: StoredJob) => isManaged(other, caches.isForeign);
   const nodes = caches.nodes?.availability === 'served' ? caches.nodes.store : undefined;
   const written = trainingJobStatus.safeParse(stored.status ?? {});
   const isPollCurrent = poll?.uid === uid && poll.attempt === written.data?.attempt;
@@ -160,8 +168,10 @@ export function observe(
     standby: owned.filter(isStandby),
     orphans: caches.pods.indexed(key).filter((pod) => !isOwned(pod)),
     otherPods: () => caches.pods.list().filter((pod) => !isOwned(pod)),
-    jobs: caches.jobs,
-    waitingJobs: (shortage) => waitingJobs(caches.jobs, shortage, namespace),
+    namespaceJobs: () => caches.jobs.list().filter(({ metadata }) => metadata.namespace === namespace),
+    jobNamed: (other) => caches.jobs.get(`${namespace}/${other}`),
+    otherJobs: () => caches.jobs.list().filter((other) => other.metadata.uid !== uid && isOurs(other)),
+    waitingJobs: (shortage) => waitingJobs(caches.jobs, shortage, namespace).filter(isOurs),
     podsOf: (other) => caches.pods.indexed(keyOf(other)),
     nodes,
     volumes: caches.volumes?.store,

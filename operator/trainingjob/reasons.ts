@@ -82,6 +82,7 @@ export const conditionReasons = [
   // Checkpoints, weights and stragglers
   'NoVolume',
   'NotWritten',
+  'StorageUnreachable',
   'InitialWeightsMismatch',
   'SlowData',
   'SlowCompute',

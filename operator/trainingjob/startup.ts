@@ -8,6 +8,7 @@ import { type DesiredCondition, hasTrained, startMessage } from './conditions.ts
 import type { Wait } from './decision.ts';
 import type { Job } from './desired/labels.ts';
 import { hashToUnit } from './failure/backoff.ts';
+import { storageAdvice } from './failure/storage-access.ts';
 import { isPullError, schedulingFailureOf } from './kubernetes-messages.ts';
 import type { Observed } from './observe.ts';
 import {
@@ -129,7 +130,9 @@ function findObstacle(observed: Observed, members: readonly Member[]): { obstacl
   const isNewDnsOutage = outage.service === 'DNS' && status.waiting?.for !== 'DNS';
   const leftMs = isNewDnsOutage ? observed.timeLeft('new name', usualDelayMs) : 0;
   if (leftMs > 0) return { recheckMs: Math.min(recheckMs, leftMs) };
-  return { obstacle: { for: outage.service, message: describe(pod, outage.message) }, recheckMs };
+  const advice = storageAdvice(observed);
+  const problem = advice === undefined ? outage.message : `${advice} (${outage.message})`;
+  return { obstacle: { for: outage.service, message: describe(pod, problem) }, recheckMs };
 }
 
 const isScheduled = (pod: Pod) => scheduledMs(pod) !== undefined;

@@ -58,8 +58,9 @@ async function measureFaults(site: Site, only: string[] | undefined, concurrency
   const { runScenarios } = await import('../cluster/nodes/trial.ts');
   const { scenarios } = await import('../cluster/nodes/scenarios.ts');
   const { stalls } = await import('../cluster/nodes/stalls.ts');
+  const { storage } = await import('../cluster/nodes/storage.ts');
   const { tenants } = await import('../cluster/nodes/tenants.ts');
-  const all: Record<string, Scenario> = { ...stalls, ...tenants, ...scenarios };
+  const all: Record<string, Scenario> = { ...storage, ...stalls, ...tenants, ...scenarios };
   const unknown = only?.find((name) => !(name in all));
   if (unknown !== undefined) throw new RangeError(`unknown scenario ${unknown}: ${Object.keys(all).join(', ')}`);
   const chosen = Object.entries(all).filter(([name]) => only?.includes(name) ?? true);

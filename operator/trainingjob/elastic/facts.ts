@@ -2,7 +2,7 @@
 import type { ExcludedSize } from '@hayate/crds/elastic.ts';
 import type { Failure, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { hasEnded, hostnameLabel, type Pod } from '../../kube/core.ts';
-import { conditionOf, isBetweenAttempts, isTrue, runningChangedMs, statusOf, usesKueue } from '../conditions.ts';
+import { conditionOf, isBetweenAttempts, isTrue, runningChangedMs, usesKueue } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
 import { podName } from '../desired/pod.ts';
 import { usableSizes } from '../desired/size.ts';
@@ -13,6 +13,7 @@ import { schedulingFailureOf } from '../kubernetes-messages.ts';
 import type { Observed } from '../observe.ts';
 import { capacityFor, withoutPinnedNode } from '../placement/competition.ts';
 import { isActive } from '../placement/membership.ts';
+import { isGrowingInQueue } from '../placement/other-jobs.ts';
 import { strandedClaimOf } from '../placement/volumes.ts';
 import { attemptOf, indexOf } from '../restart.ts';
 import { scheduledMs } from '../startup.ts';
@@ -23,8 +24,8 @@ import type { SizeFacts } from './decide.ts';
 const growthWindowMs = 3 * 3_600_000;
 /** Repeated evictions or pod deletions within this window shorten the delay before the job shrinks. */
 const disruptionWindowMs = 1_800_000;
-/** While one Kueue job restarts in order to grow, other jobs may not grow. They wait for at most this long. */
-const maxGrowthMs = 900_000;
+/** Each older job that waits to grow delays this job's growth. No more than this many count, to bound the delay. */
+const maxOlderCompetitors = 12;
 
 export interface QueueOffer extends Pick<SizeFacts, 'admitted'> {
   /**
@@ -46,14 +47,15 @@ export function sizeFacts(observed: Observed, job: Job, offer?: QueueOffer): Siz
   // shrink, it must shrink before then.
   const holdMs = job.spec.limits.startupSeconds * 1000;
   const spare = canGrow(status) && replicas !== job.maxReplicas ? roomForMoreWorkers(observed, job, offer) : 0;
-  const competitors = spare > 0 && usesKueue(status) ? observed.jobs.list().filter(waitsToGrow) : [];
+  const competitors = spare > 0 && usesKueue(status) ? observed.otherJobs().filter(waitsToGrow) : [];
+  const olderCompetitors = competitors.filter((other) => isOlder(other, observed.stored));
   return {
     replicas,
     sizes: usableSizes(minReplicas, job.maxReplicas ?? replicas, excluded),
     admitted: offer?.admitted,
     placed: placedWorkers(observed, replicas),
     spare,
-    olderCompetitors: competitors.filter((other) => isOlder(other, observed.stored)).length,
+    olderCompetitors: Math.min(olderCompetitors.length, maxOlderCompetitors),
     holdMs,
     startupMs: startupMsOf(status),
     abortedStartMs: abortedStartMsOf(status),
@@ -124,13 +126,15 @@ function hasReturnedInVain({ job, status }: Observed, pod: Pod): boolean {
 
 /** Whether the job can drop its unschedulable pods by shrinking, instead of reusing a node where it has failed. */
 export function canShrinkInstead(observed: Observed, job: Job, members: readonly Pod[]): boolean {
-  const { status } = observed;
-  if (job.maxReplicas === undefined || hasEphemeralCheckpoints(status)) return false;
-  const { replicas, minReplicas = replicas } = job.spec.workers;
   const unschedulable = members.filter((pod) => schedulingFailureOf(pod) !== undefined);
-  return (
-    replicas - unschedulable.length >= minReplicas && unschedulable.every((pod) => isReasonToShrink(pod, observed))
-  );
+  const canShrink = canShrinkBy(observed.status, job, unschedulable.length);
+  return canShrink && unschedulable.every((pod) => isReasonToShrink(pod, observed));
+}
+
+/** Whether the job is elastic, and can continue from its checkpoint with `workers` fewer workers. */
+export function canShrinkBy(status: TrainingJobStatus, job: Job, workers: number): boolean {
+  const { replicas, minReplicas = replicas } = job.spec.workers;
+  return job.maxReplicas !== undefined && !hasEphemeralCheckpoints(status) && replicas - workers >= minReplicas;
 }
 
 /** Whether a pending pod is unschedulable, and the job could run without it. */
@@ -183,14 +187,9 @@ export function hasNewNodes(observed: Observed): boolean {
 
 /** Whether the nodes have room for one more worker. False if another Kueue job is growing and may take that room. */
 function hasUnclaimedRoom(observed: Observed): boolean {
-  const { pods, otherPods, jobs, nowMs } = observed;
-  const isGrowing = (other: TrainingJobStatus) => {
-    const [latest] = other.elastic?.resizes ?? [];
-    const isRecent = latest !== undefined && latest.to > latest.from && nowMs - Date.parse(latest.time) < maxGrowthMs;
-    return isRecent && usesKueue(other) && isTrue(other, 'Restarting');
-  };
+  const { pods, otherPods, otherJobs, nowMs } = observed;
   const tenants = [...pods, ...otherPods()].filter((pod) => !hasEnded(pod));
-  return (nodeCapacityOf(observed, tenants) ?? 0) > 0 && !jobs.list().map(statusOf).some(isGrowing);
+  return (nodeCapacityOf(observed, tenants) ?? 0) > 0 && !otherJobs().some((other) => isGrowingInQueue(other, nowMs));
 }
 
 /** How many of the job's workers would fit on the healthy nodes, assuming that `tenants` are the only pods there. */

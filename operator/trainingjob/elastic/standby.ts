@@ -7,15 +7,16 @@ import { standbyVariable } from '@hayate/crds/elastic.ts';
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import { configVariable, labels } from '@hayate/crds/worker-config.ts';
 import { type Container, hasEnded, type Pod } from '../../kube/core.ts';
-import { isFinished, isResizing, normal, statusOf, usesKueue } from '../conditions.ts';
+import { isFinished, isResizing, normal, usesKueue } from '../conditions.ts';
 import { type Action, type Plan, withActions, withRequeue } from '../decision.ts';
 import { type Job, labelsOf } from '../desired/labels.ts';
 import { desiredPod } from '../desired/pod.ts';
 import { nodesToAvoid, withAvoidedNodes } from '../failure/avoided-nodes.ts';
 import { lossOfPodNode } from '../failure/lost-nodes.ts';
-import type { Observed } from '../observe.ts';
+import type { Observed, StoredJob } from '../observe.ts';
 import { mayTakeNodeOf } from '../placement/competition.ts';
 import { isActive } from '../placement/membership.ts';
+import { isHandingOver } from '../placement/other-jobs.ts';
 import { removePods } from '../removal.ts';
 import { attemptOf } from '../restart.ts';
 import { canGrow, hasNewNodes, isFinishing } from './facts.ts';
@@ -27,10 +28,6 @@ const retryMs = 60_000;
 const pauseMs = 3_600_000;
 /** How long a job that resizes keeps its nodes, so that other jobs can withdraw their pending pods first. */
 const handoverMs = 30_000;
-/** Standby pods are held back for at most this long while the old pods of a job that resizes terminate. */
-const terminationMs = 660_000;
-/** Standby pods are held back for at most this long after a job that resizes has begun to create its new pods. */
-const placementMs = 60_000;
 
 export function createStandbyPods(observed: Observed, job: Job, plan: Plan, image: string): Plan {
   if (!wantsStandbyPods(observed, job) || !canGrow(observed.status) || !canGrow(plan.status)) return plan;
@@ -70,14 +67,8 @@ export function deleteStaleStandbyPods(observed: Observed, plan: Plan): Plan {
   return delaysMs.reduce(withRequeue, { ...plan, actions: [...removal.actions, ...plan.actions] });
 }
 
-function isHeldBack({ jobs, identity, nowMs }: Observed, pod: Pod): boolean {
-  return jobs.list().some((other) => {
-    const status = statusOf(other);
-    if (other.metadata.uid === identity.uid || !isResizing(status)) return false;
-    const isPlacing = status.waiting?.for === 'Node' && nowMs - Date.parse(status.attemptStartTime!) < placementMs;
-    const isStopping = nowMs - Date.parse(status.restarts?.nextTime ?? '') < terminationMs;
-    return (isStopping || isPlacing) && mayTakeNodeOf(other, pod);
-  });
+function isHeldBack({ otherJobs, nowMs }: Observed, pod: Pod): boolean {
+  return otherJobs().some((other) => isHandingOver(other, nowMs) && mayTakeNodeOf(other, pod));
 }
 
 /**
@@ -86,14 +77,11 @@ function isHeldBack({ jobs, identity, nowMs }: Observed, pod: Pod): boolean {
  */
 export function awaitHandover(observed: Observed, plan: Plan): Plan {
   if (!isResizing(observed.status)) return plan;
-  const { pods, stored, jobs, otherPods, timeLeft } = observed;
-  const isElastic = ({ metadata }: Pod) => {
-    const owner = jobs.get(`${metadata.namespace}/${metadata.labels?.[labels.job]}`);
-    return (owner?.spec as Partial<Job['spec']> | undefined)?.workers?.minReplicas !== undefined;
-  };
-  const isRival = (pod: Pod) =>
-    isActive(pod) && pod.spec.nodeName === undefined && isElastic(pod) && mayTakeNodeOf(stored, pod);
-  if (!otherPods().some(isRival) || timeLeft('handover', handoverMs) <= 0) return plan;
+  const { pods, stored, otherJobs, podsOf, timeLeft } = observed;
+  const isElastic = ({ spec }: StoredJob) => (spec as Partial<Job['spec']>)?.workers?.minReplicas !== undefined;
+  const isRival = (pod: Pod) => isActive(pod) && pod.spec.nodeName === undefined && mayTakeNodeOf(stored, pod);
+  const hasRival = otherJobs().some((other) => isElastic(other) && podsOf(other).some(isRival));
+  if (!hasRival || timeLeft('handover', handoverMs) <= 0) return plan;
   const kept = new Set(pods.filter(({ spec }) => spec.nodeName !== undefined).map(({ metadata }) => metadata.name));
   const actions = plan.actions.filter((action) => action.kind !== 'deletePod' || !kept.has(action.name));
   if (actions.length === plan.actions.length) return plan;

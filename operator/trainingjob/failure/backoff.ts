@@ -12,6 +12,7 @@ const maxJitter = 0.2;
 const maxFreeLosses = 2;
 /** The first backoff after refused credentials. It is long, because a person must correct them. */
 const refusalSeconds = 60;
+export const maxYieldBackoffMs = 120_000;
 
 /** {@link delaySeconds} in ms, with jitter. The jitter is deterministic, so an operator restart does not change it. */
 export function backoffMs({ uid, spec }: Pick<Job, 'uid' | 'spec'>, newestFirst: readonly Failure[]): number {
@@ -65,7 +66,9 @@ export function delaySeconds(
 export function yieldBackoffMs({ uid }: Pick<Job, 'uid'>, scheduling: TrainingJobStatus['scheduling']): number {
   const { yields = 1, waitingFor } = scheduling ?? {};
   const firstMs = waitingFor === 'Quota' ? 2000 : 10_000;
-  return Math.round(Math.min(120_000, firstMs * 2 ** (yields - 1)) * (1 - hashToUnit(`${yields}/${uid}`) / 2));
+  return Math.round(
+    Math.min(maxYieldBackoffMs, firstMs * 2 ** (yields - 1)) * (1 - hashToUnit(`${yields}/${uid}`) / 2),
+  );
 }
 
 /** Hashes a string to a number in [0, 1) (FNV-1a). */

@@ -1,4 +1,4 @@
-/** The four rules of docs/design/operator-and-recovery.md, by example. */
+/** The four rules of docs/design/node-failures.md, by example. */
 import assert from 'node:assert/strict';
 import { exitCodes } from '@hayate/crds/exit-codes.ts';
 import { sharedServices } from '@hayate/crds/waiting.ts';
@@ -182,7 +182,7 @@ describe('a node that cannot run a worker', () => {
   });
 
   // A missing sandbox looks like a slow pull, so it is left to the startup timeout.
-  const limitsSeconds = { noRegistry: 65, noStorage: 80, noHub: 80, noSandbox: 905 };
+  const limitsSeconds = { noRegistry: 65, noStorage: 320, noHub: 80, noSandbox: 905 };
 
   for (const fault of ['noRegistry', 'noSandbox', 'noHub'] as const) {
     it(`is left after ${fault} by a replacement, for a spare, without blame, and the survivors stay`, () => {
@@ -204,14 +204,6 @@ describe('a node that cannot run a worker', () => {
       assert.match(cluster.status.elastic!.resizes[0]!.message, /a worker was stuck on node n1/);
     });
   }
-
-  it('is left if only its rank 0 cannot reach the storage', () => {
-    const cluster = training(4, fixed);
-    cluster.breakNode('n0', 'noStorage');
-    cluster.advance(100);
-    assert.partialDeepStrictEqual(cluster.status, { phase: 'Running', avoidedNodes: { names: ['n0'] } });
-    assert.match(cluster.status.failures![0]!.message, /ETIMEDOUT; the same works on node n1$/);
-  });
 
   for (const fault of ['noRegistry', 'noStorage', 'noSandbox', 'noHub'] as const) {
     it(`is left after ${fault} by a job that has only this node`, () => {
@@ -291,36 +283,6 @@ describe('a node that cannot run a worker', () => {
     assert.partialDeepStrictEqual(cluster.status.failures, [{ class: 'stuck', suspectedNode: 'n1' }]);
   });
 
-  it('is left if it cannot write its shards, also if someone has cordoned it', () => {
-    const cluster = training(4, fixed);
-    cluster.isSharded = true;
-    cluster.breakNode('n2', 'noStorage');
-    cluster.cordon('n2');
-    cluster.advance(100);
-    assert.partialDeepStrictEqual(cluster.status, { phase: 'Running', avoidedNodes: { names: ['n2'] } });
-  });
-
-  it("keeps a job's only worker for limits.startupSeconds while it trains without storage", () => {
-    const cluster = training(2, { replicas: 1 });
-    cluster.breakNode('n0', 'noStorage');
-    cluster.advance(900);
-    assert.equal(cluster.status.attempt, 1);
-    cluster.advance(100);
-    assert.deepEqual([cluster.workerNodes, cluster.status.phase], [['n1'], 'Running']);
-  });
-
-  it('keeps the only survivor that has a snapshot for limits.startupSeconds, although it alone has no storage', () => {
-    const cluster = training(3, { replicas: 2 });
-    cluster.kill('n1');
-    cluster.advance(5);
-    cluster.startSeconds = Infinity;
-    cluster.breakNode('n0', 'noStorage');
-    cluster.advance(900);
-    assert.ok(cluster.podNames.includes('vgg-w0-a1'));
-    cluster.advance(100);
-    assert.deepEqual(cluster.status.avoidedNodes?.names, ['n0']);
-  });
-
   it('is not mistaken for a node whose worker waits for a volume', () => {
     const cluster = new SimulatedNodes(4, fixed);
     cluster.hasVolumes = false;
@@ -357,21 +319,6 @@ describe('a node that cannot run a worker', () => {
     for (const node of ['n1', 'n2', 'n3', 'n4', 'n5']) cluster.breakNode(node, 'noSandbox');
     cluster.advance(300);
     assert.deepEqual([cluster.condition('Failed'), cluster.status.attempt], ['True MaxRestartsReached', 2]);
-  });
-
-  it('is left for a spare although the job had to return to it after a fault an hour ago', () => {
-    const cluster = training(4, fixed);
-    cluster.breakNode('n3', 'deleted');
-    cluster.breakNode('n0', 'noStorage');
-    cluster.advance(100);
-    cluster.healNode('n0');
-    cluster.advance(100);
-    cluster.healNode('n3');
-    cluster.advance(3600);
-    assert.ok(cluster.workerNodes.includes('n0'));
-    cluster.breakNode('n0', 'noStorage');
-    cluster.advance(100);
-    assert.deepEqual(cluster.workerNodes, ['n1', 'n2', 'n3']);
   });
 
   it('costs no restart if it kills a worker under disk pressure again, but after a checkpoint', () => {

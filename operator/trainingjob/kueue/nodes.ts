@@ -7,6 +7,7 @@ import { nodesToAvoid, nodesWithRecurringFaults } from '../failure/avoided-nodes
 import { schedulingFailureOf } from '../kubernetes-messages.ts';
 import type { Observed } from '../observe.ts';
 import { isActive } from '../placement/membership.ts';
+import { terminationMs } from '../placement/other-jobs.ts';
 import { removePods } from '../removal.ts';
 import { podTermination } from '../restart.ts';
 import { allowAvoidedNodes, endAttempt, releaseNodes } from '../status/end-attempt.ts';
@@ -209,10 +210,11 @@ function failIfUnschedulable(observed: Observed, job: Job, plan: Plan): Plan {
   const node = nodeNameOf(observed, pinnedHostname(pod));
   const waitMs = Math.min(pinnedWaitMs, (job.spec.limits.startupSeconds * 1000) / 2);
   // Keep waiting if pods on the node are still terminating. Kueue may assign a node to a new job while the previous
-  // pods on that node are still saving a checkpoint.
+  // pods on that node are still saving a checkpoint. The wait has a limit, because a pod can have any grace period.
   const isVacating = ({ metadata, spec }: Pod) =>
     spec.nodeName === node && Date.parse(metadata.deletionTimestamp ?? '') > observed.nowMs;
-  if ([...observed.pods, ...observed.otherPods()].some(isVacating)) return withRequeue(plan, waitMs);
+  const isBeingVacated = [...observed.pods, ...observed.otherPods()].some(isVacating);
+  if (isBeingVacated && observed.timeLeft(`vacate ${node}`, terminationMs) > 0) return withRequeue(plan, waitMs);
   const leftMs = observed.timeLeft(`schedule ${pod.metadata.name}`, waitMs);
   if (leftMs > 0 && !isOverdue) return withRequeue(plan, leftMs);
   const cause = schedulingFailureOf(pod)?.message;

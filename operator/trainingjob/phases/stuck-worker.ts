@@ -1,17 +1,21 @@
 /**
  * Finds a worker that is stuck on a Ready node, because it cannot start or cannot reach a service. A broken node and an
  * outage have the same symptoms, and only the job's own workers tell them apart. If the same works for a worker on
- * another node, the node is unfit. Otherwise the worker is moved after a timeout, and no node is blamed. See
- * docs/design/operator-and-recovery.md.
+ * another node, the node is unfit. Otherwise the worker is moved after a timeout, and no node is blamed.
+ *
+ * Deleting a worker can cost the job its node, because another workload's pending pod may take the node first. The
+ * rules for S3 are therefore the most patient: a worker without S3 still trains. See docs/design/node-failures.md.
  */
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { hasEnded, type Pod } from '../../kube/core.ts';
 import { hasTrained, hasTrainedSince, isTrue } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
-import { movesSinceTraining, nodesToAvoid } from '../failure/avoided-nodes.ts';
+import { canShrinkBy } from '../elastic/facts.ts';
+import { movesSinceTraining, nodesToAvoid, withAvoidedNodes } from '../failure/avoided-nodes.ts';
 import { lossOfNode } from '../failure/lost-nodes.ts';
+import { lacksStorage } from '../failure/storage-access.ts';
 import type { Observed } from '../observe.ts';
-import { capacityFor } from '../placement/competition.ts';
+import { capacityFor, withoutPinnedNode } from '../placement/competition.ts';
 import type { PodFailureReason } from '../reasons.ts';
 import {
   areApart,
@@ -25,8 +29,10 @@ import {
   withoutBlame,
 } from '../restart.ts';
 
-/** Within this time, a kubelet tries three times to start a container, and a worker to reach the storage. */
+/** Within this time, a kubelet tries three times to start a container. */
 const comparisonMs = 35_000;
+/** A worker stays for at least this long while its node is the only one of the job that cannot reach S3. */
+const storagePatienceMs = 300_000;
 /** Without a comparison, a worker is moved after this time. Each move since the job last trained doubles it. */
 const firstMoveMs = 60_000;
 /** No event tells a job that another node has become free, so the job looks for one at this interval. */
@@ -41,32 +47,73 @@ interface Symptom {
   worksFor: (other: Pod) => boolean;
 }
 
+/** A stuck worker, and what the other workers of its job experience. */
+interface Circumstances {
+  symptom: Symptom;
+  /** The symptoms of all stuck workers, including this one. */
+  symptoms: readonly Symptom[];
+  members: readonly Pod[];
+}
+
 /** Returns the stuck worker that is due first, if there is one. */
 export function stuckWorker(observed: Observed, job: Job, members: readonly Pod[]): PendingFailure | undefined {
-  const { status, pollAnswers, nowMs, timeLeft } = observed;
   const symptoms = members.flatMap((pod) => symptomOf(observed, pod, members) ?? []);
-  const hasRoom = () => hasFreeNode(observed, job, symptoms);
-  const failures = symptoms.map(({ pod, reason, message, worksFor }): PendingFailure => {
-    const stuckMs = -timeLeft(`stuck ${pod.metadata.name}`, 0);
-    // A pod is on an avoided node only because no other node had room, so blaming that node again would not help.
-    const isAvoided = nodesToAvoid(job, status, nowMs)?.names.includes(pod.spec.nodeName!);
-    const witness = isAvoided ? undefined : members.find((other) => areApart(pod, other) && worksFor(other));
-    if (witness !== undefined) {
-      const patienceMs = isOnlyHolder(observed, pod, members) ? 1000 * job.spec.limits.startupSeconds : comparisonMs;
-      const termination = unfitNode(podTermination(pod, 'stuck', reason, message, nowMs), witness);
-      return { termination, leftMs: timeLeft(`unfit ${pod.metadata.name}`, patienceMs) };
-    }
-    const lacksStorage = ({ metadata }: Pod) =>
-      pollAnswers.some((answer) => answer.pod === metadata.name && answer.reachesStorage === false);
-    const affected = [...symptoms.map((each) => each.pod), ...members.filter(lacksStorage)];
-    const isShared = affected.some((other) => areApart(pod, other));
-    const leftMs = moveAfterMs(observed, job, pod, { members, hasRoom, isShared }) - stuckMs;
-    const termination = withoutBlame(podTermination(pod, 'stuck', reason, message, nowMs));
-    return { termination, leftMs: Math.min(leftMs, recheckMs) };
+  const failures = symptoms.map((symptom) => {
+    const decide = symptom.reason === 'StorageUnreachable' ? failureWithoutStorage : failureOf;
+    return decide(observed, job, { symptom, symptoms, members });
   });
   // A node that is blamed tells more than a move, so it comes first if both are due.
   const urgencyOf = ({ termination, leftMs }: PendingFailure) => Math.max(leftMs, termination.node ? -1 : 0);
   return failures.toSorted((a, b) => urgencyOf(a) - urgencyOf(b))[0];
+}
+
+/** Decides when to replace a worker that cannot start or cannot reach DNS. */
+function failureOf(observed: Observed, job: Job, circumstances: Circumstances): PendingFailure {
+  const { pod, reason, message } = circumstances.symptom;
+  const { nowMs, timeLeft } = observed;
+  const termination = podTermination(pod, 'stuck', reason, message, nowMs);
+  const stuckMs = -timeLeft(`stuck ${pod.metadata.name}`, 0);
+  const witness = witnessOf(observed, job, circumstances);
+  if (witness !== undefined)
+    return {
+      termination: unfitNode(termination, witness),
+      leftMs: timeLeft(`unfit ${pod.metadata.name}`, comparisonMs),
+    };
+  const leftMs = moveAfterMs(observed, job, circumstances) - stuckMs;
+  return { termination: withoutBlame(termination), leftMs: Math.min(leftMs, recheckMs) };
+}
+
+/** Decides when to replace a worker that cannot reach S3. */
+function failureWithoutStorage(observed: Observed, job: Job, circumstances: Circumstances): PendingFailure {
+  const { symptom, members } = circumstances;
+  const { pod, reason, message } = symptom;
+  const termination = podTermination(pod, 'stuck', reason, message, observed.nowMs);
+  const stay = { termination: withoutBlame(termination), leftMs: recheckMs };
+  const mayBeOutage = members.some((other) => areApart(pod, other) && isWithoutStorage(observed, other));
+  if (mayBeOutage) return stay;
+  // This timer starts when the worker is alone with its fault, and continues if a witness misses a poll.
+  const aloneMs = -observed.timeLeft(`alone without storage ${pod.metadata.name}`, 0);
+  const after = (patienceMs: number) => Math.min(Math.max(patienceMs, storagePatienceMs) - aloneMs, recheckMs);
+
+  const witness = witnessOf(observed, job, circumstances);
+  const hasRoom = hasFreeNode(observed, job, circumstances, witness ? specAfterBlame(observed, job, pod) : pod.spec);
+  const workersOnNode = members.filter((other) => !areApart(pod, other)).length;
+  if (!hasRoom && !canShrinkBy(observed.status, job, workersOnNode)) return stay;
+  if (witness === undefined) return { ...stay, leftMs: after(moveAfterMs(observed, job, circumstances)) };
+  const holderMs = isOnlyHolder(observed, pod, members) ? 1000 * job.spec.limits.startupSeconds : 0;
+  return { termination: unfitNode(termination, witness), leftMs: after(holderMs) };
+}
+
+function isWithoutStorage({ pollAnswers }: Observed, { metadata }: Pod): boolean {
+  return pollAnswers.some((answer) => answer.pod === metadata.name && lacksStorage(answer));
+}
+
+/** Returns a worker on another node that has done what the stuck worker cannot do. */
+function witnessOf({ status, nowMs }: Observed, job: Job, { symptom, members }: Circumstances): Pod | undefined {
+  const { pod, worksFor } = symptom;
+  // A pod is on an avoided node only because no other node had room, so blaming that node again would not help.
+  if (nodesToAvoid(job, status, nowMs)?.names.includes(pod.spec.nodeName!)) return undefined;
+  return members.find((other) => areApart(pod, other) && worksFor(other));
 }
 
 function symptomOf({ status, pollAnswers }: Observed, pod: Pod, members: readonly Pod[]): Symptom | undefined {
@@ -86,24 +133,23 @@ function symptomOf({ status, pollAnswers }: Observed, pod: Pod, members: readonl
   return { pod, reason: `${outage.service}Unreachable`, message: outage.message, worksFor };
 }
 
-interface Circumstances {
-  members: readonly Pod[];
-  /** Whether another node is free. This looks at all pods of the cluster. */
-  hasRoom: () => boolean;
-  /** Whether a worker on another node is stuck too, or cannot reach the storage. */
-  isShared: boolean;
-}
-
 /** How long a stuck worker stays on its node if no other worker does better. May be infinite. */
-function moveAfterMs({ status }: Observed, job: Job, pod: Pod, { members, hasRoom, isShared }: Circumstances): number {
+function moveAfterMs(observed: Observed, job: Job, circumstances: Circumstances): number {
+  const { status } = observed;
+  const { symptom, symptoms, members } = circumstances;
+  const { pod } = symptom;
   const startupMs = 1000 * job.spec.limits.startupSeconds;
   const placed = members.filter(({ spec }) => spec.nodeName !== undefined);
-  if (placed.length < job.spec.workers.replicas) return Infinity;
-  // A worker that holds steps moves last, and only if that is the one way to find out whether its node is at fault.
-  const isOnOnlyNode = !members.some((other) => areApart(pod, other));
-  if (holdsSteps(status, pod)) return isOnOnlyNode && hasRoom() ? startupMs : Infinity;
+  if (placed.length < job.spec.workers.replicas || holdsSteps(status, pod)) return Infinity;
   // Without a free node, the worker returns to its own. That helps only an elastic job, which then shrinks.
-  if (!hasRoom()) return job.maxReplicas === undefined || isShared ? Infinity : startupMs;
+  if (!hasFreeNode(observed, job, circumstances, pod.spec)) {
+    const affected = [
+      ...symptoms.map((each) => each.pod),
+      ...members.filter((each) => isWithoutStorage(observed, each)),
+    ];
+    const isShared = affected.some((other) => areApart(pod, other));
+    return job.maxReplicas === undefined || isShared ? Infinity : startupMs;
+  }
   // A job that has never trained may have a wrong image or address. After one move, its startup timeout must end it.
   const moves = movesSinceTraining(status).filter((move) => move.class === 'stuck').length;
   return moves > 0 && !hasTrained(status) ? Infinity : Math.min(firstMoveMs * 2 ** moves, startupMs);
@@ -122,16 +168,31 @@ function isOnlyHolder({ status }: Observed, pod: Pod, members: readonly Pod[]): 
   return holders.length === 1 && holders[0] === pod;
 }
 
-/** Whether a stuck worker might fit on another node. The operator sees only the pods of TrainingJobs there. */
-function hasFreeNode({ nodes, pods, otherPods }: Observed, job: Job, symptoms: readonly Symptom[]): boolean {
+/**
+ * The pod spec that decides where a worker can go once its node is blamed. The new pod has its own list of avoided
+ * nodes, and Kueue assigns it another node. The present pod's affinity and assigned node therefore do not apply.
+ */
+function specAfterBlame({ status, nowMs }: Observed, job: Job, pod: Pod): Pod['spec'] {
+  const { affinity = {}, nodeSelector } = (job.spec.workers.template.spec ?? {}) as Partial<Pod['spec']>;
+  const unpinned = withoutPinnedNode(pod.spec);
+  const spec = { ...unpinned, affinity, nodeSelector: { ...unpinned.nodeSelector, ...nodeSelector } };
+  return withAvoidedNodes({ ...pod, spec }, nodesToAvoid(job, status, nowMs)).spec;
+}
+
+/**
+ * Whether a pod with `spec` might fit on a node without a stuck worker. Only the answer `false` is certain, because the
+ * operator sees no pods of other workloads.
+ */
+function hasFreeNode(observed: Observed, job: Job, { symptoms }: Circumstances, spec: Pod['spec']): boolean {
+  const { nodes, pods, otherPods } = observed;
   if (job.hasSharedVolume === true || job.spec.workers.template.spec?.['nodeName']) return false;
   if (nodes === undefined) return true;
   const livePods = [...pods, ...otherPods()].filter((pod) => !hasEnded(pod));
-  const tenants = Map.groupBy(livePods, ({ spec }) => spec.nodeName);
+  const tenants = Map.groupBy(livePods, (pod) => pod.spec.nodeName);
   const stuckNodes = new Set(symptoms.map(({ pod }) => pod.spec.nodeName));
   return nodes.list().some((node) => {
     const { name } = node.metadata;
     const isCandidate = !stuckNodes.has(name) && lossOfNode(nodes, name) === undefined;
-    return isCandidate && capacityFor(symptoms[0]!.pod.spec, node, tenants.get(name)) > 0;
+    return isCandidate && capacityFor(spec, node, tenants.get(name)) > 0;
   });
 }

@@ -1,8 +1,9 @@
 import { withJobDefaults } from '@hayate/crds/job-defaults.ts';
+import { podPlacement } from '@hayate/crds/pod-template.ts';
 import { parseQuantity } from '@hayate/crds/quantity.ts';
-import { type TrainingJobStatus, trainingJobSpec } from '@hayate/crds/trainingjob.ts';
+import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { hostnameLabel, type Node, type Pod } from '../../kube/core.ts';
-import { conditionOf } from '../conditions.ts';
+import { conditionOf, statusOf } from '../conditions.ts';
 import { desiredPod } from '../desired/pod.ts';
 import { parseExceededQuota, parseSchedulingFailure } from '../kubernetes-messages.ts';
 import type { Observed, StoredJob } from '../observe.ts';
@@ -24,18 +25,25 @@ interface Demand {
 const demands = new WeakMap<StoredJob, Demand | undefined>();
 
 function demandOf(stored: StoredJob): Demand | undefined {
-  if (demands.has(stored)) return demands.get(stored);
-  const status = stored.status as TrainingJobStatus;
-  const { data } = trainingJobSpec.safeParse(stored.spec);
-  const job = data && { name: '', namespace: '', uid: '', generation: 0, spec: withJobDefaults(data, status.defaults) };
-  const message = conditionOf(status, 'Running')?.message ?? '';
-  const demand = job && {
-    replicas: job.spec.workers.minReplicas ?? job.spec.workers.replicas,
-    pod: desiredPod(job, 0, 0, '').spec,
-    message,
-  };
-  demands.set(stored, demand);
-  return demand;
+  if (!demands.has(stored)) demands.set(stored, parseDemand(stored));
+  return demands.get(stored);
+}
+
+/**
+ * Returns undefined for a job that cannot have pods. The API server does not check the types within a pod template, and
+ * a malformed template of one tenant must not fail the reconciles of other tenants' jobs.
+ */
+function parseDemand(stored: StoredJob): Demand | undefined {
+  const status = statusOf(stored);
+  try {
+    const spec = withJobDefaults(trainingJobSpec.parse(stored.spec), status.defaults);
+    const pod = desiredPod({ name: '', namespace: '', uid: '', generation: 0, spec }, 0, 0, '').spec;
+    podPlacement.parse(pod);
+    const message = conditionOf(status, 'Running')?.message ?? '';
+    return { replicas: spec.workers.minReplicas ?? spec.workers.replicas, pod, message };
+  } catch {
+    return undefined;
+  }
 }
 
 /**

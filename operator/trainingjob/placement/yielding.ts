@@ -9,6 +9,7 @@ import { scheduledMs } from '../startup.ts';
 import { yieldToOthers } from '../status/end-attempt.ts';
 import { holdsNodesOf, holdsQuotaOf } from './competition.ts';
 import { isActive } from './membership.ts';
+import { lacksNodes } from './other-jobs.ts';
 
 /** How long a partially scheduled job may be stuck before it frees its nodes. Older jobs may hold nodes longer. */
 const holdMs = { youngest: 2000, perYoungerJob: 2000, middle: 6000, oldest: 10_000 };
@@ -40,7 +41,9 @@ export function yieldIfBlocking(observed: Observed, planned: Plan, needsItsPods 
       (other) => isOlder(stored, other) || (isOlder(other, stored) && !isBackingOff(other)),
     );
   const forQuota = waitingFor('Quota', active).filter((other) => holdsQuotaOf(other, active));
-  const forNodes = waitingFor('Nodes', scheduled).filter((other) => holdsNodesOf(other, scheduled, observed));
+  const forNodes = waitingFor('Nodes', scheduled)
+    .filter((other) => lacksNodes(other, observed.podsOf(other), observed.nowMs))
+    .filter((other) => holdsNodesOf(other, scheduled, observed));
   const competitors = [...forQuota, ...forNodes];
   if (competitors.length === 0) return plan;
 

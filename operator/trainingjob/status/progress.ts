@@ -108,8 +108,10 @@ export class ReportReader {
     const first = await askWorker(rank0, source.uid);
     const report = first.report && parseReport(first.report, source);
     const isTraining = report !== undefined && !isOfStartup(report) && source.isStarting !== true;
-    // Every rank of a sharded job writes to the storage, so any worker may be the cause of a late checkpoint.
-    const isHealthy = isTraining && report.overdueCheckpointStep === undefined && report.outage?.service !== 'Storage';
+    // Every rank of a sharded job writes to the storage, so any worker may be the cause of a late checkpoint. A large
+    // checkpoint is overdue only after hours, so the other workers are polled for as long as it is being written.
+    const isSaving = report?.saving !== undefined || report?.overdueCheckpointStep !== undefined;
+    const isHealthy = isTraining && !isSaving && report.outage?.service !== 'Storage';
     const polled = isHealthy ? [] : others;
     const answers = [first, ...(await Promise.all(polled.map((each) => askWorker(each, source.uid))))];
     if (this.#followed.get(key) !== followed) return;

@@ -19,7 +19,9 @@ import {
 import { type Job, selectorOf } from '../desired/labels.ts';
 import { lossOfPodNode } from '../failure/lost-nodes.ts';
 import { loweredBudgetCondition } from '../failure/memory-retries.ts';
+import { storageAdvice, waitsForStorage } from '../failure/storage-access.ts';
 import type { Observed } from '../observe.ts';
+import type { ConditionReason } from '../reasons.ts';
 import { attemptOf, indexOf, type WorkerState, workerState } from '../restart.ts';
 import { scheduledMs } from '../startup.ts';
 
@@ -72,22 +74,39 @@ function dataCondition({ report }: Observed): DesiredCondition[] {
   return [{ type: 'DataPrepared', status: true, reason: 'Tokenized', message: report.data.join('. ') }];
 }
 
-/** The CheckpointOverdue condition. Only a saved checkpoint clears it; a restart does not. */
-function overdueCondition({ report }: Observed, status: TrainingJobStatus): DesiredCondition[] {
+/** The CheckpointOverdue condition. A checkpoint that is overdue stays so until one is saved, also across a restart. */
+function overdueCondition(observed: Observed, status: TrainingJobStatus): DesiredCondition[] {
+  const { report, pollAnswers } = observed;
   const { progress, checkpoint, recovery, waiting } = status;
   const type = 'CheckpointOverdue';
   const unsavedSteps = (progress?.step ?? report?.progress.step ?? 0) - (checkpoint?.step ?? 0);
+  const advice = storageAdvice(observed) ?? 'check the storage of checkpoint.directory';
+  const raise = (reason: ConditionReason, problem: string): DesiredCondition[] => [
+    { type, status: true, reason, message: `${problem}; ${advice}${unsavedStepsLabel}${unsavedSteps}` },
+  ];
   // Only the survivors of an unsharded job have snapshots.
   const hasSnapshot = recovery !== undefined && (progress?.sharding ?? 'None') === 'None' && unsavedSteps > 0;
   const snapshotStep = hasSnapshot && waiting?.for === 'Storage' ? progress?.step : undefined;
   const overdueStep = report?.overdueCheckpointStep ?? snapshotStep;
-  if (overdueStep !== undefined) {
-    const message = `the checkpoint of step ${overdueStep} has not been written; check the storage of checkpoint.directory. Unsaved steps: ${unsavedSteps}`;
-    return [{ type, status: true, reason: 'NotWritten', message }];
-  }
-  if (report?.checkpoint === undefined) return [];
-  return [{ type, status: false, reason: 'Written', message: 'checkpoints are being written again' }];
+  if (overdueStep !== undefined)
+    return raise('NotWritten', `the checkpoint of step ${overdueStep} has not been written`);
+
+  // The last report of an earlier attempt says nothing about the storage now.
+  if (report === undefined || report.attempt !== status.attempt) return [];
+  const isTraining = isTrue(status, 'Running');
+  const known = isTrue(status, type) ? conditionOf(status, type) : undefined;
+  // The advice and the number of steps are renewed, because a restart may have left the node that the advice names.
+  if (known?.reason === 'NotWritten' && report.checkpoint === undefined)
+    return isTraining ? raise('NotWritten', known.message.split(';')[0]!) : [];
+  // The checkpoint of a large model is overdue only after hours, so a loss of S3 is reported without waiting for that.
+  if (isTraining && pollAnswers.some(waitsForStorage)) return raise('StorageUnreachable', 'S3 does not answer');
+  const hasOutage = pollAnswers.some(({ outage }) => outage?.service === 'Storage');
+  const isStorageBack = isTrue(status, 'Succeeded') || (isTraining && !hasOutage);
+  if (known?.reason === 'StorageUnreachable' && !isStorageBack) return [];
+  return [{ type, status: false, reason: 'Written', message: 'checkpoints can be written again' }];
 }
+
+const unsavedStepsLabel = '. Unsaved steps: ';
 
 export const noWorkers = { desired: 0, created: 0, ready: 0, succeeded: 0, failed: 0 };
 
@@ -195,8 +214,9 @@ export function warningEvents(before: TrainingJobStatus, after: TrainingJobStatu
     const { type, status, message } = condition;
     const reason = warningReasonOf(condition);
     const earlier = before.conditions?.find((each) => each.type === type);
-    // The message of CheckpointOverdue counts the unsaved steps, so a new message is not a new problem.
-    const isKnown = earlier?.status === status && (earlier.message === message || type === 'CheckpointOverdue');
+    // The message of CheckpointOverdue ends with the number of unsaved steps. A new number is not a new problem.
+    const problemIn = (text: string) => text.split(unsavedStepsLabel)[0];
+    const isKnown = earlier?.status === status && problemIn(earlier.message) === problemIn(message);
     return reason === undefined || isKnown ? [] : warning(reason, message);
   });
 }

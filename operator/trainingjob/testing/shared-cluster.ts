@@ -76,6 +76,7 @@ export class SharedCluster {
     const job = cluster.job!;
     cluster.jobs.put({ ...job, metadata: { ...job.metadata, uid: `job-of-${index}`, creationTimestamp } });
     cluster.nodes = { availability: this.limits.hidesNodes ? 'forbidden' : 'served', store: this.#nodes };
+    cluster.neighbors = () => this.jobs.filter((other) => other !== cluster);
     cluster.admitPod = () => {
       const { quota } = this.limits;
       const charged = this.#pods().filter(({ tenant }) => tenant.namespace === namespace);

@@ -57,6 +57,8 @@ export class SimulatedCluster {
   requested: Pick<Plan, 'reportSource' | 'requeueAfterMs'> = {};
   /** The success of rank 0 that the operator has seen in a watch event. */
   success: { uid: string; attempt: number } | undefined;
+  /** The other jobs of the cluster, whose pods the operator sees too. */
+  neighbors: () => readonly SimulatedCluster[] = () => [];
   readonly #delays = new Delays({ nowMs: () => this.nowMs, monotonicMs: () => this.nowMs + this.setBackMs });
   readonly #key: string;
   #version = 0;
@@ -89,13 +91,14 @@ export class SimulatedCluster {
   }
 
   observe(): Observed | undefined {
-    return observe(
-      this.#key,
-      this,
-      { report: this.report, poll: this.poll, success: this.success },
-      this.nowMs,
-      this.#delays.of(this.#key),
-    );
+    const heard = { report: this.report, poll: this.poll, success: this.success };
+    const observed = observe(this.#key, this, heard, this.nowMs, this.#delays.of(this.#key));
+    if (observed === undefined) return undefined;
+    const podsOf = (other: StoredJob) => {
+      const neighbor = this.neighbors().find(({ job }) => job?.metadata.uid === other.metadata.uid);
+      return neighbor?.pods.list() ?? observed.podsOf(other);
+    };
+    return { ...observed, podsOf };
   }
 
   plan(): Plan | undefined {
@@ -168,6 +171,12 @@ export class SimulatedCluster {
       metadata: { ...this.#withNewVersion(metadata), generation },
       spec: { ...(job.spec as object), ...spec },
     });
+  }
+
+  /** Overwrites fields of the status, as an admin of the job's namespace can. */
+  forgeStatus(fields: object): void {
+    const job = this.job!;
+    this.jobs.put({ ...job, metadata: this.#withNewVersion(job.metadata), status: { ...this.status, ...fields } });
   }
 
   pod(name: string): Pod {

@@ -15,6 +15,10 @@ import { SimulatedCluster, specOf } from './simulated-cluster.ts';
 import { SimulatedKueue } from './simulated-kueue.ts';
 
 const gpu = 'nvidia.com/gpu';
+const foreignSpec: Pod['spec'] = {
+  nodeSelector: { pool: 'spot' },
+  containers: [{ name: 'other', resources: { limits: { [gpu]: '1' } } }],
+};
 
 /** The defaults of Kubernetes and Hayate. A dead node is noticed 50 s after its last lease, by a loop of 5 s. */
 const seconds = {
@@ -61,7 +65,10 @@ interface Site {
   faults: Map<string, { fault: NodeFault; sinceMs: number }>;
   cordoned: Set<string>;
   /** The nodes of another pool, which are free. */
-  foreign: Set<string>;
+  otherPool: Set<string>;
+  held: Set<string>;
+  /** The pods of other workloads, oldest first. Each needs a GPU of the pool `spot`. The operator cannot see them. */
+  foreignPods: { createdMs: number; node?: string | undefined }[];
   /** The services that are down. */
   outages: Set<Service>;
   jobs: SimulatedNodes[];
@@ -120,13 +127,19 @@ export class SimulatedNodes extends SimulatedCluster {
     super(specOf({ workers: { resourceName: gpu, ...workers }, training, checkpoint, ...spec }), name);
     if (typeof nodes === 'number') {
       const names = Array.from({ length: nodes }, (_, index) => `n${index}`);
-      const sets = { cordoned: new Set<string>(), foreign: new Set<string>(), outages: new Set<Service>() };
-      this.#site = { names, nodes: new Store(), faults: new Map(), ...sets, jobs: [] };
+      const sets = {
+        cordoned: new Set<string>(),
+        otherPool: new Set<string>(),
+        held: new Set<string>(),
+        outages: new Set<Service>(),
+      };
+      this.#site = { names, nodes: new Store(), faults: new Map(), ...sets, foreignPods: [], jobs: [] };
     } else {
       this.#site = nodes.#site;
       this.nowMs = nodes.nowMs;
     }
     this.#site.jobs.push(this);
+    this.neighbors = () => this.#site.jobs.filter((job) => job !== this);
     // The operator tells jobs apart by their UIDs.
     const uid = `job-${this.#site.jobs.length}`;
     this.jobs.put({ ...this.job!, metadata: { ...this.job!.metadata, uid, resourceVersion: uid } });
@@ -147,7 +160,7 @@ export class SimulatedNodes extends SimulatedCluster {
 
   override observe(): Observed | undefined {
     const observed = super.observe();
-    const others = this.#site.jobs.filter((job) => job !== this);
+    const others = this.neighbors();
     const otherPods = () => others.flatMap((job) => job.pods.list());
     for (const other of others) this.jobs.put(other.job!);
     return observed && { ...observed, otherPods };
@@ -162,9 +175,25 @@ export class SimulatedNodes extends SimulatedCluster {
   }
 
   /** Adds a node outside of the pool `spot`. */
-  addForeignNode(name: string): void {
+  addNodeOfOtherPool(name: string): void {
     this.#site.names.unshift(name);
-    this.#site.foreign.add(name);
+    this.#site.otherPool.add(name);
+  }
+
+  /** Adds a node whose GPU another workload has, for good. */
+  addHeldNode(name: string): void {
+    this.#site.names.push(name);
+    this.#site.held.add(name);
+  }
+
+  /** Creates a pod of another workload. It takes the first node that is free, and keeps it. */
+  addForeignPod(): void {
+    this.#site.foreignPods.push({ createdMs: this.nowMs });
+    this.#schedule();
+  }
+
+  removeForeignPods(): void {
+    this.#site.foreignPods.length = 0;
   }
 
   healNode(name: string): void {
@@ -189,14 +218,9 @@ export class SimulatedNodes extends SimulatedCluster {
     for (const process of this.#live()) if (process.node === node) process.exitCode = exitCodes.terminated;
   }
 
-  /** Advances all jobs. The scheduler takes the oldest pod first, and is faster than the operator. */
+  /** Advances all jobs. The scheduler is faster than the operator. */
   advance(duration: number): void {
     const { jobs } = this.#site;
-    const schedule = () => {
-      const pending = jobs.flatMap((job) => job.pods.list().flatMap((pod) => (pod.spec.nodeName ? [] : { job, pod })));
-      const createdMs = (pod: Pod) => Date.parse(pod.metadata.creationTimestamp!);
-      for (const { job, pod } of pending.sort((a, b) => createdMs(a.pod) - createdMs(b.pod))) job.#place(pod);
-    };
     for (let second = 0; second < duration; second++) {
       for (const job of jobs) job.nowMs += 1000;
       for (const job of jobs) {
@@ -205,9 +229,9 @@ export class SimulatedNodes extends SimulatedCluster {
         for (const pod of job.pods.list()) job.#runKubelet(pod);
         if (job.nowMs % (1000 * seconds.poll) === 0) job.#askWorkers();
       }
-      schedule();
+      this.#schedule();
       for (const job of jobs) job.#runOperator();
-      schedule();
+      this.#schedule();
     }
   }
 
@@ -260,7 +284,7 @@ export class SimulatedNodes extends SimulatedCluster {
           this.#secondsOf(name, 'diskGone') >= seconds.untilDiskPressure + seconds.untilPressureReport,
       };
       const keys = Object.entries(symptoms).flatMap(([key, holds]) => (holds ? `node.kubernetes.io/${key}` : []));
-      const pool = this.#site.foreign.has(name) ? 'other' : 'spot';
+      const pool = this.#site.otherPool.has(name) ? 'other' : 'spot';
       const metadata = { name, labels: { pool }, resourceVersion: `v${keys.join()}` };
       const taints = keys.map((key) => ({ key, effect: 'NoSchedule' }));
       const reported = symptoms['not-ready']
@@ -294,20 +318,39 @@ export class SimulatedNodes extends SimulatedCluster {
     this.change(name, { conditions: [...others, condition] });
   }
 
+  /** Tries to place each pending pod, oldest first. */
+  #schedule(): void {
+    const { jobs, foreignPods } = this.#site;
+    const ofJobs = jobs.flatMap((job) =>
+      job.pods
+        .list()
+        .filter(({ spec }) => spec.nodeName === undefined)
+        .map((pod) => ({ createdMs: Date.parse(pod.metadata.creationTimestamp!), place: () => job.#place(pod) })),
+    );
+    const foreign = foreignPods
+      .filter(({ node }) => node === undefined)
+      .map((pod) => ({ ...pod, place: () => (pod.node = this.#freeNodes(foreignSpec)[0]?.metadata.name) }));
+    for (const { place } of [...foreign, ...ofJobs].sort((a, b) => a.createdMs - b.createdMs)) place();
+  }
+
+  #freeNodes(spec: Pod['spec']): Node[] {
+    const { jobs, foreignPods, held } = this.#site;
+    const tenants = jobs.flatMap((job) => job.pods.list()).filter((each) => !hasEnded(each));
+    const used = [...tenants.map((each) => each.spec.nodeName), ...foreignPods.map(({ node }) => node), ...held];
+    return this.#site.nodes.list().filter((node) => !used.includes(node.metadata.name) && capacityFor(spec, node) > 0);
+  }
+
   /** Like the real scheduler, it does not mention a volume while the nodes are full. */
   #place(pod: Pod): void {
     const { metadata, spec, status } = pod;
     const { name, deletionTimestamp } = metadata;
     if (deletionTimestamp !== undefined) return;
-    const tenants = this.#site.jobs.flatMap((job) => job.pods.list()).filter((each) => !hasEnded(each));
-    const used = tenants.map((each) => each.spec.nodeName);
-    const suitable = this.#site.nodes.list().filter((node) => capacityFor(spec, node) > 0);
-    const candidates = suitable.filter((node) => !used.includes(node.metadata.name));
-    const [free] = candidates.sort((a, b) => scoreOf(pod, b) - scoreOf(pod, a));
+    const [free] = this.#freeNodes(spec).sort((a, b) => scoreOf(pod, b) - scoreOf(pod, a));
     if (free !== undefined) {
       spec.nodeName = free.metadata.name;
       return this.schedule(name);
     }
+    const suitable = this.#site.nodes.list().filter((node) => capacityFor(spec, node) > 0);
     const isTainted = this.#site.nodes.list().some((node) => node.spec?.taints?.length);
     const message = `${isTainted ? '1 node(s) had untolerated taint(s), ' : ''}${suitable.length} Insufficient ${gpu}.`;
     if (status?.conditions?.[0]?.message !== message) this.schedule(name, { reason: 'Unschedulable', message });

@@ -77,27 +77,6 @@ const replacementLacksData = (nodes: number, spec: object) => async (trial: Tria
   await leaveWithoutBlame(trial, job, (node) => trial.pool.block(data.port, [node]));
 };
 
-/** S3 is down for 200 s, and rank 0 is killed. The survivor's snapshot must outlast that. */
-const losesRank0InOutage = (nodes: number) => async (trial: Trial) => {
-  await trial.pool.add(nodes);
-  const job = await trial.submit({
-    ...pair,
-    spec: { checkpoint: { directory: 's3://models/jobs', everySteps: 1000 } },
-  });
-  await job.until('step 30', () => job.step >= 30 && job.status.phase === 'Running');
-  await trial.recoverFrom(async () => {
-    await using _outage = await trial.pool.block(trial.ports.Storage);
-    await trial.pool.signal(job.worker(0)!, 'SIGKILL');
-    await sleep(200_000);
-    await job.until('the report', () => job.status.waiting?.for === 'Storage');
-  });
-  const { attempt, progress, restarts } = await trial.finish();
-  // Only a spare node gives the replacement a reason to move.
-  assert.deepEqual([attempt === 2, sizesOf(job), restarts?.counted], [nodes === 2, [], 1]);
-  assert.match(progress?.resumedFrom ?? '', /snapshot/);
-  assertBlamesNobody(job);
-};
-
 /** Serves the file that each new worker reads. */
 export async function serveData() {
   const server = createServer((_, response) => response.end(Buffer.alloc(64))).listen(0, firstNodeAddress);
@@ -137,25 +116,6 @@ export const stalls = {
       await Promise.all(jobs.map((job) => trial.finish(job)));
     },
   },
-  's3-outage': {
-    title: 'S3 is down for 330 s; elastic',
-    async run(trial) {
-      const job = await trial.train(2, { ...pair, parameters: { batchMs: 3000 } });
-      {
-        await using _outage = await trial.pool.block(trial.ports.Storage);
-        await sleep(330_000);
-        assertSaid(job, 'checkpoint of step \\d+ has not been written');
-      }
-      const { attempt } = await trial.finish();
-      assert.deepEqual([attempt, sizesOf(job)], [1, []]);
-      assertBlamesNobody(job);
-    },
-  },
-  's3-outage-kill': {
-    title: 'S3 is down for 200 s, and rank 0 is killed; elastic',
-    run: losesRank0InOutage(2),
-  },
-  's3-outage-kill-spare': { title: 'the same with a spare', run: losesRank0InOutage(3) },
   'dns-outage': {
     title: 'DNS is down while a job shrinks, with a snapshot but no checkpoint',
     async run(trial) {
@@ -297,47 +257,6 @@ export const stalls = {
       });
       await trial.finish();
       assertSaid(job, 'DNSUnreachable');
-    },
-  },
-  'no-storage-sharded': {
-    title: "only rank 1's node cannot write its shards to S3; a spare",
-    goalSeconds: brokenNodeSeconds,
-    async run(trial) {
-      const spec = { memory: { sharding: 'Optimizer' } };
-      const job = await trial.train(3, { replicas: 2, parameters: { batchMs: 1500 }, spec });
-      const node = job.nodeOf(1);
-      await trial.recoverFrom(() => trial.pool.block(trial.ports.Storage, [node]));
-      assert.deepEqual((await job.untilSucceeded()).avoidedNodes?.names, [node]);
-      assertExcused(job, node);
-    },
-  },
-  'no-storage': {
-    title: "only rank 0's node cannot reach S3; a spare",
-    goalSeconds: brokenNodeSeconds,
-    async run(trial) {
-      const job = await trial.train(3, { replicas: 2, parameters: { batchMs: 1500 } });
-      const node = job.nodeOf(0);
-      await trial.recoverFrom(() => trial.pool.block(trial.ports.Storage, [node]));
-      const { avoidedNodes, progress } = await trial.finish();
-      assert.deepEqual(avoidedNodes?.names, [node]);
-      assert.match(progress?.resumedFrom ?? '', /snapshot/);
-      assertExcused(job, node);
-    },
-  },
-  'no-storage-only-worker': {
-    title: "the node of a job's only worker cannot reach S3, with a startup timeout of 120 s; a spare",
-    async run(trial) {
-      const spec = { limits: { startupSeconds: 120 } };
-      const job = await trial.train(2, { replicas: 1, parameters: { batchMs: 2000 }, spec });
-      const node = job.nodeOf(0);
-      await trial.recoverFrom(() => trial.pool.block(trial.ports.Storage, [node]));
-      assert.ok(trial.recovery!.seconds > 120);
-      assert.notEqual(job.nodeOf(0), node);
-      assertSaid(job, 'Unsaved steps: \\d\\d');
-      assertExcused(job, node);
-      assertBlamesNobody(job);
-      const { step } = job;
-      await job.until('a new checkpoint', () => job.status.checkpoint!.step > step);
     },
   },
   'applied-again': {

@@ -4,9 +4,9 @@ import { once } from 'node:events';
 import { type AddressInfo, connect, createServer } from 'node:net';
 import { pipeline } from 'node:stream/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { apiVersion, resource } from '@hayate/crds/trainingjob.ts';
 import { hostnameLabel } from '@hayate/operator/kube/core.ts';
-import { apply, kubectl } from '../kubernetes.ts';
-import type { JobOptions } from './job.ts';
+import { apply, kubectl, run } from '../kubernetes.ts';
 import { assertExcused, assertSaid, sizesOf } from './scenarios.ts';
 import { firstNodeAddress } from './site.ts';
 import { assertBlamesNobody, brokenNodeSeconds, serveData, startOnBrokenNode } from './stalls.ts';
@@ -16,28 +16,44 @@ const image = process.env['HAYATE_TEST_WORKER_IMAGE'];
 const pair = { replicas: 2, minReplicas: 1 };
 const device = { limits: { 'example.com/device': 1 } };
 
-const applySecret = (name: string, stringData: object) =>
+export const applySecret = (name: string, stringData: object) =>
   apply({ apiVersion: 'v1', kind: 'Secret', metadata: { name }, stringData });
 
-/** Starts another workload's idle pod, and resolves once that pod has `node`. */
-async function placeForeignPod(name: string, node: string, resources: object): Promise<AsyncDisposable> {
+/** Creates another workload's idle pod. */
+async function createForeignPod(name: string, nodeSelector: object, resources: object): Promise<AsyncDisposable> {
   const containers = [{ name: 'idle', image, command: ['sleep', '1d'], resources }];
-  const spec = { nodeSelector: { [hostnameLabel]: node }, terminationGracePeriodSeconds: 0, containers };
+  const spec = { nodeSelector, terminationGracePeriodSeconds: 0, containers };
   await apply({ apiVersion: 'v1', kind: 'Pod', metadata: { name }, spec });
-  await kubectl('wait', `pod/${name}`, '--for=condition=PodScheduled', '--timeout=1m');
   return { [Symbol.asyncDispose]: async () => void (await kubectl('delete', 'pod', name)) };
 }
 
-/** Only the node of rank 0 loses S3. The job must leave it for a spare, and lose no step. */
-async function leaveNodeWithoutS3(trial: Trial, options: Partial<JobOptions>): Promise<void> {
-  const job = await trial.submit({ replicas: 2, parameters: { batchMs: 1500 }, ...options });
-  await job.untilCheckpoint();
-  const node = job.nodeOf(0);
-  await trial.recoverFrom(() => trial.pool.block(trial.ports.Storage, [node]));
-  const { avoidedNodes, progress } = await trial.finish();
-  assert.deepEqual(avoidedNodes?.names, [node]);
-  assert.match(progress?.resumedFrom ?? '', /snapshot/);
-  assertExcused(job, node);
+/** Starts another workload's idle pod, and resolves once that pod has `node`. */
+export async function placeForeignPod(
+  name: string,
+  node: string,
+  resources: object = device,
+): Promise<AsyncDisposable> {
+  const pod = await createForeignPod(name, { [hostnameLabel]: node }, resources);
+  await kubectl('wait', `pod/${name}`, '--for=condition=PodScheduled', '--timeout=1m');
+  return pod;
+}
+
+/** Creates another workload's pod, which takes the first device of the pool that becomes free. */
+export function queueForeignPod({ pool }: Trial): Promise<AsyncDisposable> {
+  return createForeignPod(`waiter-${pool.name}`, { pool: pool.name }, device);
+}
+
+/** As the user `tenant`, creates a job and writes the status "resizing until 2099". */
+async function forgeResize(namespace: string, name: string, spec: object): Promise<void> {
+  const asAdmin = ['--as=tenant', '--namespace', namespace];
+  const training = { program: { builtin: 'mnist' }, globalBatchSize: 12, steps: 1 };
+  const job = { apiVersion, kind: resource.kind, metadata: { name }, spec: { training, ...spec } };
+  await run('kubectl', [...asAdmin, 'create', '--filename=-'], JSON.stringify(job));
+  const lastTransitionTime = '2026-01-01T00:00:00Z';
+  const conditions = [{ type: 'Restarting', status: 'True', reason: 'Resized', message: '', lastTransitionTime }];
+  const status = { phase: 'Restarting', conditions, restarts: { counted: 0, nextTime: '2099-01-01T00:00:00Z' } };
+  const patch = ['--subresource=status', '--type=merge', `--patch=${JSON.stringify({ status })}`];
+  await kubectl(...asAdmin, 'patch', 'trainingjob', name, ...patch);
 }
 
 /** Makes `node` pull through a proxy that passes only a trickle until `durationMs` after its first request. */
@@ -64,43 +80,6 @@ async function slowDownPulls({ pool, ports }: Trial, node: string, durationMs: n
 }
 
 export const tenants = {
-  'no-storage-own-command': {
-    title: "only rank 0's node cannot reach S3, and the job's command loads the credentials; a spare",
-    goalSeconds: brokenNodeSeconds,
-    async run(trial) {
-      const { name } = trial.pool;
-      await trial.pool.add(3);
-      const lines = Object.entries(trial.s3Env).map(([key, value]) => `export ${key}=${value}\n`);
-      await applySecret(name, { env: lines.join('') });
-      const command = ['sh', '-c', '. /vault/env && exec node --import /app/early-sigterm.ts /app/worker/main.ts'];
-      await leaveNodeWithoutS3(trial, {
-        container: { command, envFrom: [], volumeMounts: [{ name: 'vault', mountPath: '/vault' }] },
-        podSpec: { volumes: [{ name: 'vault', secret: { secretName: name } }] },
-      });
-    },
-  },
-  'no-storage-host-credentials': {
-    title: "the same with the node's credentials, and with a LimitRange",
-    goalSeconds: brokenNodeSeconds,
-    async run(trial) {
-      const { pool } = trial;
-      const { AWS_ACCESS_KEY_ID: id, AWS_SECRET_ACCESS_KEY: key, ...settings } = trial.s3Env;
-      const file = `[default]\\naws_access_key_id=${id}\\naws_secret_access_key=${key}\\n`;
-      for (const node of await pool.add(3)) await pool.shell(node, `mkdir /run/aws; printf '${file}' >/run/aws/keys`);
-      await applySecret(pool.name, { ...settings, AWS_SHARED_CREDENTIALS_FILE: '/aws/keys' });
-      // Pods that request nothing get this minimum, so other scenarios are not affected.
-      const limits = [{ type: 'Container', min: { memory: '16Mi' } }];
-      await apply({ apiVersion: 'v1', kind: 'LimitRange', metadata: { name: pool.name }, spec: { limits } });
-      await leaveNodeWithoutS3(trial, {
-        container: {
-          envFrom: [{ secretRef: { name: pool.name } }],
-          volumeMounts: [{ name: 'aws', mountPath: '/aws' }],
-        },
-        podSpec: { volumes: [{ name: 'aws', hostPath: { path: '/run/aws' } }] },
-      });
-      await kubectl('delete', 'limitrange', pool.name);
-    },
-  },
   'wrong-keys': {
     title: 'a Secret has wrong S3 keys for two minutes, and a pod is deleted',
     async run(trial) {
@@ -130,7 +109,7 @@ export const tenants = {
       const { pool } = trial;
       using data = await serveData();
       const [own = '', other = ''] = await pool.add(2);
-      await using _neighbor = await placeForeignPod(`other-${pool.name}`, other, device);
+      await using _neighbor = await placeForeignPod(`other-${pool.name}`, other);
       const outage = await pool.block(data.port, [own]);
       const podSpec = { nodeSelector: { [hostnameLabel]: own } };
       const job = await trial.submit({ replicas: 1, parameters: data.parameters, podSpec });
@@ -242,6 +221,32 @@ export const tenants = {
       }
       await trial.finish();
       assert.deepEqual(sizesOf(job), [1, 2]);
+    },
+  },
+  'forged-status': {
+    title: "another tenant's jobs claim to resize until 2099, and a node joins for a job that has shrunk",
+    async run(trial) {
+      const { name } = trial.pool;
+      const spec = { limits: { startupSeconds: 120 } };
+      const job = await trial.train(1, { ...pair, parameters: { batchMs: 3000 }, spec });
+      const standby = `pod/${name}-s1-a2`;
+      await kubectl('wait', standby, '--for=create', '--timeout=2m');
+      const uidOfStandby = () => kubectl('get', standby, '--output=jsonpath={.metadata.uid}');
+      const uid = await uidOfStandby();
+
+      await kubectl('create', 'namespace', name);
+      await kubectl('create', 'rolebinding', 'admin', '--clusterrole=admin', '--user=tenant', '--namespace', name);
+      await forgeResize(name, 'unmanaged', { workers: { replicas: 1 }, managedBy: 'example.com/nobody' });
+      // The operator manages this job, but rejects it for its storage, and so leaves its status as it is.
+      await forgeResize(name, 'rejected', { workers: { replicas: 2 }, memory: { sharding: 'Full' } });
+      await sleep(30_000);
+      const phases = await kubectl('get', 'tj', '--namespace', name, '--output=jsonpath={.items[*].status.phase}');
+      assert.deepEqual([phases, await uidOfStandby()], ['Restarting Restarting', uid]);
+
+      await trial.pool.add(1);
+      await trial.finish();
+      assert.deepEqual(sizesOf(job), [1, 2]);
+      await kubectl('delete', 'namespace', name, '--wait=false');
     },
   },
   'standby-held-back': {

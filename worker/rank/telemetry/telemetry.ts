@@ -179,9 +179,10 @@ export class Telemetry {
   #status(): WorkerReport | undefined {
     const { config, outages } = this.#context;
     const { directory } = config.checkpoint;
-    // The operator polls the other ranks only if the job does not train or does not save. A poll then asks them to try
-    // the storage. Rank 0 is polled all the time, so it applies the same condition itself.
-    const isHealthy = this.#ready && this.#run.overdueCheckpointStep === undefined && !outages?.has('Storage');
+    // The operator polls the other ranks only if the job does not train, or has a large or late checkpoint to write. A
+    // poll then asks them to try the storage. Rank 0 is polled all the time, so it applies the same condition itself.
+    const isSaving = this.#saving !== undefined || this.#run.overdueCheckpointStep !== undefined;
+    const isHealthy = this.#ready && !isSaving && !outages?.has('Storage');
     const isAsked = isS3(directory) && (config.rank > 0 || !isHealthy);
     const services = outages?.report(isAsked ? () => reachesStorage(directory) : undefined) ?? {};
     if (this.#lostPeer !== undefined) return { ...workerReport(this.#run), ...services, lostPeer: this.#lostPeer };
