@@ -22,7 +22,9 @@ const fields = z.object({
     .int32()
     .min(1)
     .default(100)
-    .describe('Steps between checkpoints. A restart repeats at most this many steps.'),
+    .describe(
+      'Steps between checkpoints. A restart from a checkpoint repeats up to this many steps, and more if the next checkpoint was still being written or had been postponed.',
+    ),
   everySeconds: z
     .int32()
     .min(1)

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { z } from 'zod';
 
-/** A job's self-signed certificate and its private key, in PEM format. See docs/design/operator-and-recovery.md. */
+/** A job's self-signed certificate and private key, as PEM. See docs/design/reconciliation-and-recovery.md. */
 export interface Credentials {
   certificate: string;
   privateKey: string;

@@ -263,6 +263,18 @@ export const phases = [
 ] as const;
 export type Phase = (typeof phases)[number];
 
+const phaseMeanings: Record<Phase, string> = {
+  Pending: 'the job is new or its spec is invalid, and it has no pods yet',
+  Waiting: 'the jobs in spec.dependsOn have not all succeeded',
+  Queued: 'Kueue has not admitted the job',
+  Starting: 'the pods are being scheduled and started, or the workers load and compile the model',
+  Running: 'all workers are ready, and the job trains',
+  Restarting: 'a failure or a resize has interrupted the job, and it does not train again yet',
+  Suspended: "spec.suspend is true, so the job's pods are deleted",
+  Succeeded: 'training has finished',
+  Failed: 'the job has ended without a trained model, and will not restart',
+};
+
 const validation = z.object({ step: z.int(), metrics: z.record(z.string(), decimal) });
 
 const decimals = {
@@ -364,7 +376,10 @@ export const unobserved = -1;
 
 export const trainingJobStatus = z.object({
   observedGeneration: z.int().optional(),
-  phase: z.enum(phases).optional(),
+  phase: z
+    .enum(phases)
+    .optional()
+    .describe(phases.map((name) => `${name}: ${phaseMeanings[name]}.`).join(' ')),
   attempt: z
     .int32()
     .optional()

@@ -560,7 +560,7 @@ spec:
                   properties:
                     everySteps:
                       type: integer
-                      description: Steps between checkpoints. A restart repeats at most this many steps.
+                      description: Steps between checkpoints. A restart from a checkpoint repeats up to this many steps, and more if the next checkpoint was still being written or had been postponed.
                       default: 100
                       minimum: 1
                       maximum: 2147483647
@@ -802,6 +802,7 @@ spec:
                   format: int64
                 phase:
                   type: string
+                  description: "Pending: the job is new or its spec is invalid, and it has no pods yet. Waiting: the jobs in spec.dependsOn have not all succeeded. Queued: Kueue has not admitted the job. Starting: the pods are being scheduled and started, or the workers load and compile the model. Running: all workers are ready, and the job trains. Restarting: a failure or a resize has interrupted the job, and it does not train again yet. Suspended: spec.suspend is true, so the job's pods are deleted. Succeeded: training has finished. Failed: the job has ended without a trained model, and will not restart."
                   enum:
                     - Pending
                     - Waiting

@@ -50,16 +50,12 @@ export default defineConfig({
         items: pages(
           'guides/hugging-face',
           'guides/programs',
-          'guides/!(install|scheduling|company-networks|images|monitoring|security|runbook)',
+          'guides/!(install|queues|company-networks|images|monitoring|security|runbook)',
         ),
       },
       {
         text: 'Administration guides',
-        items: pages(
-          'guides/install',
-          'guides/scheduling',
-          'guides/{company-networks,images,monitoring,security,runbook}',
-        ),
+        items: pages('guides/install', 'guides/queues', 'guides/{company-networks,images,monitoring,security,runbook}'),
       },
       { text: 'Concepts', items: pages('architecture', 'concepts/*', 'benchmarks', 'status') },
       { text: 'Reference', items: pages('reference/*') },

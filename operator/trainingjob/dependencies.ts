@@ -1,4 +1,4 @@
-/** Keeps a job waiting until all jobs in its `spec.dependsOn` succeed. See docs/design/operator-and-recovery.md. */
+/** Keeps a job waiting until the jobs in `spec.dependsOn` succeed. See docs/design/reconciliation-and-recovery.md. */
 import { isDeepStrictEqual } from 'node:util';
 import { dependencyNames, dependencyPath } from '@hayate/crds/depends-on.ts';
 import { isManagedExternally } from '@hayate/crds/managed-by.ts';

@@ -29,7 +29,7 @@ import { withNodeLoss } from './failure/lost-nodes.ts';
 import { withLoweredBudget } from './failure/memory-retries.ts';
 import type { Poll, PollAnswer } from './failure/poll-answers.ts';
 import { type Shortage, waitingJobs } from './gang/waiting-jobs.ts';
-import { isManaged } from './placement/other-jobs.ts';
+import { isManaged } from './other-jobs.ts';
 import { attemptOf } from './restart.ts';
 
 /** A stored TrainingJob. Another operator version may have written it, so validate spec and status before use. */
@@ -72,7 +72,7 @@ export interface Observed {
   /** The jobs of this job's namespace, which belong to the same tenant. Includes this job. */
   namespaceJobs: () => StoredJob[];
   jobNamed: (name: string) => StoredJob | undefined;
-  /** The other jobs that this operator manages. placement/other-jobs.ts says what to believe of their status. */
+  /** The other jobs that this operator manages. other-jobs.ts says what to believe of their status. */
   otherJobs: () => StoredJob[];
   /** The managed jobs that say that they wait for nodes, or for quota in this namespace. May include this job. */
   waitingJobs: (shortage: Shortage) => StoredJob[];

@@ -74,8 +74,14 @@ describe('README', () => {
     assert.deepEqual(problems, [[], [], [], []]);
   });
 
-  it('and the scheduling guide show valid manifests', async () => {
-    const [manifest = '', ...others] = blocks(read('docs/guides/scheduling.md'), 'yaml').filter((text) =>
+  it('and the guide to spot nodes show a valid manifest', () => {
+    const [manifest = ''] = blocks(read('docs/guides/spot-nodes.md'), 'yaml');
+    const checked = validateTrainingJob(parse(manifest));
+    assert.deepEqual(checked.ok ? [] : checked.problems, []);
+  });
+
+  it('and the guide to queues show valid manifests', async () => {
+    const [manifest = '', ...others] = blocks(read('docs/guides/queues.md'), 'yaml').filter((text) =>
       text.includes('TrainingJob\n'),
     );
     assert.deepEqual(others, []);

@@ -23,13 +23,20 @@ HayateJobStalled: |-
   kubectl -n NAMESPACE patch tj NAME --type merge -p '{"spec":{"suspend":false}}'
   ```
 HayateCheckpointOverdue: |-
-  **Meaning.** A checkpoint has failed, or takes longer than a quarter of `checkpoint.timeoutSeconds` plus 0.6 s per
-  million parameters. The alert and the condition `CheckpointOverdue` say how many steps a restart could lose.
+  **Meaning.** The job cannot save its progress. Either S3 does not answer, or a checkpoint has failed or is late. A
+  checkpoint is late after a quarter of `checkpoint.timeoutSeconds`, plus 0.6 s for each million parameters. The alert and
+  the condition `CheckpointOverdue` say how many steps are unsaved.
 
-  **Mitigation.** Do not delete the pods: no step is lost if the storage recovers within `checkpoint.timeoutSeconds`, or
-  at any time for S3 if that is unset. A job on one node is moved to a free node after `limits.startupSeconds`, and loses
-  those steps, so raise that limit if S3 is down. If the storage is only slow, raise the timeout. The log of worker 0 has
-  the error:
+  **Mitigation.** Do not delete the pods, because they hold the unsaved steps. The job trains on, and loses no step if the
+  storage recovers within `checkpoint.timeoutSeconds`. If that field is unset, the job waits for S3 without a limit. If the
+  storage is only slow, raise the timeout.
+
+  If the condition names a node, only that node has lost S3. After five minutes, the operator replaces the node's worker,
+  provided that another node may have room or that the job can shrink. If the node does not recover, add a node or drain
+  the broken one. A sharded job loses its unsaved steps when it leaves the node, and so does a job that has only this node.
+  For those jobs, try to repair the node first.
+
+  Otherwise, look for the error in the log of worker 0:
 
   - `no response`: check the volume's server and mount, or the S3 endpoint.
   - `is unavailable`: check the S3 service, and any NetworkPolicy that restricts egress.
@@ -37,7 +44,7 @@ HayateCheckpointOverdue: |-
   - `the disk is full`: enlarge the volume, or lower `checkpoint.keep`.
 HayateJobRestartingFrequently: |-
   **Meaning.** The job restarted at least three times within an hour. Its status lists the last ten
-  failures:
+  failures. Not all of them count toward `maxRestarts`.
 
   ```
   kubectl -n NAMESPACE get tj NAME -o jsonpath='{range .status.failures[*]}{.time} rank {.rank} on {.node}: {.class}: {.message}{"\n"}{end}'
@@ -52,8 +59,9 @@ HayateJobRestartingFrequently: |-
   - `evicted`, `podDeleted`: raise the job's priority, wait until the drain is over, or request the disk or memory that
     the message names.
   - `unschedulable`: the node that Kueue assigned has lost a GPU, or runs pods that Kueue does not know.
-  - `nodeUnfit`: the node cannot start a pod or reach S3, but another can. See the message.
-  - `stuck`: a worker could not start or reach a service, and was moved. Check the service, and then `suspectedNode`.
+  - `nodeUnfit`: the node cannot start a pod or reach S3, although the job's other nodes can. Have the node checked.
+  - `stuck`: a worker could not start or reach a service, so the operator recreated its pod. Check the service, and then
+    the node in `suspectedNode`.
   - `credentials`: the job's Secret was replaced. Check who can write Secrets in the namespace.
   - `networkFailed`: check the links and switch ports of the adapters or addresses in the message.
   - `allReduceTimeout`, `peerLost`: the network is slow or blocked, possibly by a NetworkPolicy. If a rank was silent,

@@ -9,7 +9,7 @@ import { generateCredentials } from './certificate.ts';
 
 /**
  * Creates each job's TLS Secret. The operator has permission to create Secrets, but not to read them. See
- * docs/design/operator-and-recovery.md.
+ * docs/design/reconciliation-and-recovery.md.
  */
 export class CredentialsIssuer {
   readonly #api: Pick<KubeClient, 'create'>;

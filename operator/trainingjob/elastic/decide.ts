@@ -1,4 +1,4 @@
-/** Decides how many workers an elastic job runs. docs/design/operator-and-recovery.md has a table of the states. */
+/** Decides how many workers an elastic job runs. docs/design/kueue-and-elastic-jobs.md has a table of the states. */
 
 export interface SizeFacts {
   replicas: number;

@@ -11,9 +11,9 @@ import { lossOfNode, lossOfPodNode, nodeLossDetectionMs } from '../failure/lost-
 import { isOlder, waitsToGrow } from '../gang/waiting-jobs.ts';
 import { schedulingFailureOf } from '../kubernetes-messages.ts';
 import type { Observed } from '../observe.ts';
+import { isGrowingInQueue } from '../other-jobs.ts';
 import { capacityFor, withoutPinnedNode } from '../placement/competition.ts';
 import { isActive } from '../placement/membership.ts';
-import { isGrowingInQueue } from '../placement/other-jobs.ts';
 import { strandedClaimOf } from '../placement/volumes.ts';
 import { attemptOf, indexOf } from '../restart.ts';
 import { scheduledMs } from '../startup.ts';

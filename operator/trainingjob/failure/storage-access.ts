@@ -1,5 +1,6 @@
 /** Compares the job's nodes by whether their workers reach S3. Each polled worker tries S3 every 10 s. */
-import type { Observed } from '../observe.ts';
+import type { Pod } from '../../kube/core.ts';
+import type { TimeLeft } from '../delays.ts';
 import type { PollAnswer } from './poll-answers.ts';
 
 /** The workers try S3 at different moments, so they disagree for a while whenever an outage begins or ends. */
@@ -15,8 +16,14 @@ export function waitsForStorage({ outage, reachesStorage }: PollAnswer): boolean
   return outage?.service === 'Storage' && reachesStorage === false;
 }
 
+interface PolledJob {
+  pods: readonly Pod[];
+  pollAnswers: readonly PollAnswer[];
+  timeLeft: TimeLeft;
+}
+
 /** If some of the job's nodes reach S3 and others do not, names those nodes and says what to do. */
-export function storageAdvice({ pods, pollAnswers, timeLeft }: Observed): string | undefined {
+export function storageAdvice({ pods, pollAnswers, timeLeft }: PolledJob): string | undefined {
   const nodesWhere = (holds: (answer: PollAnswer) => boolean) => {
     const answered = new Set(pollAnswers.filter(holds).map(({ pod }) => pod));
     const names = pods.flatMap(({ metadata, spec }) => (answered.has(metadata.name) ? (spec.nodeName ?? []) : []));

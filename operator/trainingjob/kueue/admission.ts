@@ -81,7 +81,7 @@ interface Queueing {
 
 /**
  * Lets a job run only while Kueue admits its Workload, and keeps that Workload up to date. `plan` is what the job would
- * do without a queue. See docs/design/operator-and-recovery.md.
+ * do without a queue. See docs/design/kueue-and-elastic-jobs.md.
  */
 export function obeyKueue(observed: Observed, job: Job, plan: Plan, kueue: KueueCaches, image: string): Plan {
   const { status, nowMs } = observed;
@@ -405,7 +405,7 @@ function withoutNewPods(observed: Observed, plan: Plan, problem: Problem): Plan 
   return withAdmitted(observed, { ...plan, actions, status, wait }, true, problem);
 }
 
-/** The states of a Workload that is returning to its queue. See docs/design/operator-and-recovery.md. */
+/** The states of a Workload that is returning to its queue. See docs/design/kueue-and-elastic-jobs.md. */
 type WorkloadState = 'Deleting' | 'Stopping' | 'Missing' | 'Finished' | 'Releasing' | 'Waiting';
 
 function workloadStateOf({ observed, workload, hasPods }: Queueing): WorkloadState {

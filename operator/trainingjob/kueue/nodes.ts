@@ -6,8 +6,8 @@ import type { Job } from '../desired/labels.ts';
 import { nodesToAvoid, nodesWithRecurringFaults } from '../failure/avoided-nodes.ts';
 import { schedulingFailureOf } from '../kubernetes-messages.ts';
 import type { Observed } from '../observe.ts';
+import { terminationMs } from '../other-jobs.ts';
 import { isActive } from '../placement/membership.ts';
-import { terminationMs } from '../placement/other-jobs.ts';
 import { removePods } from '../removal.ts';
 import { podTermination } from '../restart.ts';
 import { allowAvoidedNodes, endAttempt, releaseNodes } from '../status/end-attempt.ts';
@@ -16,7 +16,7 @@ import { cannotStart, evict, pendingRequest, replaceNode } from './workload-stat
 
 /*
  * Keeps an admitted job off the nodes that it cannot use. Kueue identifies a node by its hostname label. The job's
- * status uses the node's name, which may differ from the label. See docs/design/operator-and-recovery.md.
+ * status uses the node's name, which may differ from the label. See docs/design/kueue-and-elastic-jobs.md.
  */
 
 /**
@@ -34,7 +34,7 @@ interface Step {
   note?: string;
 }
 
-/** Whether the job can run where Kueue has admitted it. docs/design/operator-and-recovery.md lists these states. */
+/** Whether the job can run where Kueue has admitted it. docs/design/kueue-and-elastic-jobs.md lists these states. */
 type PlacementState =
   | { state: 'GivenUp' | 'Outgrown' | 'Unpinned' }
   | { state: 'Replacing'; replacement: Replacement }

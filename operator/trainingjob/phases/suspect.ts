@@ -1,7 +1,7 @@
 /**
  * Finds a worker that has lost contact with its peers, although its pod has not failed. Both ends of a broken
  * connection blame each other, so the reports of several workers are compared. See
- * docs/design/operator-and-recovery.md.
+ * docs/design/node-failures.md.
  */
 import { publishedPort } from '@hayate/crds/host-ports.ts';
 import type { Pod } from '../../kube/core.ts';

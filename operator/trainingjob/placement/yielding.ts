@@ -5,11 +5,11 @@ import { type Plan, withRequeue } from '../decision.ts';
 import { isBackingOff, isOlder, type Shortage } from '../gang/waiting-jobs.ts';
 import { schedulingFailureOf } from '../kubernetes-messages.ts';
 import type { Observed, StoredJob } from '../observe.ts';
+import { lacksNodes } from '../other-jobs.ts';
 import { scheduledMs } from '../startup.ts';
 import { yieldToOthers } from '../status/end-attempt.ts';
 import { holdsNodesOf, holdsQuotaOf } from './competition.ts';
 import { isActive } from './membership.ts';
-import { lacksNodes } from './other-jobs.ts';
 
 /** How long a partially scheduled job may be stuck before it frees its nodes. Older jobs may hold nodes longer. */
 const holdMs = { youngest: 2000, perYoungerJob: 2000, middle: 6000, oldest: 10_000 };
@@ -18,7 +18,7 @@ const holdMs = { youngest: 2000, perYoungerJob: 2000, middle: 6000, oldest: 10_0
  * Breaks deadlocks between partially scheduled jobs. Records whether this job waits for nodes or for quota. If its pods
  * hold nodes or quota that another job waits for, the job "yields", which means that it ends its attempt. The oldest
  * job yields last. Even the oldest job must yield, because it may never fit on the cluster and would then block other
- * jobs forever. See docs/design/operator-and-recovery.md.
+ * jobs forever. See docs/design/kueue-and-elastic-jobs.md.
  * @param needsItsPods true if the job is about to shrink to the pods that it has, and so must keep them
  */
 export function yieldIfBlocking(observed: Observed, planned: Plan, needsItsPods = false): Plan {

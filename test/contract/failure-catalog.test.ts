@@ -2,15 +2,15 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 
-const docs = path.resolve(import.meta.dirname, '../../docs/concepts');
+const docs = path.resolve(import.meta.dirname, '../../docs/reference');
 const read = (file: string) => readFileSync(path.join(docs, file), 'utf8');
 
 /** A link's optional title is part of the test's title. */
 const linksOf = (entry: string) => [...entry.matchAll(/\[test\]\((\S+\.test\.ts)(?: (["'])(.*?)\2)?\)/g)];
 const titlesOf = (file: string) => [...read(file).matchAll(/\bit\(\s*(['"`])(.*?)\1,/g)].map((match) => match[2]!);
 
-describe('the failure model', () => {
-  const failures = read('failure-model.md');
+describe('the catalog of failures', () => {
+  const failures = read('failures.md');
   const entries = failures.match(/^- .*(\n {2}.*)*/gm) ?? [];
 
   it('links every entry to a test', () => {

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
-import { isStandby } from '../desired/labels.ts';
-import { sizeFacts } from '../elastic/facts.ts';
-import { farFutureSeconds, forge } from '../testing/forgeries.ts';
-import { specOf } from '../testing/simulated-cluster.ts';
-import { SimulatedNodes } from '../testing/simulated-nodes.ts';
-import { holdsNodesOf, mayTakeNodeOf } from './competition.ts';
+import { isStandby } from './desired/labels.ts';
+import { sizeFacts } from './elastic/facts.ts';
 import { isManaged } from './other-jobs.ts';
+import { holdsNodesOf, mayTakeNodeOf } from './placement/competition.ts';
+import { farFutureSeconds, forge } from './testing/forgeries.ts';
+import { specOf } from './testing/simulated-cluster.ts';
+import { SimulatedNodes } from './testing/simulated-nodes.ts';
 
 /** An elastic job that has lost one of its two nodes, and trains on the other. */
 function shrunk(spec: object = {}): SimulatedNodes {

@@ -3,11 +3,11 @@
  * each claim counts only for a fixed time on the operator's clock. docs/guides/security.md lists these bounds.
  */
 import { isManagedExternally } from '@hayate/crds/managed-by.ts';
-import type { Pod } from '../../kube/core.ts';
-import type { KubeObject } from '../../kube/object.ts';
-import { isResizing, isTrue, statusOf, usesKueue } from '../conditions.ts';
-import { maxYieldBackoffMs } from '../failure/backoff.ts';
-import { schedulingFailureOf } from '../kubernetes-messages.ts';
+import type { Pod } from '../kube/core.ts';
+import type { KubeObject } from '../kube/object.ts';
+import { isResizing, isTrue, statusOf, usesKueue } from './conditions.ts';
+import { maxYieldBackoffMs } from './failure/backoff.ts';
+import { schedulingFailureOf } from './kubernetes-messages.ts';
 
 type OtherJob = KubeObject & { spec?: unknown; status?: unknown };
 
