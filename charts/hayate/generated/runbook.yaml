@@ -28,13 +28,13 @@ HayateCheckpointOverdue: |-
   the condition `CheckpointOverdue` say how many steps are unsaved.
 
   **Mitigation.** Do not delete the pods, because they hold the unsaved steps. The job trains on, and loses no step if the
-  storage recovers within `checkpoint.timeoutSeconds`. If that field is unset, the job waits for S3 without a limit. If the
-  storage is only slow, raise the timeout.
+  storage recovers within `checkpoint.timeoutSeconds`. If that field is unset, the job waits for S3 without a limit. If
+  the storage is only slow, raise the timeout.
 
   If the condition names a node, only that node has lost S3. After five minutes, the operator replaces the node's worker,
   provided that another node may have room or that the job can shrink. If the node does not recover, add a node or drain
-  the broken one. A sharded job loses its unsaved steps when it leaves the node, and so does a job that has only this node.
-  For those jobs, try to repair the node first.
+  the broken one. A sharded job loses its unsaved steps when it leaves the node, and so does a job that has only this
+  node. For those jobs, try to repair the node first.
 
   Otherwise, look for the error in the log of worker 0:
 
@@ -43,8 +43,8 @@ HayateCheckpointOverdue: |-
   - `HTTP 403`: renew the credentials, or grant the permissions.
   - `the disk is full`: enlarge the volume, or lower `checkpoint.keep`.
 HayateJobRestartingFrequently: |-
-  **Meaning.** The job restarted at least three times within an hour. Its status lists the last ten
-  failures. Not all of them count toward `maxRestarts`.
+  **Meaning.** The job restarted at least three times within an hour. Its status lists the last ten failures.
+  Not all of them count toward `maxRestarts`.
 
   ```
   kubectl -n NAMESPACE get tj NAME -o jsonpath='{range .status.failures[*]}{.time} rank {.rank} on {.node}: {.class}: {.message}{"\n"}{end}'
