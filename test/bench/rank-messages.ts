@@ -33,7 +33,8 @@ export type ConnectionCommand =
 
 /** Benchmark-specific commands. */
 export type RankCommand =
-  | { kind: 'steps'; plan: AllReducePlan; steps: number }
+  /** With `isLagging`, the rank submits a bucket only after the previous bucket has been reduced. */
+  | { kind: 'steps'; plan: AllReducePlan; steps: number; isLagging?: boolean }
   | { kind: 'time'; plan: AllReducePlan; repeats: number }
   | { kind: 'emulate'; plan: AllReducePlan; step: EmulatedStep; steps: number }
   /** Compiles the training step. With `isBatchResident`, all steps reuse one batch that stays on the device. */

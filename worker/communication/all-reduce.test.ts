@@ -72,6 +72,17 @@ describe('all-reduce across processes @integration', () => {
     for (const { digest } of summed) assert.equal(digest, referenceDigest(plan, 2));
   });
 
+  it('keeps sending while a rank has not yet computed a more urgent bucket', async () => {
+    ranks = await startRanks({ worldSize: 3, channels: 1 });
+    const buckets = [60_000, 2_200_000].map((elements, id) => ({ id, layer: id, elements, parts: [] }));
+    const plan = planAllReduce({ buckets, worldSize: 3, constants, order: 'Priority', algorithm: 'TwoShot' });
+    // If the ranks waited for the urgent bucket, the lagging rank would never submit it.
+    const summed = await Promise.all(
+      ranks.map((rank, at) => rank.request({ kind: 'steps', plan, steps: 2, isLagging: at === 1 }, 'reduced')),
+    );
+    for (const { digest } of summed) assert.equal(digest, referenceDigest(plan, 2));
+  });
+
   it('measures constants on every rank', async () => {
     ranks = await startRanks({ worldSize: 3, channels: 1 });
     const answers = await Promise.all(ranks.map((rank) => rank.request({ kind: 'calibrate' }, 'constants')));

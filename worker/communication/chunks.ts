@@ -11,7 +11,7 @@ export interface ChunkId {
   plan: number;
   step: number;
   bucket: number;
-  /** The kind of payload. A `turn` message has no payload: rank 0 sends it to announce which bucket to reduce next. */
+  /** The kind of payload. A `turn` message has no payload: it proposes or announces the bucket to reduce next. */
   content: Content | 'turn';
   /** The payload's offset in elements. A `turn` message uses this field for the number of slices to reduce. */
   offset: number;
@@ -74,14 +74,15 @@ export class ChunkTransport {
   }
 
   /**
-   * Receives a `turn` message, in which rank 0 announces the next bucket and how many of its slices to reduce.
+   * Receives a `turn` message. From rank 0, it announces the next bucket and how many of its slices to reduce. From any
+   * other rank, it proposes a bucket.
    * @param waiting a bucket that is ready on this rank. It is used only in error messages.
    */
-  receiveTurn(plan: number, waiting: number): { bucket: number; slices: number } {
-    this.#transfer('read', 0, waiting, 1, 0, 0);
+  receiveTurn(from: number, plan: number, waiting: number): { bucket: number; slices: number } {
+    this.#transfer('read', from, waiting, 1, 0, 0);
     const bucket = this.#headers[1]![3]!;
     const slices = this.#headers[1]![4]!;
-    this.#verifyHeader(0, { plan, step: ~bucket, bucket, content: 'turn', offset: slices }, 0, 0);
+    this.#verifyHeader(from, { plan, step: ~bucket, bucket, content: 'turn', offset: slices }, 0, 0);
     return { bucket, slices };
   }
 

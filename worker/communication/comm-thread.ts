@@ -2,10 +2,11 @@
  * The communication thread of one channel. Large gradient buckets are cut into slices, which are spread over parallel
  * channels. This thread all-reduces the slices of its channel, one at a time.
  *
- * All ranks must process slices in the same order, but their gradients become ready at different times. Rank 0
- * therefore announces its most urgent ready slice, and each other rank waits until it has that slice too. If all
- * buckets of higher priority have completed in this step, rank 0 announces the bucket's remaining slices at once. In
- * FIFO order or with sharding, nothing is announced: slices run in submission order, which is the same on all ranks.
+ * All ranks must process slices in the same order, but their gradients become ready at different times. Each rank
+ * therefore proposes its most urgent ready bucket to rank 0, and rank 0 announces the next slice of a bucket that is
+ * ready on all ranks. If all buckets of higher priority have completed in this step, rank 0 announces the bucket's
+ * remaining slices at once. In FIFO order or with sharding, nothing is announced: slices run in submission order, which
+ * is the same on all ranks.
  */
 import { workerData } from 'node:worker_threads';
 import { AllReduceError, corruptFrameError } from '../errors/all-reduce-error.ts';
@@ -19,6 +20,7 @@ import { pipelineSlices } from './pipeline-slices.ts';
 import type { Slice } from './schedule/routes.ts';
 import { groupOf, shardingOf } from './schedule/sharding.ts';
 import { toRecord } from './shared-state.ts';
+import { monotonicMs, type Transfer } from './transfer-times.ts';
 import { Ring } from './transport/ring.ts';
 import { bucketRows, bucketWords } from './types.ts';
 
@@ -69,6 +71,8 @@ const workItems = plan.buckets.flatMap((bucket): Work[] => {
 interface Turn {
   work: Work;
   slices: number;
+  /** On rank 0, the peer whose proposal took the longest to arrive. */
+  latest?: Transfer['latest'];
 }
 
 try {
@@ -87,16 +91,42 @@ function next(): Turn | undefined {
     const oldest = mostUrgent()!;
     return { work: oldest, slices: slicesLeft(oldest) };
   }
-  if (rank === 0) {
-    const { bucket } = urgent;
-    const slices = isLast(urgent) ? slicesLeft(urgent) : 1;
-    chunks.send(others, { plan: number, step: ~bucket, bucket, content: 'turn', offset: slices }, 0, 0);
-    return { work: urgent, slices };
-  }
-  const { bucket, slices } = chunks.receiveTurn(number, urgent.bucket);
+  if (rank === 0) return announceTurn(urgent);
+  sendTurn([0], { work: urgent, slices: 1 });
+  const turn = receiveTurn(0, urgent);
+  return state.waitFor(() => (isSubmitted(turn.work) ? turn : undefined));
+}
+
+/**
+ * Chooses the least urgent of the buckets that the ranks propose. All ranks submit their buckets in the same order, so
+ * that bucket is the most urgent one that is ready everywhere. A more urgent bucket would leave the link idle until the
+ * slowest rank has computed it.
+ */
+function announceTurn(urgent: Work): Turn | undefined {
+  const proposals = others.map((from) => {
+    const startedMs = monotonicMs();
+    const { work } = receiveTurn(from, urgent);
+    return { work, rank: from, waitedMs: monotonicMs() - startedMs };
+  });
+  const candidates = [mostUrgent()!, ...proposals.map(({ work }) => work)];
+  const [work] = candidates.toSorted((a, b) => b.priority - a.priority || b.bucket - a.bucket) as [Work];
+  if (state.waitFor(() => isSubmitted(work) || undefined) === undefined) return undefined;
+  const [latest] = proposals.toSorted((a, b) => b.waitedMs - a.waitedMs);
+  const turn = { work, slices: isLast(work) ? slicesLeft(work) : 1, latest };
+  sendTurn(others, turn);
+  return turn;
+}
+
+function sendTurn(to: readonly number[], { work: { bucket }, slices }: Turn): void {
+  chunks.send(to, { plan: number, step: ~bucket, bucket, content: 'turn', offset: slices }, 0, 0);
+}
+
+/** @param waiting a bucket that is ready on this rank, for error messages */
+function receiveTurn(from: number, waiting: Work): Turn {
+  const { bucket, slices } = chunks.receiveTurn(from, number, waiting.bucket);
   const work = workItems.find((one) => one.bucket === bucket);
-  if (work === undefined) throw corruptFrameError(0, `bucket ${bucket} is not assigned to channel ${channel}`);
-  return state.waitFor(() => (isSubmitted(work) ? { work, slices } : undefined));
+  if (work === undefined) throw corruptFrameError(from, `bucket ${bucket} is not assigned to channel ${channel}`);
+  return { work, slices };
 }
 
 function slicesLeft({ slices, done }: Work): number {
@@ -124,11 +154,11 @@ function mostUrgent(): Work | undefined {
   }, undefined);
 }
 
-function reduceTurn({ work, slices: count }: Turn): void {
+function reduceTurn({ work, slices: count, latest }: Turn): void {
   const { bucket, slices, done } = work;
   const first = done % slices.length;
   const step = Math.floor(done / slices.length);
-  times.start(bucket, first === 0);
+  times.start(bucket, first === 0, latest);
   for (const { operation, offset } of pipelineSlices(slices.slice(first, first + count)))
     thread.execute(operation, { bucket, first: offset, step });
   chunks.flush();

@@ -39,20 +39,27 @@ export class TransferTimes {
     this.#thread = thread;
   }
 
-  /** Marks the start of work on a bucket. `isFirst` is false if the work resumes after a more urgent bucket. */
-  start(bucket: number, isFirst = true): void {
+  /**
+   * Marks the start of work on a bucket. `isFirst` is false if the work resumes after a more urgent bucket.
+   * @param latest a wait for a peer that has just ended, and that counts as the beginning of the work
+   */
+  start(bucket: number, isFirst = true, latest?: Transfer['latest']): void {
     const at = this.#at(this.#thread, bucket);
-    const nowMs = monotonicMs();
+    const sinceMs = monotonicMs() - (latest?.waitedMs ?? 0);
     if (isFirst) this.#all.fill(0, at, at + fieldsPerBucket);
-    if (isFirst) this.#all[at + fields.startedMs] = nowMs;
-    this.#all[at + fields.sinceMs] = nowMs;
+    if (isFirst) this.#all[at + fields.startedMs] = sinceMs;
+    this.#all[at + fields.sinceMs] = sinceMs;
+    if (latest !== undefined) this.#recordWait(bucket, latest.rank, latest.waitedMs);
   }
 
   /** Times `receive`, which blocks until a message from `rank` arrives. */
   timed(bucket: number, rank: number, receive: () => void): void {
     const startedMs = monotonicMs();
     receive();
-    const waitedMs = monotonicMs() - startedMs;
+    this.#recordWait(bucket, rank, monotonicMs() - startedMs);
+  }
+
+  #recordWait(bucket: number, rank: number, waitedMs: number): void {
     const at = this.#at(this.#thread, bucket);
     if (waitedMs <= (this.#all[at + fields.waitedMs] as number)) return;
     this.#all[at + fields.rank] = rank;

@@ -18,7 +18,7 @@ parentPort!.on('message', ({ command, shared }: ToThread) => {
     const { rank, plan } = shared;
     parentPort!.postMessage(
       command.kind === 'steps'
-        ? steps(allReduce, plan, command.steps, rank)
+        ? steps(allReduce, plan, command.steps, rank, command.isLagging)
         : time(allReduce, plan, command.repeats, rank),
     );
   } catch (error) {
@@ -31,7 +31,7 @@ parentPort!.on('message', ({ command, shared }: ToThread) => {
  * Follows the access pattern of training: reads reduced gradients in ascending bucket order, then submits local
  * gradients in descending order, with no barrier between steps.
  */
-function steps(allReduce: AllReduce, plan: AllReducePlan, count: number, rank: number): FromRank {
+function steps(allReduce: AllReduce, plan: AllReducePlan, count: number, rank: number, isLagging = false): FromRank {
   const digest = createHash('sha256');
   for (let step = 0; step <= count; step++) {
     for (const { id } of plan.buckets) {
@@ -43,6 +43,7 @@ function steps(allReduce: AllReduce, plan: AllReducePlan, count: number, rank: n
       if (step === count) break;
       fillLocalGradient(allReduce.outgoing(id) as Float32Array, rank, step, id);
       allReduce.submit(id);
+      if (isLagging) allReduce.await(id);
     }
   }
   return { kind: 'reduced', digest: digest.digest('hex') };
