@@ -29,7 +29,7 @@ export const communication = z
       .enum(['Priority', 'FIFO'])
       .default('Priority')
       .describe(
-        'Order in which gradients are all-reduced. Priority: in the order that the next forward pass needs them. FIFO: in the order that they become ready.',
+        'Order in which gradients are all-reduced. Priority: in the order that the next forward pass needs them. FIFO: in the order that they become ready. The order has no effect on a job that is sharded, clips gradients by their global norm or sets training.maxSkippedSteps.',
       ),
     algorithm,
     gradientPrecision: z

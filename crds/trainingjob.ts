@@ -18,7 +18,7 @@ import { scheduling, schedulingStatus, schedulingWhileSuspended } from './schedu
 import { waiting } from './waiting.ts';
 import type { WarningType } from './warnings.ts';
 import { hasCheckpointVolume, oneCheckpointVolume, workers } from './workers.ts';
-import { worldSizeOf } from './world-size.ts';
+import { fillsEveryRank, worldSizeOf } from './world-size.ts';
 
 export const resource = {
   group: 'hayate.dev',
@@ -175,7 +175,7 @@ export const trainingJobSpec = withRules(
     message:
       'training.globalBatchSize must be at least workers.replicas × workers.processesPerWorker, times training.microBatchSize if that is set',
     fieldPath: '.training.globalBatchSize',
-    holds: (s) => s.training.globalBatchSize >= worldSizeOf(s.workers) * (s.training.microBatchSize ?? 1),
+    holds: (s) => fillsEveryRank(s.training.globalBatchSize, worldSizeOf(s.workers), s.training.microBatchSize),
     reads: z.looseObject({
       workers: z.looseObject({
         replicas: workers.shape.replicas,

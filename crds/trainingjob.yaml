@@ -454,7 +454,7 @@ spec:
                   properties:
                     order:
                       type: string
-                      description: "Order in which gradients are all-reduced. Priority: in the order that the next forward pass needs them. FIFO: in the order that they become ready."
+                      description: "Order in which gradients are all-reduced. Priority: in the order that the next forward pass needs them. FIFO: in the order that they become ready. The order has no effect on a job that is sharded, clips gradients by their global norm or sets training.maxSkippedSteps."
                       default: Priority
                       enum:
                         - Priority

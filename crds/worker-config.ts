@@ -370,6 +370,28 @@ export const terminationMessage = z.object({
 });
 export type TerminationMessage = z.output<typeof terminationMessage>;
 
+/** The predicted time of a step with scheduled all-reduce, in FIFO order, and without any overlap. */
+export const scheduleComparison = z.object({
+  /** The job's `communication.order`. */
+  order: z.enum(['Priority', 'FIFO']),
+  prioritySeconds: z.number(),
+  /** Unset for a sharded job, which has only one order. */
+  fifoSeconds: z.number().optional(),
+  withoutOverlapSeconds: z.number(),
+  /** Set if both orders take the same time. */
+  whyOrderGainsNothing: z.string().optional(),
+});
+export type ScheduleComparison = z.output<typeof scheduleComparison>;
+
+/** The predicted peak memory of a rank with and without memory recycling. Neither peak includes recomputation. */
+export const recyclingComparison = z.object({
+  withRecyclingBytes: z.number(),
+  withoutRecyclingBytes: z.number(),
+  /** Set if both peaks are the same because XLA compiles the whole pass as one segment. */
+  isOneSegment: z.boolean().optional(),
+});
+export type RecyclingComparison = z.output<typeof recyclingComparison>;
+
 /**
  * When a rank finishes, it writes this report to `reports/<rank>.json` in its working directory. The CLI builds its
  * final summary from these files.
@@ -419,12 +441,14 @@ export const finalReport = z.object({
       })
       .optional(),
     reasons: z.array(z.string()),
+    /** Only on rank 0 of a job with several ranks. */
+    schedule: scheduleComparison.optional(),
   }),
   memory: z.object({
     predictedPeakBytes: z.number(),
     measuredPeakBytes: z.number(),
-    /** What the plan would need at least if it reused no buffer. Only on rank 0, and not with XLA or recomputation. */
-    withoutRecyclingBytes: z.number().optional(),
+    /** Only on rank 0, and not with the shardings `Hybrid` and `Full`. */
+    ...recyclingComparison.partial().shape,
     /** Host memory: the rank's peak resident size, and the predicted memory request of the whole pod. */
     host: z.object({ peakBytes: z.number(), podRequestBytes: z.number(), ranksPerPod: z.int() }).optional(),
     /** Peak of the GPU allocator, including library workspaces. Unset on the CPU. */

@@ -154,12 +154,14 @@ export function hasCheckpointVolume({ spec }: Template): boolean {
   return isMounted || (spec?.volumes ?? []).some(({ name }) => name === volumeName);
 }
 
+export const maxReplicas = 1024;
+
 const fields = z.object({
-  replicas: z.int32().min(1).max(1024).describe('Number of worker pods.'),
+  replicas: z.int32().min(1).max(maxReplicas).describe('Number of worker pods.'),
   minReplicas: z
     .int32()
     .min(1)
-    .max(1024)
+    .max(maxReplicas)
     .optional()
     .describe(
       'Makes the job elastic: if it cannot get all its pods, it runs on as many as it can get, down to this number, and grows again when it can. The global batch stays the same. Defaults to replicas.',

@@ -11,6 +11,11 @@ export function splitBatch(globalBatchSize: number, worldSize: number): { batchS
   return { batchSize, paddingSamples: batchSize * worldSize - globalBatchSize };
 }
 
+/** Whether a global batch has enough samples to give each rank one whole micro-batch. The API requires this. */
+export function fillsEveryRank(globalBatchSize: number, worldSize: number, microBatchSize = 1): boolean {
+  return globalBatchSize >= worldSize * microBatchSize;
+}
+
 /** The padding of one step. Every rank runs the same number of micro-batches, and each micro-batch is full. */
 export function paddingOfStep(globalBatchSize: number, worldSize: number, microBatchSize = 1): number {
   return splitBatch(globalBatchSize, worldSize * microBatchSize).paddingSamples;

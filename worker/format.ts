@@ -1,3 +1,5 @@
+import type { RecyclingComparison, ScheduleComparison } from '@hayate/crds/worker-config.ts';
+
 /** Formats bytes with three significant digits and binary units. */
 export function formatBytes(bytes: number): string {
   const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
@@ -78,3 +80,24 @@ export function formatBitRate(bitsPerSecond: number): string {
 
 /** Quotes untrusted text. JSON does not escape C1 control characters, so they are replaced to protect terminals. */
 export const quoted = (text: string) => JSON.stringify(text).replaceAll(/\p{Cc}/gu, '\ufffd');
+
+/** Formats the line on scheduled all-reduce that `hayate plan`, a job's summary and its HTML report show. */
+export function describeSchedules(comparison: ScheduleComparison): string {
+  const { order, prioritySeconds, fifoSeconds, withoutOverlapSeconds, whyOrderGainsNothing } = comparison;
+  const priority = formatSeconds(prioritySeconds);
+  const serial = `${formatSeconds(withoutOverlapSeconds)} without overlap`;
+  const reason = whyOrderGainsNothing === undefined ? '' : `; the order gains nothing, because ${whyOrderGainsNothing}`;
+  if (fifoSeconds === undefined) return `predicted step: ${priority} as planned, ${serial}${reason}`;
+  const scheduled = `${priority} with scheduled all-reduce`;
+  const fifo = `${formatSeconds(fifoSeconds)} in FIFO order`;
+  const orders = order === 'FIFO' ? `${fifo} (as planned), ${scheduled}` : `${scheduled} (as planned), ${fifo}`;
+  return `predicted step: ${orders}, ${serial}${reason}`;
+}
+
+/** Formats the line on memory recycling that `hayate plan`, a job's summary and its HTML report show. */
+export function describeRecycling(comparison: RecyclingComparison): string {
+  const { withRecyclingBytes, withoutRecyclingBytes, isOneSegment } = comparison;
+  const peaks = `${formatBytes(withRecyclingBytes)} with memory recycling, ${formatBytes(withoutRecyclingBytes)} without`;
+  const reason = isOneSegment ? '; XLA compiles this model as one segment, and always reuses memory within it' : '';
+  return `predicted peak: ${peaks}, if nothing is recomputed${reason}`;
+}

@@ -3,7 +3,6 @@ import mnist from '../../worker/builtin/mnist.ts';
 import { type BuildRequest, buildTraining } from '../../worker/compile/build.ts';
 import { initialState } from '../../worker/compile/testing/initial-state.ts';
 import { openEngine } from '../../worker/engine/open.ts';
-import { bytesWithoutRecycling } from '../../worker/memory/planned-reuse.ts';
 import type { TrainingProgram } from '../../worker/program/define.ts';
 import type { FromCompute } from '../../worker/rank/compute/messages.ts';
 import { singleRankReducer } from '../../worker/step/gradient-reducer.ts';
@@ -45,12 +44,15 @@ describe('memory of a training step', () => {
       assert.equal(measuredPeakBytes, training.plan.peak.bytes);
     });
 
-    it(`is without recycling at least what the report says, and less than in TensorFlow.js: ${name}`, async () => {
+    it(`is without recycling exactly what the report says, and less than in TensorFlow.js: ${name}`, async () => {
       const options = await request();
-      const claimedBytes = bytesWithoutRecycling((await buildTraining(options)).plan) ?? Infinity;
-      const { peakBytes } = await trainSingleRank(await buildTraining({ ...options, recycling: false }), 2);
+      const { recyclingComparison } = await buildTraining({ ...options, singleRank: true, comparesRecycling: true });
+      const { peakBytes } = await trainSingleRank(
+        await buildTraining({ ...options, singleRank: true, recycling: false }),
+        2,
+      );
       const stock = await runStock({ ...options, steps: 2 });
-      assert.ok(claimedBytes <= peakBytes, `${claimedBytes} claimed, ${peakBytes} measured`);
+      assert.equal(recyclingComparison?.withoutRecyclingBytes, peakBytes);
       assert.ok(peakBytes < stock.peakBytes, `${peakBytes}, and ${stock.peakBytes} in TensorFlow.js`);
     });
   }

@@ -1,7 +1,8 @@
 /** An emulated network with rate-limited links: one network namespace per node, joined by a bridge. */
 import { execFileSync, fork, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { readFileSync } from 'node:fs';
+import { globSync, readFileSync } from 'node:fs';
+import path from 'node:path';
 import type { RankPlacement } from './ranks.ts';
 
 const requirements: readonly { command: readonly [string, ...string[]]; message: string }[] = [
@@ -75,6 +76,40 @@ export function shapeLinks(nodes: number, { bitsPerSecond }: LinkShape): void {
   for (let node = 0; node < nodes; node++) {
     run(`tc -netns node${node} qdisc replace dev eth0 ${shape}`);
     run(`tc qdisc replace dev node${node} ${shape}`);
+  }
+}
+
+/**
+ * Reserves one core for the communication threads of the ranks that this process starts later, and confines all other
+ * threads to the remaining cores. Like a network card, the links then make progress while all ranks compute. Call this
+ * only from a module started by {@link runIsolated}, which sees no other processes.
+ */
+export function reserveNetworkCore(): void {
+  const allowed = /^Cpus_allowed_list:\s*(.*)$/m.exec(readFileSync('/proc/self/status', 'utf8'))![1]!;
+  const [networkCore, ...computeCores] = allowed.split(',').flatMap((range) => {
+    const [first = 0, last = first] = range.split('-').map(Number);
+    return Array.from({ length: last - first + 1 }, (_, at) => first + at);
+  });
+  if (computeCores.length === 0) throw new RangeError('--network-core needs at least two cores');
+  run(`taskset --all-tasks --cpu-list --pid ${computeCores.join()} ${process.pid}`);
+  const moved = new Set<string>();
+  // A rank starts its communication threads before its first step, so the warm-up steps cover the delay of polling.
+  const moveNewThreads = () => {
+    for (const thread of globSync('/proc/[0-9]*/task/*')) {
+      if (moved.has(thread) || !/^(channel|sender) /.test(nameOfThread(thread))) continue;
+      spawnSync('taskset', ['--cpu-list', '--pid', String(networkCore), path.basename(thread)]);
+      moved.add(thread);
+    }
+  };
+  setInterval(moveNewThreads, 1000).unref();
+}
+
+/** Returns the empty string if the thread has ended. */
+function nameOfThread(directory: string): string {
+  try {
+    return readFileSync(path.join(directory, 'comm'), 'utf8');
+  } catch {
+    return '';
   }
 }
 

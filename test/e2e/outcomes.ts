@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import path from 'node:path';
-import type { FinalReport } from '@hayate/crds/worker-config.ts';
+import type { FinalReport, ScheduleComparison } from '@hayate/crds/worker-config.ts';
 import type { WorkerGroupOptions, WorkerProcess, WorkerRig } from './worker-group.ts';
 
 /** A program in ./programs. */
@@ -42,7 +42,13 @@ interface FinishedEvent {
   accuracy: number;
   ranks: { rank: number; weightsDigest: string }[];
   engine: string;
-  memory: { predictedPeakBytes: number; measuredPeakBytes: number; withoutRecyclingBytes: number };
+  memory: {
+    predictedPeakBytes: number;
+    measuredPeakBytes: number;
+    withRecyclingBytes: number;
+    withoutRecyclingBytes: number;
+  };
+  communication: { schedule: ScheduleComparison };
 }
 
 /** Checks the `--json` output of an example, and returns the digest of its weights. */
@@ -59,8 +65,10 @@ export function assertExampleSucceeded(stdout: string): string {
   assert.ok(finished.ranks.length > 1);
   assert.equal(new Set(finished.ranks.map((rank) => rank.weightsDigest)).size, 1);
   assert.equal(finished.memory.measuredPeakBytes, finished.memory.predictedPeakBytes);
-  // XLA reuses the buffers within a segment itself, so Hayate cannot tell what that saves.
-  if (finished.engine === 'xla') assert.equal(finished.memory.withoutRecyclingBytes, null);
-  else assert.ok(finished.memory.measuredPeakBytes < finished.memory.withoutRecyclingBytes);
+  const { withRecyclingBytes, withoutRecyclingBytes, measuredPeakBytes } = finished.memory;
+  // XLA compiles a small model as one segment, and reuses the memory within a segment with either setting.
+  if (finished.engine === 'xla') assert.ok(0 < withRecyclingBytes && withRecyclingBytes <= withoutRecyclingBytes);
+  else assert.ok(withRecyclingBytes === measuredPeakBytes && measuredPeakBytes < withoutRecyclingBytes);
+  assert.ok(finished.communication.schedule.withoutOverlapSeconds > 0);
   return finished.ranks[0]!.weightsDigest;
 }

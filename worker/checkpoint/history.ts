@@ -1,4 +1,5 @@
 import { reportedWarnings } from '@hayate/crds/warnings.ts';
+import { recyclingComparison, scheduleComparison } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
 import { timeline } from '../communication/timeline/recorded-step.ts';
 import { stepMemory } from '../memory/profile.ts';
@@ -68,6 +69,8 @@ export const historySchema = z.object({
   recipe: z.record(z.string(), z.string()).optional(),
   predictions: predictions.optional(),
   memory: stepMemory.optional(),
+  recycling: recyclingComparison.optional(),
+  schedule: scheduleComparison.optional(),
   /** Profiled steps of rank 0. */
   timeline: timeline.optional(),
 });

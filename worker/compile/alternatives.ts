@@ -7,9 +7,11 @@ import { withAllocatorMargin, withoutAllocatorMargin } from './budget/peak.ts';
 import { describeRefusal, type Remedy } from './budget/report.ts';
 import { maxForwardSegments } from './budget/search-space.ts';
 import type { Strategy } from './budget/strategy.ts';
+import { plannerAtSize, sizeOf } from './other-sizes.ts';
 import { workingShards } from './planned-sharding.ts';
 import type { Planner } from './planner.ts';
 import { stepWork } from './step-work.ts';
+import { timeOfUpdate } from './update-operations.ts';
 
 /* Estimates the memory and speed that a job would have with a different world size or other settings. */
 
@@ -41,33 +43,34 @@ export async function fewestRanks(planner: Planner): Promise<number | undefined>
   return await smallestWorldSize(peakAt, { ranksPerPod, budgetBytes });
 }
 
-/** A way to run the job on fewer pods. More micro-batches keep the global batch size the same. */
+/** A way to run the job on fewer pods. The global batch size stays the same. */
 export interface FewerPods {
   pods: number;
   updateSeconds: number;
   hostBytes: number;
 }
 
-/** The fastest way to run the job on fewer pods, if that is faster than `chosen`. */
-export async function fewerPods(planner: Planner, chosen: Candidate): Promise<FewerPods | undefined> {
+/** The fastest way to run the job on fewer pods, but at least `minPods`, if that is faster than `chosen`. */
+export async function fewerPods(planner: Planner, chosen: Candidate, minPods = 1): Promise<FewerPods | undefined> {
   const { worldSize, ranksPerPod } = planner.machine;
+  const { globalBatchSize } = sizeOf(planner);
   let best: FewerPods | undefined;
-  for (let pods = 1; pods * ranksPerPod < worldSize; pods++) {
+  for (let pods = minPods; pods * ranksPerPod < worldSize; pods++) {
     const batchFactor = worldSize / (pods * ranksPerPod);
     const secondsToBeat = best?.updateSeconds ?? updateSeconds(chosen);
     // Skip pod counts that cannot be faster. With fewer pods, a rank's batch is `batchFactor` times as large. The
     // passes over a batch take at least half of a step's compute time, and the optimizer takes the rest.
     const minComputeSeconds = (batchFactor * chosen.computeSeconds) / 2;
     if (!Number.isInteger(batchFactor) || minComputeSeconds > secondsToBeat) continue;
-    const other = planner.with({
-      ranks: { worldSize: pods * ranksPerPod, ranksPerPod },
-      batchSize: batchFactor * planner.request.batchSize,
-    });
+    const other = await plannerAtSize(planner, { pods, globalBatchSize });
+    if (other === undefined) continue;
     const fastest = await other.search.choose(Infinity);
     if (updateSeconds(fastest) > secondsToBeat) continue;
     const candidate = await other.search.choose(other.machine.deviceBytes);
-    if (canRun(candidate, other.machine) && updateSeconds(candidate) < secondsToBeat)
-      best = { pods, updateSeconds: updateSeconds(candidate), hostBytes: candidate.hostBytes };
+    const updates = await other.estimator.updates(candidate.strategy);
+    const seconds = updateSeconds(timeOfUpdate(updates, other.machine, other.request.order));
+    if (canRun(candidate, other.machine) && seconds < secondsToBeat)
+      best = { pods, updateSeconds: seconds, hostBytes: candidate.hostBytes };
   }
   return best;
 }

@@ -2,8 +2,10 @@ import { createHash } from 'node:crypto';
 import { quantizationBits } from '@hayate/crds/communication.ts';
 import type { PodResources } from '@hayate/crds/pod-resources.ts';
 import { parseBitRate } from '@hayate/crds/quantity.ts';
-import { onlyEvaluates, type WorkerConfig } from '@hayate/crds/worker-config.ts';
+import { onlyEvaluates, type RecyclingComparison, type WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { splitBatch } from '@hayate/crds/world-size.ts';
+import type { Doublings } from '../communication/schedule/advice.ts';
+import { orderObstacle } from '../communication/schedule/comparison.ts';
 import type { Bucket } from '../communication/types.ts';
 import { ProgramData } from '../data/program-data.ts';
 import type { DataSource } from '../data/source.ts';
@@ -29,12 +31,14 @@ import { runtimeBytes, stateHostBytes, stepHostBytes } from './host-memory.ts';
 import { type StateInitializers, stateInitializers, stateLayout } from './initial-state.ts';
 import type { Machine } from './machine.ts';
 import { optimizerCosts } from './optimizer/optimizer-costs.ts';
+import { expectedDoublings } from './other-sizes.ts';
 import type { CompiledPlan, PlannerOptions } from './plan-builder.ts';
 import { allBuckets, type CountPlan } from './plan-counts.ts';
 import { type EvaluationPlan, orderEvaluation } from './plan-evaluation.ts';
 import { type PlanTarget, targetOf } from './plan-target.ts';
 import type { PlannedSharding } from './planned-sharding.ts';
 import { Planner } from './planner.ts';
+import { compareRecycling } from './recycling.ts';
 import type { WeightGathers } from './segments/all-gathers.ts';
 import { stepWork } from './step-work.ts';
 import type { BuildSummary } from './summary.ts';
@@ -55,6 +59,8 @@ export interface BuildRequest extends PlannerOptions {
   rank?: number;
   /** Caches the chosen plan, so that other ranks and restarts need not search for it. See `choosePlan`. */
   planCache?: ExecutableStore;
+  /** Whether to estimate the peak memory with and without recycling, for the job's reports. */
+  comparesRecycling?: boolean;
   /** Called once the model is traced, before the much slower planning and compiling. */
   onTraced?: (traced: TracedTraining) => void;
 }
@@ -63,7 +69,7 @@ export function buildOptionsOf(
   { training, memory, communication, pod }: Pick<WorkerConfig, 'training' | 'memory' | 'communication' | 'pod'>,
   ranks: { worldSize: number; ranksPerPod: number },
 ) {
-  const { quantization, gradientPrecision, algorithm } = communication;
+  const { quantization, gradientPrecision, algorithm, order } = communication;
   return {
     ...splitBatch(training.globalBatchSize, ranks.worldSize),
     microBatchSize: training.microBatchSize,
@@ -75,6 +81,7 @@ export function buildOptionsOf(
     onlyEvaluates: onlyEvaluates({ training }),
     maxSkippedSteps: training.maxSkippedSteps,
     algorithm,
+    order,
     gradientType: gradientPrecision === 'BFloat16' ? ('bf16' as const) : ('f32' as const),
     quantizedBits: quantization && quantizationBits[quantization],
     ranks,
@@ -119,6 +126,11 @@ export interface CompiledTraining {
   countEngine: Engine;
   plan: Plan;
   update: ModelledUpdate;
+  /** Why `communication.order` has no effect on this plan. Undefined if the order can matter. */
+  orderObstacle: string | undefined;
+  /** Set if the request has `comparesRecycling`, and the comparison applies to the plan. */
+  recyclingComparison: RecyclingComparison | undefined;
+  canDouble: Doublings;
   machine: Machine;
   /** A breakdown of the GPU's memory. Set if the plan allocates from a GPU memory pool. */
   memoryAccount: MemoryAccount | undefined;
@@ -178,9 +190,21 @@ export async function planTraining(
   const { machine } = planner;
   const { graph, plan, buckets } = planned;
   const { validation } = request.program;
+  const obstacle = orderObstacle({
+    worldSize: machine.worldSize,
+    isSharded: planned.sharding.kind !== 'None',
+    clipsByGlobalNorm: 'globalNorm' in (optimizer.clip ?? {}),
+    skipsNonFiniteSteps: Boolean(request.maxSkippedSteps),
+    gradientBuckets: buckets.length,
+  });
+  const isOrderIgnored = request.order === 'FIFO' && obstacle !== undefined;
+  const ignoredOrder = isOrderIgnored ? [`communication.order: FIFO has no effect, because ${obstacle}`] : [];
   return {
     ...planned,
     machine,
+    orderObstacle: obstacle,
+    recyclingComparison: request.comparesRecycling ? await compareRecycling(planner, planned.strategy) : undefined,
+    canDouble: expectedDoublings(planner),
     memoryAccount: poolBytes === undefined ? undefined : memoryAccountOf(planner, chosen, poolBytes),
     optimizer,
     optimizerCosts: optimizerCosts({
@@ -191,7 +215,7 @@ export async function planTraining(
       extraBytes: globalNormBytes,
     }),
     captured,
-    ignoredSettings: planner.ignoredSettings,
+    ignoredSettings: [...planner.ignoredSettings, ...ignoredOrder],
     notes: [
       ...describeLora(described.model),
       ...(segmentNotes === undefined ? [] : [...describeSegments(graph, plan), ...training.notes, ...segmentNotes]),
@@ -283,6 +307,9 @@ export function describeTraining(training: CompiledTraining): BuildSummary {
     stepWork: stepWork(graph, gpu, training.machine.precision, globalBatchSize / ofPass.batchSize),
     datasetSize: training.data.samples,
     operations: training.update.operations,
+    orderObstacle: training.orderObstacle,
+    recyclingComparison: training.recyclingComparison,
+    canDouble: training.canDouble,
     plannedBitsPerSecond: choosesSharding ? training.machine.link.bitsPerSecond : undefined,
     layerGradients: layerGradientsOf(graph),
   };

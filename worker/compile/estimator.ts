@@ -53,13 +53,8 @@ export class Estimator {
     if (samples === undefined) return undefined;
     const { machine, request } = this.#builder;
     request.onEstimate?.();
-    const total = (figureOf: (sample: Sample) => number) =>
-      samples.reduce((sum, { weight, sample }) => sum + weight * figureOf(sample), 0);
-    const phases = [...samples[0]!.sample.peaks.keys()].filter((phase) =>
-      samples.every(({ sample }) => sample.peaks.has(phase)),
-    );
-    const liveBytes = Math.max(...phases.map((phase) => total(({ peaks }) => peaks.get(phase)!)));
-    const deviceBytes = withAllocatorMargin(Math.round(liveBytes), machine.device);
+    const total = (figureOf: (sample: Sample) => number) => weightedSum(samples, figureOf);
+    const deviceBytes = withAllocatorMargin(peakOf(samples), machine.device);
     const engineHostBytes = machine.device === 'cpu' ? deviceBytes : 0;
     const rankHostBytes = this.#stateBytes(strategy.sharding) + total(({ hostBytes }) => hostBytes) + engineHostBytes;
     return {
@@ -72,6 +67,12 @@ export class Estimator {
     };
   }
 
+  /** Estimates the peak memory of a valid strategy as if `memory.recycling` had the given value. */
+  async peakBytes(strategy: Strategy, recycling: boolean): Promise<number> {
+    const samples = await this.#samplesOf(strategy, recycling);
+    return withAllocatorMargin(peakOf(samples!), this.#builder.machine.device);
+  }
+
   async updates(strategy: Strategy): Promise<WeightedUpdate[]> {
     return updatesOf((await this.#samplesOf(strategy))!);
   }
@@ -82,7 +83,7 @@ export class Estimator {
     return updateSeconds(timeOfUpdate(await this.updates(strategy), { ...machine, link }));
   }
 
-  async #samplesOf(strategy: Strategy): Promise<Samples | undefined> {
+  async #samplesOf(strategy: Strategy, recycling = this.#builder.request.recycling): Promise<Samples | undefined> {
     const { repeats } = this.#builder.traces.training.graph;
     const depths = repeats && shallowDepths(repeats, strategy.forwardSegments);
     const canExtrapolate = depths?.every(({ periods }) => this.#builder.canFold(periods));
@@ -93,8 +94,8 @@ export class Estimator {
       : [{ strategy, periods: undefined, weight: 1 }];
     const samples: Samples[number][] = [];
     for (const part of parts) {
-      const key = JSON.stringify([part.strategy, part.periods]);
-      if (!this.#samples.has(key)) this.#samples.set(key, await this.#build(part.strategy, part.periods));
+      const key = JSON.stringify([part.strategy, part.periods, recycling]);
+      if (!this.#samples.has(key)) this.#samples.set(key, await this.#build(part.strategy, part.periods, recycling));
       const sample = this.#samples.get(key);
       if (sample === undefined) return undefined;
       samples.push({ weight: part.weight, sample });
@@ -103,9 +104,9 @@ export class Estimator {
   }
 
   /** @param periods how many of the model's repeated groups of layers to build. Undefined builds the whole model. */
-  async #build(strategy: Strategy, periods: number | undefined): Promise<Sample | undefined> {
+  async #build(strategy: Strategy, periods: number | undefined, recycling: boolean): Promise<Sample | undefined> {
     const { target, machine, traces } = this.#builder;
-    const step = await this.#builder.orderStep(strategy, periods);
+    const step = await this.#builder.orderStep(strategy, periods, recycling);
     if (step === undefined) return undefined;
     const { graph, recomputation } = step;
     const nodeBytes = estimatedBytes(target)(graph);
@@ -151,6 +152,18 @@ export class Estimator {
     }
     return this.#stateHostBytes.get(kind)!;
   }
+}
+
+function weightedSum(samples: Samples, figureOf: (sample: Sample) => number): number {
+  return samples.reduce((sum, { weight, sample }) => sum + weight * figureOf(sample), 0);
+}
+
+/** Returns the live bytes of the phase that needs the most memory. */
+function peakOf(samples: Samples): number {
+  const phases = [...samples[0]!.sample.peaks.keys()].filter((phase) =>
+    samples.every(({ sample }) => sample.peaks.has(phase)),
+  );
+  return Math.round(Math.max(...phases.map((phase) => weightedSum(samples, ({ peaks }) => peaks.get(phase)!))));
 }
 
 function updatesOf(samples: Samples): WeightedUpdate[] {

@@ -1,3 +1,4 @@
+import type { AllReducePlan } from '../communication/types.ts';
 import { type CompileOptions, computationOf } from '../engine/engine.ts';
 import { GraphError } from '../errors/graph-error.ts';
 import { ConfigurationError } from '../errors/program-error.ts';
@@ -23,6 +24,8 @@ import { type ModelledUpdate, updateOperations } from './update-operations.ts';
 
 export interface PlannerOptions extends SearchOptions, MachineOptions {
   algorithm?: string;
+  /** `communication.order`. It affects the predicted times that the user sees, but never the choice of a plan. */
+  order?: AllReducePlan['order'];
   /** Fixes the samples per rank and pass. If unset, the planner chooses them. */
   microBatchSize?: number | undefined;
   compilation?: CompileOptions;
@@ -110,13 +113,17 @@ export class PlanBuilder {
     };
   }
 
-  async orderStep(strategy: Strategy, periods?: number): Promise<OrderedStep | undefined> {
+  async orderStep(
+    strategy: Strategy,
+    periods?: number,
+    recycling = this.request.recycling,
+  ): Promise<OrderedStep | undefined> {
     const graph = await this.#stepGraph(strategy, periods);
     if (graph === undefined) return undefined;
     const { optimizer, training } = this.traces;
     const { compiler } = this.target;
     const depth = periods === undefined ? 1 : periods / training.graph.repeats!.count;
-    const options = { ...this.request, ...strategy, forwardSegments: depth * strategy.forwardSegments };
+    const options = { ...this.request, ...strategy, recycling, forwardSegments: depth * strategy.forwardSegments };
     return compiler
       ? segmentedStep(graph, optimizer, options, compiler.settings)
       : eagerStep(graph, optimizer, options);
@@ -217,7 +224,7 @@ export class PlanBuilder {
  * Ignores the errors of a program that cannot be traced at another batch size, and rethrows any other error. A
  * GraphError means that the program hard-codes its batch size. `unevenBatch` means that it cannot be padded.
  */
-function ignoreUnusableBatchSize(error: unknown): undefined {
+export function ignoreUnusableBatchSize(error: unknown): undefined {
   const isUneven = error instanceof ConfigurationError && error.code === 'unevenBatch';
   if (!isUneven && !(error instanceof GraphError)) throw error;
 }

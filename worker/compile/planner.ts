@@ -1,3 +1,4 @@
+import { splitBatch } from '@hayate/crds/world-size.ts';
 import { capacityOf } from '../engine/device-memory.ts';
 import { defaultGpu } from '../engine/gpu-models.ts';
 import { callProgram } from '../errors/program-error.ts';
@@ -6,6 +7,7 @@ import { captureTraining } from '../graph/capture.ts';
 import { ofOneMicroBatch, withBatchSize } from '../graph/model.ts';
 import { withRepeats } from '../graph/partition.ts';
 import { layerSignatures } from '../graph/repeats.ts';
+import { fastestStrategy } from './budget/search.ts';
 import { checkSharding, microBatchCounts, shardingOptions } from './budget/search-space.ts';
 import { ShardingSearch } from './budget/sharding-search.ts';
 import { Estimator } from './estimator.ts';
@@ -13,9 +15,17 @@ import { gradientFormatOf } from './gradient-format.ts';
 import { type Machine, machineOf } from './machine.ts';
 import { checkOptimizer } from './optimizer/check-optimizer.ts';
 import { checkWeightDecayPatterns } from './optimizer/optimizer-steps.ts';
-import { microBatchKey, PlanBuilder, type PlannerOptions, type PlanRequest, type Traces } from './plan-builder.ts';
+import {
+  ignoreUnusableBatchSize,
+  microBatchKey,
+  PlanBuilder,
+  type PlannerOptions,
+  type PlanRequest,
+  type Traces,
+} from './plan-builder.ts';
 import { traceEvaluation } from './plan-evaluation.ts';
 import type { PlanTarget } from './plan-target.ts';
+import type { PodRanks } from './planned-sharding.ts';
 
 /**
  * Holds a traced program and the machine that it will run on. `search` finds the best strategy, using the estimates of
@@ -67,17 +77,44 @@ export class Planner {
     this.estimator = new Estimator(this.builder);
     const { training, optimizer, samples } = traces;
     const maySplit = request.microBatchSize === undefined && training.splitObstacle === undefined;
-    const counts = microBatchCounts(request.batchSize, samples);
+    const counts = microBatchCounts(request.batchSize, Math.min(samples, request.batchSize));
     const microBatches = maySplit ? counts : counts.slice(0, 1);
     const options = shardingOptions(request, { graph: training.graph, optimizer, microBatches }, target);
     this.search = new ShardingSearch(options, this.estimator, this.machine);
   }
 
   /**
-   * Copies the planner with new options or a new target. The graph is reused, so `changes` must not affect it. A new
-   * `batchSize` must be a multiple of the old one, and adds micro-batches.
+   * Returns a planner for other ranks and another global batch. Undefined if the model refuses that batch, for example
+   * because batch normalization cannot be padded.
    */
-  with(changes: Partial<PlannerOptions> & { batchSize?: number }, target = this.target): Planner {
+  async resized(ranks: PodRanks, globalBatchSize: number): Promise<Planner | undefined> {
+    const other = this.with({ ranks, ...splitBatch(globalBatchSize, ranks.worldSize) });
+    // Tracing a large model is slow, so reuse the traces if the new batch can run as micro-batches of the same model.
+    const runsAsMicroBatches = this.request.microBatchSize !== undefined || (await this.#canSplit());
+    if (runsAsMicroBatches && (await other.#tracesFastestStrategy())) return other;
+    return await Planner.trace(other.#requested, this.target).catch(ignoreUnusableBatchSize);
+  }
+
+  /** Whether the planner may choose the micro-batch size. It may not if the program hard-codes its batch size. */
+  async #canSplit(): Promise<boolean> {
+    const { training, samples } = this.traces;
+    if (training.splitObstacle !== undefined) return false;
+    const microBatchSize = samples === 1 ? 2 : Math.ceil(samples / 2);
+    return await this.with({ batchSize: microBatchSize, microBatchSize, paddingSamples: 0 }).#tracesFastestStrategy();
+  }
+
+  async #tracesFastestStrategy(): Promise<boolean> {
+    return (await this.builder.traceOf(fastestStrategy(this.search.spaces[0]!))) !== undefined;
+  }
+
+  /**
+   * Copies the planner with new options or a new target. The graph is reused, so `changes` must not affect it. A larger
+   * `batchSize` adds micro-batches. To plan a job whose manifest has another size, use {@link resized}.
+   */
+  with(
+    changes: Partial<PlannerOptions> & { batchSize?: number; paddingSamples?: number },
+    target = this.target,
+  ): Planner {
     const { batchSize, ...options } = changes;
     const { microBatchSize } = this.#requested;
     const resized = batchSize && { ...withBatchSize(this.#requested, batchSize), microBatchSize };

@@ -1,6 +1,8 @@
 import type { ShardingKind } from '@hayate/crds/memory.ts';
+import type { RecyclingComparison } from '@hayate/crds/worker-config.ts';
 import type { JobIdentity } from '../checkpoint/identity.ts';
 import type { StateLayout } from '../checkpoint/state-buffer.ts';
+import type { Doublings } from '../communication/schedule/advice.ts';
 import type { Operation } from '../communication/schedule/predict-step.ts';
 import type { Bucket } from '../communication/types.ts';
 import type { ContentSplit } from '../data/content-split.ts';
@@ -44,6 +46,12 @@ export interface BuildSummary {
   layerGradients: readonly number[];
   /** The operations of one optimizer update, used to predict its duration. */
   operations: readonly Operation[];
+  /** Why `communication.order` has no effect on this plan. Undefined if the order can matter. */
+  orderObstacle?: string | undefined;
+  /** Only on rank 0, which writes the reports. */
+  recyclingComparison?: RecyclingComparison | undefined;
+  /** The larger sizes that advice may mention. */
+  canDouble?: Doublings;
   /**
    * The bandwidth of a node that `memory.sharding: Auto` assumed. Undefined with another sharding, and on CPUs, where
    * the measured rate depends on the cores as much as on the network.

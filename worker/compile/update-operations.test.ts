@@ -109,7 +109,7 @@ describe('the predicted update of a plan', function () {
   it('says what would help a job that waits for the network', async () => {
     const planned = await plan({ sharding: 'Optimizer' }, { clip });
     const adviceAt = (r: number, job = planned) =>
-      networkAdvice(timed(job.update.operations, 1), clusterOf(job, r), remediesOf(true));
+      networkAdvice(timed(job.update.operations, 1), clusterOf(job, r), remediesOf(true), { nodes: true, batch: true });
     assert.equal(adviceAt(1), undefined);
     // Of 3 bytes per weight, 2 remain with bfloat16, and four nodes send 4.5.
     assert.match(

@@ -1,7 +1,7 @@
 import type { ShardingKind } from '@hayate/crds/memory.ts';
 import type { Remedies } from '../communication/schedule/advice.ts';
 import { assumedConstants } from '../communication/schedule/cost.ts';
-import { planAllReduce } from '../communication/schedule/plan.ts';
+import { type AllReduceInputs, planAllReduce } from '../communication/schedule/plan.ts';
 import {
   computeSecondsOf,
   type Operation,
@@ -10,7 +10,7 @@ import {
   scaled,
 } from '../communication/schedule/predict-step.ts';
 import type { Activity } from '../communication/timeline/recorded-step.ts';
-import { type Bucket, bucketBytes } from '../communication/types.ts';
+import { type AllReducePlan, type Bucket, bucketBytes } from '../communication/types.ts';
 import { quantizedElementBytes } from '../engine/block-quantization.ts';
 import type { Graph, Node } from '../graph/graph.ts';
 import type { Event } from '../memory/event.ts';
@@ -35,19 +35,35 @@ export interface WeightedUpdate {
   update: ModelledUpdate;
 }
 
-/** Predicts the time of an optimizer update on `machine`. The result does not depend on `communication.order`. */
-export function timeOfUpdate(terms: readonly WeightedUpdate[], machine: Machine): UpdateTime {
-  const { worldSize, ranksPerPod: ranksPerHost, device, link } = machine;
+/** Returns the inputs for planning the all-reduce of `update` on the network that `machine` assumes. */
+export function assumedAllReduce(
+  { buckets, awaitsAll }: ModelledUpdate,
+  { worldSize, ranksPerPod: ranksPerHost, device, link }: Machine,
+  order: AllReducePlan['order'] = 'Priority',
+): AllReduceInputs {
   const constants = assumedConstants(link, ranksPerHost, device);
-  const settings = { worldSize, ranksPerHost, constants, device, order: 'Priority', algorithm: 'Auto' } as const;
+  return { buckets, awaitsAll, worldSize, ranksPerHost, constants, device, order, algorithm: 'Auto' };
+}
+
+/**
+ * Predicts the time of an optimizer update on `machine`.
+ * @param order defaults to `Priority`. The search always uses the default, so that both orders get the same plan.
+ */
+export function timeOfUpdate(
+  terms: readonly WeightedUpdate[],
+  machine: Machine,
+  order?: AllReducePlan['order'],
+): UpdateTime {
   let computeSeconds = 0;
   let waitedSeconds = 0;
   let linkSeconds = 0;
   for (const { weight, update } of terms) {
-    const { operations, buckets, awaitsAll } = update;
+    const { operations } = update;
     computeSeconds += weight * computeSecondsOf(operations);
-    if (worldSize === 1) continue;
-    const plan = planAllReduce({ ...settings, buckets, awaitsAll });
+    if (machine.worldSize === 1) continue;
+    const inputs = assumedAllReduce(update, machine, order);
+    const { constants } = inputs;
+    const plan = planAllReduce(inputs);
     waitedSeconds += weight * predictUpdate(operations, plan, constants).waitedSeconds;
     if (terms.length > 1) linkSeconds += weight * predictUpdate(scaled(operations, 0), plan, constants).seconds;
   }

@@ -1,22 +1,25 @@
 import { maxWaitedShare, networkAdvice } from '../communication/schedule/advice.ts';
-import { assumedConstants } from '../communication/schedule/cost.ts';
+import { compareSchedules, withoutOverlap } from '../communication/schedule/comparison.ts';
+import { planAllReduce } from '../communication/schedule/plan.ts';
 import { scaled } from '../communication/schedule/predict-step.ts';
 import { fewerPods, fewestRanks, withInt4 } from '../compile/alternatives.ts';
 import { type Candidate, describeCandidate, unmetConstraints, updateSeconds } from '../compile/budget/estimate.ts';
 import type { Strategy } from '../compile/budget/strategy.ts';
 import type { PlannedTraining } from '../compile/build.ts';
+import { checkedDoublings } from '../compile/other-sizes.ts';
 import type { Planner } from '../compile/planner.ts';
-import { timeOfUpdate } from '../compile/update-operations.ts';
+import { assumedAllReduce, timeOfUpdate } from '../compile/update-operations.ts';
 import { DryRunError, type Forecast, type Scaling, type ScalingOptions, type TradeOff } from './prediction.ts';
 
 /** A job counts as limited by memory if unlimited memory would speed up its computation by more than this factor. */
 const minMemorySlowdown = 1.1;
 
-export async function forecast(planner: Planner, planned: PlannedTraining): Promise<Forecast> {
+/** @param minPods the job's `workers.minReplicas`, if it has one */
+export async function forecast(planner: Planner, planned: PlannedTraining, minPods?: number): Promise<Forecast> {
   const { machine, search, target, request } = planner;
-  const { worldSize, ranksPerPod, link, device, deviceBytes } = machine;
+  const { worldSize, ranksPerPod, link, deviceBytes } = machine;
   const { update, strategy } = planned;
-  const time = timeOfUpdate([{ weight: 1, update }], machine);
+  const time = timeOfUpdate([{ weight: 1, update }], machine, request.order);
   const chosen = { ...(await search.estimate(strategy))!, ...time };
   const fastest = await search.choose(Infinity);
   const seconds = updateSeconds(time);
@@ -24,8 +27,8 @@ export async function forecast(planner: Planner, planned: PlannedTraining): Prom
   let limit: Forecast['limit'] = 'computation';
   if (time.computeSeconds > minMemorySlowdown * fastest.computeSeconds) limit = 'memory';
   if (time.exposedSeconds > maxWaitedShare * seconds) limit = worldSize > ranksPerPod ? 'network' : 'linksWithinNode';
-  const constants = assumedConstants(link, ranksPerPod, device);
-  const inputs = { ...update, worldSize, ranksPerHost: ranksPerPod, constants, device };
+  const inputs = assumedAllReduce(update, machine, request.order);
+  const communicates = worldSize > 1 && !request.onlyEvaluates;
   // Do not let `networkAdvice` suggest Int4 quantization. `withInt4` below estimates its effect from a real plan.
   const remedies = { bfloat16: target.compiler !== undefined };
   return {
@@ -33,8 +36,14 @@ export async function forecast(planner: Planner, planned: PlannedTraining): Prom
     limit,
     bitsPerSecond: link.bitsPerSecond,
     isBandwidthAssumed: (request.link?.bitsPerSecond ?? request.bitsPerSecond) === undefined,
-    advice: networkAdvice(update.operations, { ...inputs, order: 'Priority', algorithm: 'Auto' }, remedies),
-    fewerPods: limit === 'network' ? await fewerPods(planner, chosen) : undefined,
+    schedule: communicates
+      ? compareSchedules(update.operations, planAllReduce(inputs), inputs.constants, planned.orderObstacle)
+      : undefined,
+    advice:
+      limit === 'network'
+        ? networkAdvice(update.operations, inputs, remedies, await checkedDoublings(planner, strategy))
+        : undefined,
+    fewerPods: limit === 'network' ? await fewerPods(planner, chosen, minPods) : undefined,
     withInt4: limit === 'network' ? await withInt4(planner, chosen) : undefined,
     strategy: describeCandidate(chosen),
     budgetBytes: deviceBytes < Infinity ? deviceBytes : undefined,
@@ -59,11 +68,17 @@ export async function predictScaling(planner: Planner, own: Forecast, options: S
       weight,
       update: { ...update, operations: scaled(update.operations, computeFactor) },
     }));
-    const time = timeOfUpdate(terms, machine);
+    const time = timeOfUpdate(terms, machine, request.order);
+    const serialTerms = terms.map(({ weight, update }) => ({
+      weight,
+      update: { ...update, operations: withoutOverlap(update.operations) },
+    }));
     const samplesPerSecond = (worldSize * request.batchSize) / updateSeconds(time);
     return {
       worldSize,
       ...time,
+      fifoSeconds: strategy.sharding === 'None' ? updateSeconds(timeOfUpdate(terms, machine, 'FIFO')) : undefined,
+      withoutOverlapSeconds: updateSeconds(timeOfUpdate(serialTerms, machine, 'FIFO')),
       samplesPerSecond,
       sharding: strategy.sharding,
       fits: deviceBytes <= machine.deviceBytes,

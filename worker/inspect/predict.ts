@@ -66,11 +66,17 @@ async function predictOn({ target, ...device }: Device, run: DryRun, options: Pl
 
   const ofJob = await planRequestOf(run, job, data);
   const budget = memoryOptionsOf(memory, target, ofJob.ranks);
-  const request = { ...ofJob, ...budget, link: options.link, compilation: compileOptions(run) };
+  const request = {
+    ...ofJob,
+    ...budget,
+    link: options.link,
+    compilation: compileOptions(run),
+    comparesRecycling: true,
+  };
   run.onActivity('tracing the model');
   const planner = await Planner.trace(request, target);
   const planned = await planTraining(request, target, planner);
-  const speed = await forecast(planner, planned);
+  const speed = await forecast(planner, planned, workers.minReplicas);
   return {
     name,
     namespace,
@@ -84,6 +90,7 @@ async function predictOn({ target, ...device }: Device, run: DryRun, options: Pl
     ...predictMemory(planned),
     steps,
     ...(epochs !== undefined && steps !== undefined && { duration: { epochs, steps } }),
+    recycling: planned.recyclingComparison,
     forecast: speed,
     warnings: [...planned.ignoredSettings, ...warmupWarnings(planned.optimizer.learningRate, steps)],
     ...(options.isVerbose && { tradeOff: await predictTradeOff(planner, planned.strategy) }),

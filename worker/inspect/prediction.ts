@@ -1,6 +1,6 @@
 import type { ShardingKind } from '@hayate/crds/memory.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
-import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
+import { onlyEvaluates, type RecyclingComparison, type ScheduleComparison } from '@hayate/crds/worker-config.ts';
 import type { EarlierModelRequest } from '../checkpoint/earlier-model.ts';
 import type { FewerPods } from '../compile/alternatives.ts';
 import type { Candidate, UpdateTime } from '../compile/budget/estimate.ts';
@@ -73,6 +73,8 @@ export interface Prediction {
   allocatedBytes: number;
   /** The part of `allocatedBytes` that reuses memory freed in the same step. */
   reusedBytes: number;
+  /** Unset with the shardings `Hybrid` and `Full`. */
+  recycling?: RecyclingComparison | undefined;
   sharding: ShardingKind;
   requestedSharding: ShardingKind | 'Auto';
   /** Messages that explain the compiler's choices to the user. */
@@ -93,6 +95,8 @@ export interface Forecast extends UpdateTime {
   /** The total rate of a node's network links. */
   bitsPerSecond: number;
   isBandwidthAssumed: boolean;
+  /** Unset if the job sends no gradients. */
+  schedule?: ScheduleComparison | undefined;
   /** What would speed up a job that waits for the network. */
   advice: string | undefined;
   fewerPods: FewerPods | undefined;
@@ -127,6 +131,9 @@ export interface Scaling {
   /** `fits` is false if even the smallest plan exceeds the memory budget. */
   worlds: readonly (UpdateTime & {
     worldSize: number;
+    /** The time of a step in FIFO order. Unset if the plan is sharded. */
+    fifoSeconds?: number | undefined;
+    withoutOverlapSeconds: number;
     samplesPerSecond: number;
     sharding: ShardingKind;
     fits: boolean;

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { definedBy } from './lifetimes.ts';
 import { planStep } from './plan.ts';
-import { bytesWithoutRecycling, plannedReuse } from './planned-reuse.ts';
+import { plannedReuse } from './planned-reuse.ts';
 import { arbitraryStep } from './testing/arbitrary-graph.ts';
 
 describe('plannedReuse', () => {
@@ -24,19 +24,6 @@ describe('plannedReuse', () => {
     fc.assert(
       fc.property(arbitraryStep, (step) => {
         assert.equal(plannedReuse(planStep({ ...step, recycling: false })).plannedBytes, 0);
-      }),
-    );
-  });
-});
-
-describe('bytesWithoutRecycling', () => {
-  it('is never more than the peak of the plan without recycling', () => {
-    fc.assert(
-      fc.property(arbitraryStep, (step) => {
-        const claimedBytes = bytesWithoutRecycling(planStep({ ...step, recycling: true })) ?? 0;
-        const withoutRecycling = planStep({ ...step, recycling: false });
-        assert.ok(claimedBytes <= withoutRecycling.peak.bytes);
-        assert.equal(bytesWithoutRecycling(withoutRecycling), undefined);
       }),
     );
   });

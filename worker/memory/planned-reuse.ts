@@ -12,19 +12,3 @@ export function plannedReuse({ steady, baseBytes }: Plan): { allocatedBytes: num
   const newBytes = liveBytes.reduce((most, bytes) => Math.max(most, bytes), baseBytes) - baseBytes;
   return { allocatedBytes, plannedBytes: allocatedBytes - newBytes };
 }
-
-/**
- * Returns the least memory that a step of one micro-batch would need if it freed nothing before its end. Returns
- * undefined unless that is more than the plan's peak.
- */
-export function bytesWithoutRecycling(plan: Plan): number | undefined {
-  const { steady, baseBytes, peak } = plan;
-  const beforePeak = steady.liveBytes.slice(0, peak.event);
-  const freedBytes = beforePeak.reduce(
-    (sum, bytes, at) => sum + Math.max(0, (beforePeak[at - 1] ?? baseBytes) - bytes),
-    0,
-  );
-  // The end of the step holds all tensors, but the event of the peak may also need much scratch memory.
-  const bytes = Math.max(baseBytes + plannedReuse(plan).allocatedBytes, peak.bytes + freedBytes);
-  return bytes > peak.bytes ? bytes : undefined;
-}

@@ -49,7 +49,5 @@ export const stepMemory = z.object({
   forward: z.int().min(0),
   /** Where the peak memory use occurs, such as `input gradient of conv2d2`. Empty if it occurs outside any layer. */
   peakIn: z.string(),
-  /** See `bytesWithoutRecycling` in planned-reuse.ts. */
-  withoutRecyclingBytes: z.number().optional(),
 });
 export type StepMemory = z.output<typeof stepMemory>;

@@ -62,7 +62,15 @@ describe('predictionLines', () => {
 
   it('shows a row for each world size, and which sizes are of no use', () => {
     const world = (worldSize: number, samplesPerSecond: number, fits = true) =>
-      ({ worldSize, computeSeconds: 1, exposedSeconds: 0.5, samplesPerSecond, sharding: 'Hybrid', fits }) as const;
+      ({
+        worldSize,
+        computeSeconds: 1,
+        exposedSeconds: 0.5,
+        withoutOverlapSeconds: 2,
+        samplesPerSecond,
+        sharding: 'Hybrid',
+        fits,
+      }) as const;
     const worlds = [world(1, 99, false), world(2, 40), world(4, 32)];
     assert.match(
       text({ ...onCpu, scaling: { isMeasured: true, ranksPerNode: 1, worlds } }),

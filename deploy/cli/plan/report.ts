@@ -174,7 +174,7 @@ function excludedMemory({ engine, gpu, readAheadBytes }: Prediction): string[] {
 
 export function predictionEvent(prediction: Prediction, keep = 0, minimum?: MinimumSize): object {
   const { name, settings, engine, peakBytes, baseBytes, scaling, ...others } = prediction;
-  const { allocatedBytes, reusedBytes, readAheadBytes, memoryAccount, hostBytes: _, ...rest } = others;
+  const { allocatedBytes, reusedBytes, readAheadBytes, memoryAccount, recycling, hostBytes: _, ...rest } = others;
   return {
     event: 'planned',
     job: name,
@@ -186,6 +186,7 @@ export function predictionEvent(prediction: Prediction, keep = 0, minimum?: Mini
       baseBytes,
       allocatedBytes,
       plannedReuseBytes: reusedBytes,
+      ...recycling,
       readAheadBytes,
       ...(memoryAccount && { account: memoryAccount }),
       podRequestBytes: podRequestBytes(prediction),

@@ -39,6 +39,21 @@ describe('summaryLines', () => {
     ]);
   });
 
+  it('ends with what the two techniques give the job', () => {
+    const whyOrderGainsNothing = 'the job is sharded';
+    const schedule = {
+      order: 'Priority',
+      prioritySeconds: 12,
+      withoutOverlapSeconds: 13,
+      whyOrderGainsNothing,
+    } as const;
+    const recycling = { withRecyclingBytes: 60 * gib, withoutRecyclingBytes: 90 * gib };
+    assert.deepEqual(summaryLines({ ...prediction, recycling }, { ...forecast, schedule }).slice(-2), [
+      '  schedule  predicted step: 12.0 s as planned, 13.0 s without overlap; the order gains nothing, because the job is sharded',
+      '  recycling predicted peak: 60.0 GiB with memory recycling, 90.0 GiB without, if nothing is recomputed',
+    ]);
+  });
+
   it('says why it assumes a GPU', () => {
     const gpu = { name: 'l4', memoryBytes: 22 * gib, isAssumed: true, assumption: 'the smallest of L4, B200' };
     assert.equal(summaryLines({ ...prediction, gpu }, forecast)[1], '  assumed   the smallest of L4, B200');

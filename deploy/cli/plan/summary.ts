@@ -1,4 +1,10 @@
-import { formatBitRate, formatBytes, formatSeconds } from '@hayate/worker/format.ts';
+import {
+  describeRecycling,
+  describeSchedules,
+  formatBitRate,
+  formatBytes,
+  formatSeconds,
+} from '@hayate/worker/format.ts';
 import type { Forecast, Prediction } from '@hayate/worker/inspect/prediction.ts';
 import { count, formatRoundedSeconds, memoryRequest, sentencesOf } from '../format.ts';
 
@@ -22,6 +28,8 @@ export function summaryLines(prediction: Prediction, forecast: Forecast): string
       .slice(1)
       .map((sentence) => row('', sentence)),
     row('plan', forecast.strategy),
+    ...(forecast.schedule === undefined ? [] : [row('schedule', describeSchedules(forecast.schedule))]),
+    ...(prediction.recycling === undefined ? [] : [row('recycling', describeRecycling(prediction.recycling))]),
   ];
 }
 

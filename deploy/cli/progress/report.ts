@@ -1,7 +1,16 @@
 import { join } from 'node:path';
 import { isS3Url } from '@hayate/crds/checkpoint.ts';
-import type { FinalReport } from '@hayate/crds/worker-config.ts';
-import { formatBytes, formatMetrics, formatPercent, formatRate, formatSeconds, quoted } from '@hayate/worker/format.ts';
+import { type FinalReport, recyclingComparison } from '@hayate/crds/worker-config.ts';
+import {
+  describeRecycling,
+  describeSchedules,
+  formatBytes,
+  formatMetrics,
+  formatPercent,
+  formatRate,
+  formatSeconds,
+  quoted,
+} from '@hayate/worker/format.ts';
 import { reportUrl } from '@hayate/worker/inspect/model.ts';
 import { delayCauseLabels } from '../delay-causes.ts';
 import type { FinalReports } from '../final-reports.ts';
@@ -174,7 +183,7 @@ function weightsText({ worldSize }: FinalReport, { ranks, unreadable }: FinalRep
 }
 
 function communicationRows(first: FinalReport, ranks: readonly FinalReport[]): string[] {
-  const { bytesByCollective, bucketsByCollective, network, networkBytes } = first.communication;
+  const { bytesByCollective, bucketsByCollective, network, networkBytes, schedule } = first.communication;
   const used = Object.entries(bytesByCollective).filter(([, bytes]) => bytes > 0);
   const sent = used.map(([collective, bytes]) => {
     const buckets = bucketsByCollective[collective];
@@ -192,6 +201,7 @@ function communicationRows(first: FinalReport, ranks: readonly FinalReport[]): s
     ...(usesLinksWithinPod ? [row('', `${formatBytes(networkBytes)} of that crossed the network between pods`)] : []),
     row('', exposedText(ranks)),
     ...(limits === undefined ? [] : [row('', slowdownText(limits))]),
+    ...(schedule === undefined ? [] : [row('schedule', describeSchedules(schedule))]),
     ...(network?.nodes === undefined ? [] : [row('network', networkText(network))]),
     ...sentencesOf(network?.advice).map((sentence, at) => row(at === 0 ? 'advice' : '', sentence)),
   ];
@@ -227,19 +237,18 @@ function slowdownText(limits: Limits): string {
 }
 
 function memoryRows(first: FinalReport, ranks: readonly FinalReport[]): string[] {
-  const { predictedPeakBytes, withoutRecyclingBytes = 0 } = first.memory;
+  const { predictedPeakBytes } = first.memory;
   const measured = Math.max(...ranks.map((r) => r.memory.measuredPeakBytes));
   const comparison =
     measured === predictedPeakBytes
       ? 'exactly as planned'
       : `planned ${first.device === 'gpu' ? 'at most ' : ''}${formatBytes(predictedPeakBytes)}`;
   const host = hostMemory(ranks);
-  const saved = formatPercent(1 - measured / withoutRecyclingBytes);
-  const saving = `without memory recycling, at least ${formatBytes(withoutRecyclingBytes)}: ${saved} saved`;
+  const recycling = recyclingComparison.safeParse(first.memory).data;
   return [
     row('memory', `${formatBytes(measured)} peak, ${comparison}`),
     ...deviceRow(ranks, predictedPeakBytes),
-    ...(measured < withoutRecyclingBytes ? [row('', saving)] : []),
+    ...(recycling === undefined ? [] : [row('recycling', describeRecycling(recycling))]),
     ...(host
       ? [
           row(
@@ -379,10 +388,12 @@ export function finishedEvent(result: JobResult): object {
       bucketsByCollective: first?.communication.bucketsByCollective ?? {},
       exposedSeconds: largest((r) => r.communication.exposedSeconds),
       reasons: first?.communication.reasons ?? [],
+      schedule: first?.communication.schedule ?? null,
     },
     memory: {
       predictedPeakBytes: largest((r) => r.memory.predictedPeakBytes),
       measuredPeakBytes: largest((r) => r.memory.measuredPeakBytes),
+      withRecyclingBytes: first?.memory.withRecyclingBytes ?? null,
       withoutRecyclingBytes: first?.memory.withoutRecyclingBytes ?? null,
       devicePeakBytes: devicePeakBytes(ranks) ?? null,
       host: hostMemory(ranks) ?? null,

@@ -213,7 +213,12 @@ const rank = (number: number, more: Partial<FinalReport> = {}): FinalReport => (
     exposedSeconds: 4 + number,
     reasons: ['bucket 0: one-shot, since it is small'],
   },
-  memory: { predictedPeakBytes: 6_962_544, measuredPeakBytes: 6_962_544, withoutRecyclingBytes: 18_664_652 },
+  memory: {
+    predictedPeakBytes: 6_962_544,
+    measuredPeakBytes: 6_962_544,
+    withRecyclingBytes: 6_962_544,
+    withoutRecyclingBytes: 18_664_652,
+  },
   ...more,
 });
 const succeeded = observeJob(running, job({ phase: 'Succeeded', attempt: 1 })).state;
@@ -237,7 +242,7 @@ describe('reportLines', () => {
       '  all-reduce  one-shot 36.2 MiB in 2 buckets (rank 0)',
       '              17.5 ms exposed communication per step (17.5 % of the time); rank 3 waited longest',
       '  memory      6.64 MiB peak, exactly as planned',
-      '              without memory recycling, at least 17.8 MiB: 62.7 % saved',
+      '  recycling   predicted peak: 6.64 MiB with memory recycling, 17.8 MiB without, if nothing is recomputed',
       '  restarts    none',
     ]);
   });
@@ -258,7 +263,16 @@ describe('reportLines', () => {
     );
   });
 
-  it('claims no saving if the job needed more than its plan would without recycling', () => {
+  it('compares the schedules', () => {
+    const schedule = { order: 'Priority', prioritySeconds: 2, withoutOverlapSeconds: 3 } as const;
+    const ranks = [rank(0, { communication: { ...rank(0).communication, schedule } })];
+    assert.match(
+      reportLines(result({ ranks })).join('\n'),
+      /schedule +predicted step: 2\.00 s as planned, 3\.00 s without/,
+    );
+  });
+
+  it('claims no saving of recycling unless the report has both peaks', () => {
     const memory = { predictedPeakBytes: 2048, measuredPeakBytes: 2048, withoutRecyclingBytes: 1024 };
     assert.doesNotMatch(reportLines(result({ ranks: [rank(0, { memory })] })).join('\n'), /recycling/);
   });
@@ -421,10 +435,12 @@ describe('finishedEvent', () => {
         network: null,
         networkBytes: null,
         reasons: ['bucket 0: one-shot, since it is small'],
+        schedule: null,
       },
       memory: {
         predictedPeakBytes: 6_962_544,
         measuredPeakBytes: 6_962_544,
+        withRecyclingBytes: 6_962_544,
         withoutRecyclingBytes: 18_664_652,
         devicePeakBytes: null,
         host: null,

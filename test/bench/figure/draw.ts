@@ -1,48 +1,17 @@
 /**
- * Draws docs/figures/techniques.svg from recording.json: `npm exec -- node test/bench/figure/draw.ts`. The figure has
- * its own background and no CSS, so it looks the same on light and dark pages, and in librsvg.
+ * Draws docs/figures/techniques.svg from recording.json, and each of its halves as a figure of its own:
+ * `npm exec -- node test/bench/figure/draw.ts`.
  */
-import { readFileSync, writeFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import type { StepTimeline } from '../rank-messages.ts';
 import type { Recording } from './record.ts';
+import { box, colors, heading, note, round, text, width, writeFigure } from './svg.ts';
 
-const width = 880;
-const height = 508;
 const left = 184;
 const plotWidth = 584;
 const rowHeight = 22;
 /** AlexNet's first five layers are convolutions. The three dense layers after them have 96 % of its weights. */
 const convolutions = 5;
-
-const colors = {
-  background: '#ffffff',
-  ink: '#1f2530',
-  quiet: '#59616e',
-  rule: '#d8dce2',
-  backward: '#c8651b',
-  forward: '#14748a',
-  idle: '#f4d9d6',
-  firstLayers: '#4a3aa8',
-  lastLayers: '#b9b1ea',
-  withoutRecycling: '#d8dce2',
-};
-
-const round = (value: number) => Number(value.toFixed(1));
-
-function text(x: number, y: number, content: string, attributes = ''): string {
-  const fill = attributes.includes('fill=') ? '' : ` fill="${colors.ink}"`;
-  return `<text x="${round(x)}" y="${round(y)}"${fill} ${attributes}>${content}</text>`;
-}
-
-const note = (x: number, y: number, content: string, attributes = '') =>
-  text(x, y, content, `font-size="13" fill="${colors.quiet}" ${attributes}`);
-
-const box = (fromX: number, toX: number, y: number, boxHeight: number, fill: string) =>
-  `<rect x="${round(fromX)}" y="${y}" width="${round(Math.max(1, toX - fromX))}" height="${boxHeight}" fill="${fill}"/>`;
-
-function heading(y: number, title: string, subtitle: string): string[] {
-  return [text(20, y, title, 'font-size="17" font-weight="700"'), note(20, y + 20, subtitle)];
-}
 
 const endMsOf = ({ forward }: StepTimeline) => forward.at(-1)!.endMs;
 
@@ -104,8 +73,10 @@ function memoryChart(top: number, bottom: number, { withoutRecycling, withRecycl
       ),
     ];
   };
+  // Without recycling, all events after the peak only free memory, and take no time.
+  const untilPeak = withoutRecycling.bytes.slice(0, withoutRecycling.bytes.indexOf(axisBytes) + 1);
   return [
-    ...area(withoutRecycling, colors.withoutRecycling, 'Nothing freed'),
+    ...area({ ...withoutRecycling, bytes: untilPeak }, colors.withoutRecycling, 'Nothing freed'),
     ...area(withRecycling, colors.forward, 'Recycling'),
     `<path d="M${round(backwardX)} ${bottom}v18" stroke="${colors.quiet}"/>`,
     note((left + backwardX) / 2, bottom + 18, 'forward pass', 'text-anchor="middle"'),
@@ -117,9 +88,8 @@ const { timelines, memory } = JSON.parse(
   readFileSync(new URL('./recording.json', import.meta.url), 'utf8'),
 ) as Recording;
 const axisMs = endMsOf(timelines.ddp);
-const figure = [
-  `<svg xmlns="http://www.w3.org/2000/svg" width="${width}" height="${height}" viewBox="0 0 ${width} ${height}" font-family="system-ui, 'Segoe UI', 'DejaVu Sans', sans-serif" font-size="15">`,
-  `<rect x="0.5" y="0.5" width="${width - 1}" height="${height - 1}" rx="8" fill="${colors.background}" stroke="${colors.rule}"/>`,
+const scheduleHeight = 230;
+const scheduleHalf = [
   ...heading(
     32,
     'Scheduled all-reduce',
@@ -129,13 +99,17 @@ const figure = [
   ...timeline(136, 'Hayate', timelines.scheduled, axisMs),
   ...legendEntry(left, 208, colors.firstLayers, 'gradients that the next step needs first'),
   ...legendEntry(left + 310, 208, colors.lastLayers, 'gradients that it needs last'),
-  `<path d="M20 230H${width - 20}" stroke="${colors.rule}"/>`,
+];
+const memoryHeight = 278;
+const memoryHalf = (top: number) => [
   ...heading(
-    262,
+    top + 32,
     'Memory recycling',
     'One step of ResNet-50 on a CPU. PyTorch frees activations too: on a GPU, it needs only 6 % more than Hayate',
   ),
-  ...memoryChart(306, 476, memory),
-  '</svg>',
+  ...memoryChart(top + 76, top + 246, memory),
 ];
-writeFileSync(new URL('../../../docs/figures/techniques.svg', import.meta.url), `${figure.join('\n')}\n`);
+const divider = `<path d="M20 ${scheduleHeight}H${width - 20}" stroke="${colors.rule}"/>`;
+writeFigure('techniques', scheduleHeight + memoryHeight, [...scheduleHalf, divider, ...memoryHalf(scheduleHeight)]);
+writeFigure('scheduled-all-reduce', scheduleHeight, scheduleHalf);
+writeFigure('memory-recycling', memoryHeight, memoryHalf(0));

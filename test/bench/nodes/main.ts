@@ -4,7 +4,7 @@
  */
 import { parseArgs } from 'node:util';
 import { shardingKinds } from '@hayate/crds/memory.ts';
-import { type BenchDocument, integerOption, machineWith } from '../document.ts';
+import { type BenchDocument, integerOption, machineWith, median } from '../document.ts';
 import { engineSettings, xlaGpuOptions } from '../engine-options.ts';
 import { modelNamed, modelOptions, trainingOf } from '../models.ts';
 import { missingForNetwork, runIsolated } from '../network.ts';
@@ -30,7 +30,9 @@ const options = {
   clip: { type: 'string', default: '0' },
   /** Some of DDP, PowerSGD, FSDP2 and HSDP. PowerSGD is DDP with that hook, and does not count as PyTorch's best. */
   peers: { type: 'string', default: 'DDP' },
-  /** Each side reports the median of this many runs. */
+  /** Gives Hayate's communication threads a core of their own. All ranks compute on the other cores. */
+  'network-core': { type: 'boolean', default: false },
+  /** Each side reports the median of this many runs. Hayate's variants alternate. */
   runs: { type: 'string', default: '1' },
   'ddp-buckets-mib': { type: 'string', default: '5,25,100' },
   steps: { type: 'string', default: '10' },
@@ -59,6 +61,7 @@ export async function run(argv: string[]): Promise<void> {
     bucketsMiB: values['ddp-buckets-mib'].split(',').map((text) => integerOption('ddp-buckets-mib', text, 1, 1 << 16)),
     steps: integerOption('steps', values.steps, 1, 1000),
     python: values.python,
+    hasNetworkCore: values['network-core'],
   };
   if (!(settings.clip >= 0)) throw new RangeError(`--clip ${values.clip}: expected a norm, or 0`);
   if (new Set(settings.cases.map(({ nodes, ranksPerNode }) => nodes * ranksPerNode)).size > 1)
@@ -89,7 +92,20 @@ function listOption<const T extends string>(name: string, text: string, known: r
   throw new RangeError(`--${name} ${text}: expected ${known.join(', ')}`);
 }
 
-function describe({ nodes, ranksPerNode, bitsPerSecond, hayate, pytorch, timeRatio }: Result): string {
+function describeRatios(ratios: readonly number[]): string {
+  return `${median(ratios).toFixed(2)} (${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)})`;
+}
+
+function describe({
+  nodes,
+  ranksPerNode,
+  bitsPerSecond,
+  hayate,
+  speedupsOverFifo,
+  pytorch,
+  timeRatio,
+}: Result): string {
+  const speedups = (kind: 'measured' | 'predicted') => describeRatios(speedupsOverFifo.map((each) => each[kind]));
   const ms = (seconds: number) => `${(1000 * seconds).toFixed(1)} ms`;
   return [
     `${nodes} × ${ranksPerNode} ranks, ${(bitsPerSecond / 1e9).toPrecision(3)} Gbit/s; times per update`,
@@ -99,6 +115,9 @@ function describe({ nodes, ranksPerNode, bitsPerSecond, hayate, pytorch, timeRat
         `${computeSeconds > 0 ? `, alone ${ms(computeSeconds)}` : ''}; ` +
         `a node sends ${bytesPerWeight.toFixed(2)} bytes per weight`,
     ),
+    ...(speedupsOverFifo.length === 0
+      ? []
+      : [`  speedup over FIFO order: ${speedups('measured')}, predicted ${speedups('predicted')}`]),
     ...(hayate.length > 1 && hayate[0]!.variant === 'Auto'
       ? [
           `  ratio of Auto to the fastest: ${(hayate[0]!.seconds / Math.min(...hayate.map(({ seconds }) => seconds))).toFixed(2)}`,

@@ -5,7 +5,7 @@ import { predictUpdate } from '../../../worker/communication/schedule/predict-st
 import { withMeasuredTimes } from '../../../worker/communication/timeline/recorded-step.ts';
 import { firstRecordedStep } from '../../../worker/step/recordings.ts';
 import { median } from '../document.ts';
-import { buildNetwork, firstNodeSentBytes, shapeLinks } from '../network.ts';
+import { buildNetwork, firstNodeSentBytes, reserveNetworkCore, shapeLinks } from '../network.ts';
 import { onSharedGpu } from '../shared-gpu.ts';
 import { type DistributedOptions, trainDistributed, trainIndependent } from '../train/distributed.ts';
 import { summarizeRanks } from '../train/distributed-summary.ts';
@@ -37,11 +37,17 @@ export interface Settings {
   bucketsMiB: readonly number[];
   steps: number;
   python: string;
+  hasNetworkCore: boolean;
 }
+
+type Variant = Settings['sharding'] | 'fifo';
+type HayateRun = Awaited<ReturnType<typeof measureHayate>>;
 
 export interface Result extends Case {
   bitsPerSecond: number;
-  hayate: Awaited<ReturnType<typeof measureHayate>>[];
+  hayate: HayateRun[];
+  /** Of Hayate's first variant, one for each round of runs. Empty without the variant `fifo`. */
+  speedupsOverFifo: { measured: number; predicted: number }[];
   pytorch: (Configuration & { seconds: number })[];
   /** Of Hayate's first variant to PyTorch's fastest configuration that communicates. */
   timeRatio?: number;
@@ -55,6 +61,7 @@ process.once('disconnect', () => process.exit());
 const settings = JSON.parse(process.argv[2]!) as Settings;
 const { cases, training, steps, accumulation, gradients, runs } = settings;
 const worldSize = cases[0]!.nodes * cases[0]!.ranksPerNode;
+if (settings.hasNetworkCore) reserveNetworkCore();
 const network = buildNetwork(worldSize, { bitsPerSecond: 1e11 });
 // The prediction needs a recorded step, and the one after it. GPUs plan their launch order in the first six steps.
 const warmupSteps = Math.max(training.device === 'gpu' ? 8 : 3, firstRecordedStep + 2 - steps);
@@ -82,15 +89,26 @@ async function measure(env: NodeJS.ProcessEnv): Promise<Result[]> {
       settings.bitsPerSecond ??
       (8 * busBytes(4 * independent[0]!.parameters, worldSize)) / ((each.ratio * computeSeconds) / accumulation);
     shapeLinks(each.nodes, { bitsPerSecond });
-    const result: Result = { ...each, bitsPerSecond, hayate: [], pytorch: [] };
-    for (const variant of [settings.sharding, ...settings.variants]) {
-      // The run of Auto has measured its choice.
-      if (variant === result.hayate[0]?.sharding) continue;
-      const all: Result['hayate'] = [];
-      for (let run = 0; run < runs; run++) all.push(await measureHayate(variant, result, computeSeconds, env));
-      result.hayate.push(all.toSorted((a, b) => a.seconds - b.seconds)[runs >> 1]!);
-      console.error(JSON.stringify({ ...each, bitsPerSecond, runs: all }));
+    const result: Result = { ...each, bitsPerSecond, hayate: [], pytorch: [], speedupsOverFifo: [] };
+    const runsOf = new Map<Variant, HayateRun[]>();
+    // The variants alternate, so that a drift in the machine's speed affects all of them alike.
+    for (let round = 0; round < runs; round++) {
+      for (const variant of new Set([settings.sharding, ...settings.variants])) {
+        // The run of Auto has measured its choice.
+        if (variant === runsOf.get('Auto')?.[0]?.sharding) continue;
+        const run = await measureHayate(variant, result, computeSeconds, env);
+        runsOf.set(variant, [...(runsOf.get(variant) ?? []), run]);
+        console.error(JSON.stringify({ ...each, bitsPerSecond, ...run }));
+      }
     }
+    for (const all of runsOf.values()) result.hayate.push(all.toSorted((a, b) => a.seconds - b.seconds)[runs >> 1]!);
+    result.speedupsOverFifo = (runsOf.get('fifo') ?? []).map((fifo, round) => {
+      const scheduled = runsOf.get(settings.sharding)![round]!;
+      return {
+        measured: fifo.seconds / scheduled.seconds,
+        predicted: fifo.predictedSeconds / scheduled.predictedSeconds,
+      };
+    });
     results.push(result);
   }
   // Only one framework at a time fits into the GPU's memory.
@@ -126,7 +144,7 @@ async function measurePyTorch(group: PyTorchGroup, result: Result): Promise<void
 }
 
 async function measureHayate(
-  variant: Settings['sharding'] | 'fifo',
+  variant: Variant,
   { nodes, bitsPerSecond }: Case & { bitsPerSecond: number },
   computeSeconds: number,
   env: NodeJS.ProcessEnv,

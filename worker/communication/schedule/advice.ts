@@ -17,14 +17,22 @@ export interface Remedies {
   int4Bytes?: number | undefined;
 }
 
+/** Whether the job could run on twice the nodes with the same global batch, and with twice the global batch. */
+export interface Doublings {
+  nodes: boolean;
+  batch: boolean;
+}
+
 /**
  * Returns advice for a job that is limited by the network between its nodes, or undefined for any other job. The advice
- * says which changes would speed up the job, and whether more nodes would help.
+ * says which changes would speed up the job, and whether more nodes would help. It leaves out the sizes at which
+ * the job cannot run.
  */
 export function networkAdvice(
   operations: readonly Operation[],
   inputs: AllReduceInputs,
   { bfloat16, int4Bytes }: Remedies,
+  canDouble: Doublings,
 ): string | undefined {
   const { buckets, worldSize, ranksPerHost = 1, constants } = inputs;
   const predict = (changes: Partial<AllReduceInputs>, changed = operations) =>
@@ -52,7 +60,8 @@ export function networkAdvice(
   const speedups = {
     'communication.quantization: Int4': int4Speedup > minQuantizationSpeedup ? int4Speedup : 1,
     'communication.gradientPrecision: BFloat16': bfloat16 ? speedupWith(2, ({ parts }) => parts.length > 0) : 1,
-    'twice the globalBatchSize': crossesOnce ? (2 * seconds) / (seconds + computeSecondsOf(passes)) : 1,
+    'twice the globalBatchSize':
+      crossesOnce && canDouble.batch ? (2 * seconds) / (seconds + computeSecondsOf(passes)) : 1,
     'twice the bandwidth': seconds / predict({ constants: faster }).seconds,
   };
   const gains = Object.entries(speedups).flatMap(([change, speedup]) =>
@@ -61,9 +70,10 @@ export function networkAdvice(
   const spread = buckets.map((each) => (each.shards && isBetween(each) ? { ...each, shards: 2 * each.shards } : each));
   const doubled = seconds / predict({ worldSize: 2 * worldSize, buckets: spread }, scaled(operations, 0.5)).seconds;
   const nodes = `twice the nodes at the same globalBatchSize give ${doubled.toFixed(2)}×`;
+  const nodesAdvice = doubled < minSpeedup ? `More nodes would not help: ${nodes}.` : `In comparison, ${nodes}.`;
   return [
     `The job waits for the network for ${formatPercent(waitedSeconds / seconds)} of its time.`,
     ...(gains.length === 0 ? [] : [`Predicted throughput: ${gains.join(', ')}.`]),
-    doubled < minSpeedup ? `More nodes would not help: ${nodes}.` : `In comparison, ${nodes}.`,
+    ...(canDouble.nodes ? [nodesAdvice] : []),
   ].join(' ');
 }

@@ -3,6 +3,7 @@ import * as fc from 'fast-check';
 import { layerOperations } from '../testing/layer-operations.ts';
 import type { AllReducePlan, LinkConstants } from '../types.ts';
 import { planBuckets } from './buckets.ts';
+import { withoutOverlap } from './comparison.ts';
 import { allReduceSeconds } from './cost.ts';
 import { planAllReduce } from './plan.ts';
 import { type Layer, lowerBoundForLink, type Operation, predictUpdate } from './predict-step.ts';
@@ -35,11 +36,6 @@ function predictStep(layers: readonly Layer[], plan: AllReducePlan, link: LinkCo
   const operations = layerOperations(layers, plan);
   const order = policy === 'scheduled' ? 'Priority' : 'FIFO';
   return predictUpdate(policy === 'serial' ? withoutOverlap(operations) : operations, { ...plan, order }, link);
-}
-
-/** The same work without overlap: each collective is awaited as soon as it is submitted. */
-function withoutOverlap(operations: readonly Operation[]): Operation[] {
-  return operations.flatMap((each) => (each.kind === 'submit' ? [each, { ...each, kind: 'await' as const }] : [each]));
 }
 
 describe('predictUpdate', () => {

@@ -44,9 +44,11 @@ export function predictUpdate(
   plan: AllReducePlan,
   constants: LinkConstants,
 ): PredictedStep {
-  const order = usesPriority(plan) ? priorityOrder(operations, plan, constants) : undefined;
+  const unqueued = unqueuedBuckets(plan);
+  const queued = operations.filter((each) => each.kind !== 'submit' || !unqueued.has(each.bucket));
+  const order = usesPriority(plan) ? priorityOrder(queued, plan, constants) : undefined;
   const wholeSeconds = plan.buckets.map((bucket) => collectiveSeconds(bucket, plan, constants));
-  const idleAt = { withinPod: 0, betweenPods: 0 };
+  const idleAt = { withinPod: 0, betweenPods: 0, unqueued: 0 };
   const ends = new Map<number, number>();
   const simulate = (origin: number): PredictedStep => {
     const timed = new Map<number, PredictedBucket>();
@@ -62,6 +64,19 @@ export function predictUpdate(
       idleAt[level] = origin + times.endSeconds;
       ends.set(bucket, idleAt[level]);
     };
+    // An unqueued bucket shares the link with the queue, so it delays the transfers that are still under way.
+    const overtake = ({ bucket, seconds }: TimedLaunch) => {
+      const startSeconds = Math.max(now, idleAt.unqueued - origin);
+      for (const [id, end] of ends) {
+        if (end <= origin + startSeconds || unqueued.has(id) || plan.buckets[id]!.level === 'withinPod') continue;
+        ends.set(id, end + seconds);
+        if (timed.has(id)) timed.get(id)!.endSeconds += seconds;
+      }
+      Object.assign(timed.get(bucket)!, { startSeconds, endSeconds: startSeconds + seconds });
+      idleAt.betweenPods = Math.max(idleAt.betweenPods, origin + startSeconds) + seconds;
+      idleAt.unqueued = origin + startSeconds + seconds;
+      ends.set(bucket, idleAt.unqueued);
+    };
     for (const operation of operations) {
       if ('seconds' in operation) now += operation.seconds;
       else if (operation.kind === 'await') {
@@ -73,7 +88,9 @@ export function predictUpdate(
         const bucket = plan.buckets[operation.bucket]!;
         timed.set(bucket.id, { bucket, readySeconds: now, startSeconds: Infinity, endSeconds: now, waitedSeconds: 0 });
         const { repeats = 1 } = operation;
-        if (order === undefined) launch({ bucket: bucket.id, seconds: repeats * wholeSeconds[bucket.id]! });
+        const whole = { bucket: bucket.id, seconds: repeats * wholeSeconds[bucket.id]! };
+        if (unqueued.has(bucket.id)) overtake(whole);
+        else if (order === undefined) launch(whole);
         else while (timed.has(order[launched]?.bucket ?? -1)) launch(order[launched++]!);
       }
     }
@@ -86,6 +103,12 @@ export function predictUpdate(
   const first = simulate(0);
   // With sharding, unfinished all-gathers may delay the next step. To include that delay, simulate a second step.
   return plan.buckets.some(({ phase }) => phase !== undefined) ? simulate(first.seconds) : first;
+}
+
+/** The small buckets that a CPU's compute thread sends itself, at once. They wait in no queue, even in FIFO order. */
+function unqueuedBuckets(plan: AllReducePlan): Set<number> {
+  if (plan.buckets.some(({ collective }) => collective === 'nccl')) return new Set();
+  return new Set(planRoutes(plan, 1).flatMap(({ by }, id) => (by === 'computeThread' ? [id] : [])));
 }
 
 /**

@@ -39,7 +39,6 @@ import { throttled } from '../../io/progress.ts';
 import { StorageError } from '../../io/storage/storage-error.ts';
 import { Caller } from '../../io/thread-calls.ts';
 import type { ValidationReport } from '../../membership/generated/control.ts';
-import { bytesWithoutRecycling } from '../../memory/planned-reuse.ts';
 import { layerNames, memoryProfile } from '../../memory/profile.ts';
 import { isWorthReferring } from '../../models/hugging-face/base-model.ts';
 import { checkDeclaredSize } from '../../models/hugging-face/load-weights.ts';
@@ -204,6 +203,7 @@ class Compute {
       ...buildOptionsOf(config, ranks),
       ...memoryOptionsOf(memory, targetOf(opened.engine), ranks, pool, onReserved),
       rank: config.rank,
+      comparesRecycling: config.rank === 0,
       onTraced: (traced) => {
         if (initialWeightsSource(opened.program, parameters, {}) === undefined) this.#offerToLoad(traced);
       },
@@ -405,17 +405,12 @@ function readData(
 }
 
 /** Build info that only rank 0 needs, for checkpoints and reports. */
-function rank0Info({ model, plan, graph, optimizer, strategy, request }: CompiledTraining): Partial<BuildSummary> {
-  // Recomputation and micro-batches allocate the same tensor several times in a step, which would overstate the saving.
-  const allocatesOnce = strategy.recomputation === 0 && strategy.microBatches === 1;
-  // XLA reuses the memory within a segment, which the plan does not see.
-  const seesAllTensors = request.engine.compiler === undefined;
-  const withoutRecyclingBytes = allocatesOnce && seesAllTensors ? bytesWithoutRecycling(plan) : undefined;
+function rank0Info({ model, plan, graph, optimizer }: CompiledTraining): Partial<BuildSummary> {
   return {
     model,
     optimizer: describeOptimizer(optimizer),
     layerNames: layerNames(graph),
-    stepMemory: { ...memoryProfile(plan, graph), withoutRecyclingBytes },
+    stepMemory: memoryProfile(plan, graph),
   };
 }
 

@@ -31,7 +31,11 @@ export function bandwidthAdvice(
 }
 
 export function waitingAdvice(
-  { operations, engine }: Pick<BuildSummary, 'operations' | 'engine'>,
+  {
+    operations,
+    engine,
+    canDouble = { nodes: true, batch: true },
+  }: Pick<BuildSummary, 'operations' | 'engine' | 'canDouble'>,
   { plan, constants }: DeviceSchedule,
   steps: readonly RecordedStep[],
   { algorithm }: Pick<WorkerConfig['communication'], 'algorithm'>,
@@ -42,5 +46,5 @@ export function waitingAdvice(
   const waitedSeconds = secondsIn(steps[steps.length - 1]!, ['wait']);
   if (waitedSeconds <= maxWaitedShare * (waitedSeconds + computeSecondsOf(measured))) return undefined;
   const device = constants.allReduceTimes ? 'gpu' : 'cpu';
-  return networkAdvice(measured, { ...plan, constants, algorithm, device }, remediesOf(engine === 'xla'));
+  return networkAdvice(measured, { ...plan, constants, algorithm, device }, remediesOf(engine === 'xla'), canDouble);
 }

@@ -9,6 +9,35 @@ const buckets = planBuckets([{ index: 0, layer: 1, elements: mib / 4 }], { bucke
 /** 1 MiB/s and 50 ms. */
 const constants = { alphaSeconds: 0.05, overheadSeconds: 0, betaSecondsPerByte: 1 / mib, gammaSecondsPerByte: 0 };
 
+describe('the comparison of schedules in the final report', () => {
+  const plan = planAllReduce({ buckets, worldSize: 2, constants, order: 'Priority', algorithm: 'OneShot' });
+  const operations: Operation[] = [
+    { kind: 'backward', layer: 1, seconds: 0.002 },
+    { kind: 'submit', bucket: 0 },
+    { kind: 'between', layer: 0, seconds: 1e-9 },
+    { kind: 'await', bucket: 0 },
+    { kind: 'forward', layer: 1, seconds: 0.001 },
+  ];
+  const run = {
+    rank: 0,
+    worldSize: 2,
+    settings: {},
+    trained: {},
+    validations: [],
+    recent: [{ seconds: 9, exposedSeconds: 3 }],
+    built: { layerGradients: [mib / 4], operations },
+    agreed: { plan, constants },
+  } as unknown as Run;
+  const predictedMs = (of: Run) =>
+    Math.round(1000 * finalReport(of, { seconds: 1 }).communication.schedule!.prioritySeconds);
+
+  it('adds the all-reduce of 1.05 s to the measured computation, preferably that of a recorded step', () => {
+    assert.equal(predictedMs(run), 6000 + 1050);
+    const intervals = (['backward', 'forward'] as const).map((kind) => ({ kind, layer: 1, startMs: 0, endMs: 1000 }));
+    assert.equal(predictedMs(withRecorded(run, { step: 10, intervals, buckets: [] })), 2000 + 1050);
+  });
+});
+
 describe('withRecorded', () => {
   function limitsWith(microBatches: number) {
     const plan = planAllReduce({ buckets, worldSize: 2, constants, order: 'Priority', algorithm: 'OneShot' });
@@ -19,6 +48,7 @@ describe('withRecorded', () => {
       settings: {},
       trained: {},
       validations: [],
+      recent: [],
       built,
       agreed: { plan, constants },
     };

@@ -11,8 +11,15 @@ import {
 } from '../../checkpoint/history.ts';
 import type { RunResult } from '../../checkpoint/result.ts';
 import { type SentBytes, sentBytes } from '../../communication/collective/sent-bytes.ts';
+import { compareSchedules } from '../../communication/schedule/comparison.ts';
+import { computeSecondsOf, scaled } from '../../communication/schedule/predict-step.ts';
 import { type DelayBreakdown, delayBreakdown } from '../../communication/timeline/delay-breakdown.ts';
-import { type RecordedStep, recordedBuckets, type Timeline } from '../../communication/timeline/recorded-step.ts';
+import {
+  type RecordedStep,
+  recordedBuckets,
+  type Timeline,
+  withMeasuredTimes,
+} from '../../communication/timeline/recorded-step.ts';
 import type { AllReducePlan, LinkConstants } from '../../communication/types.ts';
 import type { BuildSummary } from '../../compile/summary.ts';
 import type { DeviceMemory, EngineName, EngineSettings } from '../../engine/engine.ts';
@@ -274,7 +281,22 @@ export function historyOf(run: Run, { job, training }: WorkerConfig, now: Date):
     ...(run.predictions && { predictions: run.predictions }),
     ...(run.timeline && { timeline: run.timeline }),
     ...(run.built?.stepMemory && { memory: run.built.stepMemory }),
+    ...(run.built?.recyclingComparison && { recycling: run.built.recyclingComparison }),
+    ...scheduleOf(run),
   };
+}
+
+/** Predicts the step under each schedule, from the measured network and the measured time of the computation. */
+function scheduleOf({ rank, worldSize, built, agreed, timeline, recent }: Run): Pick<History, 'schedule'> {
+  const computeSeconds = mean(recent.map(({ seconds, exposedSeconds }) => seconds - exposedSeconds));
+  if (rank > 0 || worldSize === 1 || built === undefined || agreed === undefined || !computeSeconds) return {};
+  const { operations, orderObstacle } = built;
+  // Only a recorded step has the time of each layer. A short attempt has none, so scale the planner's estimates.
+  const hasRecordedStep = timeline?.constants === agreed.constants;
+  const measured = hasRecordedStep
+    ? withMeasuredTimes(operations, timeline.steps)
+    : scaled(operations, computeSeconds / computeSecondsOf(operations));
+  return { schedule: compareSchedules(measured, agreed.plan, agreed.constants, orderObstacle) };
 }
 
 /** The settings to show in reports. The parameters of a user's program are left out, since they may hold secrets. */
@@ -360,7 +382,6 @@ export function finalReport(run: Run, end: { seconds: number; host?: FinalReport
     if (link === 'network') networkBytes += bytes;
   }
   const limits = limitsOf(run);
-  const { withoutRecyclingBytes } = run.built?.stepMemory ?? {};
   return {
     rank: run.rank,
     worldSize: run.worldSize,
@@ -388,6 +409,7 @@ export function finalReport(run: Run, end: { seconds: number; host?: FinalReport
       bucketsByCollective,
       exposedSeconds: run.exposedSeconds,
       ...(limits && { limits }),
+      ...scheduleOf(run),
       reasons: [
         ...(run.built?.choices ?? []),
         ...buckets.map(({ id, collective, reason }) => `bucket ${id}: ${collective}: ${reason}`),
@@ -396,7 +418,7 @@ export function finalReport(run: Run, end: { seconds: number; host?: FinalReport
     memory: {
       predictedPeakBytes: run.built?.predictedPeakBytes ?? 0,
       measuredPeakBytes: run.measuredPeakBytes,
-      ...(withoutRecyclingBytes !== undefined && { withoutRecyclingBytes }),
+      ...run.built?.recyclingComparison,
       ...(end.host && { host: end.host }),
       ...(run.deviceMemory === undefined ? {} : { devicePeakBytes: run.deviceMemory.peak }),
     },

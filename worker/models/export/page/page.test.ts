@@ -12,7 +12,7 @@ const history: History = {
   time: '2026-12-23T16:56:00.000Z',
   spans: [span, { ...span, step: 2, loss: 0.25 }],
   validations: [],
-  memory: { bytes: [1024, 4096, 2048], forward: 2, peakIn: '', withoutRecyclingBytes: 10_240 },
+  memory: { bytes: [1024, 4096, 2048], forward: 2, peakIn: '' },
 };
 
 const weight = (name: string, ...shape: number[]) => {
@@ -85,7 +85,22 @@ describe('the report page', () => {
     assert.ok(html.includes('a&lt;b>&amp;&quot;c&quot;') && !html.includes('<b>&'));
     assert.doesNotMatch(html, /https?:|src=|@import|url\(/);
     assert.match(html, /2 steps of 8 samples in 200 ms, on 4 workers\. The network has 7,850 parameters\./);
-    assert.match(html, /without recycling: 10\.0 KiB/);
+  });
+
+  it('draws the memory without recycling above the planned memory', () => {
+    const recycling = { withRecyclingBytes: 4096, withoutRecyclingBytes: 10_240 };
+    assert.match(reportPage(modelOf(dense()), { ...history, recycling }), /without recycling: 10\.0 KiB/);
+  });
+
+  it('compares both techniques, but does not draw the baseline above a plan that recomputes', () => {
+    const html = reportPage(modelOf(dense()), {
+      ...history,
+      schedule: { order: 'Priority', prioritySeconds: 2, fifoSeconds: 3, withoutOverlapSeconds: 4 },
+      recycling: { withRecyclingBytes: 8192, withoutRecyclingBytes: 10_240 },
+    });
+    assert.match(html, /predicted step: 2\.00 s with scheduled all-reduce \(as planned\), 3\.00 s in FIFO order/);
+    assert.match(html, /predicted peak: 8\.00 KiB with memory recycling, 10\.0 KiB without/);
+    assert.doesNotMatch(html, /without recycling:/);
   });
 
   it('counts a weight that two layers share once', () => {

@@ -2,7 +2,15 @@ import { readFileSync } from 'node:fs';
 import type { History } from '../../../checkpoint/history.ts';
 import { recordedSeconds } from '../../../communication/timeline/recorded-step.ts';
 import { elementsOf } from '../../../engine/tensor.ts';
-import { formatInteger, formatMetric, formatMetrics, formatPercent, formatSeconds } from '../../../format.ts';
+import {
+  describeRecycling,
+  describeSchedules,
+  formatInteger,
+  formatMetric,
+  formatMetrics,
+  formatPercent,
+  formatSeconds,
+} from '../../../format.ts';
 import { exportsAdapter } from '../../../program/pretrained.ts';
 import type { TrainedModel } from '../../files/layers-format.ts';
 import { exportProblem } from '../hugging-face.ts';
@@ -46,7 +54,7 @@ ${digitWeights === undefined ? '' : recognizer(digitWeights)}
 ${completionsHtml(predictions)}${confusionMatrixHtml(predictions, model.layers.metadata?.classes)}<section class="charts">
 ${chartsOf(history).map(chartHtml).join('\n')}
 </section>
-${timelineHtml(history)}${recipeHtml(history, model)}
+${techniquesHtml(history)}${timelineHtml(history)}${recipeHtml(history, model)}
 <footer>
 <p>The trained model is in the same directory as this page: ${filesHtml(model)}.</p>
 ${history.workers === 1 ? '' : '<p>Exposed communication was measured on rank 0, which wrote this page.</p>\n'}<p>Hayate, <time datetime="${escapeHtml(history.time)}">${escapeHtml(dateText(history.time))}</time></p>
@@ -59,12 +67,22 @@ ${scripts.map((script) => `<script>\n${script}</script>`).join('\n')}
 }
 
 function recipeHtml(history: History, { layers: { pretrained } }: TrainedModel): string {
-  const rows = Object.entries(publicRecipe(pretrained, history)).map(
+  return definitionsHtml('recipe', 'Recipe', publicRecipe(pretrained, history));
+}
+
+function techniquesHtml({ schedule, recycling }: History): string {
+  return definitionsHtml('techniques', 'Communication and memory', {
+    ...(schedule && { schedule: describeSchedules(schedule) }),
+    ...(recycling && { recycling: describeRecycling(recycling) }),
+  });
+}
+
+function definitionsHtml(className: string, title: string, definitions: Readonly<Record<string, string>>): string {
+  const rows = Object.entries(definitions).map(
     ([name, value]) => `<dt>${escapeHtml(name)}</dt><dd>${escapeHtml(value)}</dd>\n`,
   );
-  return rows.length === 0
-    ? ''
-    : `<section class="recipe">\n<h2>Recipe</h2>\n<dl>\n${rows.join('')}</dl>\n</section>\n`;
+  if (rows.length === 0) return '';
+  return `<section class="${className}">\n<h2>${title}</h2>\n<dl>\n${rows.join('')}</dl>\n</section>\n`;
 }
 
 function filesHtml({ layers }: TrainedModel): string {

@@ -14,10 +14,10 @@ import { fractionScale, linear, linearOrLogarithmic, type Scale, stepScale } fro
 
 /** The charts of a run. Charts without data are omitted. */
 export function chartsOf(history: History): Chart[] {
-  const { spans, validations, memory, workers } = history;
+  const { spans, validations, memory, recycling, workers } = history;
   const [first] = spans;
   const last = spans.at(-1);
-  const memoryCharts = memory === undefined || memory.bytes.length === 0 ? [] : [memoryChart(memory)];
+  const memoryCharts = memory === undefined || memory.bytes.length === 0 ? [] : [memoryChart(memory, recycling)];
   if (first === undefined || last === undefined) return memoryCharts;
   const steps = stepScale(first.step - first.steps, last.step);
   const smoothedSpans = smoothed(spans);
@@ -167,8 +167,11 @@ function waitingChart(spans: readonly Span[], steps: Scale): Chart {
   };
 }
 
-function memoryChart({ bytes, forward, peakIn, withoutRecyclingBytes }: StepMemory): Chart {
+function memoryChart({ bytes, forward, peakIn }: StepMemory, recycling: History['recycling']): Chart {
   const peak = Math.max(...bytes);
+  // Draw the baseline only if the curve is the plan that was compared with it. Otherwise the gap between them would
+  // also show the saving of recomputation, or the error of an estimate.
+  const withoutRecyclingBytes = recycling?.withRecyclingBytes === peak ? recycling.withoutRecyclingBytes : undefined;
   const all = [...bytes, withoutRecyclingBytes ?? 0];
   const isForward = (at: number) => at < forward;
   const middle = forward / bytes.length;

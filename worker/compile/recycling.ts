@@ -1,0 +1,27 @@
+import type { RecyclingComparison } from '@hayate/crds/worker-config.ts';
+import { fastestStrategy } from './budget/search.ts';
+import type { Strategy } from './budget/strategy.ts';
+import type { Planner } from './planner.ts';
+
+/** Two peaks count as the same unless their ratio exceeds this value. */
+const minSaving = 1.01;
+
+/**
+ * Estimates the peak memory of a rank with and without memory recycling, whatever `memory.recycling` and the budget
+ * are. Both estimates keep the sharding and the micro-batch size of `chosen`. They leave out recomputation and the
+ * chunked loss, whose savings must not be credited to recycling.
+ * @returns undefined if the job trains no step, or if it shards the weights of its forward pass. Without recycling, a
+ *   rank would keep all the weights that it gathers, so the comparison would show the saving of sharding.
+ */
+export async function compareRecycling(planner: Planner, chosen: Strategy): Promise<RecyclingComparison | undefined> {
+  const { sharding, microBatches } = chosen;
+  if (planner.request.onlyEvaluates || sharding === 'Hybrid' || sharding === 'Full') return undefined;
+  const { search, estimator } = planner;
+  const space = search.spaces.find((each) => each.sharding.includes(sharding))!;
+  const baseline = { ...fastestStrategy(space), microBatches };
+  const withRecyclingBytes = await estimator.peakBytes(baseline, true);
+  const withoutRecyclingBytes = await estimator.peakBytes(baseline, false);
+  const isOneSegment = planner.target.compiler !== undefined && baseline.forwardSegments === 1;
+  const savesNothing = withoutRecyclingBytes <= minSaving * withRecyclingBytes;
+  return { withRecyclingBytes, withoutRecyclingBytes, ...(isOneSegment && savesNothing && { isOneSegment }) };
+}
