@@ -83,7 +83,9 @@ describe('A real MLflow server with authentication @long', function () {
     env = { MLFLOW_TRACKING_URI: uri, MLFLOW_TRACKING_USERNAME: 'admin', MLFLOW_TRACKING_PASSWORD: password };
     const auth = path.join(directory, 'auth.ini');
     const settings = ['default_permission = READ', 'database_uri = sqlite:///auth.db', 'admin_username = admin'];
-    writeFileSync(auth, ['[mlflow]', ...settings, `admin_password = ${password}`].join('\n'));
+    // Without this cache, the server hashes the password for each request, and an interrupted worker waits only 3 s.
+    const cache = 'auth_cache_ttl_seconds = 3600';
+    writeFileSync(auth, ['[mlflow]', ...settings, cache, `admin_password = ${password}`].join('\n'));
     const serverEnv = {
       ...process.env,
       MLFLOW_AUTH_CONFIG_PATH: auth,
