@@ -8,7 +8,7 @@ import { EmulatedGpuRig } from './rig.ts';
 const program = { module: path.resolve(import.meta.dirname, '../reported-numbers/program.ts') };
 const microBatches = 4;
 const gateStep = 6;
-const heldSeconds = 3;
+const minHeldSeconds = 3;
 const minWallSeconds = 9;
 
 describe('step times on emulated GPUs, with clipping, micro-batches and a masked loss @native', function () {
@@ -32,6 +32,7 @@ describe('step times on emulated GPUs, with clipping, micro-batches and a masked
         everySteps: 1_000_000,
       };
       const workers = rig.start(await rig.onGpus(job, { delayMs: 0 }));
+      const launchedMs = performance.now();
       const secondsOf = (scrape: Scrape, part: string, rank: number) =>
         scrape.sum(`hayate_${part}_seconds_sum`, { rank });
 
@@ -41,13 +42,14 @@ describe('step times on emulated GPUs, with clipping, micro-batches and a masked
         workers,
         (scrape) => scrape.sum('hayate_micro_batches_total', { rank: 0 }) >= passesBeforeWait,
       );
-      await sleep(1000 * heldSeconds);
+      // On a busy machine, the ranks take longer to reach the gate, just as they took longer to start.
+      await sleep(Math.max(1000 * minHeldSeconds, (performance.now() - launchedMs) / 8));
       writeFileSync(gate.file, '');
       const after = await scrapeUntil(workers, (scrape) => Math.min(...scrape.values('hayate_step')) > gateStep + 1);
       const during = (part: string, rank: number) => secondsOf(after, part, rank) - secondsOf(before, part, rank);
       // The GPUs still had up to two passes to compute when the wait began.
-      assert.ok(during('exposed_communication', 0) > heldSeconds / 2, `${during('exposed_communication', 0)} s`);
-      assert.ok(during('data_wait', 1) > heldSeconds / 2, `${during('data_wait', 1)} s`);
+      assert.ok(during('exposed_communication', 0) > minHeldSeconds / 2, `${during('exposed_communication', 0)} s`);
+      assert.ok(during('data_wait', 1) > minHeldSeconds / 2, `${during('data_wait', 1)} s`);
 
       // A scrape sees the step times with some delay, but never early. The least delayed scrapes near the start and
       // near the end therefore show how much wall time the step times have left out.

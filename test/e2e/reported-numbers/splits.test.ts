@@ -38,8 +38,8 @@ const weights = 32 * 256 + matmulWeights;
 const firstStop = 4;
 const secondStop = 12;
 const steps = 16;
-/** How long the test keeps the first gate closed. */
-const heldSeconds = 1;
+/** The test keeps the first gate closed for at least this long. */
+const minHeldSeconds = 1;
 
 interface Split {
   job: WorkerGroupOptions & { worldSize: number };
@@ -160,7 +160,7 @@ const checks: Record<string, Check | string> = {
     // A rank begins to wait at the gate shortly after it has reported the validation, and so misses some of the time.
     for (const rank of range(job.worldSize)) {
       const waitedSeconds = scrape.sum(`${name}_sum`, { rank }) - before.sum(`${name}_sum`, { rank });
-      assert.ok(waitedSeconds > heldSeconds / 4, `rank ${rank} waited for ${waitedSeconds} s`);
+      assert.ok(waitedSeconds > minHeldSeconds / 4, `rank ${rank} waited for ${waitedSeconds} s`);
     }
   },
   hayate_exposed_communication_seconds: (name, { scrape, job }) =>
@@ -302,7 +302,8 @@ describe('the numbers that a job reports, however its batch is split @e2e', func
           return hasValidated(firstStop)(scrape);
         });
       }
-      await sleep(1000 * heldSeconds);
+      // On a busy machine, the ranks take longer to reach the gate, just as they took longer to start.
+      await sleep(Math.max(1000 * minHeldSeconds, (performance.now() - startedMs) / 8));
       const kernelBytesBefore = kernelBytesBetweenPods(workers);
       const openedMs = performance.now();
       writeFileSync(gates[0]!.file, '');
