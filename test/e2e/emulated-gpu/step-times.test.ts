@@ -10,6 +10,7 @@ const microBatches = 4;
 const gateStep = 6;
 const minHeldSeconds = 3;
 const minWallSeconds = 9;
+const minSteps = 40;
 
 describe('step times on emulated GPUs, with clipping, micro-batches and a masked loss @native', function () {
   this.timeout(600_000);
@@ -58,7 +59,8 @@ describe('step times on emulated GPUs, with clipping, micro-batches and a masked
       await scrapeUntil(workers, (scrape) => {
         const wallSeconds = (performance.now() - startedMs) / 1000;
         samples.push({ wallSeconds, missingSeconds: wallSeconds - secondsOf(scrape, 'step', 0) });
-        return wallSeconds > minWallSeconds && samples.length > 90;
+        const steps = scrape.sum('hayate_step', { rank: 0 }) - after.sum('hayate_step', { rank: 0 });
+        return wallSeconds > minWallSeconds && steps > minSteps;
       });
       const leastDelayed = (some: typeof samples) => some.toSorted((a, b) => a.missingSeconds - b.missingSeconds)[0]!;
       const third = Math.floor(samples.length / 3);
