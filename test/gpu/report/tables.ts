@@ -116,9 +116,10 @@ const suite = (item: string, header: string[], cells: (sides: Sides) => string[]
 });
 const time = (side: Side) => ms(side?.windowSeconds);
 const memory = (side: Side) => mib(side?.allocatorPeakBytes);
-const both = (side: Side) => (side ? `${memory(side)} MiB, ${time(side)} ms` : '');
 const timeRatio = (a: Side, b: Side) => ratio(a?.windowSeconds, b?.windowSeconds);
 const memoryRatio = (a: Side, b: Side) => ratio(a?.allocatorPeakBytes, b?.allocatorPeakBytes);
+
+const budgetHeader = ['Hayate', '`torch.compile`', 'with activation checkpointing', 'ratio'];
 
 const tables: Readonly<Record<string, Table>> = {
   time: suite('five-models', ['Hayate', 'eager', '`torch.compile`', 'with CUDA graphs', 'ratio'], (sides) => [
@@ -131,16 +132,18 @@ const tables: Readonly<Record<string, Table>> = {
     memory(compiled),
     memoryRatio(ours, compiled),
   ]),
-  tf32: suite('tf32', ['Hayate', 'eager PyTorch'], ({ ours, eager }) => [both(ours), both(eager)]),
-  budget: suite(
-    'memory-budget',
-    ['Hayate', '`torch.compile`', 'with activation checkpointing', 'memory ratio', 'time ratio'],
-    ({ ours, compiled, checkpointing }) => [
-      ...[ours, compiled, checkpointing].map(both),
-      memoryRatio(ours, compiled),
-      timeRatio(ours, compiled),
-    ],
-  ),
+  tf32: suite('tf32', ['Hayate, ms', 'eager, ms', 'Hayate, MiB', 'eager, MiB'], ({ ours, eager }) => [
+    ...[ours, eager].map(time),
+    ...[ours, eager].map(memory),
+  ]),
+  'budget-memory': suite('memory-budget', budgetHeader, ({ ours, compiled, checkpointing }) => [
+    ...[ours, compiled, checkpointing].map(memory),
+    memoryRatio(ours, compiled),
+  ]),
+  'budget-time': suite('memory-budget', budgetHeader, ({ ours, compiled, checkpointing }) => [
+    ...[ours, compiled, checkpointing].map(time),
+    timeRatio(ours, compiled),
+  ]),
   largest: {
     items: ['largest'],
     header: ['side', 'layers', 'parameters', 'ratio'],
