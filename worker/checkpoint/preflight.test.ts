@@ -7,7 +7,7 @@ import type { Storage } from '../io/storage/storage.ts';
 import { StorageError } from '../io/storage/storage-error.ts';
 import { errno, faultyDisk } from '../io/storage/testing/faulty-disk.ts';
 import { beginAttempt } from './job-directory.ts';
-import { checkFreeSpace, type StorageNeeds } from './preflight.ts';
+import { checkFreeSpace, expectedCheckpoints, type StorageNeeds } from './preflight.ts';
 
 describe('storage checks at the start of an attempt', () => {
   let directory: string;
@@ -74,7 +74,7 @@ describe('checkFreeSpace', () => {
     bestBytes: 100 * gib,
     exportBytes: 100 * gib,
     keep: 2,
-    checkpointsBySteps: 10,
+    periodicCheckpoints: 10,
     storedCheckpoints: 0,
     hasStoredBest: false,
   };
@@ -93,7 +93,7 @@ describe('checkFreeSpace', () => {
     ],
     'frozen weights once': [1050, { frozenBytes: 50 * gib }],
     'only the checkpoints that a job writes, if it keeps them all': [3300, { keep: 1000 }],
-    'checkpoints by time in a job of few steps': [1000, { checkpointsBySteps: 1 }],
+    'checkpoints of stops in a job of few steps': [1000, { periodicCheckpoints: 1 }],
     'nothing twice after a restart': [600, { storedCheckpoints: 1, hasStoredBest: true }],
   };
   for (const [name, [neededGib, changes]] of Object.entries(cases)) {
@@ -102,4 +102,13 @@ describe('checkFreeSpace', () => {
       assert.equal(check(neededGib - 1, changes)?.reason, 'LowDiskSpace');
     });
   }
+
+  it('counts the checkpoints that are due by time, if steps are slow', () => {
+    const interval = { everySteps: 100, everySeconds: 1800 };
+    // 30 minutes are over after 41 steps of 44 s, and after one step of an hour.
+    const counts = [0, 1, 44, 3600].map((stepSeconds) => expectedCheckpoints(300, stepSeconds, interval));
+    assert.deepEqual(counts, [3, 3, 8, 300]);
+    assert.equal(check(1200, { keep: 3, periodicCheckpoints: counts[1]! }), undefined);
+    assert.equal(check(1200, { keep: 3, periodicCheckpoints: counts[2]! })?.reason, 'LowDiskSpace');
+  });
 });

@@ -34,13 +34,26 @@ export interface StorageNeeds {
   /** One exported model. A job that keeps a best model exports that model too. */
   exportBytes: number;
   keep: number;
-  /** How many checkpoints `checkpoint.everySteps` gives in the whole job, including the final checkpoint. */
-  checkpointsBySteps: number;
+  /** The result of {@link expectedCheckpoints}. */
+  periodicCheckpoints: number;
   storedCheckpoints: number;
   hasStoredBest: boolean;
 }
 
-/** Time and stops add an unknown number of checkpoints, so a job is assumed to write at least this many. */
+/**
+ * Counts the checkpoints that a job of `steps` steps writes if it is never stopped, including the final checkpoint.
+ * @param stepSeconds the predicted duration of a step
+ */
+export function expectedCheckpoints(
+  steps: number,
+  stepSeconds: number,
+  { everySteps, everySeconds }: { everySteps: number; everySeconds: number },
+): number {
+  const stepsPerCheckpoint = Math.min(everySteps, Math.ceil(everySeconds / stepSeconds));
+  return Math.ceil(steps / stepsPerCheckpoint);
+}
+
+/** Stops add an unknown number of checkpoints, so a job is assumed to write at least this many. */
 const minCheckpoints = 3;
 
 /**
@@ -56,7 +69,7 @@ export function checkFreeSpace(directory: string, freeBytes: number, needs: Stor
     throw new StorageError('noSpace', `not enough space for checkpoints in ${directory}: ${details}; ${advice}`);
   }
 
-  const written = Math.max(needs.checkpointsBySteps, minCheckpoints);
+  const written = Math.max(needs.periodicCheckpoints, minCheckpoints);
   const kept = Math.min(keep, written);
   // A new checkpoint is written before the oldest one is deleted. The export comes last, when no checkpoint is written.
   const replacementBytes = written > keep ? checkpointBytes : 0;

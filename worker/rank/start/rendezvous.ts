@@ -4,11 +4,13 @@ import { onlyEvaluates, type Transfer } from '@hayate/crds/worker-config.ts';
 import { replicaDigest } from '../../checkpoint/digest.ts';
 import type { History } from '../../checkpoint/history.ts';
 import { type JobIdentity, sharedParts } from '../../checkpoint/identity.ts';
+import { expectedCheckpoints } from '../../checkpoint/preflight.ts';
 import type { RunResult } from '../../checkpoint/result.ts';
 import { replicated } from '../../checkpoint/shards.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import { allTensors, byteChunks, shardCount, totalBytes, withoutSlots } from '../../checkpoint/state-buffer.ts';
 import { planAllReduce } from '../../communication/schedule/plan.ts';
+import { computeSecondsOf, predictUpdate } from '../../communication/schedule/predict-step.ts';
 import type { AllReducePlan, LinkConstants } from '../../communication/types.ts';
 import type { BuildSummary, IdentifiedBuild } from '../../compile/summary.ts';
 import { totalSteps } from '../../data/epochs.ts';
@@ -94,7 +96,7 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
   const request = { built, identity, buffer, group, ranks, shards, pretrained, broadcast, onRead };
   const loaded = await loadWeights(attempt, request);
   const local = await resume(attempt, built, saver, loaded, identity);
-  const frozen = await prepareSaver(attempt, parts, saver, loaded, local);
+  const frozen = await prepareSaver(attempt, parts, connection, saver, loaded, local);
   await compute.pin(local.state);
 
   const start = await comparePlans(attempt, group, connection, loaded, local);
@@ -181,10 +183,15 @@ async function resume(
   return { state, identity, history, warnings: withEarlier(warnings, inheritedWarnings(loaded)) };
 }
 
+function predictedStepSeconds({ built: { operations }, plan, constants }: Connection): number {
+  return plan.worldSize === 1 ? computeSecondsOf(operations) : predictUpdate(operations, plan, constants).seconds;
+}
+
 /** Tells the saver what checkpoints record. The state of another job is saved at once, as that job may be deleted. */
 async function prepareSaver(
   attempt: Attempt,
   { group, build }: Parts,
+  connection: Connection,
   saver: Saver | undefined,
   { unusable, referenced, storedFrozen, otherJob }: LoadedWeights,
   { state, identity, history, warnings }: Resumed,
@@ -197,8 +204,8 @@ async function prepareSaver(
   saver.setModel(build.model, frozen);
   const steps = totalSteps(config.training, build.datasetSize, state);
   if (config.rank === 0 && state.step < steps) {
-    const checkpointsBySteps = Math.ceil(steps / config.checkpoint.everySteps);
-    const warning = await saver.checkFreeSpace(state, { checkpointsBySteps, savesBest: build.savesBest === true });
+    const periodicCheckpoints = expectedCheckpoints(steps, predictedStepSeconds(connection), config.checkpoint);
+    const warning = await saver.checkFreeSpace(state, { periodicCheckpoints, savesBest: build.savesBest === true });
     if (warning !== undefined) reportWarning(attempt, group, warning);
   }
   if (otherJob === undefined) return frozen;

@@ -13,7 +13,7 @@ import { restore } from '../weights/testing/restore.ts';
 import { Saver, type SaverOptions } from './saver.ts';
 
 const layout = { tensors: [{ name: 'head', shape: [5_000_000] }], frozen: [{ name: 'stem', shape: [3] }] };
-const shortJob = { checkpointsBySteps: 1, savesBest: false };
+const shortJob = { periodicCheckpoints: 1, savesBest: false };
 
 describe('Saver with a state buffer', function () {
   this.timeout(60_000);
@@ -115,7 +115,7 @@ describe('Saver with a state buffer', function () {
     });
     const warningAt = async (blocks: number, bavail: number) => {
       const saver = open({ storage: faultyDisk({ statfs: async () => ({ blocks, bavail, bsize: 1024 }) }) });
-      return (await saver.checkFreeSpace(state, { checkpointsBySteps: 9, savesBest: true }))?.reason;
+      return (await saver.checkFreeSpace(state, { periodicCheckpoints: 9, savesBest: true }))?.reason;
     };
     // In KiB: 2 for the checkpoint, 1 for the best model, and 4 for two models in two formats.
     assert.deepEqual(

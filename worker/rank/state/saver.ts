@@ -106,7 +106,7 @@ export class Saver {
    */
   async checkFreeSpace(
     state: TrainingState,
-    { checkpointsBySteps, savesBest }: { checkpointsBySteps: number; savesBest: boolean },
+    { periodicCheckpoints, savesBest }: { periodicCheckpoints: number; savesBest: boolean },
   ): Promise<Warning | undefined> {
     const { directory, keep, storage } = this.#options;
     const ownDirectory = attemptDirectory(this.#options);
@@ -122,7 +122,7 @@ export class Saver {
       bestBytes: savesBest ? unshardedBytes(weights) : 0,
       exportBytes: unshardedBytes(exportedWeights(this.#model, [...weights, ...frozen, ...referenced])),
       keep,
-      checkpointsBySteps,
+      periodicCheckpoints,
       storedCheckpoints: (await listCheckpoints(this.#options, storage)).length,
       hasStoredBest: (await findBestModel(this.#options, storage)) !== undefined,
     });
