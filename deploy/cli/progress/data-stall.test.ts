@@ -13,7 +13,7 @@ describe('the report of a job', () => {
       memory: {},
     }));
     const state = { name: 'moons', phase: 'Succeeded', restarts: 0 };
-    return reportLines({ state, seconds: 9, message: '', ranks } as never).join('\n');
+    return reportLines({ state, seconds: 9, message: '', ranks, unreadable: [] } as never).join('\n');
   };
 
   it('names the rank that waited longest for its data', () => {
