@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { Diagnostics } from '../engine/engine.ts';
 import type { StallCause } from '../engine/stall-timer.ts';
 import { StepMeter } from './step-meter.ts';

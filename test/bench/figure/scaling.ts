@@ -1,5 +1,6 @@
 /**
- * Draws docs/figures/scaling.svg from the predictions of `hayate plan`: `npm exec -- node test/bench/figure/scaling.ts`.
+ * Draws docs/figures/scaling.svg from the predictions of `hayate plan`:
+ * `npm exec -- node test/bench/figure/scaling.ts`.
  */
 import { execFileSync } from 'node:child_process';
 import path from 'node:path';

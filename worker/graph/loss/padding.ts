@@ -4,12 +4,12 @@
  * by the global count. See docs/design/data-and-models.md.
  */
 import type { CaptureBackend } from '../../engine/capture/capture-backend.ts';
+import { override } from '../../engine/override.ts';
 import type { DType } from '../../engine/tensor.ts';
 import { type Tensor, tf } from '../../engine/tf.ts';
 import { GraphError } from '../../errors/graph-error.ts';
 import { noMeanLoss } from '../batch-dependence.ts';
 import type { SampleMaskFeed } from '../graph.ts';
-import { override } from '../../engine/override.ts';
 import { Recording } from '../recording.ts';
 import { type Mask, masked } from './masks.ts';
 import { type Mean, type Ratio, toRatio } from './mean.ts';
