@@ -19,6 +19,11 @@ export interface Peaks {
   stepPeak: { measuredBytes: number; deviceBytes?: number };
 }
 
+/** A reading of the clock, and of the engine's stall totals. */
+export interface Moment extends Omit<Times, 'seconds'> {
+  timeMs: number;
+}
+
 /**
  * Measures the time and the memory of training steps, without waiting for the device.
  *
@@ -45,8 +50,9 @@ export class StepMeter {
   beginStep(): void {
     if (this.#lapStartMs === undefined) {
       this.peaks(); // Adds the memory of the pause to the peak of the attempt.
-      this.#counted = this.#stallTotals();
-      this.#lapStartMs = this.#clock();
+      const { timeMs, ...stalls } = this.now();
+      this.#counted = stalls;
+      this.#lapStartMs = timeMs;
     }
     this.#engine.resetPeak();
   }
@@ -56,18 +62,23 @@ export class StepMeter {
     this.#lapStartMs = undefined;
   }
 
-  /** Returns the times of the pass that has just ended, and starts the lap of the next pass. */
-  lap(): Times {
-    const nowMs = this.#clock();
-    const seconds = (nowMs - this.#lapStartMs!) / 1000;
-    const totals = this.#stallTotals();
+  now(): Moment {
+    const { stalls } = this.#engine;
+    const dataSeconds = stalls.totalSeconds('data');
+    const exposedSeconds = stalls.totalSeconds('communication');
+    return { timeMs: this.#clock(), dataSeconds, exposedSeconds };
+  }
+
+  /** Returns the times of the pass that ends at `end`, and starts the lap of the next pass. */
+  lap(end = this.now()): Times {
+    const seconds = (end.timeMs - this.#lapStartMs!) / 1000;
     const counted = this.#counted;
     // A GPU reports a stall only after the stall has ended. Any part that does not fit into this lap moves to the next.
-    const dataSeconds = Math.min(totals.dataSeconds - counted.dataSeconds, seconds);
-    const exposedSeconds = Math.min(totals.exposedSeconds - counted.exposedSeconds, seconds - dataSeconds);
+    const dataSeconds = Math.min(end.dataSeconds - counted.dataSeconds, seconds);
+    const exposedSeconds = Math.min(end.exposedSeconds - counted.exposedSeconds, seconds - dataSeconds);
     counted.dataSeconds += dataSeconds;
     counted.exposedSeconds += exposedSeconds;
-    this.#lapStartMs = nowMs;
+    this.#lapStartMs = end.timeMs;
     return { seconds, dataSeconds: Math.max(0, dataSeconds), exposedSeconds: Math.max(0, exposedSeconds) };
   }
 
@@ -84,10 +95,5 @@ export class StepMeter {
       deviceMemory: { ...device, peak: attempt.deviceBytes },
       stepPeak: { measuredBytes, deviceBytes: device.peak },
     };
-  }
-
-  #stallTotals() {
-    const { stalls } = this.#engine;
-    return { dataSeconds: stalls.totalSeconds('data'), exposedSeconds: stalls.totalSeconds('communication') };
   }
 }

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
+import { setTimeout } from 'node:timers/promises';
 import { buildTraining } from '../compile/build.ts';
-import { openTestEngine } from '../engine/testing/test-engines.ts';
+import { extendEngine, openTestEngine } from '../engine/testing/test-engines.ts';
 import type { LossFunction, TrainingProgram } from '../program/define.ts';
 import { singleRankReducer } from './gradient-reducer.ts';
 import type { StepDone } from './messages.ts';
@@ -111,5 +112,43 @@ describe('the time of a step', () => {
     const result = await trainSingleRank(training, { steps: 6, checkpointEverySteps: 100, clock: () => nowMs });
     const seconds = postedOf(result, 'step').map((step) => step.seconds);
     assert.deepEqual(seconds, Array(6).fill(nowMs / 6000));
+  });
+
+  it('shows a long wait for data in one step, even if the device reports the stall late', async () => {
+    const wasm = await openTestEngine('wasm');
+    // The device runs each pass at once, but only when the host waits for that pass or for data.
+    const device = { nowMs: 0, isBusy: false, reportedSeconds: 0, unreportedSeconds: 0 };
+    const overrides = {
+      send: (...args: Parameters<typeof wasm.send>) => {
+        device.isBusy = true;
+        device.reportedSeconds += device.unreportedSeconds;
+        device.unreportedSeconds = 0;
+        device.nowMs += 1000;
+        return wasm.send(...args);
+      },
+      transfers: { arrived: () => !device.isBusy, wait() {} },
+      stalls: {
+        begin: () => void (device.isBusy = false),
+        end: () => void (device.unreportedSeconds = 60),
+        totalSeconds: (cause: string) => (cause === 'data' ? device.reportedSeconds : 0),
+      },
+    };
+    async function* data() {
+      for (let step = 1; step <= 6; step++) {
+        if (step === 4) {
+          await setTimeout(5);
+          device.nowMs += 60_000;
+        }
+        yield { x: Float32Array.of(3, 4), y: Float32Array.of(0) };
+      }
+    }
+    const request = { parameters: {}, batchSize: 1, seed: 7, recycling: true, singleRank: true };
+    const engine = extendEngine(wasm, overrides);
+    const training = await buildTraining({ ...request, engine, program: { ...linear, data } });
+    const result = await trainSingleRank(training, { steps: 6, checkpointEverySteps: 100, clock: () => device.nowMs });
+    assert.deepEqual(
+      postedOf(result, 'step').map(({ dataSeconds }) => dataSeconds),
+      [0, 0, 0, 60, 0, 0],
+    );
   });
 });

@@ -9,11 +9,12 @@ import { type AfterStep, type AfterStepInputs, afterStep } from './after-step.ts
 import { Constraints } from './constraints.ts';
 import { Deviations } from './deviations.ts';
 import type { Finished, RunRequest } from './messages.ts';
-import { MicroBatchSource } from './micro-batches.ts';
+import { type MicroBatch, MicroBatchSource } from './micro-batches.ts';
 import { StepReader } from './readers.ts';
+import type { StepRecorder } from './recorder.ts';
 import { Recordings } from './recordings.ts';
 import type { Reading, StepContext } from './step-context.ts';
-import { StepMeter } from './step-meter.ts';
+import { type Moment, StepMeter } from './step-meter.ts';
 import { type InFlightPass, StepReporter } from './step-reporter.ts';
 import { StepSkipper } from './step-skipper.ts';
 import { trainStep } from './train-step.ts';
@@ -167,17 +168,11 @@ export class Trainer {
 
   /** Starts the pass of the micro-batch at `index`, and then reports the previous pass. */
   async #runPass(schedule: Schedule, index: number): Promise<InFlightPass> {
-    const { strategy, sharding, counts } = this.#request.training;
+    const { strategy, sharding } = this.#request.training;
     const step = this.#completedSteps;
     const isLast = index === strategy.microBatches - 1;
-    this.#pollInFlight();
     const recorder = this.#recordings?.recorderOf(step + 1, { isFirst: index === 0, isLast });
-    if (index === 0 && counts !== undefined) {
-      recorder?.awaitCounts();
-      await this.#microBatches.beginStep(counts);
-      recorder?.pause();
-    }
-    const { feeds, lossWeight } = await this.#microBatches.next(index);
+    const { feeds, lossWeight } = await this.#awaitMicroBatch(index, recorder);
     const pass = step * strategy.microBatches + index;
     this.#losses.next();
     const { read: readings } = trainStep(schedule, this.context, feeds, step, { pass, recorder });
@@ -189,6 +184,22 @@ export class Trainer {
     const hasNorm = this.#squaredNorm !== undefined && updatedStep !== undefined;
     const squaredNorms = hasNorm ? [{ step: updatedStep, reading: statistics[0]! }] : [];
     return { step: step + 1, index, readings, loss, lossWeight, squaredNorms, roundingError };
+  }
+
+  /** Waits for the data of a pass. Before the first pass of a step, also waits for the other ranks' counts. */
+  async #awaitMicroBatch(index: number, recorder: StepRecorder | undefined): Promise<MicroBatch> {
+    const { counts } = this.#request.training;
+    const beforeWait = this.#inFlight && this.#meter.now();
+    if (index === 0 && counts !== undefined) {
+      recorder?.awaitCounts();
+      await this.#microBatches.beginStep(counts);
+      recorder?.pause();
+    }
+    const microBatch = await this.#microBatches.next(index);
+    // If the previous pass has ended meanwhile, count the whole wait toward the next pass. A GPU reports a stall a
+    // little after the wait has ended, so the stall is certain to be known only when the next pass ends.
+    this.#pollInFlight(beforeWait);
+    return microBatch;
   }
 
   /** Whether the optimizer update waits for an all-reduce. Otherwise the last pass of a step updates the weights. */
@@ -228,12 +239,13 @@ export class Trainer {
     if (shouldDrain) this.#meter.pause();
   }
 
-  #pollInFlight(): void {
+  /** @param end when the pass counts as ended, if its readings have arrived. The default is now. */
+  #pollInFlight(end?: Moment): void {
     const pass = this.#inFlight;
     if (pass === undefined || pass.times !== undefined) return;
     const { transfers } = this.context.engine;
     const hasEnded = transfers === undefined || pass.readings.every(({ transfer }) => transfers.arrived(transfer));
-    if (hasEnded) pass.times = this.#meter.lap();
+    if (hasEnded) pass.times = this.#meter.lap(end);
   }
 
   #reportInFlight(): void {

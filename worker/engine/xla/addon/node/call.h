@@ -20,6 +20,12 @@ namespace hayate {
 struct ClientState {
   explicit ClientState(Plugin& plugin) : client(plugin) {}
 
+  // Call once the plugin's compute stream is known.
+  void OpenTimers() {
+    clock.emplace(client.plugin.compute_stream);
+    stalls.emplace(client.plugin.compute_stream);
+  }
+
   Client client;
   // GPU only.
   std::optional<GpuClock> clock;

@@ -59,8 +59,7 @@ void AddGpuCalls(const Exports& exports) {
   exports.Add("hasComputeStream", [](Call call) { return call.state().clock.has_value(); });
   exports.Add("adoptProbedStream", [](Call call) {
     call.client().plugin.compute_stream = TakeProbedStream();
-    call.state().clock.emplace(call.client().plugin.compute_stream);
-    call.state().stalls.emplace(call.client().plugin.compute_stream);
+    call.state().OpenTimers();
   });
   exports.Add("mark", [](Call call) { return call.clock().Mark(); });
   exports.Add("between", [](Call call) { return call.clock().Between(call.integer(0), call.integer(1)); });

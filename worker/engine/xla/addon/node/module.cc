@@ -12,7 +12,7 @@ Napi::Object OpenClient(Call call) {
   Plugin& plugin = Plugin::Open(call.text(0), {static_cast<float>(call.number(1)), call.flag(2)});
   if (plugin.is_gpu) cuda::UsePrimaryContext();
   auto* const slot = new ClientSlot(std::in_place, plugin);
-  if (plugin.compute_stream != nullptr) (*slot)->clock.emplace(plugin.compute_stream);
+  if (plugin.compute_stream != nullptr) (*slot)->OpenTimers();
   // The client's destructor waits for pending downloads, which write to JavaScript arrays. So destroy the client in a
   // cleanup hook, which runs while those arrays still exist.
   env.AddCleanupHook([slot] { delete slot; });
