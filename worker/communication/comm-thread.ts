@@ -65,7 +65,10 @@ const workItems = plan.buckets.flatMap((bucket): Work[] => {
     const shape = { elements: slice.length, chunkElements: plan.chunkBytes / 4, worldSize, rank, ranksPerHost };
     return { ...slice, program: programOf(collective, { ...shape, sharded }) };
   });
-  return slices.length === 0 ? [] : [{ bucket: id, priority: layer, slices, done: 0 }];
+  // Counts are more urgent than any gradient, so that they are chosen only once all ranks propose them. A rank that
+  // drains its gradients for a checkpoint has not submitted the counts of the next step yet.
+  const priority = bucket.holdsCounts ? 0 : layer;
+  return slices.length === 0 ? [] : [{ bucket: id, priority, slices, done: 0 }];
 });
 
 interface Turn {
