@@ -59,12 +59,14 @@ describe('gracePeriodProblem', () => {
   });
 
   it('accepts a job that saves at least every ten minutes, which the default interval does not', () => {
-    assert.equal(gracePeriodProblem({ ...job, intervalSeconds: 600 }), undefined);
-    assert.match(gracePeriodProblem({ ...job, intervalSeconds: 601 })!, /may lose 10 min 1 s/);
-    assert.match(gracePeriodProblem({ ...job, intervalSeconds: 1800 })!, /may lose 30 min/);
+    const ofMinutes = { ...job, stepSeconds: 60 };
+    assert.equal(gracePeriodProblem({ ...ofMinutes, intervalSeconds: 600 }), undefined);
+    assert.match(gracePeriodProblem({ ...ofMinutes, intervalSeconds: 601 })!, /may lose 11 min/);
+    assert.match(gracePeriodProblem({ ...ofMinutes, intervalSeconds: 1800 })!, /may lose 30 min/);
   });
 
-  it('counts a whole step as lost, however often checkpoints are due', () => {
-    assert.match(gracePeriodProblem({ ...job, stepSeconds: 900, intervalSeconds: 60 })!, /may lose 15 min/);
+  it('counts whole steps as lost, and advises more checkpoints only if they can help', () => {
+    assert.match(gracePeriodProblem({ ...job, stepSeconds: 540, intervalSeconds: 600 })!, /lose 18 min.*everySeconds$/);
+    assert.match(gracePeriodProblem({ ...job, stepSeconds: 900, intervalSeconds: 60 })!, /lose 15 min.*template$/);
   });
 });

@@ -58,11 +58,12 @@ export function gracePeriodProblem(times: StopTimes): string | undefined {
   const { graceSeconds, stepSeconds, microBatches, writeSeconds, intervalSeconds } = times;
   const stopSeconds = ((queuedPasses + microBatches) * stepSeconds) / microBatches + writeSeconds;
   // A checkpoint that is due waits for the end of the running step.
-  const lostSeconds = Math.max(intervalSeconds, stepSeconds);
+  const lostSeconds = Math.ceil(intervalSeconds / stepSeconds) * stepSeconds;
   if (stopSeconds <= graceSeconds || lostSeconds <= maxLostSeconds) return undefined;
+  const canSaveOften = stepSeconds <= maxLostSeconds;
   return (
     `stopping with a checkpoint takes ${formatSeconds(stopSeconds)} or more, but the grace period is ` +
     `${formatSeconds(graceSeconds)}, so a preemption or a resize may lose ${formatSeconds(lostSeconds)} of training; ` +
-    'raise terminationGracePeriodSeconds in workers.template, or lower checkpoint.everySeconds'
+    `raise terminationGracePeriodSeconds in workers.template${canSaveOften ? ', or lower checkpoint.everySeconds' : ''}`
   );
 }
