@@ -56,7 +56,7 @@ async function run({ client }: Cluster, directory: string): Promise<number> {
   });
   await create('speech', 'later', { suspend: true, workers: { replicas: 1 }, training });
   await create('vision', 'digits', {
-    training: { ...training, globalBatchSize: 1024, steps: 600 },
+    training: { ...training, globalBatchSize: 256, steps: 600 },
     checkpoint: { everySteps: 50 },
   });
   await until('vision', 'digits', ({ status }) => (status?.progress?.step ?? 0) > 200);
