@@ -146,7 +146,9 @@ export class MicroBatchSource {
   }
 
   #count({ graph, schedule }: CountPlan, feeds: Feeds): Float32Array {
-    const { context, weights } = this.#trainer;
+    const { weights } = this.#trainer;
+    // Counting must not poll the previous pass, because the trainer decides when that pass ended.
+    const { afterEvent: _, ...context } = this.#trainer.context;
     const engine = this.#request.training.countEngine;
     const ledger = openLedger(engine, graph, weights);
     const { read } = trainStep(schedule, { ...context, engine, graph, ledger, reader: readNow(engine) }, feeds, 0);
