@@ -39,8 +39,11 @@ const copiedVerbatim = [
   'deploy/checkpoint-volume.yaml',
   'worker/engine/xla/addon',
 ];
-/** The guides are packed too, because CLI messages refer to them. */
-const guides = globSync('docs/guides/*.md', { cwd: root });
+/** Error messages refer to the guides and to the list of models. None refers to the guides on operating a cluster. */
+const guides = globSync(['docs/guides/*.md', 'docs/reference/models.md'], {
+  cwd: root,
+  exclude: ['docs/guides/{monitoring,queues,runbook,security,spot-nodes}.md'],
+});
 const workspaces = ['crds', 'operator', 'worker', 'deploy/local', 'deploy/cli'];
 
 async function main(into: string): Promise<void> {
