@@ -23,20 +23,23 @@ HayateJobStalled: |-
   kubectl -n NAMESPACE patch tj NAME --type merge -p '{"spec":{"suspend":false}}'
   ```
 HayateCheckpointOverdue: |-
-  **Meaning.** The job cannot save its progress. Either S3 does not answer, or a checkpoint has failed or is late. A
-  checkpoint is late after a quarter of `checkpoint.timeoutSeconds`, plus 0.6 s for each million parameters. The alert and
-  the condition `CheckpointOverdue` say how many steps are unsaved.
+  **Meaning.** The job cannot save its progress. Either S3 does not answer, or a checkpoint has failed or is late. By
+  default, a checkpoint is late if writing it takes more than 30 s plus 0.6 s for each million parameters. For a billion
+  parameters, that is 10.5 minutes. The 30 s are a quarter of `checkpoint.timeoutSeconds` if you set that field. A timeout
+  of 600 s thus allows 150 s, plus the time for the parameters. The alert and the condition `CheckpointOverdue` say how
+  many steps are unsaved.
 
   **Mitigation.** Do not delete the pods, because they hold the unsaved steps. The job trains on, and loses no step if the
   storage recovers within `checkpoint.timeoutSeconds`. If that field is unset, the job waits for S3 without a limit. If
   the storage is only slow, raise the timeout.
 
-  If the condition names a node, only that node has lost S3. After five minutes, the operator replaces the node's worker,
-  provided that another node may have room or that the job can shrink. If the node does not recover, add a node or drain
-  the broken one. A sharded job loses its unsaved steps when it leaves the node, and so does a job that has only this
-  node. For those jobs, try to repair the node first.
+  If the condition names a node, only that node has lost S3. After five minutes, the operator replaces the node's worker.
+  The worker stays, however, if the operator can see that no other node has room for it, and the job cannot shrink. If the
+  node does not recover, add a node or drain the broken one. If the job is sharded, or runs only on this node, try to
+  repair the node first. No other node then has a copy of this worker's state, so replacing the worker loses the unsaved
+  steps.
 
-  Otherwise, look for the error in the log of worker 0:
+  If the condition names no node, look for the error in the log of worker 0:
 
   - `no response`: check the volume's server and mount, or the S3 endpoint.
   - `is unavailable`: check the S3 service, and any NetworkPolicy that restricts egress.
@@ -54,25 +57,28 @@ HayateJobRestartingFrequently: |-
 
   - `killed`, `outOfMemory`: raise the container's memory limit, or lower `memory.budget` or the batch size.
     If the reason is `Crashed`, report the stack trace in the message as a bug; `c++filt` decodes its names.
-  - `deviceFailed`, or always the same node: cordon the node and have it checked. Only this job avoids it.
+  - `deviceFailed`, or always the same node: cordon the node and have it checked. This job keeps its new pods off the
+    node, but other jobs may still be scheduled there.
   - `unknown`, `podFailed`: read the failure's `reason`, `container` and `logTail`.
-  - `evicted`, `podDeleted`: raise the job's priority, wait until the drain is over, or request the disk or memory that
-    the message names.
+  - `evicted`, `podDeleted`: if the pods were preempted, raise the job's priority. If their nodes are being drained, wait
+    until the drain is over. If a node ran low on disk or memory, raise the worker's request for that resource.
   - `unschedulable`: the node that Kueue assigned has lost a GPU, or runs pods that Kueue does not know.
   - `nodeUnfit`: the node cannot start a pod or reach S3, although the job's other nodes can. Have the node checked.
   - `stuck`: a worker could not start or reach a service, so the operator recreated its pod. Check the service, and then
     the node in `suspectedNode`.
-  - `credentials`: the job's Secret was replaced. Check who can write Secrets in the namespace.
+  - `credentials`: the Secret with the workers' TLS certificate was damaged or replaced. The operator creates a new one.
+    Check who can write Secrets in the namespace.
   - `networkFailed`: check the links and switch ports of the adapters or addresses in the message.
-  - `allReduceTimeout`, `peerLost`: the network is slow or blocked, possibly by a NetworkPolicy. If a rank was silent,
-    consider raising `communication.heartbeatTimeoutSeconds`.
+  - `allReduceTimeout`, `peerLost`: the network is slow or blocked, possibly by a NetworkPolicy. If the message says that
+    a rank stopped sending heartbeats, consider raising `communication.heartbeatTimeoutSeconds`.
   - `dataUnavailable`: check the data's server or volume. If it is only slow, raise `communication.timeoutSeconds`, or
     `limits.startupSeconds` for the first batch.
   - `dataFailed`: the program's `data` threw. The message has the error and its line.
   - `startupTimeout`: the workers' logs show what they are waiting for.
   - `storage`: the checkpoint volume is full, read-only or unresponsive, or S3 is unreachable.
 HayateJobCommunicationBound: |-
-  **Meaning.** Exposed communication exceeds a third of the step time.
+  **Meaning.** The job's GPUs or CPUs spend more than a third of each step waiting for other ranks. That wait is called
+  _exposed communication_.
 
   **Mitigation.** Look at the `Straggler` condition, or at "Exposed communication by rank" on the job dashboard.
 
@@ -83,11 +89,14 @@ HayateJobCommunicationBound: |-
 HayateMemoryAbovePlan: |-
   **Meaning.** A worker used more memory than planned, and may run out of memory.
 
-  **Mitigation.** Open "Memory by rank" on the job dashboard.
+  **Mitigation.** Open "Memory by rank" on the job dashboard. It shows three values: `predicted`
+  is the peak of the plan, `measured` is the peak size of all tensors, and `device` is what the GPU's allocator reports.
 
   - If `measured` exceeds `predicted`, the plan is wrong. Report this bug with the job's manifest.
-  - If only `device` does, XLA's allocator pads or fragments more than usual. If that is close to
-    `hayate_device_memory_limit_bytes`, set `memory.budget`, which also sizes the pool.
+  - If only `device` exceeds `predicted`, XLA's allocator needs more than usual for padding, fragmentation or the
+    workspaces of libraries. If `device` is also close to `hayate_device_memory_limit_bytes`, set
+    `memory.budget`. A rank then reserves GPU memory for the whole
+    budget, and not only for its plan.
 HayateNoLeader: |-
   **Meaning.** The operator has no leader, or Prometheus cannot reach it. Running jobs continue, but no job starts or
   restarts.
