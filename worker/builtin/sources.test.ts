@@ -159,7 +159,7 @@ describe('the sources of a built-in program', function () {
     const pairs = (prompt: unknown, answers: string) =>
       answers.split('').map((chosen) => ({ prompt, chosen, rejected: 'z' }));
     const lineOf = async (given: object) => (await open(given, 'dpo')).lines.at(-1)!;
-    // Of the answers to x, only e and i are held out.
+    // The validation split contains only two of the answers to x: e and i.
     const shared = await lineOf({ data: write('a.jsonl', pairs('x', 'abcei')) });
     assert.match(shared, /^validation data: 2 rows.*; 2 pairs with a prompt that is also in the training data$/);
     const separate = await lineOf({ data: write('a.jsonl', [...pairs('x', 'ei'), ...pairs('xa', 'b')]) });

@@ -46,7 +46,7 @@ type HayateRun = Awaited<ReturnType<typeof measureHayate>>;
 export interface Result extends Case {
   bitsPerSecond: number;
   hayate: HayateRun[];
-  /** Of Hayate's first variant, one for each round of runs. Empty without the variant `fifo`. */
+  /** One entry per round of runs, for Hayate's first variant. The list is empty without the variant `fifo`. */
   speedupsOverFifo: { measured: number; predicted: number }[];
   pytorch: (Configuration & { seconds: number })[];
   /** Of Hayate's first variant to PyTorch's fastest configuration that communicates. */
