@@ -40,6 +40,26 @@ function running(spec?: object) {
   return parts;
 }
 
+/** A job whose pods are unschedulable, because another tenant's pod is terminating on the node that Kueue assigned. */
+function behindTerminatingPod(graceSeconds: number) {
+  const { cluster, kueue } = queued();
+  kueue.admit();
+  const topologyAssignment = { levels: [hostnameLabel], slices: [{ valuesPerLevel: [{ universal: 'busy' }] }] };
+  kueue.patch({ status: { admission: { podSetAssignments: [{ topologyAssignment }] } } });
+  cluster.reconcile();
+  for (const name of cluster.podNames) {
+    cluster.pod(name).spec.nodeSelector = { [hostnameLabel]: 'busy' };
+    cluster.schedule(name, { reason: 'Unschedulable', message: '1 Insufficient nvidia.com/gpu' });
+  }
+  const deletionTimestamp = new Date(cluster.nowMs + 1000 * graceSeconds).toISOString();
+  const metadata = { namespace: 'other', name: 'saving', deletionTimestamp };
+  cluster.pods.put({ metadata, spec: { nodeName: 'busy', containers: [] } });
+  const wait = (seconds: number) => {
+    for (let second = 0; second < seconds; second += 10, cluster.nowMs += 10_000) cluster.reconcileOnce();
+  };
+  return { cluster, wait };
+}
+
 const messageOf = ({ status }: SimulatedCluster) => status.conditions!.find(({ type }) => type === 'Admitted')!.message;
 
 describe('a job in a Kueue queue', () => {
@@ -192,22 +212,16 @@ describe('a job in a Kueue queue', () => {
   });
 
   it("does not blame a node on which a deleted job's pod is within its grace period", () => {
-    const { cluster, kueue } = queued();
-    kueue.admit();
-    const topologyAssignment = { levels: [hostnameLabel], slices: [{ valuesPerLevel: [{ universal: 'busy' }] }] };
-    kueue.patch({ status: { admission: { podSetAssignments: [{ topologyAssignment }] } } });
-    cluster.reconcile();
-    for (const name of cluster.podNames) {
-      cluster.pod(name).spec.nodeSelector = { [hostnameLabel]: 'busy' };
-      cluster.schedule(name, { reason: 'Unschedulable', message: '1 Insufficient nvidia.com/gpu' });
-    }
-    const deletionTimestamp = new Date(cluster.nowMs + 200_000).toISOString();
-    const metadata = { namespace: 'other', name: 'saving', deletionTimestamp };
-    cluster.pods.put({ metadata, spec: { nodeName: 'busy', containers: [] } });
-    const wait = (seconds: number) => {
-      for (let second = 0; second < seconds; second += 10, cluster.nowMs += 10_000) cluster.reconcileOnce();
-    };
+    const { cluster, wait } = behindTerminatingPod(200);
     wait(200);
+    assert.equal(cluster.status.failures, undefined);
+    wait(40);
+    assert.partialDeepStrictEqual(cluster.status.failures, [{ class: 'unschedulable', node: 'busy' }]);
+  });
+
+  it("waits for another tenant's terminating pod for only 11 minutes, however long its grace period is", () => {
+    const { cluster, wait } = behindTerminatingPod(86_400);
+    wait(660);
     assert.equal(cluster.status.failures, undefined);
     wait(40);
     assert.partialDeepStrictEqual(cluster.status.failures, [{ class: 'unschedulable', node: 'busy' }]);
