@@ -30,14 +30,13 @@ HayateCheckpointOverdue: |-
   many steps are unsaved.
 
   **Mitigation.** Do not delete the pods, because they hold the unsaved steps. The job trains on, and loses no step if the
-  storage recovers within `checkpoint.timeoutSeconds`. If that field is unset, the job waits for S3 without a limit. If
-  the storage is only slow, raise the timeout.
+  storage recovers within `checkpoint.timeoutSeconds`. If that field is unset, the job waits 120 s for a volume, and waits
+  for S3 without a limit. If the storage is only slow, raise the timeout.
 
   If the condition names a node, only that node has lost S3. After five minutes, the operator replaces the node's worker.
   The worker stays, however, if the operator can see that no other node has room for it, and the job cannot shrink. If the
-  node does not recover, add a node or drain the broken one. If the job is sharded, or runs only on this node, try to
-  repair the node first. No other node then has a copy of this worker's state, so replacing the worker loses the unsaved
-  steps.
+  node does not recover, add a node or drain the broken one. If the job is sharded, try to repair the node first. No other
+  node then has a copy of this worker's state, so replacing the worker loses the unsaved steps.
 
   If the condition names no node, look for the error in the log of worker 0:
 
