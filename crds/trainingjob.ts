@@ -287,7 +287,7 @@ const decimals = {
   gradientNorm: decimal
     .optional()
     .describe(
-      'Global norm of the gradients in the latest optimizer update, before clip.globalNorm. Needs the XLA engine.',
+      'Global norm of the gradients in the latest optimizer update, before clipping. Needs the XLA engine and clip.globalNorm.',
     ),
   stepSeconds: decimal.optional().describe("Mean time of rank 0's last 20 steps, without validation and checkpoints."),
   remainingSeconds: decimal.optional().describe('Estimated time until the last step.'),

@@ -1236,7 +1236,7 @@ spec:
                       maxLength: 32
                     gradientNorm:
                       type: string
-                      description: Global norm of the gradients in the latest optimizer update, before clip.globalNorm. Needs the XLA engine.
+                      description: Global norm of the gradients in the latest optimizer update, before clipping. Needs the XLA engine and clip.globalNorm.
                       maxLength: 32
                     stepSeconds:
                       type: string

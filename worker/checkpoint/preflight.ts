@@ -14,7 +14,7 @@ const permanentCodes: ReadonlySet<string | undefined> = new Set([
 ]);
 
 /**
- * Classifies a write failure at the start of an attempt. If the volume is full, the job waits. An error in
+ * Classifies a write failure at the start of an attempt. If the volume is full, the job restarts. An error in
  * `permanentCodes` fails the job, unless the job has written to this location before. Other errors are retried.
  */
 export function startError(error: StorageError, hasWritten: boolean): StorageError {
