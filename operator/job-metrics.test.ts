@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import * as fc from 'fast-check';
 import { Registry } from 'prom-client';
 import { watchJobs } from './job-metrics.ts';
 import { SimulatedCluster, specOf } from './trainingjob/testing/simulated-cluster.ts';
@@ -53,6 +54,21 @@ describe('job metrics', () => {
     begin(specOf({ workers: { replicas: 2, processesPerWorker: 3, template } }));
     startAll();
     assert.deepEqual(await values('gpus'), { '': 6 });
+  });
+
+  it("are served whatever numbers and times a tenant writes into a job's status", async () => {
+    const integer = fc.oneof(fc.integer({ min: -2, max: 2 }), fc.maxSafeInteger());
+    const time = fc.constantFrom('0001-01-01T00:00:00Z', '9999-12-31T23:59:59Z', 'never');
+    const loss = fc.constantFrom('-1', 'NaN', 'Infinity', '1e999');
+    const scrapes = fc.asyncProperty(integer, integer, time, loss, async (counted, step, time, loss) => {
+      begin();
+      startAll();
+      const { goodput } = world.status;
+      const progress = { step, totalSteps: step, time, loss };
+      world.forgeStatus({ restarts: { counted, uncounted: 0 }, goodput: { ...goodput, time }, progress });
+      assert.equal((await phase()).length, 1);
+    });
+    await fc.assert(scrapes);
   });
 
   it('omit jobs that another operator manages', async () => {

@@ -40,7 +40,12 @@ export function watchJobs(
       ...configuration,
       collect() {
         metric.reset();
-        for (const { labels, value } of samples()) metric.inc(labels, value);
+        for (const { labels, value } of samples()) {
+          // A tenant can write any number into a job's status. prom-client throws if a counter is negative or infinite,
+          // which would fail the scrape for all jobs, so such a sample is left out.
+          const isValid = type !== 'counter' || (Number.isFinite(value) && value >= 0);
+          if (isValid) metric.inc(labels, value);
+        }
       },
     });
   }

@@ -139,6 +139,24 @@ describe('a node without S3', () => {
     assert.deepEqual(cluster.status.avoidedNodes?.names, ['n0']);
   });
 
+  it('gets its five minutes although writes had failed for longer while S3 still answered', () => {
+    const cluster = training(4, fixed);
+    const outage = { service: 'Storage', message: 'HTTP 503' } as const;
+    const witnesses = ['vgg-w1-a1', 'vgg-w2-a1'].map((pod) => ({ pod, reachesStorage: true }));
+    const pollFor = (seconds: number, reachesStorage: boolean) => {
+      for (let second = 0; second < seconds; second += 5) {
+        cluster.nowMs += 5000;
+        cluster.testify({ pod: 'vgg-w0-a1', outage, reachesStorage }, ...witnesses);
+        cluster.reconcile();
+      }
+    };
+    pollFor(400, true);
+    pollFor(300, false);
+    assert.equal(cluster.status.failures, undefined);
+    pollFor(10, false);
+    assert.partialDeepStrictEqual(cluster.status.failures, [{ class: 'nodeUnfit', node: 'n0' }]);
+  });
+
   it("is kept if it has the job's only worker, and the status counts the unsaved steps", () => {
     const cluster = training(2, { replicas: 1 });
     cluster.breakNode('n0', 'noStorage');

@@ -90,7 +90,8 @@ function failureWithoutStorage(observed: Observed, job: Job, circumstances: Circ
   const termination = podTermination(pod, 'stuck', reason, message, observed.nowMs);
   const stay = { termination: withoutBlame(termination), leftMs: recheckMs };
   const mayBeOutage = members.some((other) => areApart(pod, other) && isWithoutStorage(observed, other));
-  if (mayBeOutage) return stay;
+  // If S3 answers the worker's tries but fails its writes, S3 is throttling or degraded, and the node is not at fault.
+  if (mayBeOutage || hasReachedStorage(observed, pod)) return stay;
   // This timer starts when the worker is alone with its fault, and continues if a witness misses a poll.
   const aloneMs = -observed.timeLeft(`alone without storage ${pod.metadata.name}`, 0);
   const after = (patienceMs: number) => Math.min(Math.max(patienceMs, storagePatienceMs) - aloneMs, recheckMs);
@@ -106,6 +107,10 @@ function failureWithoutStorage(observed: Observed, job: Job, circumstances: Circ
 
 function isWithoutStorage({ pollAnswers }: Observed, { metadata }: Pod): boolean {
   return pollAnswers.some((answer) => answer.pod === metadata.name && lacksStorage(answer));
+}
+
+function hasReachedStorage({ pollAnswers }: Observed, { metadata }: Pod): boolean {
+  return pollAnswers.some((answer) => answer.pod === metadata.name && answer.reachesStorage === true);
 }
 
 /** Returns a worker on another node that has done what the stuck worker cannot do. */
