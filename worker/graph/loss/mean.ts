@@ -46,7 +46,7 @@ export interface NormalizedLoss {
 /**
  * Adds up the terms of the training loss. Each term is a sum divided by a count, such as the number of labeled tokens.
  * If the count varies with the batch, the divisor must be the count over all ranks. The sum is then multiplied by a
- * scale that the trainer supplies before each step; see step/loss-scales.ts. This rank's own count is used instead if
+ * scale that the trainer supplies before each step; see step/micro-batches.ts. This rank's own count is used instead if
  * the count is constant, or if it depends on weights or randomness and so cannot be known before the step.
  */
 export function normalizeLoss(recording: Recording, terms: readonly Mean[], feeds: Graph['feeds']): NormalizedLoss {
