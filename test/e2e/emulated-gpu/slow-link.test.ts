@@ -11,13 +11,19 @@ describe('exposed communication on emulated GPUs with a slow link @native', func
   const bytesPerSecond = 8000;
   const steps = 12;
   const jobs = {
-    'Int4 between two pods': { sharding: 'Optimizer', quantization: 'Int4' },
-    'Hybrid within one pod @slow': { sharding: 'Hybrid', processesPerWorker: 2, envByWorker: [] },
+    'Int4 between two pods': { program: programNamed('validated'), sharding: 'Optimizer', quantization: 'Int4' },
+    // With Hybrid, validation gathers weights too. Those bytes belong to no step, so this job does not validate.
+    'Hybrid within one pod @slow': {
+      program: programNamed('small'),
+      sharding: 'Hybrid',
+      processesPerWorker: 2,
+      envByWorker: [],
+    },
   } as const;
 
   for (const [name, job] of Object.entries(jobs)) {
     it(`is most of the time that the bytes of a step need: ${name}`, async () => {
-      const options = { ...job, program: programNamed('validated'), worldSize: 2, steps };
+      const options = { ...job, worldSize: 2, steps };
       const { reports } = await complete(rig, await rig.onGpus(options, { bytesPerSecond, delayMs: 0 }));
       const { communication, trained } = reports[0]!;
       const { exposedSeconds, bytesByCollective } = communication;

@@ -37,8 +37,10 @@ describe('step times on emulated GPUs, with clipping, micro-batches and a masked
       const secondsOf = (scrape: Scrape, part: string, rank: number) =>
         scrape.sum(`hayate_${part}_seconds_sum`, { rank });
 
-      // Rank 1 waits for the batch of `gateStep` during the step before. Rank 0 enqueues that whole step meanwhile.
-      const passesBeforeWait = (gateStep - 1) * microBatches - 1;
+      // Rank 1 waits for the batch of `gateStep` at the start of the step before. An unsharded rank 0 enqueues that
+      // whole step meanwhile. A sharded rank 0 stalls in that step's first pass, because each pass reduces gradients.
+      const stepsBeforeWait = sharding === 'None' ? gateStep - 1 : gateStep - 2;
+      const passesBeforeWait = stepsBeforeWait * microBatches - 1;
       const before = await scrapeUntil(
         workers,
         (scrape) => scrape.sum('hayate_micro_batches_total', { rank: 0 }) >= passesBeforeWait,
