@@ -14,8 +14,6 @@ const pair = { replicas: 2, minReplicas: 1 };
 const alwaysPulls = { container: { imagePullPolicy: 'Always' } };
 /** The most that a node which is Ready but broken may cost, if there is a spare. */
 export const brokenNodeSeconds = 240;
-/** Leaves a minute after the first checkpoint, for faults that take several commands to inject. */
-const patientBatchMs = 750;
 const nodesOf = (job: WatchedJob) => [job.nodeOf(0), job.nodeOf(1)];
 
 /** Lets a job start on two of three nodes, one of which `breakNode` has broken. The third becomes free after that. */
@@ -69,7 +67,8 @@ async function leaveWithoutBlame(trial: Trial, job: WatchedJob, breakNode: (node
 }
 
 const replacementCannotPull = (nodes: number, spec: object) => async (trial: Trial) => {
-  const job = await trial.train(nodes, { ...pair, ...alwaysPulls, parameters: { batchMs: patientBatchMs }, spec });
+  // The fault takes several commands to inject, so the job must last for a minute after its first checkpoint.
+  const job = await trial.train(nodes, { ...pair, ...alwaysPulls, parameters: { batchMs: 750 }, spec });
   await leaveWithoutBlame(trial, job, (node) => trial.pool.block(trial.ports.Registry, [node]));
 };
 
@@ -84,7 +83,7 @@ export async function serveData() {
   const server = createServer((_, response) => response.end(Buffer.alloc(64))).listen(0, firstNodeAddress);
   await once(server, 'listening');
   const { port } = server.address() as AddressInfo;
-  const parameters = { batchMs: patientBatchMs, remoteUrl: `http://${firstNodeAddress}:${port}/tokens.bin` };
+  const parameters = { batchMs: 250, remoteUrl: `http://${firstNodeAddress}:${port}/tokens.bin` };
   return { port, parameters, [Symbol.dispose]: () => void server.close() };
 }
 
