@@ -117,6 +117,7 @@ describe('every wait has a name and a bound', () => {
       cluster.reconcile();
       refuse(cluster);
       assert.equal(cluster.condition('Failed'), 'True MaxRestartsReached');
+      assert.equal(cluster.status.failures![0]!.reason, { storage: 'Storage', dataFailed: 'DataFailed' }[kind]);
     });
   }
 

@@ -71,7 +71,7 @@ function savedMsOf(status: TrainingJobStatus): number {
  */
 function asCountedFailure(cause: Termination, { waiting }: TrainingJobStatus): Termination {
   if (cause.reason === serviceUnavailable || cause.reason === credentialsRefused)
-    return { ...cause, reason: cause.class };
+    return { ...cause, reason: capitalised(cause.class) };
   const hasWaitedInVain = cause.class === 'peerLost' && isSharedService(waiting?.for);
   return hasWaitedInVain ? { ...cause, message: `${cause.message}; ${waiting?.message}` } : cause;
 }
