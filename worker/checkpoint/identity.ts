@@ -7,7 +7,11 @@ import type { Counters } from './state.ts';
  * A job's identity is the settings and data that a checkpoint's tensors depend on, such as the seed and the datasets.
  * Each of these items is called an "aspect". Ranks compare their identities before the first step, and a resumed job
  * compares its identity with the identity in the checkpoint. Anything else, such as the world size or the engine, may
- * change freely. See docs/design/state-and-checkpoints.md.
+ * change freely.
+ *
+ * A change is refused if the result would be wrong whatever the user intended. A change that users make on purpose,
+ * such as more data, only causes a warning. Datasets are compared by a fingerprint, because hashing all the data would
+ * read terabytes on every restart. See "What may change on resume" in docs/reference/failures.md.
  */
 
 interface Rule {
