@@ -202,9 +202,10 @@ describe('worker processes @e2e', function () {
   });
 
   it('name the rank that never joined', async () => {
-    const workers = rig.start({ worldSize: 3, startupSeconds: 3 }, [0, 1]);
+    // The first batch must arrive within 45 % of startupSeconds, which takes several seconds on a busy machine.
+    const workers = rig.start({ worldSize: 3, startupSeconds: 20 }, [0, 1]);
     for (const { termination } of await codes(workers, [10, 10])) {
-      assert.match(termination?.message ?? '', /rank 2 had not joined after 3 s/);
+      assert.match(termination?.message ?? '', /rank 2 had not joined after 20 s/);
       assert.equal(termination?.blamedRank, 2);
     }
   });
