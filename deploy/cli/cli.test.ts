@@ -118,7 +118,7 @@ describe('hayate @integration', () => {
     assert.match(later.out, /second: job first has succeeded in an earlier run/);
   });
 
-  it('fails the jobs that wait for one that has failed, or that cannot start here', async () => {
+  it('fails the jobs that wait for one that has failed, or that cannot start here @slow', async () => {
     const chain = [manifest('second', 'steps', after('first')), manifest('third', 'steps', after('second'))];
     const containers = [{ name: 'worker', command: [join(directory, 'missing')] }];
     const failures = [

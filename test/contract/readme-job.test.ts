@@ -36,7 +36,7 @@ describe("README's job on 32 H100 @integration", function () {
     assert.ok(1.5 * seconds < secondsOnOneNode, `${seconds} s against ${secondsOnOneNode} s`);
   });
 
-  it('fits with eight times its batch, and then takes less than eight times as long', async () => {
+  it('fits with eight times its batch, and then takes less than eight times as long @slow', async () => {
     const job = largeJobs["README's 8B job"];
     const { seconds } = await plan({}, job);
     const larger = await plan({}, largeJobs["README's 8B job with eight times its batch"]);

@@ -96,7 +96,7 @@ describe('a LoRA job and its base model', function () {
     await complete(rig, { ...second, attempt: 2 });
   });
 
-  it('verifies the vision tower that a full fine-tuning copies, and resumes without hashing it again @e2e', async () => {
+  it('verifies the vision tower that a full fine-tuning copies, and resumes without hashing it again @e2e @slow', async () => {
     cpSync(fixture('gemma3-vision'), at('base'), { recursive: true });
     const job = lora(at('base'), { rank: 0 });
     await complete(rig, { ...job, steps: 1 });

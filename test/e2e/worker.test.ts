@@ -250,7 +250,7 @@ describe('worker processes @e2e', function () {
     }
   });
 
-  it('resume after a kill and match the weights of an uninterrupted run', async () => {
+  it('resume after a kill and match the weights of an uninterrupted run @slow', async () => {
     const setting: WorkerGroupOptions = { ...pair, steps: 100, everySteps: 5, parameters: { batchMs: 20 } };
     const undisturbed = await undisturbedDigest();
     rig.clearReports();

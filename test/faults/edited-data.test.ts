@@ -155,7 +155,7 @@ describe('data that is edited between a job, its resumption and a second stage',
     });
   }
 
-  it('keeps the best model if a training image is added, but not if a validation image is @e2e', async () => {
+  it('keeps the best model if a training image is added, but not if a validation image is @e2e @slow', async () => {
     const rig = new WorkerRig();
     await using _ = { [Symbol.asyncDispose]: () => rig.close() };
     const { base, settings } = programs['image-classification'];

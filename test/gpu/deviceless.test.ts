@@ -114,7 +114,7 @@ const shardings = {
 /** These have both GPUs, experts, and quantized weights and gradients. The other combinations are `@long`. */
 const tags = new Map([
   ['qwen3_moe with full training and Full for h100', ''],
-  ['mistral with QLoRA and Hybrid for a100', ''],
+  ['mistral with QLoRA and Hybrid for a100', ' @slow'],
   ['qwen3 with full training and Hybrid in 4 bits for h100', ' @slow'],
 ]);
 

@@ -9,7 +9,7 @@ import type { Result } from './main.ts';
 describe('bench device-memory on the emulated GPU @native', function () {
   this.timeout(300_000);
 
-  it("measures what a rank holds outside its pool, and fails if that exceeds the account's allowances", async () => {
+  it("measures what a rank holds outside its pool, and fails if that exceeds the account's allowances @slow", async () => {
     using directory = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-account-'));
     const gpu = await emulatedGpu(directory.path, { memoryMiB: 79 * 1024, contextMiB: 3400, executableMiB: 1 });
     const args = [path.join(import.meta.dirname, '../main.ts'), 'device-memory', '--size', 'tiny', '--json'];

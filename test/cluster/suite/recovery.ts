@@ -120,7 +120,7 @@ describe('A job with persistent checkpoints', () => {
   it('is unaffected by a kubelet restart @slow', () =>
     continues('kubelet', () => onNode('kill $(cat /run/kubelet.pid)')));
 
-  it('is unaffected by an operator failover', () =>
+  it('is unaffected by an operator failover @slow', () =>
     continues('led', async () => {
       const before = await leader();
       await killContainer(before.split('_')[0] ?? '', operatorNamespace);

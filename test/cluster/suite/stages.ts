@@ -78,7 +78,8 @@ async function runStages(queueName?: string): Promise<void> {
 describe('A second stage on a real cluster', function () {
   if (published !== undefined) this.timeout(3_600_000);
 
-  it('waits for the first job and starts from its model, although only rank 0 mounts the volume', () => runStages());
+  it('waits for the first job and starts from its model, although only rank 0 mounts the volume @slow', () =>
+    runStages());
 
   it('does so in a Kueue queue with quota for one stage @slow', async () => {
     await using stack = new AsyncDisposableStack();
