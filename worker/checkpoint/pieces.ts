@@ -7,7 +7,8 @@ import { type ElementRange, rangeOf } from './shards.ts';
  * A rank cannot always read just its own shard from a file. A checksum may cover a block that spans several shards, and
  * each row of a PyTorch weight matrix has values of every shard. In these cases, one rank reads the values and sends
  * them to the other ranks. Such a run of values is called a piece. Pieces are forwarded along a tree of ranks, so that
- * each rank needs few connections. If each rank read the whole model instead, 64 ranks would read 9 TB for 70B weights.
+ * each rank needs few connections. Without pieces, each rank would read the whole model, which is 9 TB for 70B weights
+ * on 64 ranks.
  */
 
 /** The ranks from `first` up to, but excluding, `end`. */

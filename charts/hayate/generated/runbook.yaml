@@ -11,11 +11,12 @@ HayateJobFailed: |-
   - `DependencyFailed`: a job that it depends on has failed.
   - `DeadlineExceeded`: raise the `activeDeadlineSeconds` that the message names.
 HayateJobStalled: |-
-  **Meaning.** All workers are running, but none has completed a step or a micro-batch for 15 minutes. Data loading has
-  probably stalled, since a network fault would restart the job.
+  **Meaning.** All workers are running, but none has completed a step or a micro-batch for 15 minutes. This is unusual: if
+  the network or the data stalls, the job restarts within `communication.timeoutSeconds`, which is 120 s by default.
 
-  **Mitigation.** Check the workers' logs, and restore access to the data. If the job does not continue, suspend and
-  resume it:
+  **Mitigation.** Check whether the job has a much longer timeout, and read the workers' logs to see what they are doing.
+  If the workers wait for their data, restore access to the data. If the job does not continue, suspend and resume it. A
+  suspension loses all progress unless the condition `CheckpointsPersistent` is true.
 
   ```
   kubectl -n NAMESPACE patch tj NAME --type merge -p '{"spec":{"suspend":true}}'
