@@ -248,6 +248,8 @@ function kernelBytesBetweenPods(workers: readonly WorkerProcess[]): number {
   return sockets.filter(leavesPod).reduce((sum, { bytes }) => sum + bytes, 0);
 }
 
+const statusOf = async (worker: WorkerProcess) => workerReport.parse(JSON.parse((await worker.get('/status')).text));
+
 describe('the numbers that a job reports, however its batch is split @e2e', function () {
   this.timeout(900_000);
   let rig: WorkerRig;
@@ -301,6 +303,9 @@ describe('the numbers that a job reports, however its batch is split @e2e', func
           for (const skipped of scrape.values('hayate_skipped_steps_total')) assert.equal(skipped, 1);
           return hasValidated(firstStop)(scrape);
         });
+        // Wait until the first step begins, because only a running step can wait at the gate. The metrics above come
+        // from the checkpoint, and appear before the ranks have planned, compiled and validated again.
+        while ((await statusOf(workers[0]!)).firstStepSeconds === undefined) await sleep(50);
       }
       // On a busy machine, the ranks take longer to reach the gate, just as they took longer to start.
       await sleep(Math.max(1000 * minHeldSeconds, (performance.now() - startedMs) / 8));
@@ -325,7 +330,7 @@ describe('the numbers that a job reports, however its batch is split @e2e', func
       assert.deepEqual(scrape.names.toSorted(), Object.keys(checks).toSorted(), 'give each metric a check or a reason');
       for (const [metric, check] of Object.entries(checks)) if (typeof check !== 'string') check(metric, observed);
 
-      const status = workerReport.parse(JSON.parse((await workers[0]!.get('/status')).text));
+      const status = await statusOf(workers[0]!);
       assert.deepEqual([status.step, status.lossStep], [secondStop, secondStop]);
       assertClose(status.loss, observed.expected.loss, tolerance, "the status's loss");
       assertClose(status.gradientNorm, observed.expected.gradientNorm, tolerance, "the status's gradient norm");
