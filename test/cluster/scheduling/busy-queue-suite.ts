@@ -51,7 +51,11 @@ const hasNoSpare =
       tenant.assertKeptPlace();
       if (queueingStrategy !== 'StrictFIFO') return;
       await nodes.terminate(tenant.pods().find(({ spec }) => spec.nodeName === faulty)!, 18);
-      await tenant.until('the wait for a node', () => /topology.* avoids fake-/.test(tenant.message('Admitted')));
+      await tenant.until('the wait for a node', () => {
+        // If the younger job has taken the quota, the job waits for quota instead, and this wait could only time out.
+        tenant.assertKeptPlace();
+        return /topology.* avoids fake-/.test(tenant.message('Admitted'));
+      });
       await apply(nodes.manifest(`fake-${tenant.name}-new`, { pool: tenant.name }));
       await tenant.untilRunning('old', 2);
       tenant.assertAvoids(faulty);
