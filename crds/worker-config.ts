@@ -51,6 +51,8 @@ export const workerConfig = z.strictObject({
   communication: trainingJobSpec.shape.communication,
   memory: trainingJobSpec.shape.memory,
   checkpoint: trainingJobSpec.shape.checkpoint,
+  /** Whether the checkpoints outlive the pod of rank 0. */
+  hasPersistentCheckpoints: z.boolean().optional(),
   startupSeconds: z.int().min(1),
   /** After losing a peer, wait up to `startupSeconds` for its replacement instead of exiting. */
   rejoin: z.boolean().optional(),

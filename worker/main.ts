@@ -7,7 +7,7 @@ import { parseWorkerConfig } from '@hayate/crds/worker-config.ts';
 import pino from 'pino';
 import { sizeLibuvPool } from './data/loader/sizing.ts';
 import { chooseEngine } from './engine/choose-engine.ts';
-import { reportCrashes } from './engine/install/xla/load.ts';
+import { gpuFault, reportCrashes } from './engine/install/xla/load.ts';
 import { isInstalled } from './engine/install/xla/paths.ts';
 import type { Termination } from './errors/termination.ts';
 import { programDirectory } from './program/directory.ts';
@@ -18,7 +18,7 @@ import { prepareFabric } from './rank/fabric/fabric.ts';
 import { Outages } from './rank/outages.ts';
 import { launchRanks } from './rank/processes/launcher.ts';
 import { bindToNumaNode } from './rank/processes/numa.ts';
-import { exitCode, finished, terminationOf, terminationText } from './rank/termination.ts';
+import { exitCode, finished, terminationOf, terminationText, withGpuFault } from './rank/termination.ts';
 
 /**
  * Used in place of an invalid configuration. The worker can then still check its environment, and report all errors
@@ -36,6 +36,7 @@ const choice = chooseEngine(environment, { device, ...training, ...communication
   isInstalled(process.env, on),
 );
 const rank = parsed.ok ? parsed.config.rank : -1;
+const askGpuFault = choice.ok && choice.settings.device === 'gpu' ? () => gpuFault(process.env) : undefined;
 let attempts: AttemptRunner | undefined;
 const log = pino(
   {
@@ -108,6 +109,7 @@ if (process.env[standbyVariable] !== undefined) {
     clock: () => performance.now(),
     now: () => new Date(),
     stopping: stopping.signal,
+    gpuFault: askGpuFault,
     outages: new Outages(() => performance.now()),
     ...(usesNccl && { fabric: prepareFabric(parsed.config, environment.ncclIp) }),
   };
@@ -118,7 +120,8 @@ if (process.env[standbyVariable] !== undefined) {
 }
 
 /** Writes the termination message and exits. Defaults to success. */
-function terminate(termination: Termination = finished): never {
+function terminate(reported: Termination = finished): never {
+  const termination = withGpuFault(reported, askGpuFault);
   if (termination !== finished) log.error(termination.message);
   // Redact secrets first. `terminationText` shortens the message, and half of a secret would not be recognized.
   const message = redactor.text(termination.message);

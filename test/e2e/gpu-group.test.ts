@@ -175,13 +175,7 @@ describe('the results of ranks that share a GPU @gpu', function () {
 
   it('are not saved if the GPU is out of memory: exit 12', async function () {
     if (isDryRun) skipTest(this, 'the CPU plugin has no memory limit');
-    const [only] = rig.start({
-      ...onGpus,
-      program: programNamed('large-activations'),
-      worldSize: 1,
-      globalBatchSize: 4096,
-      everySteps: 1,
-    });
+    const [only] = rig.start({ ...onGpus, program: programNamed('exhausting'), worldSize: 1, everySteps: 1 });
     const { code, termination } = await only!.ended;
     assert.equal(code, 12, only!.output);
     assert.match(termination?.message ?? '', /memory/);

@@ -5,6 +5,7 @@ import { env } from 'node:process';
 import { xlaPaths } from '../../worker/engine/install/xla/paths.ts';
 import { installProblem } from '../../worker/engine/testing/native-setup.ts';
 import { skipTest } from '../../worker/engine/testing/skip.ts';
+import { engineEnvOf } from './engine-env.ts';
 import { WorkerRig } from './worker-group.ts';
 
 /** Environment variables that locate the installed engine. */
@@ -51,7 +52,8 @@ describe('workers that choose their engine @native', function () {
   it('exit 15 without log noise if no GPU is available @gpu', async function () {
     const problem = installProblem(env, 'gpu');
     if (problem !== undefined) skipTest(this, problem);
-    const [only] = rig.start({ worldSize: 1, device: 'gpu', env: { ...engineEnv, CUDA_VISIBLE_DEVICES: '' } });
+    // The GPU's plugin may be outside the cache, where only HAYATE_XLA_PLUGIN finds it.
+    const [only] = rig.start({ worldSize: 1, device: 'gpu', env: { ...engineEnvOf(env), CUDA_VISIBLE_DEVICES: '' } });
     const { code, termination } = await only!.ended;
     assert.equal(code, 15, only!.output);
     assert.match(termination?.message ?? '', /the GPU cannot be used: .*npx hayate doctor/);

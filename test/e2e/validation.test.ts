@@ -2,6 +2,8 @@ import assert from 'node:assert/strict';
 import { readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { decodeLayout } from '@hayate/worker/checkpoint/format.ts';
+import { engineEnvOf } from './engine-env.ts';
+import { type Completed, complete, exitsOf, outputs } from './outcomes.ts';
 import { Stopwatch } from './stopwatch.ts';
 import { type WorkerGroupOptions, type WorkerProcess, WorkerRig } from './worker-group.ts';
 
@@ -112,5 +114,45 @@ describe('a run with validation data @e2e', function () {
     assert.doesNotMatch(output, /validation after step 10:/);
     const resumed = await codes(start({ attempt: 2 }), [0, 0]);
     assert.match(resumed.output, /validation after step 10:[\s\S]*stopped early after step 20/);
+  });
+});
+
+describe('a sharded run that is stopped during its final validation @native', function () {
+  this.timeout(300_000);
+  let rig: WorkerRig;
+  beforeEach(() => void (rig = new WorkerRig()));
+  afterEach(() => rig.close());
+
+  /** The job ends before early stopping would end it. Its second validation is the final one. */
+  const env = { ...engineEnvOf(process.env), HAYATE_ENGINE: 'xla' };
+  const job = { program, worldSize: 2, steps: 10, everySteps: 1000, sharding: 'Full', env } as const;
+  const exported = (jobName: string) =>
+    readFileSync(`${rig.directory}/checkpoints/models/default/${jobName}/model.safetensors`);
+
+  async function stopInFinalValidation(hasPersistentCheckpoints: boolean) {
+    const workers = rig.start({ ...job, hasPersistentCheckpoints, parameters: { validationDataMs: 5000 } });
+    await workers[1]!.waitForOutput(/validation samples are read again/);
+    workers[1]!.signal('SIGTERM');
+    const codes = (await exitsOf(workers)).map(([code]) => code);
+    return { codes, output: outputs(workers) };
+  }
+
+  it('saves its shards, and then only validates and exports the weights of an undisturbed run', async () => {
+    const { codes, output } = await stopInFinalValidation(true);
+    assert.deepEqual(codes, [10, 143], output);
+    assert.match(output, /stopped after step 10/);
+    assert.doesNotMatch(output, /validation after step 10:/);
+    const resumed = await complete(rig, { ...job, hasPersistentCheckpoints: true, attempt: 2 });
+    assert.match(outputs(resumed.workers), /nothing to train: all 10 steps[^]*validation after step 10:/);
+    const undisturbed = await complete(rig, { ...job, jobUid: 'uid-2', jobName: 'undisturbed' });
+    assert.deepEqual(exported('job'), exported('undisturbed'));
+    const resultsOf = ({ reports: [report] }: Completed) => [report!.validation, report!.best];
+    assert.deepEqual(resultsOf(resumed), resultsOf(undisturbed));
+  });
+
+  it('finishes if its checkpoints would be lost with its pods @slow', async () => {
+    const { codes, output } = await stopInFinalValidation(false);
+    assert.deepEqual(codes, [0, 0], output);
+    assert.match(output, /validation after step 10:/);
   });
 });

@@ -51,6 +51,7 @@ export interface WorkerGroupOptions {
   checkpointDirectory?: string;
   /** Other fields of `checkpoint`. */
   checkpoint?: Partial<WorkerConfig['checkpoint']>;
+  hasPersistentCheckpoints?: boolean;
   gracePeriodSeconds?: number;
   rejoin?: boolean;
   seed?: number;
@@ -284,6 +285,7 @@ export class WorkerRig {
       },
       memory: { recycling: true, sharding: setting.sharding ?? 'None' },
       checkpoint: { everySteps, everySeconds: 1800, keep: 2, directory: checkpointDirectory, ...checkpoint },
+      hasPersistentCheckpoints: setting.hasPersistentCheckpoints,
       gracePeriodSeconds: setting.gracePeriodSeconds,
       startupSeconds,
       rejoin: setting.rejoin,

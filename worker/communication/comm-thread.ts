@@ -5,8 +5,8 @@
  * All ranks must process slices in the same order, but their gradients become ready at different times. Each rank
  * therefore proposes its most urgent ready bucket to rank 0, and rank 0 announces the next slice of a bucket that is
  * ready on all ranks. If all buckets of higher priority have completed in this step, rank 0 announces the bucket's
- * remaining slices at once. In FIFO order or with sharding, nothing is announced: slices run in submission order, which
- * is the same on all ranks.
+ * remaining slices at once. In FIFO order, or if the update waits for all gradients, nothing is announced: slices run
+ * in submission order, which is the same on all ranks.
  */
 import { workerData } from 'node:worker_threads';
 import { AllReduceError, corruptFrameError } from '../errors/all-reduce-error.ts';
@@ -17,6 +17,7 @@ import { programOf } from './collective/program.ts';
 import type { Step } from './collective/step.ts';
 import { CollectiveExecutor } from './collective-executor.ts';
 import { pipelineSlices } from './pipeline-slices.ts';
+import { usesPriority } from './schedule/launches.ts';
 import type { Slice } from './schedule/routes.ts';
 import { groupOf, shardingOf } from './schedule/sharding.ts';
 import { toRecord } from './shared-state.ts';
@@ -50,7 +51,7 @@ const thread = new CollectiveExecutor(shared, channel, queue && new Ring(queue))
 const { state, times, chunks } = thread;
 const others = receivers(rank, allRanks(worldSize));
 
-const isFifo = plan.order === 'FIFO' || shardingOf(plan.buckets) !== undefined;
+const isFifo = !usesPriority(plan) || shardingOf(plan.buckets) !== undefined;
 
 const workItems = plan.buckets.flatMap((bucket): Work[] => {
   const { id, layer, collective, phase, level, shards = 1 } = bucket;

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import type { MemoryPool } from '../engine/engine.ts';
+import { sharedGpuEnvironment } from '../engine/xla/nccl/shared-gpu.ts';
 import { estimatedTarget, memoryOptionsOf } from './plan-target.ts';
 
 const gib = 2 ** 30;
@@ -27,7 +28,19 @@ describe('memoryOptionsOf', () => {
   });
 
   it('sizes the pool for the plan, or for a budget that the user has set', () => {
-    assert.deepEqual([reserve(8, poolOf(78.5)), reserve(8, poolOf(78.5), '16Gi')], [11, 20]);
+    assert.deepEqual([reserve(8, poolOf(78.5)), reserve(8, poolOf(78.5), '16Gi')], [28, 20]);
+  });
+
+  it("gives AlexNet's estimate the 24 GiB with which it has trained on an H200, unless a limit is lower", () => {
+    const poolGibOf = (limitBytes: number | undefined) => {
+      const h200 = { ...gpu, memory: { totalBytes: 139 * gib, limitBytes } };
+      return memoryOptionsOf({}, h200, { worldSize: 4, ranksPerPod: 2 }).reservePool!(7.2 * gib) / gib;
+    };
+    assert.ok(poolGibOf(undefined) >= 24);
+    assert.ok(
+      poolGibOf(Number(sharedGpuEnvironment(4, { memoryMiB: 143_771 })['HAYATE_GPU_MEMORY_LIMIT_MIB']) * 2 ** 20) >= 24,
+    );
+    assert.equal(poolGibOf(12 * gib), 12);
   });
 
   it('fits a small job beside another process, also if its budget does not', () => {

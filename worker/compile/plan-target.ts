@@ -6,6 +6,7 @@ import {
   capacityOf,
   defaultBudgetOf,
   type GpuMemory,
+  type PlannedMemory,
   poolBytesOf,
   type Ranks,
 } from '../engine/device-memory.ts';
@@ -84,9 +85,12 @@ export function memoryOptionsOf(
   const reservePool = (peakBytes: number, autotuningBytes?: number) => {
     const freeBytes = pool?.freeBytes();
     // If the user has set a budget, reserve all of it, in case the plan's estimate is too low.
-    const plannedBytes = requestedBytes === undefined ? peakBytes : budgetBytes;
-    const capacityBytes = capacityOf(memory, ranks, freeBytes);
-    const wantedBytes = Math.max(minPoolBytes, poolBytesOf(plannedBytes, capacityBytes, autotuningBytes));
+    const planned: PlannedMemory =
+      requestedBytes === undefined ? { kind: 'estimate', bytes: peakBytes } : { kind: 'budget', bytes: budgetBytes };
+    // Apply the rank's limit last. The limit caps only the pool, so the driver needs no spare memory within the limit.
+    const capacityBytes = capacityOf({ totalBytes: memory.totalBytes }, ranks, freeBytes);
+    const limitedBytes = Math.min(poolBytesOf(planned, capacityBytes, autotuningBytes), memory.limitBytes ?? Infinity);
+    const wantedBytes = Math.max(minPoolBytes, limitedBytes);
     const poolBytes = pool?.reserve(wantedBytes) ?? wantedBytes;
     onReserved?.({ peakBytes, poolBytes });
     if (poolBytes >= peakBytes) return poolBytes;

@@ -11,6 +11,7 @@ import {
 
 const gib = 2 ** 30;
 const h100 = { totalBytes: 79 * gib };
+const estimate = (bytes: number) => ({ kind: 'estimate', bytes }) as const;
 const oneRank = { worldSize: 1, ranksPerPod: 1 };
 const fourNodes = { worldSize: 32, ranksPerPod: 8 };
 
@@ -42,14 +43,15 @@ describe("the account of a GPU's memory", () => {
       ranks: fc.constantFrom(oneRank, fourNodes),
       freeShare: share,
       plannedShare: share,
+      kind: fc.constantFrom('estimate' as const, 'budget' as const),
     });
     fc.assert(
-      fc.property(job, ({ totalBytes, ranks, freeShare, plannedShare }) => {
+      fc.property(job, ({ totalBytes, ranks, freeShare, plannedShare, kind }) => {
         const { contextBytes, executablesBytes, communicatorsBytes } = allowancesOf({ totalBytes }, ranks);
         const freeBytes = Math.floor(freeShare * totalBytes);
         const plannedBytes = Math.floor(plannedShare * totalBytes);
         const capacityBytes = capacityOf({ totalBytes }, ranks, freeBytes);
-        const poolBytes = poolBytesOf(plannedBytes, capacityBytes);
+        const poolBytes = poolBytesOf({ kind, bytes: plannedBytes }, capacityBytes);
         const laterBytes = poolBytes + executablesBytes + communicatorsBytes;
         assert.ok(laterBytes <= freeBytes && laterBytes + contextBytes <= totalBytes);
         assert.ok(poolBytes >= Math.min(plannedBytes, capacityBytes));
@@ -58,14 +60,15 @@ describe("the account of a GPU's memory", () => {
   });
 
   it('leaves most of a GPU to others if the plan is small, and shares what a large one leaves', () => {
-    assert.equal(poolBytesOf(0, 72 * gib), 2 * gib);
-    assert.equal(poolBytesOf(8 * gib, 72 * gib), 11 * gib);
-    assert.equal(poolBytesOf(68 * gib, 72 * gib), 70 * gib);
+    const pools = [0, 0.5, 8, 40, 68].map((gibibytes) => poolBytesOf(estimate(gibibytes * gib), 72 * gib) / gib);
+    assert.deepEqual(pools, [2, 2.5625, 28, 56, 70]);
   });
 
   it('grows for the autotuning of a large op, up to the capacity', () => {
-    const pools = [5, 14, 80].map((autotuningGib) => poolBytesOf(8 * gib, 72 * gib, autotuningGib * gib) / gib);
-    assert.deepEqual(pools, [11, 14, 72]);
+    const pools = [5, 30, 80].map(
+      (autotuningGib) => poolBytesOf(estimate(8 * gib), 72 * gib, autotuningGib * gib) / gib,
+    );
+    assert.deepEqual(pools, [28, 30, 72]);
   });
 
   it('names every size', () => {

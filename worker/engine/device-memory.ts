@@ -107,22 +107,32 @@ export function autotuningBytesOf(operandSizes: readonly number[], resultSizes: 
   return sizes.reduce((sum, bytes) => sum + bytes + redZonesBytes, autotuningWorkspaceBytes);
 }
 
-/**
- * Limits the headroom that XLA's pool gets above the planned peak to `bytes + share × peak`. The pool exceeds this
- * limit only if autotuning needs more memory.
- */
-const maxPoolHeadroom = { bytes: 2 * gib, share: 1 / 8 };
+/** What a pool has to hold: the planner's estimate of the peak, or all of the job's `memory.budget`. */
+export interface PlannedMemory {
+  kind: 'estimate' | 'budget';
+  bytes: number;
+}
 
 /**
- * The size of XLA's memory pool: the planned peak plus headroom. The headroom takes at most half of the spare memory,
- * `capacityBytes - plannedBytes`. The other half stays outside the pool, in case the driver needs more than estimated.
+ * The most headroom that XLA's pool gets above the planned memory, unless autotuning needs more. An estimate gets more
+ * headroom than a budget, because the estimate is made before cuDNN has chosen its algorithms and their workspaces. On
+ * an H200, AlexNet with an estimate of 7.2 GiB ran out of memory in a pool of 10 GiB, and trained in a pool of 24 GiB.
+ */
+function maxHeadroomBytesOf({ kind, bytes }: PlannedMemory): number {
+  const usualBytes = 2 * gib + bytes / 8;
+  return kind === 'budget' ? usualBytes : Math.max(usualBytes, 2.5 * bytes);
+}
+
+/**
+ * The size of XLA's memory pool: the planned memory plus headroom. The headroom takes at most half of the spare memory,
+ * `capacityBytes - planned.bytes`. The other half stays outside the pool, in case the driver needs more than estimated.
  * @param autotuningBytes the memory needed to autotune the plan's largest op. It is a lower bound for the pool's size.
  * It is not added to the peak, because the pool holds nothing else during compilation.
  */
-export function poolBytesOf(plannedBytes: number, capacityBytes: number, autotuningBytes = 0): number {
-  if (plannedBytes >= capacityBytes) return capacityBytes;
-  const maxHeadroomBytes = maxPoolHeadroom.bytes + maxPoolHeadroom.share * plannedBytes;
-  const usualBytes = Math.floor(plannedBytes + Math.min(maxHeadroomBytes, (capacityBytes - plannedBytes) / 2));
+export function poolBytesOf(planned: PlannedMemory, capacityBytes: number, autotuningBytes = 0): number {
+  if (planned.bytes >= capacityBytes) return capacityBytes;
+  const headroomBytes = Math.min(maxHeadroomBytesOf(planned), (capacityBytes - planned.bytes) / 2);
+  const usualBytes = Math.floor(planned.bytes + headroomBytes);
   return Math.max(usualBytes, Math.min(autotuningBytes, capacityBytes));
 }
 

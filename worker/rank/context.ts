@@ -24,6 +24,8 @@ export interface Context {
   /** Aborted on SIGTERM. */
   stopping: AbortSignal;
   outages?: Outages;
+  /** Set on a GPU. Returns the driver's error if the rank's CUDA context has faulted. */
+  gpuFault?: (() => string | undefined) | undefined;
   /** Set if the rank uses NCCL. */
   fabric?: Fabric;
 }

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { type FailureClass, failureMessages } from '@hayate/crds/exit-codes.ts';
 import { terminationMessage } from '@hayate/crds/worker-config.ts';
 import { AllReduceError } from '../errors/all-reduce-error.ts';
 import { portInUse } from '../errors/port-in-use.ts';
@@ -13,6 +14,7 @@ import {
   terminationOf,
   terminationText,
   WorkerError,
+  withGpuFault,
 } from './termination.ts';
 
 describe('terminationOf', () => {
@@ -38,6 +40,27 @@ describe('terminationOf', () => {
       ['thrown text', 1],
     ];
     for (const [error, code] of cases) assert.equal(exitCode(terminationOf(error)), code, String(error));
+  });
+});
+
+describe('withGpuFault', () => {
+  const classes = Object.keys(failureMessages) as FailureClass[];
+  const failed = (cause: FailureClass) => ({ class: cause, reason: 'Threw', message: 'm', blamedRank: 2 }) as const;
+
+  it('blames a faulted GPU for three classes, and changes no other class', () => {
+    const changed = classes.filter((cause) => withGpuFault(failed(cause), () => 'ECC error').class !== cause);
+    assert.deepEqual(changed.toSorted(), ['nonFinite', 'program', 'unknown']);
+    const { class: cause, blamedRank, message } = withGpuFault(failed('nonFinite'), () => 'ECC error');
+    assert.deepEqual([cause, blamedRank], ['deviceFailed', undefined]);
+    assert.match(message, /^the GPU has faulted: ECC error; .*: m$/);
+  });
+
+  it('changes nothing on a sound GPU', () => {
+    for (const cause of classes)
+      assert.deepEqual(
+        withGpuFault(failed(cause), () => undefined),
+        failed(cause),
+      );
   });
 });
 

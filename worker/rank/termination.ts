@@ -66,6 +66,23 @@ export function terminationOf(error: unknown): Termination {
   return { class: 'unknown', reason: 'Unexpected', message };
 }
 
+/** The failure classes that a faulted GPU can cause, through an unexpected error or through undefined results. */
+const possibleGpuFaults: ReadonlySet<FailureClass> = new Set(['program', 'nonFinite', 'unknown']);
+
+/**
+ * Changes the class to `deviceFailed` if the failure may come from a faulted GPU, and the GPU has faulted. Any call can
+ * be the first to notice a fault, so the error itself does not tell. As `program` or `nonFinite`, the job would fail
+ * without a restart.
+ * @param gpuFault asks the driver for the fault. It is undefined on a CPU.
+ */
+export function withGpuFault(termination: Termination, gpuFault: (() => string | undefined) | undefined): Termination {
+  const fault = possibleGpuFaults.has(termination.class) ? gpuFault?.() : undefined;
+  if (fault === undefined) return termination;
+  const advice = "if this recurs on the same node, look for Xid errors in the node's kernel log";
+  const message = `the GPU has faulted: ${fault}; ${advice}. The fault has caused this error: ${termination.message}`;
+  return { class: 'deviceFailed', reason: 'DeviceFailed', message, step: termination.step };
+}
+
 /** Whether this failure class may be caused by another rank. */
 function isPeerFailure({ class: cause }: Termination): boolean {
   return cause === 'peerLost' || cause === 'allReduceTimeout' || cause === 'networkFailed';

@@ -24,7 +24,14 @@ import { gracePeriodMs } from './state/job-storage.ts';
 import { trainingDigest } from './state/restore.ts';
 import { allAgree, requireSharedStorage } from './state/shard-group.ts';
 import { withFiniteMetrics } from './telemetry/report.ts';
-import { afterGroupFailure, mayBeSecondary, terminated, terminationOf, WorkerError } from './termination.ts';
+import {
+  afterGroupFailure,
+  mayBeSecondary,
+  terminated,
+  terminationOf,
+  WorkerError,
+  withGpuFault,
+} from './termination.ts';
 import { withBaseModelAdvice } from './weights/base-model.ts';
 import { Downloads } from './weights/downloads.ts';
 import { PretrainedFiles } from './weights/pretrained-files.ts';
@@ -343,12 +350,13 @@ function stopTermination({ stopping, config }: Context, stop: Stop, step: number
 
 /** Reports this rank's failure to all ranks. If another rank caused the failure, returns that rank's root cause. */
 async function abortGroup(
-  { config: { rank }, stopping, fabric, telemetry }: Attempt,
+  { config: { rank }, stopping, fabric, gpuFault, telemetry }: Attempt,
   group: Group | undefined,
   error: unknown,
 ): Promise<Termination> {
   const step = telemetry.stepsDone;
-  const termination = fabric ? explainFailure(terminationOf(error), fabric()) : terminationOf(error);
+  const explained = fabric ? explainFailure(terminationOf(error), fabric()) : terminationOf(error);
+  const termination = withGpuFault(explained, gpuFault);
   const isSecondary = mayBeSecondary(termination, rank);
   const cause = {
     class: termination.class,

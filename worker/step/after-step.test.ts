@@ -30,4 +30,11 @@ describe('after a step', () => {
     assert.equal(afterStep({ ...usual, step: 8, stopAfter: 8 }).shouldStop, true);
     assert.equal(afterStep({ ...usual, isValidationStep: true, stopAfter: 50 }).shouldStop, true);
   });
+
+  it('a stop defers the final validation only if the job has one, and its checkpoints are persistent', () => {
+    const last = { ...usual, step: 100, stopAfter: 100, isValidationStep: true, hasPersistentCheckpoints: true };
+    assert.equal(afterStep(last).shouldStop, true);
+    assert.equal(afterStep({ ...last, isValidationStep: false }).shouldStop, false);
+    assert.equal(afterStep({ ...last, hasPersistentCheckpoints: false }).shouldStop, false);
+  });
 });

@@ -3,6 +3,7 @@ export interface AfterStepInputs {
   step: number;
   steps: number;
   checkpointEverySteps: number;
+  hasPersistentCheckpoints?: boolean | undefined;
   /** Whether checkpoint.everySeconds has passed, or a postponed checkpoint can now be taken. */
   isCheckpointTime?: boolean;
   isSnapshotTime?: boolean;
@@ -32,8 +33,21 @@ export function afterStep(inputs: AfterStepInputs): AfterStep {
   const isLast = step === steps;
   // If validation is due after a stop was requested, stop now, and let the resumed run validate. Validation needs all
   // ranks, and other ranks may skip it because of the stop request.
-  const shouldStop = !isLast && (step >= stopAfter || (shouldValidate && stopAfter < Infinity));
+  const defersValidation = shouldValidate && stopAfter < Infinity && canDeferValidation(step, inputs);
+  const shouldStop = defersValidation || (!isLast && step >= stopAfter);
   const shouldCheckpoint = !isLast && (step % checkpointEverySteps === 0 || inputs.isCheckpointTime === true);
   const shouldDrain = isLast || shouldStop || shouldValidate || shouldCheckpoint || inputs.isSnapshotTime === true;
   return { shouldStop, shouldValidate, shouldCheckpoint, shouldDrain };
+}
+
+/**
+ * Whether a stop cancels the validation after `step`, and leaves that validation to the resumed run. The final
+ * validation can outlast the grace period, so a stop cancels the final validation too. The exceptions are a job whose
+ * checkpoint would be lost with its pod, and a job that only evaluates. Those jobs try to finish instead.
+ */
+export function canDeferValidation(
+  step: number,
+  { steps, hasPersistentCheckpoints }: Pick<AfterStepInputs, 'steps' | 'hasPersistentCheckpoints'>,
+): boolean {
+  return step < steps || (steps > 0 && hasPersistentCheckpoints === true);
 }

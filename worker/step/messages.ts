@@ -79,6 +79,8 @@ export interface RunRequest {
   snapshotBuffer?: SnapshotBuffer | undefined;
   checkpointEverySteps: number;
   checkpointEverySeconds?: number | undefined;
+  /** Whether checkpoints outlive the pods. If they do, a stop also cancels the final validation. */
+  hasPersistentCheckpoints?: boolean | undefined;
   /** Monotonic milliseconds. */
   clock: () => number;
   post: (message: TrainingEvent) => void;

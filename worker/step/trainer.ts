@@ -107,14 +107,15 @@ export class Trainer {
    * runs during the next step. If a task needs the updated weights, the update runs before this method returns.
    */
   async step(dueAfter: DueAfter): Promise<AfterStep> {
-    const { steps, checkpointEverySteps, stopAfter } = this.#request;
+    const { steps, checkpointEverySteps, hasPersistentCheckpoints, stopAfter } = this.#request;
     const step = this.#completedSteps + 1;
     this.#meter.beginStep();
     const lastPass = await this.#runPasses();
     this.#completedSteps = step;
 
     this.#request.awaitStopDecision?.(step);
-    const due = afterStep({ step, steps, checkpointEverySteps, ...dueAfter(step), stopAfter: stopAfter() });
+    const job = { steps, checkpointEverySteps, hasPersistentCheckpoints };
+    const due = afterStep({ ...job, step, ...dueAfter(step), stopAfter: stopAfter() });
     const { shouldStop, shouldDrain } = due;
     if (shouldStop) this.stop();
     this.#recordings?.ended(step, shouldDrain);
@@ -217,6 +218,9 @@ export class Trainer {
   #endStep(lastPass: InFlightPass, shouldDrain: boolean): void {
     const { engine, ledger } = this.context;
     const { step, readings, squaredNorms } = lastPass;
+    // A GPU reports a stall only after the stall has ended. Wait for the last pass, so that the stalls of that pass do
+    // not count as part of the drain.
+    if (shouldDrain) engine.synchronize();
     const stalledSeconds = shouldDrain ? engine.stalls.totalSeconds('communication') : 0;
     this.#hasPendingUpdate = !shouldDrain && this.#skipper === undefined;
     let isSkipped = false;

@@ -1,6 +1,7 @@
 import { setTimeout } from 'node:timers/promises';
 import { globalBatchSizeOf } from '../compile/build.ts';
 import { validationSchedule } from '../program/validation/schedule.ts';
+import { canDeferValidation } from './after-step.ts';
 import type { Checkpointer } from './checkpointer.ts';
 import { Completions } from './completions.ts';
 import { Evaluator } from './evaluate.ts';
@@ -28,11 +29,8 @@ export interface Validator {
 }
 
 /** Returns undefined if the program has no validation data or the request disables validation. */
-export function openValidator(
-  { training, state, rank, worldSize, steps, reportValidation, clock, post, stopAfter, stateLock }: RunRequest,
-  trainer: Trainer,
-  checkpointer: Checkpointer,
-): Validator | undefined {
+export function openValidator(job: RunRequest, trainer: Trainer, checkpointer: Checkpointer): Validator | undefined {
+  const { training, state, rank, worldSize, steps, reportValidation, clock, post, stopAfter, stateLock } = job;
   const { validation, request, data } = training;
   const options = request.program.validation;
   if (validation === undefined || options === undefined || reportValidation === undefined) return undefined;
@@ -65,8 +63,7 @@ export function openValidator(
 
   const run = async () => {
     const step = trainer.completedSteps;
-    // A stop request does not cancel the final validation.
-    const isStopping = () => step < steps && stopAfter() !== undefined;
+    const isStopping = () => canDeferValidation(step, job) && stopAfter() !== undefined;
     post({ kind: 'phase', phase: 'validating' });
     const measures = await evaluator.evaluate(isStopping);
     // Skip generating text if the evaluation was stopped, in which case `measures` is undefined. With sharded weights,

@@ -83,6 +83,15 @@ export function checkpointsPersistent(pod: Pod, { directory }: Pick<Checkpoint, 
   return { type: 'CheckpointsPersistent', status: true, reason: 'OnVolume', message };
 }
 
+/** Whether the job's checkpoints outlive its pods. A volume that an admission webhook adds later does not count. */
+export function hasPersistentCheckpoints({ spec: { workers, checkpoint }, hasSharedVolume }: Job): boolean {
+  const { containers, volumes } = (workers.template.spec ?? {}) as Partial<Pod['spec']>;
+  const template = { spec: { containers: [containers?.[0] ?? {}], volumes } } as Pod;
+  return (
+    hasSharedVolume === true || checkpointsPersistent(withCheckpointVolume(template, 0, checkpoint), checkpoint).status
+  );
+}
+
 /** Returns an error message if the weights are sharded across pods that cannot share the checkpoint directory. */
 export function sharedStorageProblem(job: Job): string | undefined {
   const { memory, workers, checkpoint } = job.spec;

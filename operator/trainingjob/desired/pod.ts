@@ -14,6 +14,7 @@ import {
 import { portsOf } from '@hayate/crds/worker-ports.ts';
 import { worldSizeOf } from '@hayate/crds/world-size.ts';
 import type { Container, Pod, Volume } from '../../kube/core.ts';
+import { hasPersistentCheckpoints } from './checkpoint-volume.ts';
 import { type Job, labelsOf, ownerOf } from './labels.ts';
 import { withPodDefaults } from './pod-defaults.ts';
 
@@ -135,6 +136,7 @@ function configOf(job: Job, index: number, attempt: number, forRank0: ForRank0, 
     communication,
     memory: { ...memory, budget: memory.budget ?? job.loweredBudget },
     checkpoint,
+    hasPersistentCheckpoints: hasPersistentCheckpoints(job),
     dependencies: job.dependencies,
     pod: { ...podResourcesOf(job.spec), ...(job.hasSharedVolume && { hasSharedStorage: true }) },
     gracePeriodSeconds: typeof grace === 'number' ? grace : undefined,

@@ -1,6 +1,7 @@
 /**
  * `npm run bench -- chat`: a user's whole path with a Qwen3-8B of random weights, which transformers saves. It is
- * trained on chats with LoRA on all visible GPUs, merged, and loaded in transformers again. Needs 60 GB of disk.
+ * trained on chats with LoRA on all visible GPUs, merged, and loaded in transformers again. The merged model
+ * must have the job's own validation loss. Needs 60 GB of disk.
  */
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
@@ -28,6 +29,19 @@ const root = path.resolve(import.meta.dirname, '../../..');
 export const tinyConfig = { num_hidden_layers: 1, hidden_size: 64, intermediate_size: 64, head_dim: 8, vocab_size: 64 };
 const ids = { bos_token_id: 0, eos_token_id: 0 };
 const steps = 20;
+/** The merged weights are rounded to bfloat16, and transformers computes in that type. */
+const maxLossDifference = 0.03;
+
+/**
+ * The answers to validate on have a word that training never shows. Their loss therefore stays far from 0, where a
+ * wrong merge could hide.
+ */
+const validationChats = [2, 3, 5, 7].map((count) => ({
+  messages: [
+    { role: 'user', content: 'who '.repeat(count) },
+    { role: 'assistant', content: 'aye nay '.repeat(count) },
+  ],
+}));
 
 export interface Result {
   ranks: number;
@@ -37,8 +51,8 @@ export interface Result {
   runSeconds: number;
   exportSeconds: number;
   memory: { predictedPeakBytes: number; devicePeakBytes: number | null };
-  /** In transformers, before and after training. */
-  losses: [number, number];
+  /** On the same tokens: the job's final validation loss, and the losses of two models in transformers. */
+  losses: { job: number; base: number; merged: number };
 }
 
 /** `argv` excludes the benchmark name. */
@@ -51,15 +65,16 @@ export async function run(argv: string[]): Promise<void> {
   using directory = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-chat-'));
   const cwd = directory.path;
   writeInputs(cwd, isTiny ? tinyConfig : {}, sequenceLength);
+  writeFileSync(path.join(cwd, 'validation.jsonl'), validationChats.map((chat) => JSON.stringify(chat)).join('\n'));
 
   const script = path.join(root, 'test/bench/pytorch/chat_model.py');
   const lossAfter = async (command: string, folder: string) => {
-    const args = [script, device === 'gpu' ? 'cuda' : 'cpu', command, folder, 'aye '.repeat(24)];
+    const args = [script, device === 'gpu' ? 'cuda' : 'cpu', command, folder, 'validation.jsonl'];
     return Number((await timed(cwd, values.python, args)).lines.at(-1));
   };
   const hayate = (...args: string[]) =>
     timed(cwd, process.execPath, [path.join(root, 'deploy/cli/hayate.js'), ...args]);
-  const before = await lossAfter('create', 'model');
+  const base = await lossAfter('create', 'model');
 
   const parameters = { model: './model', data: './chats.jsonl', sequenceLength, prompts: [] };
   const spec = {
@@ -69,6 +84,7 @@ export async function run(argv: string[]): Promise<void> {
       program: { builtin: 'causal-lm' },
       parameters: {
         ...parameters,
+        validationData: './validation.jsonl',
         lora: { rank: 16, targetModules: 'all-linear' },
         learningRate: isTiny ? 0.02 : 5e-4,
       },
@@ -89,9 +105,18 @@ export async function run(argv: string[]): Promise<void> {
     runSeconds: training.seconds,
     exportSeconds,
     memory: events.at(-1).memory,
-    losses: [before, await lossAfter('loss', 'chat')],
+    losses: { base, merged: await lossAfter('loss', 'chat'), job: events.at(-1).validation.metrics.loss },
   };
-  assert.ok(result.losses[1] < 0.9 * before, `the loss went from ${result.losses.join(' to ')}`);
+  const { merged, job: ofJob } = result.losses;
+  const losses = JSON.stringify(result.losses);
+  assert.ok(
+    Math.abs(merged / ofJob - 1) < maxLossDifference,
+    `the merged model does not have the job's loss: ${losses}`,
+  );
+  assert.ok(
+    Math.abs(base / ofJob - 1) > 3 * maxLossDifference,
+    `the base model would pass as the merged one: ${losses}`,
+  );
   const document = { bench: 'chat', settings: values, machine: await machineWith(device), results: [result] };
   console.log(values.json ? JSON.stringify(document) : result);
 }

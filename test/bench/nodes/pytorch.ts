@@ -48,6 +48,8 @@ export class PyTorchGroup {
       });
     });
     this.#exited = this.#ranks.map((rank) => once(rank, 'exit'));
+    // If a rank dies, the other ranks would wait for it in a collective.
+    for (const rank of this.#ranks) rank.once('exit', (code) => code === 0 || this.#killRanks());
     this.#lines = createInterface(this.#ranks[0]!.stdout)[Symbol.asyncIterator]();
   }
 
@@ -61,6 +63,10 @@ export class PyTorchGroup {
       // NCCL logs to stdout.
       if (value.startsWith('{')) return (JSON.parse(value) as { seconds: number }).seconds;
     }
+  }
+
+  #killRanks(): void {
+    for (const rank of this.#ranks) rank.kill('SIGKILL');
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

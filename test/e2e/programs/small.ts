@@ -8,7 +8,7 @@ const parameters = z.object({
   remoteUrl: z.string().optional(),
   /** Fault to inject when `rank` loads the batch for `step`. */
   fault: z
-    .object({ rank: z.number(), step: z.number(), kind: z.enum(['throw', 'nan', 'infinity', 'hang']) })
+    .object({ rank: z.number(), step: z.number(), kind: z.enum(['throw', 'nan', 'infinity', 'hang', 'tooShort']) })
     .optional(),
 });
 
@@ -44,7 +44,7 @@ export default defineTraining<z.output<typeof parameters>>({
       if (injected === 'nan') x.fill(Number.NaN);
       // Behind a saturating activation, this gives a finite loss whose gradient is not.
       if (injected === 'infinity') x[0] = Infinity;
-      yield { x, y };
+      yield { x: injected === 'tooShort' ? x.subarray(1) : x, y };
     }
   },
 });

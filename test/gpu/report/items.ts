@@ -37,48 +37,45 @@ const peft = { imports: ['torch', 'transformers', 'peft'] };
 const tinyGpt = '{"layers":1,"heads":2,"hiddenSize":32,"sequenceLength":32,"vocabularySize":256}';
 const tinyLlama = '{"size":"tiny","vocabularySize":64,"sequenceLength":16}';
 const tinyQwen = '{"layers":1,"hiddenSize":64,"sequenceLength":16,"vocabularySize":64}';
-const twoLevels = '--cases 2x2:2 --clip 1 --peers DDP,FSDP2,HSDP --ddp-buckets-mib 25,100 --steps 4';
+const exact = '--gradients bfloat16 --clip 1 --peers DDP,FSDP2 --ddp-buckets-mib 25,100 --steps 4';
+const twoLevels = '--clip 1 --peers FSDP2,HSDP --steps 4';
 const int4 =
   '--quantization Int4 --gradients bfloat16 --clip 1 --peers DDP,PowerSGD --ddp-buckets-mib 25,100 --steps 4';
 const halves = '--models gpt2,vit,resnet50 --memory-budgets 2618Mi,2670Mi,1477Mi';
 
-const named: readonly Item[] = [
-  // No large job starts if the account of its memory is wrong.
-  bench('device-memory', 'device-memory', 39, '', { imports: [] }),
-  // Tests of what has never run on a GPU, or has failed. The short ones that others build on come first.
+/** Qwen3-1.7B on emulated nodes. Only two ranks of DDP fit into the memory of an H200. */
+const qwen3 = (name: string, cases: string, args: string): Item =>
+  bench(
+    name,
+    `nodes --model qwen3 --cases ${cases} ${args}`,
+    130,
+    `nodes --model qwen3 --parameters ${tinyQwen} --cases ${cases.split(',')[0]} ${args}`,
+    { ...peft, timeoutSeconds: 600 },
+  );
+
+/** A model takes about a minute, so the models are divided by the beginning of their names. */
+const bfloat16 = (name: string, models: RegExp, dryRunModel: string): Item =>
+  tests(name, new RegExp(`^BFloat16 against autocast.* @gpu (${models.source})`), 900, {
+    ...peft,
+    dryRunEnv: { MODELS: dryRunModel },
+  });
+
+const fiveKills = tests('five-kills', /despite five kills/, 420, { minMemoryGiB: 70 });
+const bfloat16Tests = [
+  bfloat16('bfloat16-a-gl', /[a-f]|g[a-l]/, 'bert'),
+  bfloat16('bfloat16-gm-o', /g[m-z]|[h-o]/, 'llama'),
+  bfloat16('bfloat16-p-z', /[p-z]/, 'qwen3'),
+];
+
+/** The short tests that others build on come first. */
+const passedTests: readonly Item[] = [
   tests('collectives', /^(NCCL all-reduce|the installed NCCL)/, 300),
   tests('quantization', /^block quantization/, 120),
   tests('two-levels', /shard in two levels/, 420, { minMemoryGiB: 20 }),
   tests('experts', /mixture of experts/, 420),
   tests('sinks-and-latent', /^sinks and latent attention/, 120),
-  tests('bfloat16', /^BFloat16 against autocast/, 600, { ...peft, dryRunEnv: { MODELS: 'qwen3' } }),
   tests('sharded-qlora', /^the chat example.* with sharded-qlora on/, 300),
-  tests('five-kills', /despite five kills/, 420, { minMemoryGiB: 70 }),
   tests('cut-link', /whose link is cut/, 300, { minMemoryGiB: 20 }),
-  // Benchmarks of what has never run.
-  bench('chat-8b', 'chat', 39, 'chat --size tiny', { ...peft, gpus: 'all', timeoutSeconds: 600 }),
-  bench(
-    'ddp-qwen3-int4',
-    `nodes --model qwen3 --cases 2x2:4,2x2:8 ${int4}`,
-    130,
-    `nodes --model qwen3 --parameters ${tinyQwen} --cases 2x1:8 ${int4}`,
-    { ...peft, timeoutSeconds: 600 },
-  ),
-  bench(
-    'qwen3-moe-lora',
-    'fine-tuning --cases qwen3-moe-lora',
-    70,
-    'fine-tuning --cases tiny-moe --attentions sdpa --steps 2',
-    peft,
-  ),
-  bench(
-    'ddp-qwen3',
-    `nodes --model qwen3 ${twoLevels}`,
-    130,
-    `nodes --model qwen3 --parameters ${tinyQwen} ${twoLevels}`,
-    { ...peft, timeoutSeconds: 600 },
-  ),
-  // Tests that have passed on an earlier version.
   tests('attention', /^cuDNN attention/, 240),
   tests('sharding', /equal those of an unsharded run/, 360, { minMemoryGiB: 20 }),
   tests('restarts', /share a GPU @gpu are (bitwise identical|reproducible)/, 600, { minMemoryGiB: 20 }),
@@ -86,7 +83,26 @@ const named: readonly Item[] = [
   tests('lora', /^the chat example.* with q?lora on/, 480),
   tests('faults', /^after a fault, ranks that share a GPU/, 420),
   tests('large-state', /GPT-2 with 1B parameters/, 300, { minMemoryGiB: 39 }),
-  // Further benchmarks.
+];
+
+const claimed = [fiveKills, ...bfloat16Tests, ...passedTests].flatMap(({ work }) =>
+  'titles' in work ? [`(?!.*(${work.titles.source}))`] : [],
+);
+
+/** In order of value. */
+export const items: readonly Item[] = [
+  // No large job starts if the account of its memory is wrong.
+  bench('device-memory', 'device-memory', 39, '', { imports: [] }),
+  // These items have failed in the newest report, or their checks have changed since.
+  fiveKills,
+  bench('ddp-alexnet', 'nodes --model alexnet --batch 2048 --precision tf32 --cases 4x1:1,2x2:3 --variants fifo', 70),
+  tests('other-tests', new RegExp(`^${claimed.join('')}`), 600),
+  bench('chat-8b', 'chat', 39, 'chat --size tiny', { ...peft, gpus: 'all', timeoutSeconds: 600 }),
+  qwen3('ddp-qwen3-int4', '2x1:8', int4),
+  ...bfloat16Tests,
+  // These items did not run for the newest report.
+  qwen3('ddp-qwen3', '2x1:8', exact),
+  qwen3('ddp-qwen3-two-levels', '2x2:2', twoLevels),
   bench(
     'ddp-gpt2',
     'nodes --model gpt2 --batch 16 --cases 4x1:1,2x2:1 --ddp-buckets-mib 25',
@@ -100,24 +116,14 @@ const named: readonly Item[] = [
     `fsdp --parameters ${tinyLlama} --world-size 2 --nodes 2 --sides hayate,pytorch --steps 2`,
     peft,
   ),
-  bench('ddp-alexnet', 'nodes --model alexnet --batch 2048 --precision tf32 --cases 4x1:1,2x2:3 --variants fifo', 70),
   bench('all-reduce', 'train --model gpt2 --engine xla --device gpu --precision bfloat16 --resident-batch', 16, '', {
     gpus: 'several',
     imports: [],
   }),
   bench('llama-1b', 'fine-tuning --cases llama-1b', 70, 'fine-tuning --cases tiny --attentions sdpa --steps 2', peft),
-  ...['llama-8b-lora', 'qwen3-0.6b', 'llama-1b-16k', 'bert'].map((name) =>
+  ...['qwen3-0.6b', 'llama-1b-16k', 'bert'].map((name) =>
     bench(name, `fine-tuning --cases ${name}`, name === 'bert' ? 20 : 70, '', peft),
   ),
-  bench('llama-8b-qlora', 'fine-tuning --cases llama-8b-qlora --memory-budget 12Gi', 16, '', { imports: [] }),
-];
-
-const claimed = named.flatMap(({ work }) => ('titles' in work ? [`(?!.*(${work.titles.source}))`] : []));
-
-/** In order of value. */
-export const items: readonly Item[] = [
-  ...named,
-  tests('other-tests', new RegExp(`^${claimed.join('')}`), 600),
   bench(
     'five-models',
     'pytorch',
@@ -131,6 +137,17 @@ export const items: readonly Item[] = [
     env: { TF_CPP_MIN_LOG_LEVEL: '1' },
   }),
   bench('largest', 'largest', 100),
+  // These items have passed in the newest report.
+  ...passedTests,
+  bench(
+    'qwen3-moe-lora',
+    'fine-tuning --cases qwen3-moe-lora',
+    70,
+    'fine-tuning --cases tiny-moe --attentions sdpa --steps 2',
+    peft,
+  ),
+  bench('llama-8b-lora', 'fine-tuning --cases llama-8b-lora', 70, '', peft),
+  bench('llama-8b-qlora', 'fine-tuning --cases llama-8b-qlora --memory-budget 12Gi', 16, '', { imports: [] }),
 ];
 
 /** Matches the full titles of an item's tests. */

@@ -135,6 +135,8 @@ describe('the items of gpu-report', () => {
       items.filter(({ work }) => 'titles' in work && titlesOf(work).test(title)).map(({ name }) => name);
     assert.deepEqual(takers('nodes @gpu train despite five kills'), ['five-kills']);
     assert.deepEqual(takers('cuDNN attention @gpu matches'), ['attention']);
+    const bfloat16 = (model: string) => takers(`BFloat16 against autocast, over 1,000 tokens @gpu ${model}: has`);
+    assert.deepEqual(['glm4', 'gpt2', 'vit'].map(bfloat16), [['bfloat16-a-gl'], ['bfloat16-gm-o'], ['bfloat16-p-z']]);
     assert.deepEqual(takers('a new suite @gpu works'), ['other-tests']);
     assert.deepEqual(takers('a new suite @native works'), []);
   });

@@ -80,12 +80,19 @@ type Maybe = number | null | undefined;
 const ms = (seconds: Maybe) => (seconds ? (1000 * seconds).toFixed(seconds < 0.1 ? 2 : 0) : '');
 const mib = (bytes: Maybe) => (bytes ? formatInteger(Math.round(bytes / 2 ** 20)) : '');
 const size = (bytes: Maybe) => (bytes ? formatBytes(bytes) : '');
-const ratio = (a: Maybe, b: Maybe) => (a && b ? (a / b).toFixed(2) : '');
+/** Formats `a / b`, in bold if the peer wins. */
+function ratio(a: Maybe, b: Maybe, better: 'lower' | 'higher' = 'lower'): string {
+  if (!a || !b) return '';
+  const text = (a / b).toFixed(2);
+  const doesPeerWin = better === 'lower' ? Number(text) > 1 : Number(text) < 1;
+  return doesPeerWin ? `**${text}**` : text;
+}
 const fastestOf = <T extends { windowSeconds: number }>(all: T[]) =>
   all.toSorted((a, b) => a.windowSeconds - b.windowSeconds)[0];
 
 const titles: Readonly<Record<string, string>> = {
   qwen3: 'Qwen3-1.7B',
+  'qwen3-two-levels': 'Qwen3-1.7B',
   'qwen3-int4': 'Qwen3-1.7B with Int4',
   gpt2: 'GPT-2 124M',
   vit: 'ViT-B/16',
@@ -152,7 +159,7 @@ const tables: Readonly<Record<string, Table>> = {
         { hayate: 'Hayate', pytorch: '`torch.compile`' }[side] ?? 'with activation checkpointing',
         String(layers),
         `${formatInteger(Math.round(count / 1e6))}M`,
-        ratio(count, figures.find((each) => each.side === 'pytorch')?.trainableParameters),
+        ratio(count, figures.find((each) => each.side === 'pytorch')?.trainableParameters, 'higher'),
       ]),
   },
   chat: {
@@ -170,7 +177,7 @@ const tables: Readonly<Record<string, Table>> = {
   },
   ddp: {
     caption: 'Without `--device cpu`, `npm run bench -- nodes` uses NCCL on both sides, with ranks that share one GPU.',
-    items: ['ddp-qwen3', 'ddp-qwen3-int4', 'ddp-gpt2', 'ddp-alexnet'],
+    items: ['ddp-qwen3', 'ddp-qwen3-two-levels', 'ddp-qwen3-int4', 'ddp-gpt2', 'ddp-alexnet'],
     header: ['case', 'Gbit/s', 'Hayate, ms', "PyTorch's best, ms", 'ratio'],
     rows: (figures: Nodes[], item) =>
       figures.map(({ nodes, ranksPerNode, bitsPerSecond, hayate: [ours], pytorch }) => {
@@ -208,7 +215,7 @@ const tables: Readonly<Record<string, Table>> = {
         side
           ? `${formatInteger(Math.round(side.tokensPerStep / side.windowSeconds))} tokens/s, ${size(side.allocatorPeakBytes)}`
           : '';
-      return [[item, cell(ours), cell(theirs), ratio(theirs?.windowSeconds, ours?.windowSeconds)]];
+      return [[item, cell(ours), cell(theirs), ratio(theirs?.windowSeconds, ours?.windowSeconds, 'higher')]];
     },
   },
   'all-reduce': {

@@ -49,6 +49,7 @@ import { loadProgram, moduleFile } from '../../program/load.ts';
 import { parseJobParameters, withValidationSchedule } from '../../program/parameters.ts';
 import { initialWeightsSource } from '../../program/pretrained.ts';
 import type { ValidationOutcome } from '../../program/validation/early-stopping.ts';
+import { canDeferValidation } from '../../step/after-step.ts';
 import {
   CollectiveMeter,
   DeviceReducer,
@@ -111,7 +112,7 @@ class Compute {
   #snapshotBuffer: SnapshotBuffer | undefined;
   #stepsDone: number | undefined;
   #checkpointDecision = Promise.withResolvers<boolean>();
-  #pendingValidation: { isLast: boolean; resolve: (decision: ValidationOutcome | undefined) => void } | undefined;
+  #pendingValidation: { canDefer: boolean; resolve: (decision: ValidationOutcome | undefined) => void } | undefined;
 
   constructor(port: MessagePort, change: (opened: ProgramAndEngine) => ProgramAndEngine) {
     this.#port = port;
@@ -163,9 +164,9 @@ class Compute {
       case 'storeResponse':
         return this.#storeCalls.receive(message);
       case 'stop':
-        // Stop waiting for a validation result, because other ranks may stop without validating. The exception is the
-        // validation after the last step: every rank runs it, so keep waiting for its result.
-        if (this.#pendingValidation?.isLast === false) this.#pendingValidation.resolve(undefined);
+        // Stop waiting for a validation result, because other ranks may stop without validating. If the validation
+        // cannot be deferred, every rank runs it, so keep waiting for its result.
+        if (this.#pendingValidation?.canDefer) this.#pendingValidation.resolve(undefined);
         return;
       case 'checkpointDecision':
         return this.#checkpointDecision.resolve(message.isAgreed);
@@ -328,6 +329,7 @@ class Compute {
       snapshotBuffer: this.#snapshotBuffer,
       checkpointEverySteps: config.checkpoint.everySteps,
       checkpointEverySeconds: config.checkpoint.everySeconds,
+      hasPersistentCheckpoints: config.hasPersistentCheckpoints,
       clock: () => performance.now(),
       post: (message) => this.#post(message),
       awaitStopDecision: (step) => passStopGate(stopGate, step),
@@ -363,7 +365,8 @@ class Compute {
 
   async #requestDecision(measured: ValidationReport): Promise<ValidationOutcome | undefined> {
     const { promise, resolve } = Promise.withResolvers<ValidationOutcome | undefined>();
-    this.#pendingValidation = { isLast: measured.step === this.#requireBuilt().steps, resolve };
+    const { config, steps } = this.#requireBuilt();
+    this.#pendingValidation = { canDefer: canDeferValidation(measured.step, { ...config, steps }), resolve };
     this.#post({ kind: 'validationReport', measured });
     return await promise;
   }

@@ -318,7 +318,9 @@ export class Telemetry {
     this.#context.outages?.record('DNS', undefined);
     this.#compilation.trainingStarted();
     if (this.#run.rank === 0 && outcome === undefined) this.#mlflow = this.#openMlflow(firstJobUid);
-    if (this.#run.rank > 0 || step >= this.#run.totalSteps) return;
+    // A job that was stopped after its last step still has to report its final validation.
+    const hasWorkLeft = step < this.#run.totalSteps || (step > 0 && outcome === undefined);
+    if (this.#run.rank > 0 || !hasWorkLeft) return;
     this.#board = this.#openBoard(step);
     if (built.hasCallbacks) this.#callbacks = this.#openCallbacks(rank0);
   }

@@ -33,6 +33,8 @@ export interface XlaAddon {
   gpuProperties(): GpuProperties;
   /** The GPU memory that no process holds. This creates the CUDA context. */
   gpuFreeBytes(): number;
+  /** The driver's error, if this process's CUDA context has faulted. See ContextFault in xla/addon/cuda/driver.h. */
+  gpuFault(): string | undefined;
   /** `ncclVersion` and `ncclUniqueId` work without a GPU. `nccl` is the path of the NCCL library. */
   ncclVersion(nccl: string): number;
   ncclUniqueId(nccl: string): Uint8Array;

@@ -76,11 +76,21 @@ export function loadPlugin(device: 'cpu' | 'gpu', env: NodeJS.ProcessEnv): Loade
 
 /** Makes native crashes write a stack trace to the termination log. Does nothing if the XLA addon is missing. */
 export function reportCrashes(terminationLog: string, rank: number, env: NodeJS.ProcessEnv): void {
+  installedAddon(env)?.reportCrashes(terminationLog, rank);
+}
+
+/** Returns the driver's error if the CUDA context of this process has faulted. Never creates a context. */
+export function gpuFault(env: NodeJS.ProcessEnv): string | undefined {
+  return installedAddon(env)?.gpuFault();
+}
+
+function installedAddon(env: NodeJS.ProcessEnv): XlaAddon | undefined {
   try {
-    loadXlaAddon(xlaPaths(env, 'cpu').addon, '').reportCrashes(terminationLog, rank);
+    return loadXlaAddon(xlaPaths(env, 'cpu').addon, '');
   } catch (error) {
     // Ignore a missing addon. The XLA engine reports the problem itself, and the other engines do not need the addon.
-    if (!(error instanceof EngineError)) throw error;
+    if (error instanceof EngineError) return undefined;
+    throw error;
   }
 }
 

@@ -52,6 +52,9 @@ function openGpu(plugin: LoadedPlugin, env: Environment): AddonClient {
   const { addon, file, flags, cuda } = plugin;
   const limitMib = gpuMemoryLimitMib(env);
   const { name: deviceName, computeCapability, memoryMiB } = inspectGpu(addon, limitMib);
+  // Switch off XLA's asynchronous dispatch, which an image may have switched on. With that option, another thread
+  // launches the kernels after `execute` has returned, so NCCL could reduce a bucket before the bucket is written.
+  addon.setEnvironment('PJRT_GPU_ENABLE_ASYNC_DISPATCH', '0');
   // Load the user's NCCL library first. Otherwise the plugin could load a second NCCL from its Python wheels.
   if (env['HAYATE_NCCL_LIBRARY']) addon.loadLibrary(cuda.nccl);
   const fingerprint = fingerprintOf([file, ...cuda.codeGenerators], [deviceName, addon.driverVersion(), flags]);

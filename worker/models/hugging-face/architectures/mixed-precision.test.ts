@@ -108,28 +108,28 @@ async function decode(training: CompiledTraining, state: TrainingState, tokens: 
   return Buffer.concat(rows);
 }
 
-type Errors = Record<string, Record<string, { hayate: number; autocast: number }>>;
+type Errors = Record<string, { hayate: number; autocast: number }>;
 
-/** Trains and decodes a random model of each architecture, and returns the relative errors against float32. */
-async function measure(names: readonly string[], folder: string): Promise<Errors> {
+/** Runs a command of precision_reference.py for one model, and returns its result. */
+function reference(command: 'create' | 'compare', name: string, folder: string): unknown {
   const script = join(import.meta.dirname, '../testing/precision_reference.py');
-  const python = (command: string) =>
-    execFileSync(transformersPython(), [script, command, folder, String(length), ...names], { stdio: 'pipe' });
-  python('create');
-  const engine = openStrictEngine();
-  for (const name of names) {
-    const { program, inputs } = await programOf({ model: join(folder, name, 'model'), learningRate: 1, length });
-    const optimizer = () => ({ kind: 'sgd', learningRate: 1 }) as const;
-    const { training, state } = await start({ ...program, optimizer }, engine);
-    if (!encoders.includes(name)) {
-      const tokens = inputs['x']!.subarray(0, length) as Int32Array;
-      writeFileSync(join(folder, name, 'decoded.bin'), await decode(training, state, tokens));
-    }
-    const { finished } = await trainSingleRank(training, { state, steps: 1 });
-    const trained = trainedModel(training.model, { ...state, ...finished.state });
-    await writeModel(join(folder, name, 'trained'), trained, ['huggingface'], defaultStorage);
+  const output = execFileSync(transformersPython(), [script, command, folder, String(length), name], { stdio: 'pipe' });
+  return (JSON.parse(String(output)) as Json)[name];
+}
+
+/** Trains and decodes the random model in `folder`, and returns the relative errors against float32. */
+async function measure(name: string, folder: string, engine: Engine): Promise<Errors> {
+  const { program, inputs } = await programOf({ model: join(folder, name, 'model'), learningRate: 1, length });
+  const optimizer = () => ({ kind: 'sgd', learningRate: 1 }) as const;
+  const { training, state } = await start({ ...program, optimizer }, engine);
+  if (!encoders.includes(name)) {
+    const tokens = inputs['x']!.subarray(0, length) as Int32Array;
+    writeFileSync(join(folder, name, 'decoded.bin'), await decode(training, state, tokens));
   }
-  return JSON.parse(String(python('compare'))) as Errors;
+  const { finished } = await trainSingleRank(training, { state, steps: 1 });
+  const trained = trainedModel(training.model, { ...state, ...finished.state });
+  await writeModel(join(folder, name, 'trained'), trained, ['huggingface'], defaultStorage);
+  return reference('compare', name, folder) as Errors;
 }
 
 describe('every architecture', () => {
@@ -148,19 +148,21 @@ for (const tier of ['@long', '@gpu'])
     this.timeout(3_600_000);
     const selected = process.env['MODELS']?.split(',') ?? models;
     let folder: string;
-    let errors: Errors;
-    before(async function () {
+    let engine: Engine;
+    before(function () {
       folder = mkdtempSync(join(tmpdir(), 'hayate-precision-'));
       // HAYATE_TEST_DEVICE=cpu is a dry run.
       if (tier === '@gpu' && process.env['HAYATE_TEST_DEVICE'] === undefined)
         return skipTest(this, 'HAYATE_TEST_DEVICE is not gpu');
-      errors = await measure(selected, folder);
+      engine = openStrictEngine();
     });
     after(() => rmSync(folder, { recursive: true }));
 
     for (const name of selected)
-      it(`${name}: has at most 1.5 times the error in its gradients and in the logits of its completions`, () => {
-        const found = Object.entries(errors[name]!);
+      it(`${name}: has at most 1.5 times the error in its gradients and in the logits of its completions`, async function () {
+        const referenceProblem = reference('create', name, folder) as string | null;
+        if (referenceProblem !== null) return skipTest(this, referenceProblem);
+        const found = Object.entries(await measure(name, folder, engine));
         const ratios = found.map(([what, { hayate, autocast }]) => `${what} ${(hayate / autocast).toFixed(2)}`);
         console.log(`      ${name}: ${ratios.join(', ')}`);
         for (const [what, error] of found)

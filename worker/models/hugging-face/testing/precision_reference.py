@@ -1,6 +1,7 @@
 """Compares Hayate's BFloat16 with transformers in float32 and under autocast. See mixed-precision.test.ts.
 
-precision_reference.py create FOLDER LENGTH NAME...   writes a random FOLDER/NAME/model, 16 times as wide as the fixture
+precision_reference.py create FOLDER LENGTH NAME...   writes a random FOLDER/NAME/model, 16 times as wide as the fixture.
+                                                      If this transformers cannot be its reference, prints why as JSON
 precision_reference.py compare FOLDER LENGTH NAME...  prints the errors against float32 as JSON. It reads NAME/trained,
                                                       after one SGD step of rate 1, and the logits in NAME/decoded.bin
 """
@@ -40,6 +41,9 @@ def create(folder, length, name):
     config = transformers.AutoConfig.from_pretrained(folder / "model")
     torch.manual_seed(0)
     model = getattr(transformers, config.architectures[0])(config).float()
+    limits = {module.limit for module in model.modules() if hasattr(module, "limit")}
+    if config.model_type == "gpt_oss" and limits != {settings["swiglu_limit"]}:
+        return f"transformers {transformers.__version__} ignores swiglu_limit; install the version in requirements.txt"
     for key, weight in model.state_dict().items():
         # A recurrent state must outlast hundreds of tokens in some heads, as it does in a trained model.
         if key.endswith("A_log"):

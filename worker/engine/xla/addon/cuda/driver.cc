@@ -1,10 +1,20 @@
 #include "cuda/driver.h"
 
+#include <atomic>
+#include <chrono>
+#include <future>
+#include <thread>
+
 #include "dynamic_library.h"
+#include "exit_guard.h"
 #include "failure.h"
 
 namespace hayate::cuda {
 namespace {
+
+constexpr std::chrono::seconds kFaultQueryTimeout{1};
+
+std::atomic<bool> has_primary_context = false;
 
 Driver FindAll() {
   const DynamicLibrary library("libcuda.so.1", "the NVIDIA driver");
@@ -22,6 +32,7 @@ Driver FindAll() {
   library.Find("cuStreamCreateWithPriority", &d.stream_create);
   library.Find("cuStreamDestroy_v2", &d.stream_destroy);
   library.Find("cuStreamWaitEvent", &d.stream_wait);
+  library.Find("cuStreamQuery", &d.stream_query);
   library.Find("cuStreamSynchronize", &d.stream_synchronize);
   library.Find("cuEventCreate", &d.event_create);
   library.Find("cuEventDestroy_v2", &d.event_destroy);
@@ -39,6 +50,19 @@ Driver FindAll() {
   return d;
 }
 
+std::string TextOf(Result result) {
+  const char* text = nullptr;
+  Load().error_text(result, &text);
+  return text == nullptr ? "CUDA error " + std::to_string(result) : text;
+}
+
+// Once a context has faulted, every call on that context returns the fault. The null stream is the default stream.
+Result QueryPrimaryContext() {
+  const ExitGuard guard;
+  const Result result = Load().set_context(PrimaryContext());
+  return result == kSuccess ? Load().stream_query(nullptr) : result;
+}
+
 }  // namespace
 
 const Driver& Load() {
@@ -48,10 +72,8 @@ const Driver& Load() {
 
 void Check(Result result, const char* what) {
   if (result == kSuccess) return;
-  const char* text = nullptr;
-  Load().error_text(result, &text);
   const Code code = result == 2 ? Code::kResourceExhausted : Code::kInternal;  // CUDA_ERROR_OUT_OF_MEMORY
-  throw Failure(code, std::string(what) + ": " + (text == nullptr ? "CUDA error " + std::to_string(result) : text));
+  throw Failure(code, std::string(what) + ": " + TextOf(result));
 }
 
 GpuProperties Properties() {
@@ -73,6 +95,7 @@ Context PrimaryContext() {
     Context retained = nullptr;
     Check(Load().device_get(&gpu, 0), "opening the GPU");
     Check(Load().primary_context(&retained, gpu), "opening the GPU");
+    has_primary_context = true;
     return retained;
   }();
   return context;
@@ -86,6 +109,19 @@ size_t FreeBytes() {
   size_t total = 0;
   Check(Load().memory_info(&free, &total), "querying the GPU's memory");
   return free;
+}
+
+std::optional<std::string> ContextFault() {
+  if (!has_primary_context) return std::nullopt;
+  // The query runs on a thread of its own, because the driver blocks all other calls while XLA loads a kernel. That
+  // load can wait forever, for a collective whose peer is lost.
+  std::packaged_task<Result()> query(QueryPrimaryContext);
+  std::future<Result> answer = query.get_future();
+  std::thread(std::move(query)).detach();
+  if (answer.wait_for(kFaultQueryTimeout) != std::future_status::ready) return std::nullopt;
+  const Result result = answer.get();
+  if (result == kSuccess || result == kNotReady) return std::nullopt;
+  return TextOf(result);
 }
 
 }  // namespace hayate::cuda

@@ -3,6 +3,7 @@
 #pragma once
 
 #include <cstddef>
+#include <optional>
 #include <string>
 
 namespace hayate::cuda {
@@ -35,6 +36,7 @@ struct Driver {
   Result (*stream_create)(Stream*, unsigned, int);
   Result (*stream_destroy)(Stream);
   Result (*stream_wait)(Stream, Event, unsigned);
+  Result (*stream_query)(Stream);
   Result (*stream_synchronize)(Stream);
   Result (*event_create)(Event*, unsigned);
   Result (*event_destroy)(Event);
@@ -71,5 +73,10 @@ void UsePrimaryContext();
 
 // Returns the free GPU memory. Creates the primary context first, and that context itself uses some memory.
 size_t FreeBytes();
+
+// Returns the driver's error if the primary context has faulted, such as after an illegal memory access or an
+// uncorrectable ECC error. Never creates the context, and never waits for the GPU's work. If the driver itself does not
+// answer within a second, the context counts as sound.
+std::optional<std::string> ContextFault();
 
 }  // namespace hayate::cuda

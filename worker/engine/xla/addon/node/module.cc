@@ -58,6 +58,10 @@ void AddDriverCalls(const Exports& exports) {
     return properties;
   });
   exports.Add("gpuFreeBytes", [](Call) { return cuda::FreeBytes(); });
+  exports.Add("gpuFault", [](Call call) -> Napi::Value {
+    const std::optional<std::string> fault = cuda::ContextFault();
+    return fault ? Napi::String::New(call.info.Env(), *fault) : call.info.Env().Undefined();
+  });
 }
 
 Napi::Object InitModule(Napi::Env env, Napi::Object object) {

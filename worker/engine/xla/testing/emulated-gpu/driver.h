@@ -11,6 +11,7 @@ namespace cuda = hayate::cuda;
 
 // CUresult
 inline constexpr int kOutOfMemory = 2, kNotInitialized = 3, kInvalidContext = 201, kInvalidHandle = 400;
+inline constexpr int kIllegalAddress = 700;
 
 inline std::atomic<bool> is_initialized = false;
 inline thread_local bool has_context = false;
@@ -38,6 +39,12 @@ inline auto& events = *new Handles<Event>("event");
 
 inline char* AddressOf(cuda::Pointer pointer) { return reinterpret_cast<char*>(pointer); }
 
+// The result of a call that has waited. A fault during the wait fails the call too.
+inline int ResultAfter(const Fence& fence) {
+  Gpu().Await(fence);
+  return has_faulted ? kIllegalAddress : 0;
+}
+
 // Other streams may run while a copy is incomplete.
 inline void AddCopy(const Stream& stream, char* to, const char* from, size_t bytes) {
   const size_t half = bytes / 2;
@@ -61,6 +68,8 @@ int cuGetErrorString(int result, const char** text) {
       return *text = "invalid device context", 0;
     case kInvalidHandle:
       return *text = "invalid resource handle", 0;
+    case kIllegalAddress:
+      return *text = kFaultText, 0;
     case cuda::kNotReady:
       return *text = "device not ready", 0;
   }
@@ -86,23 +95,41 @@ int cuCtxSetCurrent(cuda::Context context) { return has_context = context != nul
 int cuCtxGetStreamPriorityRange(int* least, int* greatest) { return *least = 0, *greatest = -1, 0; }
 
 int cuStreamCreateWithPriority(cuda::Stream* made, unsigned, int) {
+  if (HasFaultedBefore(__func__)) return kIllegalAddress;
   if (!has_context) return kInvalidContext;
   return *made = streams.Add(NewStream()), 0;
 }
 int cuStreamDestroy_v2(cuda::Stream stream) { return streams.Remove(stream, __func__), 0; }
 int cuStreamWaitEvent(cuda::Stream stream, cuda::Event event, unsigned) {
+  if (HasFaultedBefore(__func__)) return kIllegalAddress;
   DelayOneOf(kDriverCallsPerDelay);
   Gpu().AddWait(streams.Get(stream, __func__), events.Get(event, __func__)->last());
   return 0;
 }
-int cuStreamSynchronize(cuda::Stream stream) { return Gpu().Await(Gpu().Record(streams.Get(stream, __func__))), 0; }
+// Only the default stream is emulated. It counts as busy while any stream has work.
+int cuStreamQuery(cuda::Stream stream) {
+  if (stream != nullptr) Reject("a query of another stream than the default one");
+  if (!has_context) return kInvalidContext;
+  Gpu().AwaitKernelLoads();
+  if (HasFaultedBefore(__func__)) return kIllegalAddress;
+  return Gpu().IsBusy() ? cuda::kNotReady : 0;
+}
+int cuStreamSynchronize(cuda::Stream stream) {
+  HasFaultedBefore(__func__);
+  return ResultAfter(Gpu().Record(streams.Get(stream, __func__)));
+}
 
 int cuEventCreate(cuda::Event* made, unsigned flags) {
+  if (HasFaultedBefore(__func__)) return kIllegalAddress;
   if (!has_context) return kInvalidContext;
   return *made = events.Add(std::make_shared<Event>((flags & cuda::kEventDisableTiming) == 0)), 0;
 }
-int cuEventDestroy_v2(cuda::Event event) { return events.Remove(event, __func__), 0; }
+int cuEventDestroy_v2(cuda::Event event) {
+  if (has_faulted) return kIllegalAddress;
+  return events.Remove(event, __func__), 0;
+}
 int cuEventRecord(cuda::Event event, cuda::Stream stream) {
+  if (HasFaultedBefore(__func__)) return kIllegalAddress;
   DelayOneOf(kDriverCallsPerDelay);
   Gpu().AwaitKernelLoads();
   events.Get(event, __func__)->Record(streams.Get(stream, __func__));
@@ -111,10 +138,16 @@ int cuEventRecord(cuda::Event event, cuda::Stream stream) {
 int cuEventQuery(cuda::Event event) {
   Gpu().AwaitKernelLoads();
   const Fence last = events.Get(event, __func__)->last();
-  return last == nullptr || last->is_reached ? 0 : cuda::kNotReady;
+  const bool is_reached = last == nullptr || last->is_reached;
+  if (HasFaultedBefore(__func__)) return kIllegalAddress;
+  return is_reached ? 0 : cuda::kNotReady;
 }
-int cuEventSynchronize(cuda::Event event) { return Gpu().Await(events.Get(event, __func__)->last()), 0; }
+int cuEventSynchronize(cuda::Event event) {
+  HasFaultedBefore(__func__);
+  return ResultAfter(events.Get(event, __func__)->last());
+}
 int cuEventElapsedTime(float* milliseconds, cuda::Event from, cuda::Event to) {
+  if (HasFaultedBefore(__func__)) return kIllegalAddress;
   const auto first = events.Get(from, __func__), second = events.Get(to, __func__);
   const Fence start = first->last(), end = second->last();
   if (!first->is_timed || !second->is_timed || start == nullptr || end == nullptr) return kInvalidHandle;
@@ -124,14 +157,17 @@ int cuEventElapsedTime(float* milliseconds, cuda::Event from, cuda::Event to) {
 }
 
 int cuMemcpyHtoDAsync_v2(cuda::Pointer to, const char* from, size_t bytes, cuda::Stream stream) {
+  if (HasFaultedBefore(__func__)) return kIllegalAddress;
   Memory().Check(AddressOf(to), bytes, __func__);
   return AddCopy(streams.Get(stream, __func__), AddressOf(to), from, bytes), 0;
 }
 int cuMemcpyDtoHAsync_v2(char* to, cuda::Pointer from, size_t bytes, cuda::Stream stream) {
+  if (HasFaultedBefore(__func__)) return kIllegalAddress;
   Memory().Check(AddressOf(from), bytes, __func__);
   return AddCopy(streams.Get(stream, __func__), to, AddressOf(from), bytes), 0;
 }
 int cuMemsetD32Async(cuda::Pointer to, unsigned word, size_t words, cuda::Stream stream) {
+  if (HasFaultedBefore(__func__)) return kIllegalAddress;
   Memory().Check(AddressOf(to), 4 * words, __func__);
   Gpu().Add(streams.Get(stream, __func__), [=] {
     if (word == 0) return Zero(AddressOf(to), 4 * words);
@@ -141,12 +177,14 @@ int cuMemsetD32Async(cuda::Pointer to, unsigned word, size_t words, cuda::Stream
 }
 
 int cuMemHostAlloc(void** made, size_t bytes, unsigned) {
+  if (HasFaultedBefore(__func__)) return kIllegalAddress;
   if (!has_context) return kInvalidContext;
   return *made = std::malloc(bytes), 0;
 }
 int cuMemFreeHost(void* memory) { return std::free(memory), 0; }
 
 int cuMemGetInfo_v2(size_t* free_bytes, size_t* total_bytes) {
+  if (HasFaultedBefore(__func__)) return kIllegalAddress;
   if (!has_context) return kInvalidContext;
   return *free_bytes = Memory().FreeBytes(), *total_bytes = Memory().total_bytes, 0;
 }

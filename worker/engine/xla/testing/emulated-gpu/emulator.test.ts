@@ -16,10 +16,10 @@ const report = () => console.log(Math.floor(client.memory().inUse / mib), Math.f
 
 describe('the emulated GPU @native', () => {
   /** Runs the script with a growing pool. Returns the MiB in use and in the pool, at each call of `report`. */
-  async function reportsOf(script: string, settings: EmulatorSettings): Promise<string[]> {
+  async function reportsOf(script: string, settings: EmulatorSettings, variables = {}): Promise<string[]> {
     const directory = await mkdtemp(path.join(tmpdir(), 'hayate-emulator-'));
     try {
-      const env = { ...process.env, ...(await emulatedGpu(directory, settings)) };
+      const env = { ...process.env, ...(await emulatedGpu(directory, settings)), ...variables };
       const args = ['--input-type=module', '-e', preamble + script];
       const { stdout } = await promisify(execFile)(process.execPath, args, { env });
       return stdout.trim().split('\n');
@@ -48,6 +48,13 @@ describe('the emulated GPU @native', () => {
       '65 67',
       'outOfMemory',
     ]);
+  }).timeout(300_000);
+
+  it('has not faulted while it is busy, and is opened without asynchronous dispatch', async () => {
+    const script = `
+      for (let uploads = 0; uploads < 20; uploads++) (upload(4), console.log(client.plugin.addon.gpuFault()));`;
+    const answers = await reportsOf(script, {}, { PJRT_GPU_ENABLE_ASYNC_DISPATCH: '1' });
+    assert.deepEqual(new Set(answers), new Set(['undefined']));
   }).timeout(300_000);
 
   it('autotunes from the pool, which Executables leaves to one module if several do not fit', async () => {

@@ -39,6 +39,10 @@ const variables = {
   concurrent: 'EMULATED_NCCL_CONCURRENT',
   /** The message with which NCCL fails to connect. */
   problem: 'EMULATED_NCCL_PROBLEM',
+  /** A file that lists the calls that a fault of the context would affect, one name per line. */
+  calls: 'EMULATED_GPU_CALLS',
+  /** A file. Once it contains the name of one of those calls, the context faults just before the next such call. */
+  faultTrigger: 'EMULATED_GPU_FAULT_TRIGGER',
   /** The longest sleep of a caller. One in four collectives is delayed, and one in 256 other calls. */
   delayMs: 'EMULATED_GPU_DELAY_MS',
   /** Of the delays, and of the order in which streams run. */

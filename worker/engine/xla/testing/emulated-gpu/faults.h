@@ -1,9 +1,12 @@
-// The emulator's settings, the delays that it injects, and how it rejects a misuse. emulator.ts describes the settings.
+// The emulator's settings, the delays and faults that it injects, and how it rejects a misuse. emulator.ts describes
+// the settings.
 #pragma once
 
+#include <atomic>
 #include <chrono>
 #include <cstdio>
 #include <cstdlib>
+#include <fstream>
 #include <mutex>
 #include <random>
 #include <string>
@@ -44,6 +47,23 @@ inline void DelayOneOf(size_t calls) {
   const size_t max_microseconds = 1000 * Setting("EMULATED_GPU_DELAY_MS", 0);
   if (max_microseconds == 0 || Draw(calls) != 0) return;
   std::this_thread::sleep_for(std::chrono::microseconds(Draw(max_microseconds)));
+}
+
+inline constexpr const char* kFaultText = "an illegal memory access was encountered";
+
+// As on a real GPU, a fault of the context lasts until the process ends.
+inline std::atomic<bool> has_faulted = false;
+
+// Call this at the start of each API function that a fault affects. It records the call, and faults the context if the
+// trigger file names the call.
+inline bool HasFaultedBefore(const std::string& call) {
+  static const std::string& log = *new std::string(TextSetting("EMULATED_GPU_CALLS"));
+  static const std::string& trigger = *new std::string(TextSetting("EMULATED_GPU_FAULT_TRIGGER"));
+  if (!log.empty()) std::ofstream(log, std::ios::app) << call + '\n';
+  std::string named;
+  if (!trigger.empty()) std::ifstream(trigger) >> named;
+  if (named == call) has_faulted = true;
+  return has_faulted;
 }
 
 }  // namespace emulated

@@ -69,6 +69,8 @@ inline Result Launch(const Collective& collective, const void* memory, void* han
   const std::lock_guard lock(nccl_mutex);
   char* const address = static_cast<char*>(const_cast<void*>(memory));
   const std::string call = "NCCL's " + collective.name();
+  if (HasFaultedBefore("NCCL-" + collective.name()))
+    return Fail(kCudaError, std::string("Cuda failure '") + kFaultText + "'");
   Memory().Check(address, collective.bytes(), call);
   Communicator& c = *communicators.Get(handle, call.c_str());
   return c.Begin([=, &c] {

@@ -73,14 +73,23 @@ inline TensorType TypeOf(PJRT_Buffer_Type element, const int64_t* dims, size_t c
   return {element, {dims, dims + count}};
 }
 
+inline void ThrowIfFaulted(bool is_faulted) {
+  if (is_faulted) throw PJRT_Error{PJRT_Error_Code_INTERNAL, std::string("CUDA_ERROR_ILLEGAL_ADDRESS: ") + kFaultText};
+}
+
 // Each overload of Serve implements the function that takes its argument. It may throw PJRT_Error.
 
 inline void Serve(PJRT_Error_GetCode_Args& args) { args.code = args.error->code; }
 inline void Serve(PJRT_Plugin_Initialize_Args&) {}
 
 inline void Serve(PJRT_Event_Destroy_Args& args) { delete args.event; }
-inline void Serve(PJRT_Event_Await_Args& args) { Gpu().Await(args.event->fence); }
+inline void Serve(PJRT_Event_Await_Args& args) {
+  HasFaultedBefore("PJRT_Event_Await");
+  Gpu().Await(args.event->fence);
+  ThrowIfFaulted(has_faulted);
+}
 inline void Serve(PJRT_Event_IsReady_Args& args) {
+  HasFaultedBefore("PJRT_Event_IsReady");
   args.is_ready = args.event->fence == nullptr || args.event->fence->is_reached;
 }
 
@@ -98,6 +107,7 @@ inline void Serve(PJRT_Client_Create_Args& args) {
     else
       Reject("the client option " + name);
   }
+  if (TextSetting("PJRT_GPU_ENABLE_ASYNC_DISPATCH") == "1") Reject("asynchronous dispatch");
   if (!RetainContext()) throw PJRT_Error{PJRT_Error_Code_INTERNAL, "CUDA_ERROR_OUT_OF_MEMORY: out of memory"};
   args.client = new PJRT_Client(Memory().total_bytes * memory_fraction, preallocates);
 }
@@ -128,6 +138,7 @@ struct ClearMemoryStatsArgs {
 inline void Serve(ClearMemoryStatsArgs& args) { args.device->client->pool.ClearStatistics(); }
 
 inline void Serve(PJRT_Client_BufferFromHostBuffer_Args& args) {
+  ThrowIfFaulted(HasFaultedBefore("PJRT_Client_BufferFromHostBuffer"));
   args.buffer = args.client->Upload(static_cast<const char*>(args.data), TypeOf(args.type, args.dims, args.num_dims));
   args.done_with_host_buffer = new PJRT_Event;
 }
@@ -148,15 +159,19 @@ inline void Serve(PJRT_Buffer_OnDeviceSizeInBytes_Args& args) {
 inline void Serve(PJRT_Buffer_ReadyEvent_Args& args) { args.event = new PJRT_Event{args.buffer->defined}; }
 inline void Serve(PJRT_Buffer_OpaqueDeviceMemoryDataPointer_Args& args) {
   ThrowIfDonated(*args.buffer);
-  args.device_memory_ptr = args.buffer->memory.get();
+  // On an H200, executions succeeded after a fault, but their outputs were no longer at the expected address.
+  const bool is_lost = HasFaultedBefore("PJRT_Buffer_OpaqueDeviceMemoryDataPointer");
+  args.device_memory_ptr = is_lost ? nullptr : args.buffer->memory.get();
 }
 inline void Serve(PJRT_Buffer_ToHostBuffer_Args& args) {
+  ThrowIfFaulted(HasFaultedBefore("PJRT_Buffer_ToHostBuffer"));
   if (args.dst_size < args.src->type.bytes())
     throw PJRT_Error{PJRT_Error_Code_INVALID_ARGUMENT, "`dst_size` must be >= the size of the buffer"};
   args.event = new PJRT_Event{Client::Download(*args.src, static_cast<char*>(args.dst))};
 }
 
 inline void Serve(PJRT_Client_Compile_Args& args) {
+  ThrowIfFaulted(HasFaultedBefore("PJRT_Client_Compile"));
   std::unique_ptr<PJRT_LoadedExecutable> loaded(LoadModule(args.client, {args.program->code, args.program->code_size}));
   args.client->Autotune(loaded->module);
   args.executable = loaded.release();
@@ -185,6 +200,7 @@ inline void Serve(PJRT_LoadedExecutable_GetExecutable_Args& args) {
 }
 inline void Serve(PJRT_LoadedExecutable_Execute_Args& args) {
   if (args.device_complete_events != nullptr) Reject("an execution with a completion event");
+  HasFaultedBefore("PJRT_LoadedExecutable_Execute");
   DelayOneOf(256);
   PJRT_Client& client = *args.executable->client;
   if (args.executable->code == nullptr && IsStreamProbe(args.executable->module))

@@ -22,6 +22,8 @@ struct Op {
   std::function<void()> run;
   // If set, the op and its stream wait for it. It must not block.
   Condition may_start;
+  // After a fault, only the ops that mark a fence still run, so that no host thread waits forever.
+  bool is_fence = false;
   Clock::time_point enqueued = Clock::now();
 };
 
@@ -47,16 +49,16 @@ class Scheduler {
     std::thread([this] { Run(); }).detach();
   }
 
-  void Add(const Stream& stream, std::function<void()> run, Condition may_start = nullptr) {
+  void Add(const Stream& stream, std::function<void()> run, Condition may_start = nullptr, bool is_fence = false) {
     const std::lock_guard lock(mutex_);
     if (busy_.empty()) has_work_.notify_one();
     if (stream->empty()) busy_.push_back(stream);
-    stream->push_back({std::move(run), std::move(may_start)});
+    stream->push_back({std::move(run), std::move(may_start), is_fence});
   }
 
   Fence Record(const Stream& stream) {
     const Fence fence = std::make_shared<Progress>();
-    Add(stream, [fence] { fence->Reach(); });
+    Add(stream, [fence] { fence->Reach(); }, nullptr, true);
     return fence;
   }
 
@@ -67,6 +69,11 @@ class Scheduler {
 
   void Await(const Fence& fence) {
     if (fence != nullptr) AwaitCondition([&] { return fence->is_reached.load(); });
+  }
+
+  bool IsBusy() {
+    const std::lock_guard lock(mutex_);
+    return !busy_.empty();
   }
 
   // Waits for the work that all streams have now.
@@ -112,7 +119,7 @@ class Scheduler {
     if (Draw(kOpsPerTurn) == 0) std::swap(busy_.front(), busy_[Draw(busy_.size())]);
     for (const Stream& stream : busy_) {
       const Op& op = stream->front();
-      if (op.enqueued < due && (!op.may_start || op.may_start())) return stream;
+      if (op.enqueued < due && (has_faulted || !op.may_start || op.may_start())) return stream;
     }
     return nullptr;
   }
@@ -127,9 +134,10 @@ class Scheduler {
         continue;
       }
       std::function<void()> run = std::move(stream->front().run);
+      const bool is_dropped = has_faulted && !stream->front().is_fence;
       lock.unlock();
       DelayOneOf(512);
-      run();
+      if (!is_dropped) run();
       run = nullptr;
       lock.lock();
       stream->pop_front();
