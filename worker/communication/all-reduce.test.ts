@@ -83,6 +83,17 @@ describe('all-reduce across processes @integration', () => {
     for (const { digest } of summed) assert.equal(digest, referenceDigest(plan, 2));
   });
 
+  it('agrees on no order if the update waits for all gradients, as with clipping', async () => {
+    ranks = await startRanks({ worldSize: 2, channels: 1 });
+    // A rank in FIFO order sends no proposals, so its peer could not finish if that peer expected them.
+    const fifo = planOf(2, { order: 'FIFO', algorithm: 'TwoShot', chunkBytes: 4096 });
+    const plans = [{ ...fifo, order: 'Priority', awaitsAll: true } as const, fifo];
+    const summed = await Promise.all(
+      ranks.map((rank, at) => rank.request({ kind: 'steps', plan: plans[at]!, steps }, 'reduced')),
+    );
+    for (const { digest } of summed) assert.equal(digest, referenceDigest(fifo));
+  });
+
   it('measures constants on every rank', async () => {
     ranks = await startRanks({ worldSize: 3, channels: 1 });
     const answers = await Promise.all(ranks.map((rank) => rank.request({ kind: 'calibrate' }, 'constants')));

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { configVariable } from '@hayate/crds/worker-config.ts';
 import type { Pod } from '../../kube/core.ts';
 import { SimulatedCluster, specOf } from '../testing/simulated-cluster.ts';
 
@@ -25,8 +26,13 @@ const volumesOf = ({ spec }: Pod) =>
     ),
   );
 const volumeVariable = ({ spec }: Pod) => spec.containers[0]?.env?.find(({ name }) => name === 'HAYATE_VOLUME')?.value;
+/** The condition `CheckpointsPersistent`. Asserts that all workers are told the same. */
 const keptIn = (cluster: SimulatedCluster) => {
   const found = cluster.status.conditions?.find(({ type }) => type === 'CheckpointsPersistent');
+  for (const name of cluster.podNames) {
+    const config = cluster.pod(name).spec.containers[0]?.env?.find((variable) => variable.name === configVariable);
+    assert.equal(JSON.parse(config!.value!).hasPersistentCheckpoints, found?.status === 'True');
+  }
   return `${found?.status}: ${found?.message}`;
 };
 
