@@ -11,19 +11,19 @@ import { hardwareOf, isEvidence, type Report } from './report.ts';
 export const features: Readonly<Record<string, { one: readonly string[]; several?: readonly string[] }>> = {
   'training on one rank': { one: ['five-models'] },
   'memory budget': { one: ['memory-budget'] },
-  'the account of device memory': { one: ['device-memory'] },
+  'the prediction of GPU memory': { one: ['device-memory'] },
   'all-reduce': { one: ['collectives'], several: ['all-reduce'] },
   'sharding and its checkpoints': { one: ['sharding', 'sharded-llama'] },
   'quantized communication': { one: ['quantization', 'two-levels'] },
   'packed and sliding-window attention': { one: ['attention'] },
-  'sinks and latent attention': { one: ['sinks-and-latent'] },
+  'attention of gpt-oss and GLM-4.7-Flash': { one: ['sinks-and-latent'] },
   'LoRA and QLoRA': { one: ['lora'] },
   'sharded QLoRA': { one: ['sharded-qlora'] },
   'mixtures of experts': { one: ['experts'] },
   'an 8B model with LoRA, to its export': { one: ['chat-8b'], several: ['chat-8b'] },
   'bitwise identical restarts': { one: ['restarts'] },
   'recovery from repeated kills': { one: ['five-kills'] },
-  'naming the node of a cut link, and resuming': { one: ['cut-link'] },
+  'recovery from a cut network link': { one: ['cut-link'] },
 };
 
 const minorOf = (version: string) => version.split('.', 2).join('.');
@@ -257,6 +257,6 @@ export function withTables(page: string, reports: readonly Report[]): string {
       .split(',')
       .map(textOf)
       .filter((text) => text !== '');
-    return `${begin}\n\n${texts.join('\n\n') || 'This has not been measured on GPUs.'}\n\n${end}`;
+    return `${begin}\n\n${texts.join('\n\n') || 'No GPU report has measured this yet.'}\n\n${end}`;
   });
 }
