@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { dataScope } from '../data/scope.ts';
+import { addSummary } from '../data/scope.ts';
 import { openFiles } from '../data/shards/files.ts';
 import { ChatTemplate } from '../data/text/chat-template.ts';
 import {
@@ -57,8 +57,7 @@ export default defineTraining({
   data: async (context) => {
     const dataset = await text.training(context);
     const message = 'validation data: none, and so no completions, as validationSplit is 0';
-    if (context.parameters.validationSplit === 0)
-      dataScope().summaries.set(message, { message, warning: undefined, sample: undefined });
+    if (context.parameters.validationSplit === 0) addSummary(message);
     return dataset;
   },
   maxSkippedSamples,

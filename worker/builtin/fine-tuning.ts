@@ -1,5 +1,5 @@
 import { z } from 'zod';
-import { includesHash, planSplit, sortedHashes } from '../data/content-split.ts';
+import { countVariants, includesHash, planSplit, sortedHashes } from '../data/content-split.ts';
 import { dataScope, sharedAcrossThreads } from '../data/scope.ts';
 import { formatInteger } from '../format.ts';
 import { probability } from '../models/hugging-face/architectures/architecture.ts';
@@ -42,6 +42,12 @@ export const fineTuningParameters = z.object({
   maxGradNorm: z.number().min(0).default(1),
 });
 type Parameters = Omit<z.output<typeof fineTuningParameters>, 'data' | 'validationData'> & { validationData?: unknown };
+
+export const classesParameter = z
+  .array(z.string())
+  .min(2)
+  .refine((names) => new Set(names).size === names.length, 'must not have a name twice')
+  .optional();
 
 type TokenizerParameters = Pick<PretrainedOptions, 'chatTemplate' | 'addedTokens'>;
 
@@ -91,6 +97,8 @@ export function optimizer(parameters: Parameters): OptimizerOptions {
   };
 }
 
+const singleLabel = 'single_label_classification';
+
 export function checkCombinations(parameters: Parameters, context: z.RefinementCtx): void {
   const { validationData, validationSplit, validationEverySteps: steps, validationEveryEpochs: epochs } = parameters;
   const refuse = (name: string, message: string) => context.addIssue({ code: 'custom', path: [name], message });
@@ -101,6 +109,8 @@ export function checkCombinations(parameters: Parameters, context: z.RefinementC
     refuse('validationSplit', '0 turns validation off; remove its interval and earlyStoppingPatience');
   if (parameters.earlyStoppingThreshold !== undefined && parameters.earlyStoppingPatience === undefined)
     refuse('earlyStoppingThreshold', 'needs earlyStoppingPatience');
+  if ((parameters.config?.['problem_type'] ?? singleLabel) !== singleLabel)
+    refuse('config', 'the built-in programs train one class per sample; remove problem_type');
   const minimums = Object.keys(parameters.lrSchedulerKwargs ?? {}).length;
   const hasMinimum = parameters.lrSchedulerType === 'cosine_with_min_lr';
   if (hasMinimum && minimums !== 1) refuse('lrSchedulerKwargs', 'must have either minLr or minLrRate');
@@ -120,6 +130,7 @@ export type Split = 'training' | 'validation';
  * Splits `data` by content, and records the split for the job's warnings and checkpoints.
  * @param key identifies the data among the values that a rank's threads share
  * @param hashes returns the split hashes of all rows or images of `data`
+ * @param chats the hashes of the sources that may have system messages
  * @throws ProgramError if there are too few distinct rows
  */
 export function splitData(
@@ -127,14 +138,16 @@ export function splitData(
   noun: 'row' | 'image',
   key: unknown,
   hashes: () => Float64Array[],
+  chats: globalThis.Parameters<typeof countVariants>[0] = [],
 ) {
   const sorted = sharedAcrossThreads(JSON.stringify(['split hashes', key]), () => sortedHashes(hashes()));
-  const split = planSplit(sorted, validationData === undefined ? validationSplit : 0, noun);
+  const variantsBelow = (boundary: number) =>
+    sharedAcrossThreads(JSON.stringify(['variants', key, boundary]), () => countVariants(chats, boundary));
+  const split = planSplit(sorted, validationData === undefined ? validationSplit : 0, noun, variantsBelow);
   const { lowestTrainedHash, validatedHashes, warning } = split;
   const scope = dataScope();
   scope.split = split;
-  // Text has a summary for each source and split, which already gives the counts.
-  if (warning !== undefined || (noun === 'image' && validatedHashes.length > 0)) {
+  if (warning !== undefined) {
     const trained = formatInteger(sorted.length - validatedHashes.length);
     const message = `split of the ${noun}s: ${trained} for training, ${formatInteger(validatedHashes.length)} for validation`;
     scope.summaries.set('split', { message, warning, sample: undefined });

@@ -1,16 +1,24 @@
+import { existsSync } from 'node:fs';
+import { dirname, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { z } from 'zod';
 import { splitHashOf } from '../data/content-split.ts';
+import { describeClasses } from '../data/dataset-info.ts';
 import { describeImages, type ImageFolder, imageFolder } from '../data/image/folder.ts';
 import { subdirectories } from '../data/image/listing.ts';
-import { registerInput } from '../data/opened-inputs.ts';
-import { sharedAcrossThreads } from '../data/scope.ts';
+import { refuseSplitsAsClasses, splitNamedIn } from '../data/named-splits.ts';
+import { nameOf, registerInput } from '../data/opened-inputs.ts';
+import { addSummary, sharedAcrossThreads } from '../data/scope.ts';
+import { listOfFiles } from '../data/shards/files.ts';
+import { ProgramError, textOf } from '../errors/program-error.ts';
+import { formatInteger } from '../format.ts';
 import { pretrainedLabels } from '../models/hugging-face/build-model.ts';
 import { modelError } from '../models/hugging-face/config.ts';
 import { defineTraining, type IndexedDataset } from '../program/define.ts';
 import {
   buildOptions,
   checkCombinations,
+  classesParameter,
   fineTuningParameters,
   maxSkippedSamples,
   openModel,
@@ -21,7 +29,7 @@ import {
 } from './fine-tuning.ts';
 
 const schema = fineTuningParameters.extend({
-  classes: z.array(z.string()).min(2).optional(),
+  classes: classesParameter,
   augment: z.boolean().default(true),
 });
 type Parameters = z.output<typeof schema>;
@@ -58,8 +66,26 @@ async function openImageModel(parameters: Parameters) {
  */
 async function classesOf(parameters: Parameters): Promise<string[] | undefined> {
   if (parameters.classes !== undefined) return parameters.classes;
+  const found = subdirectories(parameters.data);
+  checkClassFolders(parameters.data, found);
   const known = pretrainedLabels((await openImageModel(parameters)).config);
-  return isDeepStrictEqual(known?.toSorted(), subdirectories(parameters.data).toSorted()) ? known : undefined;
+  return isDeepStrictEqual(known?.toSorted(), found.toSorted()) ? known : undefined;
+}
+
+/** The files from which the `imagefolder` loader of `datasets` takes the labels, instead of from the subdirectories. */
+const labelFiles = ['metadata.csv', 'metadata.jsonl', 'metadata.parquet'];
+
+/** Throws ProgramError if the subdirectories of `folder` are probably not its classes. */
+function checkClassFolders(folder: string, found: readonly string[]): void {
+  refuseSplitsAsClasses(folder, found);
+  const labelFile = labelFiles.find((name) => existsSync(join(folder, name)));
+  if (labelFile !== undefined) {
+    const problem = `${folder} has a ${labelFile}, but Hayate takes an image's class only from its subdirectory`;
+    throw new ProgramError('badData', `${problem}; give each class a subdirectory, and list these in classes`);
+  }
+  if (found.length >= 2) return;
+  const problem = `${folder} needs one subdirectory per class, and has ${found.length === 0 ? 'none' : `only ${found[0]}`}`;
+  throw new ProgramError('badData', `${problem}; set data to the folder that has the subdirectories of the classes`);
 }
 
 async function dataset(split: Split, parameters: Parameters): Promise<IndexedDataset> {
@@ -67,15 +93,64 @@ async function dataset(split: Split, parameters: Parameters): Promise<IndexedDat
   const classes = await classesOf(parameters);
   const transforms = (await openImageModel(parameters)).imageTransforms({ augment: augment && split === 'training' });
   const open = (folder: string) => imageFolder(folder, { transforms, ...(classes && { classes }) });
-  if (split === 'validation' && validationData !== undefined) return open(validationData);
+  if (split === 'validation' && validationData !== undefined) {
+    const images = open(validationData);
+    summarize(split, validationData, images, Array(images.numSamples).keys(), true);
+    return images;
+  }
   const all = open(data);
   const hashes = sharedAcrossThreads(`hashes of the images in ${data}`, () => nameHashes(all));
   const { splitOf } = splitData(parameters, 'image', data, () => [hashes]);
   const indices = Uint32Array.from(hashes.keys()).filter((index) => splitOf(hashes[index]!) === split);
+  summarize(split, data, all, indices, split === 'training');
   // Each split gets its own digest, so that a new training image does not count as a change of the validation data.
   if (validationData === undefined) registerInput('rows', () => describeImages(data, all, indices));
   const getItem: IndexedDataset['getItem'] = (index, random) => all.getItem(indices[index]!, random);
   return { numSamples: indices.length, getItem, classes: all.classes };
+}
+
+/**
+ * Adds the classes of a split's images to the job's summary.
+ * @param describesFolder whether to also report what is doubtful or ignored in the folder
+ */
+function summarize(split: Split, folder: string, images: ImageFolder, indices: Iterable<number>, describesFolder: boolean): void {
+  const { classes, ignored, pathOf } = images;
+  const [message, warning] = sharedAcrossThreads(`summary of the ${split} images in ${folder}`, () => {
+    const sizes = new Map(classes.map((name) => [name, 0]));
+    const directories = new Set<string>();
+    let total = 0;
+    for (const index of indices) {
+      const directory = dirname(pathOf(index));
+      const name = directory.split('/', 1)[0]!;
+      sizes.set(name, sizes.get(name)! + 1);
+      directories.add(directory);
+      total++;
+    }
+    const parts = [
+      `${split} data: ${formatInteger(total)} ${total === 1 ? 'image' : 'images'} from ${nameOf(folder)}`,
+      describeClasses(classes, [...sizes.values()]),
+    ];
+    if (!describesFolder) return [parts.join('; '), undefined] as const;
+    if (ignored.count > 0) parts.push(`ignored: ${formatInteger(ignored.count)}, such as ${listOfFiles(ignored.examples)}`);
+    const doubts = doubtsAbout(folder, classes, [...directories]);
+    return [parts.join('; '), doubts.length > 0 ? `${split} data: ${doubts.join('; ')}` : undefined] as const;
+  });
+  addSummary(message, warning);
+}
+
+/** @param directories the paths below `folder` that hold images */
+function doubtsAbout(folder: string, classes: readonly string[], directories: readonly string[]): string[] {
+  const doubts: string[] = [];
+  const unknown = subdirectories(folder).filter((name) => !classes.includes(name) && !name.startsWith('.'));
+  if (unknown.length > 0)
+    doubts.push(`the subdirectories ${textOf(unknown)} are not read; list them in classes, or remove them`);
+  const splits = Map.groupBy(directories, splitNamedIn);
+  splits.delete('');
+  if (splits.size > 1) {
+    const examples = Array.from(splits.values(), ([first]) => first);
+    doubts.push(`${textOf(examples)} are all read, but look like splits; give data and validationData a folder each`);
+  }
+  return doubts;
 }
 
 /** Hashes each image's path below its class directory, so that an image keeps its split if its class is corrected. */

@@ -7,17 +7,18 @@ import { defineTraining } from '../program/define.ts';
 import {
   buildOptions,
   checkCombinations,
+  classesParameter,
   maxSkippedSamples,
   openModel,
   optimizer,
   validationSchedule,
 } from './fine-tuning.ts';
-import { textData, textParameters } from './text.ts';
+import { type Labels, textData, textParameters } from './text.ts';
 
 const schema = textParameters.extend({
   textColumn: z.string().default('text'),
   labelColumn: z.string().default('label'),
-  classes: z.array(z.string()).min(2).optional(),
+  classes: classesParameter,
 });
 type Parameters = z.output<typeof schema>;
 
@@ -39,22 +40,26 @@ const data = textData<Parameters>({
     },
   }),
   isPacked: () => false,
-  async samples(corpus, options, parameters, found) {
-    const classes = await classesOf(parameters, found);
+  async samples(corpus, options, parameters, labels) {
+    const classes = await classesOf(parameters, labels);
     const names = classes.map(normalizedLabel);
-    const labelled = found.filter((label) => label !== noLabel);
-    // The label column holds either class names or class indices.
-    const values = labelled.every((label) => names.includes(label)) ? names : indicesOf(classes);
+    // The label column holds either class names or class indices. Sources may differ in this only if the user has given
+    // the order of the classes, and no name can be mistaken for an index.
+    const mayDiffer = parameters.classes !== undefined && !names.some(isNumber);
+    const deciding = withoutNoLabel(mayDiffer ? corpus.labels : labels.found);
+    const values = deciding.every((label) => names.includes(label)) ? names : indicesOf(classes);
+    const hasAllClasses = corpus.classNames.length > 0 || withoutNoLabel(labels.found).length >= classes.length;
     const classOf = corpus.labels.map((label) => {
       if (values.includes(label)) return values.indexOf(label);
-      // The label -1 means "unlabelled" only if every class already occurs in the data under another label. Otherwise
-      // -1 might stand for the missing class, so report an error.
-      if (label === noLabel && labelled.length === classes.length) return -1;
+      // The label -1 means "unlabelled" only if every class already has another label. Otherwise -1 might stand for
+      // the missing class, so report an error.
+      if (label === noLabel && hasAllClasses) return -1;
       const problem = `column ${parameters.labelColumn} of the ${options.name} has ${textOf(label)}, and not ${textOf(values)}`;
       throw new ProgramError('badData', `${problem}; correct it, or list all classes in classes`);
     });
-    const isDoubtful = parameters.classes === undefined && names.includes(noLabel) && areIndices(labelled);
-    const warning = isDoubtful ? '-1 is trained as a class; set classes, without it if it means no label' : undefined;
+    // All sources have the same classes, so warn only with the training data.
+    const doubts = options.name.startsWith('training') ? doubtsAbout(classes, labels, parameters) : [];
+    const warning = doubts.length > 0 ? doubts.join('; ') : undefined;
     return { ...classifiedSamples(corpus, options, { names: classes, classOf, warning }), classes };
   },
 });
@@ -64,8 +69,8 @@ export default defineTraining({
   parameters: schema.superRefine(checkCombinations),
   model: async (tf, parameters) => {
     const { build } = await openEncoder(parameters);
-    const { shape, labels: found = ['LABEL_0', 'LABEL_1'] } = await data.describe(parameters);
-    return build(tf, { ...shape, labels: await classesOf(parameters, found), ...buildOptions(parameters) });
+    const { shape, labels = { found: ['LABEL_0', 'LABEL_1'], declared: [] } } = await data.describe(parameters);
+    return build(tf, { ...shape, labels: await classesOf(parameters, labels), ...buildOptions(parameters) });
   },
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer,
@@ -83,21 +88,59 @@ const openEncoder = (parameters: Parameters) => openModel(parameters, ['bert']);
 const indicesOf = (classes: readonly string[]) => classes.map((_, index) => String(index));
 const areIndices = (labels: readonly string[]) => indicesOf(labels).every((index) => labels.includes(index));
 
+const withoutNoLabel = (labels: readonly string[]) => labels.filter((label) => label !== noLabel);
+const isNumber = (label: string) => /^-?\d*\.?\d+(e[-+]?\d+)?$/i.test(label);
+
 /**
  * Returns the class names in label order. If the data's labels match the pretrained model's class names or indices,
  * returns the model's order, so that its classification head can be reused.
- * @param labels the distinct labels of the training data
+ * @throws ProgramError if the labels do not look like classes
  */
-async function classesOf(parameters: Parameters, labels: readonly string[]): Promise<string[]> {
+async function classesOf(parameters: Parameters, { found, declared }: Labels): Promise<string[]> {
   if (parameters.classes !== undefined) return parameters.classes;
-  const labelled = labels.filter((label) => label !== noLabel);
-  const found = labelled.length > 2 && areIndices(labelled) ? labelled : labels;
-  if (found.length < 2) {
-    const problem = `column ${parameters.labelColumn} of ${parameters.data.map(({ path }) => path).join(', ')} has only ${textOf(found)}`;
-    throw new ProgramError('badData', `${problem}; set labelColumn to a column with at least 2 classes`);
-  }
+  const refuse = (problem: string, advice: string) => {
+    const column = `column ${parameters.labelColumn} of ${parameters.data.map(({ path }) => path).join(', ')}`;
+    return new ProgramError('badData', `${column} ${problem}; ${advice}`);
+  };
+  const labelled = withoutNoLabel(found);
+  const undeclared = labelled.filter((label) => !declared.includes(label));
+  if (declared.length > 0 && undeclared.some(isNumber))
+    throw refuse('has class names in some files and numbers in others', 'list the names in classes, in the order of the numbers');
+  const odd = undeclared.find((label) => scoreOrList.test(label));
+  if (odd !== undefined)
+    throw refuse(`has ${textOf(odd)}, which looks like a score or a list, but each row needs one class`, 'set labelColumn to a column of classes, or list these values in classes');
+
+  const isUnlabelled = labelled.length > 2 && areIndices(labelled);
+  const sorted = (isUnlabelled ? labelled : found).toSorted((a, b) => Number(a) - Number(b) || (a < b ? -1 : 1));
+  const own = declared.length > 0 ? [...declared, ...undeclared] : sorted;
+  if (own.length < 2) throw refuse(`has only ${textOf(own)}`, 'set labelColumn to a column with at least 2 classes');
   const known = pretrainedLabels((await openEncoder(parameters)).config) ?? [];
-  const isAll = (values: string[]) => values.length === found.length && found.every((value) => values.includes(value));
-  if (isAll(known.map(normalizedLabel)) || isAll(indicesOf(known))) return known;
-  return found.toSorted((a, b) => Number(a) - Number(b) || (a < b ? -1 : 1));
+  const isAll = (values: string[]) => values.length === own.length && own.every((value) => values.includes(value));
+  return isAll(known.map(normalizedLabel)) || (declared.length === 0 && isAll(indicesOf(known))) ? known : own;
+}
+
+/** Matches `3.5`, and lists as a CSV file has them: `[0 2]`, `['a', 'b']` or `[]`. */
+const scoreOrList = /^-?\d*\.\d+(e[-+]?\d+)?$|^\[\s*(['"\d].*)?\]$/s;
+
+/** Describes what Hayate had to assume about the classes. */
+function doubtsAbout(classes: readonly string[], { found, declared }: Labels, parameters: Parameters): string[] {
+  const names = classes.map(normalizedLabel);
+  const labelled = withoutNoLabel(found);
+  const usesIndices = !labelled.every((label) => names.includes(label));
+  const firstClass = `0 is ${textOf(classes[0])}`;
+  if (parameters.classes !== undefined) {
+    const mayCountFromOne = usesIndices && labelled.every(isNumber) && !labelled.includes('0');
+    return mayCountFromOne ? [`the labels are indices into classes, where ${firstClass}, but no row has 0`] : [];
+  }
+  const doubts: string[] = [];
+  if (usesIndices) {
+    const assumption = `the labels have no names, so those of the base model are assumed: ${firstClass}, 1 is ${textOf(classes[1])}`;
+    doubts.push(`${assumption}${classes.length > 2 ? ', and so on' : ''}; set classes to the names in the order of your labels`);
+  }
+  if (declared.length === 0 && names.includes(noLabel) && areIndices(labelled))
+    doubts.push('-1 is trained as a class; set classes, without it if it means no label');
+  const alike = Map.groupBy(names, (name) => name.toLowerCase()).values().find(({ length }) => length > 1);
+  if (declared.length === 0 && alike !== undefined)
+    doubts.push(`${textOf(alike)} are trained as different classes; correct the labels, or set classes`);
+  return doubts;
 }

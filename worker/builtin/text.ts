@@ -29,6 +29,14 @@ type Parameters = Omit<z.output<typeof textParameters>, 'data' | 'validationData
 export const openLanguageModel = (parameters: Parameters) => openModel(parameters, causalModelTypes());
 export const openChatTokenizer = async (parameters: Parameters) => (await openLanguageModel(parameters)).tokenizer;
 
+/** The classes of the training data. */
+export interface Labels {
+  /** The distinct labels of the rows. */
+  found: readonly string[];
+  /** The classes that the files name in their metadata. */
+  declared: readonly string[];
+}
+
 interface TextTask<P> {
   corpusOptions: (parameters: P) => Promise<globalThis.Parameters<typeof openCorpus>[1]>;
   isPacked: (parameters: P) => boolean;
@@ -36,7 +44,7 @@ interface TextTask<P> {
     corpus: Corpus,
     options: SampleOptions,
     parameters: P,
-    labels: readonly string[],
+    labels: Labels,
   ) => IndexedDataset | Promise<IndexedDataset>;
 }
 
@@ -46,8 +54,8 @@ const maxRowLength = 4096;
 
 interface DataDescription {
   shape: SampleShape;
-  /** The distinct labels of the training data. `labels` and `validated` are missing if the data cannot be read. */
-  labels?: readonly string[];
+  /** `labels` and `validated` are missing if the data cannot be read. */
+  labels?: Labels;
   /** The first source that has validation rows. `includes` tells which of its rows they are. */
   validated?: { source: Source; hasChats: boolean; includes: (row: number) => boolean } | undefined;
 }
@@ -67,7 +75,14 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
     const validationData = await openAll(parameters.validationData ?? []);
     const sources = [...data, ...validationData];
     const key = data.map(({ corpus }) => [corpus.checksum, corpus.numRows]);
-    const { splitOf, isInData } = splitData(parameters, 'row', key, () => data.map(({ corpus }) => corpus.splitHashes));
+    const corpora = data.map(({ corpus }) => corpus);
+    // The tokens of pairs also differ in the rejected answer, so compare only their prompts.
+    const chats = corpora.filter(mayHaveSystemMessages).map((corpus) => ({
+      splitHashes: corpus.splitHashes,
+      fullHashes: hasPairs(corpus) ? corpus.promptHashes : corpus.rowHashes,
+    }));
+    const hashes = () => corpora.map(({ splitHashes }) => splitHashes);
+    const { splitOf, isInData } = splitData(parameters, 'row', key, hashes, chats);
     // Pairs are split by prompt and chosen answer, so the pairs of one prompt can be in both splits.
     const promptsInTraining = sharedAcrossThreads(JSON.stringify(['trained prompts', key]), () =>
       sortedHashes(
@@ -79,7 +94,7 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
     const partsOf = (split: Split, shape: SampleShape) => {
       const isSeparate = split === 'validation' && validationData.length > 0;
       const isHeldOut = split === 'validation' && !isSeparate;
-      return (isSeparate ? validationData : data).flatMap(({ corpus, tokenizer, source, weight, suffix }) => {
+      return (isSeparate ? validationData : data).flatMap(({ corpus, tokenizer, files, source, weight, suffix }) => {
         const { splitHashes } = corpus;
         const includes = (row: number) => isSeparate || splitOf(splitHashes[row]!) === split;
         // A small source may have all its rows in the other split. It is then left out, unless it has a weight to fill.
@@ -89,7 +104,7 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
         const hasTrainedPrompt = (hash: number, row: number) => includes(row) && includesHash(promptsInTraining, hash);
         const trainedPrompts = split === 'validation' ? corpus.promptHashes.filter(hasTrainedPrompt).length : 0;
         const name = `${split} data${suffix}`;
-        const options = { name, tokenizer, padId: 0, includes, isHeldOut, trainedRows, trainedPrompts, ...shape };
+        const options = { name, files, tokenizer, padId: 0, includes, isHeldOut, trainedRows, trainedPrompts, ...shape };
         return { corpus, source, options, weight: isHeldOut ? undefined : weight };
       });
     };
@@ -99,7 +114,10 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
     const needed = Math.min(maxLength, Math.max(...sources.map(({ corpus }) => paddedLengthOf(corpus))));
     const padded = { sequenceLength: parameters.sequenceLength ?? needed };
     const shape = task.isPacked(parameters) ? commonShape(partsOf, padded, maxLength) : padded;
-    const labels = [...new Set(data.flatMap(({ corpus }) => corpus.labels))];
+    const labels = {
+      found: [...new Set(corpora.flatMap((corpus) => corpus.labels))],
+      declared: [...new Set(corpora.flatMap((corpus) => corpus.classNames))],
+    };
     const samples = async (split: Split) => {
       const selected = partsOf(split, shape);
       registerInput('rows', () => {
@@ -175,6 +193,8 @@ function commonShape(
 }
 
 const tokensOf = ({ ends }: Corpus) => ends.at(-1) ?? 0;
+const mayHaveSystemMessages = ({ formats, hasChats }: Corpus) =>
+  hasChats || formats.includes('messages') || formats.includes('alpaca');
 const hasPairs = ({ formats }: Corpus) => formats[0] === 'preference';
 
 /** The length of the longest sequence or preference pair, rounded up to suit tensor cores and cuDNN. */

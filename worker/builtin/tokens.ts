@@ -1,3 +1,5 @@
+import { nameOf } from '../data/opened-inputs.ts';
+import { openFiles } from '../data/shards/files.ts';
 import { ignoreIndex } from '../data/text/sequence.ts';
 import { tokenDataset } from '../data/text/token-dataset.ts';
 import { generator } from '../engine/random.ts';
@@ -23,7 +25,14 @@ export function syntheticTokens({ sequenceLength, vocabularySize }: TokenParamet
 /** Reads token sequences from a file. A `.bin` file holds little-endian uint16 ids. Other files hold uint8 ids. */
 export async function fileTokens(parameters: TokenParameters, file: string): Promise<IndexedDataset> {
   const { sequenceLength, vocabularySize } = parameters;
-  const dataset = await tokenDataset(file, { sequenceLength, dtype: file.endsWith('.bin') ? 'uint16' : 'uint8' });
+  // `file` may be a folder, a glob or a URL with a query, so judge by the names of the files themselves.
+  const isBinary = (await openFiles(file, /\.bin$/, {})).every(({ name }) => nameOf(name).endsWith('.bin'));
+  const dataset = await tokenDataset(file, { sequenceLength, dtype: isBinary ? 'uint16' : 'uint8' });
+  // Read as uint16, a wider id becomes its low bits, followed by its high bits, which are 0 to 3 in any vocabulary.
+  const { x: first } = await dataset.getItem(0);
+  const highBits = first.filter((_, at) => at % 2 === 1);
+  if (isBinary && highBits.length >= 8 && highBits.every((id) => id < 4) && first.some((id) => id >= 4))
+    throw new RangeError(`${file} seems to hold ids of 32 or 64 bits; write them as uint16, or use tokenDataset`);
   // If the last sequence is padded, leave it out, so that all samples have the same number of labels.
   const { y: last } = await dataset.getItem(dataset.numSamples - 1);
   const numSamples = dataset.numSamples - Number(last.includes(ignoreIndex));

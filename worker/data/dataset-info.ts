@@ -1,6 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { z } from 'zod';
 import { ProgramError } from '../errors/program-error.ts';
+import { formatInteger, quoted } from '../format.ts';
 import type { Dataset, DatasetInfo } from '../program/define.ts';
 
 /** A dataset's metadata is limited in size, because every checkpoint stores it in its header. */
@@ -9,6 +10,16 @@ const maxMetadataBytes = 4 << 20;
 export function infoOf(data: Dataset): DatasetInfo {
   const { classes, metadata } = (data ?? {}) as DatasetInfo;
   return { ...(classes && { classes }), ...(metadata && { metadata }) };
+}
+
+const maxListedClasses = 10;
+
+/** Lists classes with their numbers of samples, for a summary. */
+export function describeClasses(names: readonly string[], sizes: readonly number[]): string {
+  const listed = names
+    .slice(0, maxListedClasses)
+    .map((name, at) => `${quoted(name.slice(0, 24))} (${formatInteger(sizes[at]!)})`);
+  return `${formatInteger(names.length)} classes: ${listed.join(', ')}${names.length > listed.length ? ', …' : ''}`;
 }
 
 /** Throws {@link ProgramError} if the metadata is too large or has a value that JSON cannot store, such as NaN. */

@@ -4,7 +4,7 @@ import { withoutSeed } from '../program/seeded-random.ts';
 import type { ContentSplit } from './content-split.ts';
 import { SkipBudget } from './sample-error.ts';
 
-/** Describes for the user how the rows of a text dataset were turned into samples. */
+/** Describes for the user how a dataset was understood, and how its rows were turned into samples. */
 export interface DataSummary {
   /** States how many rows were kept, truncated and dropped, and what fraction of the tokens is padding. */
   message: string;
@@ -82,6 +82,11 @@ export function withScope<T>(scope: DataScope, body: () => T): T {
 /** Returns the scope of the running `data` or `validation.data` function. Use it only while creating a dataset. */
 export function dataScope(): DataScope {
   return storage.getStore() ?? createScope();
+}
+
+/** Adds a line to the job's summary and status, where the user sees it. `warn` only writes to the worker's log. */
+export function addSummary(message: string, warning?: string): void {
+  dataScope().summaries.set(message, { message, warning, sample: undefined });
 }
 
 /**

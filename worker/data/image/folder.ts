@@ -7,6 +7,7 @@ import { adviceOnPath, ProgramError, textOf } from '../../errors/program-error.t
 import { OutsideFolderError, readListed } from '../../io/local-files.ts';
 import type { IndexedDataset } from '../../program/define.ts';
 import type { Pixels, Transform } from '../../program/pixels.ts';
+import { refuseSplitsAsClasses } from '../named-splits.ts';
 import { checksumOf, registerInput, spread } from '../opened-inputs.ts';
 import { SampleError } from '../sample-error.ts';
 import { rejectUnknownOptions } from '../samples.ts';
@@ -33,6 +34,8 @@ export interface ImageFolder extends IndexedDataset {
   classes: readonly string[];
   /** The path of an image below the folder, such as `cats/1.jpg`. */
   pathOf: (index: number) => string;
+  /** How many entries of the folder are not images of a class, and the paths of the first ones. */
+  ignored: { count: number; examples: string[] };
   /** Decodes and transforms one image. Random transforms need `random`. */
   getItem: (index: number, random?: () => number) => Promise<{ x: Pixels; y: Int32Array }>;
 }
@@ -42,7 +45,8 @@ const maxFileBytes = 256 << 20;
 /**
  * A dataset of the images below `folder/CLASS/`, with the files and labels of PyTorch's `ImageFolder`. `x` is the
  * result of `decodeImage`, and `y` the index into `classes`. Validation uses the classes of the training folder.
- * @throws ProgramError if the folder is unreadable or has no images; `getItem` rejects with a SampleError
+ * @throws ProgramError if the folder is unreadable, has no images, or has splits such as `train` and `test` in place
+ * of classes; `getItem` rejects with a SampleError
  * @example
  * const data = () => imageFolder('/data/train', { transforms: [transforms.randomResizedCrop(224)] });
  */
@@ -83,7 +87,7 @@ export function imageFolder(folder: string | URL, options: ImageFolderOptions = 
       throw asUnavailable(file, error) ?? new SampleError(file, `sample ${index}`, error);
     }
   };
-  return { numSamples, getItem, classes, pathOf: (index) => pathAt(listing, index) };
+  return { numSamples, getItem, classes, ignored: listing.ignored, pathOf: (index) => pathAt(listing, index) };
 }
 
 /** The dataset's fingerprint includes the sizes of only this many files, since `stat` is slow on network storage. */
@@ -115,6 +119,7 @@ function scan(root: string, given: readonly string[] | undefined): { classes: re
   };
   const found = readOnce('subdirectories', () => subdirectories(root));
   const classes = given ?? scope.classes ?? found;
+  if (!found.some((name) => (given ?? scope.classes)?.includes(name))) refuseSplitsAsClasses(root, found);
   const unknown = [...new Set(found).difference(new Set(classes))];
   if (given === undefined && unknown.length > 0)
     throw invalid(`has classes that the training data lacks: ${names(unknown)}; remove them or set classes`);

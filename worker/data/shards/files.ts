@@ -4,6 +4,7 @@ import { fileURLToPath } from 'node:url';
 import { redactUrls } from '@hayate/crds/redact.ts';
 import { asUnavailable } from '../../errors/data-unavailable.ts';
 import { adviceOnPath, ProgramError, textOf } from '../../errors/program-error.ts';
+import { formatInteger, quoted } from '../../format.ts';
 import { datasetResolver, openDatasetFile } from '../../io/hub/dataset.ts';
 import { pinRevision } from '../../io/hub/revisions.ts';
 import { confine } from '../../io/local-files.ts';
@@ -11,7 +12,9 @@ import { HttpFile } from '../../io/storage/http-file.ts';
 import { isS3 } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import { rangesOf } from '../../io/storage/readable-file.ts';
-import { dataScope, sharedAcrossThreads } from '../scope.ts';
+import { refuseMixedFiles } from '../named-splits.ts';
+import { nameOf } from '../opened-inputs.ts';
+import { addSummary, dataScope, sharedAcrossThreads } from '../scope.ts';
 import { S3File } from './s3-file.ts';
 
 /** Paths, globs, directories or HTTP(S), S3 and `hf://` URLs, with optional ranges like `train-{000..127}.tar`. */
@@ -82,7 +85,10 @@ export function openFile(file: string | URL, { headers }: FileOptions = {}, fold
   return { name, size, stream, version };
 }
 
-/** @param extensions if a path is a directory, only the files that match this pattern are opened */
+/**
+ * @param extensions if a path is a directory, only the files that match this pattern are opened
+ * @throws ProgramError if a directory or a glob has files of several splits, such as `train` and `test`
+ */
 export async function openFiles(files: DataFiles, extensions: RegExp, options: FileOptions): Promise<DataFile[]> {
   const patterns = [files].flat().map(locationOf);
   if (patterns.length === 0) throw new ProgramError('badOption', 'the list of data files is empty');
@@ -90,8 +96,13 @@ export async function openFiles(files: DataFiles, extensions: RegExp, options: F
     const { host, warn } = dataScope();
     const onHub = datasetResolver(host.env, pinRevision, warn);
     const expand = async (pattern: string): Promise<Match[]> => {
-      if (/^hf:/i.test(pattern)) return (await onHub(pattern)).map((file) => ({ file }));
-      return isRemote(pattern) ? [{ file: pattern }] : matches(pattern, extensions);
+      if (!/^hf:/i.test(pattern)) return isRemote(pattern) ? [{ file: pattern }] : matches(pattern, extensions);
+      const found = await onHub(pattern);
+      const root = folderOfGlob(pattern);
+      const pathOf = (location: string) => location.replace(hubRepository, '');
+      const below = found.map((file) => path.relative(pathOf(root), pathOf(file)));
+      refuseMixedFiles(pattern, root, below);
+      return found.map((file) => ({ file }));
     };
     return (await Array.fromAsync(patterns.flatMap(expandRanges), expand)).flat();
   });
@@ -138,12 +149,19 @@ function expandRanges(pattern: string): string[] {
   return numbers.flatMap((number) => suffixes.map((suffix) => `${before}${number}${suffix}`));
 }
 
+const folderOfGlob = (pattern: string) => path.dirname(pattern.replace(/[*?[{].*/s, '*'));
+
+/** Matches the part of an `hf://` location that precedes the file's path. */
+const hubRepository = /^hf:\/\/datasets\/[^/]+\/[^/@]+(@(refs\/\w+\/\w+|[^/]+))?\/?/;
+
 function matches(pattern: string, extensions: RegExp): Match[] {
   const stats = statSync(pattern, { throwIfNoEntry: false });
   if (stats === undefined ? !/[*?[{]/.test(pattern) : !stats.isDirectory()) return [{ file: pattern }];
   const found = stats === undefined ? globSync(pattern) : filesBelow(pattern, extensions);
-  const folder = stats === undefined ? path.dirname(pattern.replace(/[*?[{].*/s, '*')) : pattern;
-  if (found.length > 0) return found.sort().map((file) => ({ file, folder }));
+  const folder = stats === undefined ? folderOfGlob(pattern) : pattern;
+  const below = found.sort().map((file) => path.relative(folder, file));
+  refuseMixedFiles(pattern, folder, below);
+  if (found.length > 0) return found.map((file) => ({ file, folder }));
   const problem = `no data files match ${path.resolve(pattern)}`;
   try {
     statSync(folder);
@@ -154,14 +172,31 @@ function matches(pattern: string, extensions: RegExp): Match[] {
   throw new ProgramError('readFailed', problem);
 }
 
+/** The files that describe a dataset instead of holding its rows. `load_dataset` ignores them too. */
+const descriptionFiles = ['config.json', 'dataset_info.json', 'dataset_infos.json', 'dataset_dict.json'];
+
 function filesBelow(directory: string, extensions: RegExp): string[] {
   const all = globSync('**', { cwd: directory, withFileTypes: true })
     .filter((entry) => !entry.isDirectory())
     .map(({ parentPath, name }) => path.join(parentPath, name));
-  const ignored = all.filter((name) => !extensions.test(name));
+  if (all.some((name) => name.endsWith('.arrow')) && all.some((name) => nameOf(name) === 'state.json')) {
+    const problem = `${directory} was written by save_to_disk, whose Arrow files Hayate cannot read`;
+    throw new ProgramError('badData', `${problem}; write each split with to_parquet instead`);
+  }
+  const isData = (name: string) => extensions.test(name) && !descriptionFiles.includes(nameOf(name));
+  const ignored = all.filter((name) => !isData(name)).sort();
   if (ignored.length > 0)
-    dataScope().warn(`${directory}: ignored ${ignored.length} files of other formats, such as ${ignored[0]}`);
-  return all.filter((name) => extensions.test(name));
+    addSummary(`${nameOf(directory)}: ignored ${ignored.length} of its ${all.length} files: ${listOfFiles(ignored)}`);
+  return all.filter(isData);
+}
+
+const maxListedFiles = 5;
+
+/** Lists files for a summary. Leaves out their folders and hosts, because a summary is published with the model. */
+export function listOfFiles(locations: readonly string[]): string {
+  const listed = locations.slice(0, maxListedFiles).map((location) => quoted(nameOf(location).slice(0, 64)));
+  const others = locations.length - listed.length;
+  return listed.join(', ') + (others > 0 ? ` and ${formatInteger(others)} more` : '');
 }
 
 /** Throws if the file does not have the whole range. */

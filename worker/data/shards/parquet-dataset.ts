@@ -1,8 +1,9 @@
 import type { IndexedDataset } from '../../program/define.ts';
+import { SampleError } from '../sample-error.ts';
 import { rejectUnknownOptions } from '../samples.ts';
-import { sharedAcrossThreads } from '../scope.ts';
+import { dataScope, sharedAcrossThreads } from '../scope.ts';
 import { type DataFiles, emptyDataset, type FileOptions, mapFiles, openFiles } from './files.ts';
-import { checkMap, type MapFunction, ShardedDataset } from './sharded-dataset.ts';
+import { checkMap, type MapFunction, ShardedDataset, warnOfBrokenShards } from './sharded-dataset.ts';
 
 export interface ParquetDatasetOptions<Row> extends FileOptions {
   /** Converts a row, keyed by column name. Binary values are Uint8Arrays. int64 is a number, or a bigint above 2^53. */
@@ -32,9 +33,14 @@ export async function parquetDataset<Row = Record<string, unknown>>(
   rejectUnknownOptions('parquetDataset', options, ['map', 'columns', 'headers']);
   const files = await openFiles(dataFiles, /\.parquet$/, options);
   const { readFooter, rowGroups } = await import('./row-groups.ts');
+  const skipFile = (error: unknown): undefined => {
+    if (!(error instanceof SampleError)) throw error;
+    dataScope().skip(error);
+  };
   const footers = await sharedAcrossThreads(JSON.stringify(['parquetDataset', dataFiles, options.columns]), () =>
-    mapFiles(files, (file) => readFooter(file, options.columns)),
+    mapFiles(files, (file) => readFooter(file, options.columns).catch(skipFile)),
   );
+  warnOfBrokenShards(files.filter((_, at) => footers[at] === undefined).map(({ name }) => name));
   const blocks = files.flatMap((file, at) => [...rowGroups(file, footers[at])]);
   if (blocks.length === 0) throw emptyDataset(files);
   return new ShardedDataset(blocks, options.map);

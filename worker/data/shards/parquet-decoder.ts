@@ -10,6 +10,8 @@ export interface Footer {
   /** The requested columns. The file may lack some of them. */
   columns: string[];
   allColumns: string[];
+  /** The names of the classes of each column that `datasets` has written as a `ClassLabel`. */
+  classNames: Map<string, string[]>;
   metadata: FileMetaData;
 }
 

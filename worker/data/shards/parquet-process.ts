@@ -23,12 +23,22 @@ function decodeFooter({ bytes, sizeBytes, selected }: FooterTask): Footer {
   const metadata = parquetMetadata(new Uint8Array(bytes).buffer);
   const allColumns = parquetSchema(metadata).children.map(({ element }) => element.name);
   const columns = new Set(selected ?? allColumns);
+  const classNames = classNamesOf(metadata.key_value_metadata?.find(({ key }) => key === 'huggingface')?.value);
   delete metadata.key_value_metadata;
   for (const group of metadata.row_groups) {
     group.columns = group.columns.filter(({ meta_data }) => columns.has(meta_data?.path_in_schema[0] ?? ''));
     for (const { meta_data } of group.columns) delete meta_data?.statistics;
   }
-  return { sizeBytes, columns: [...columns], allColumns, metadata };
+  return { sizeBytes, columns: [...columns], allColumns, classNames, metadata };
+}
+
+/** Reads the metadata of `datasets`, such as `{"info": {"features": {"label": {"names": ["neg", "pos"]}}}}`. */
+function classNamesOf(json = '{}'): Footer['classNames'] {
+  const features: Record<string, { names?: unknown } | null> = JSON.parse(json)?.info?.features ?? {};
+  const classNames: Footer['classNames'] = new Map();
+  for (const [column, feature] of Object.entries(features))
+    if (Array.isArray(feature?.names)) classNames.set(column, feature.names.map(String));
+  return classNames;
 }
 
 async function decodeRows({ sizeBytes, metadata, columns, ranges }: RowGroupTask): Promise<unknown[]> {

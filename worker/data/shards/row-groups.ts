@@ -1,7 +1,6 @@
 import type { RowGroup } from 'hyparquet';
 import { ProgramError } from '../../errors/program-error.ts';
 import { SampleError } from '../sample-error.ts';
-import { dataScope } from '../scope.ts';
 import type { Block, LoadedBlock } from './block-reader.ts';
 import { type DataFile, readRange } from './files.ts';
 import { type DecodeLimits, decodeParquet, type Footer, type RowGroupTask } from './parquet-decoder.ts';
@@ -12,8 +11,8 @@ const maxFooterBytes = 32 * MiB;
 /** The estimated memory of one decoded value. It can far exceed the value's size in the compact Parquet encoding. */
 const bytesPerValue = 32;
 
-/** Reads the metadata of a Parquet file. Returns undefined if the file is corrupt and may be skipped. */
-export async function readFooter(file: DataFile, selected?: readonly string[]): Promise<Footer | undefined> {
+/** Reads the metadata of a Parquet file. Throws SampleError if the file is corrupt. */
+export async function readFooter(file: DataFile, selected?: readonly string[]): Promise<Footer> {
   const sizeBytes = await file.size();
   try {
     const bytes = await footerBytes(file, sizeBytes);
@@ -34,8 +33,7 @@ export async function readFooter(file: DataFile, selected?: readonly string[]): 
     return footer;
   } catch (error) {
     if (error instanceof ProgramError) throw error;
-    dataScope().skip(new SampleError(file.name, `footer before byte ${sizeBytes}`, error));
-    return undefined;
+    throw new SampleError(file.name, `footer before byte ${sizeBytes}`, error);
   }
 }
 

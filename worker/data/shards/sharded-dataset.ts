@@ -4,8 +4,10 @@ import type { Batch, IndexedDataset } from '../../program/define.ts';
 import { nameOf, registerInput } from '../opened-inputs.ts';
 import { SampleError } from '../sample-error.ts';
 import type { BatchIndices, SampleSource } from '../samples.ts';
+import { addSummary } from '../scope.ts';
 import type { DataShard } from '../source.ts';
 import { type Block, BlockReader, type RawSample } from './block-reader.ts';
+import { listOfFiles } from './files.ts';
 import { BlockLayout, type SampleAddress, trainingOrder, validationOrder } from './order.ts';
 
 /**
@@ -17,6 +19,14 @@ export type MapFunction<T> = (sample: T, random: () => number) => Batch | Promis
 export function checkMap(caller: string, options: { map?: unknown } | undefined): void {
   if (typeof options?.map !== 'function')
     throw new ProgramError('badOption', `${caller} needs the option map: (sample) => ({ x, y })`);
+}
+
+/** Warns that shards were skipped in whole or in part. Each counts as only one sample, whatever it has lost. */
+export function warnOfBrokenShards(names: readonly string[]): void {
+  if (names.length === 0) return;
+  const message = `broken shards: ${listOfFiles(names)}`;
+  const problem = 'each counts as one skipped sample, but the rest of the shard is lost';
+  addSummary(message, `${message}; ${problem}; replace these files`);
 }
 
 export interface ShardedBatch {

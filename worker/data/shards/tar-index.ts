@@ -25,6 +25,11 @@ const maxBlockBytes = 4 << 20;
 const minBlocksPerShard = 16;
 const maxSampleBytes = 256 << 20;
 
+const brokenReason = 'the shard is truncated or corrupt';
+
+/** Whether the end of a shard is unreadable. */
+export const isBroken = ({ corrupt }: ShardIndex) => corrupt.some(({ reason }) => reason.startsWith(brokenReason));
+
 const baseName = ({ name }: DataFile) => name.slice(name.lastIndexOf('/') + 1);
 
 /** Reads the shards' index from `location`. If the file does not exist, scans the shards and saves the index there. */
@@ -113,7 +118,7 @@ async function scan(file: DataFile): Promise<ShardIndex> {
     }
   } catch (error) {
     if (error instanceof ProgramError) throw error;
-    const reason = `the shard is truncated or corrupt, and its last ${sizeBytes - scanned} bytes are unreadable`;
+    const reason = `${brokenReason}, and its last ${sizeBytes - scanned} bytes are unreadable`;
     index.corrupt.push({ position: `byte ${scanned}`, reason: `${reason}: ${textOf(error)}` });
   }
   return index;

@@ -6,7 +6,7 @@ import { rejectUnknownOptions } from '../samples.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
 import type { Block, LoadedBlock } from './block-reader.ts';
 import { type DataFile, type DataFiles, emptyDataset, type FileOptions, openFiles, readRange } from './files.ts';
-import { checkMap, type MapFunction, ShardedDataset } from './sharded-dataset.ts';
+import { checkMap, type MapFunction, ShardedDataset, warnOfBrokenShards } from './sharded-dataset.ts';
 import { type TarSample, tarSamples } from './tar.ts';
 import type { ShardIndex } from './tar-index.ts';
 
@@ -59,7 +59,7 @@ export async function webDataset<Sample = WebDatasetSample>(
   rejectUnknownOptions('webDataset', options, ['map', 'index', 'headers']);
   const { skip, warn } = dataScope();
   const files = await openFiles(shards, /\.tar$/, options);
-  const { loadIndex } = await import('./tar-index.ts');
+  const { isBroken, loadIndex } = await import('./tar-index.ts');
   const key = JSON.stringify(['webDataset', shards]);
   const index = await sharedAcrossThreads(key, () => loadIndex(files, options.index, options));
   const blocks = files.flatMap((file, at) => {
@@ -67,6 +67,7 @@ export async function webDataset<Sample = WebDatasetSample>(
     for (const { position, reason } of shard.corrupt) skip(new SampleError(file.name, position, reason));
     return [...blocksOf(file, shard)];
   });
+  warnOfBrokenShards(index.filter(isBroken).map(({ name }) => name));
   const partial = index.filter(({ ignored }) => ignored.count > 0);
   if (partial[0] !== undefined) {
     const total = partial.reduce((sum, { ignored }) => sum + ignored.count, 0);

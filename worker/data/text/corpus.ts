@@ -20,14 +20,16 @@ import { throttled } from '../../io/progress.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { splitHashBits } from '../content-split.ts';
 import { SampleError, type SkippedSample } from '../sample-error.ts';
-import { type DataScope, dataScope, withScope } from '../scope.ts';
+import { type DataScope, dataScope } from '../scope.ts';
 import { type DataFile, emptyDataset, isRemote, mapFiles } from '../shards/files.ts';
 import {
   Cells,
   columnsOf,
   detectFormat,
   exampleOf,
+  labelColumnOf,
   labelOf,
+  normalizedLabel,
   optionalColumns,
   type RowFormat,
   type TextFormat,
@@ -57,6 +59,8 @@ interface Description {
   checksum: number;
   /** The distinct class labels of a classification corpus. Each row's last token holds an index into this list. */
   labels: string[];
+  /** The classes that the files name in their metadata, also those without a row. */
+  classNames: string[];
   skipped: SkippedSample[];
 }
 
@@ -80,7 +84,7 @@ export interface CorpusRequest {
 }
 
 /** Increase this number whenever a change may turn the same rows and settings into other tokens, labels or hashes. */
-export const encodingVersion = 7;
+export const encodingVersion = 8;
 
 /** Datasets below this size are not cached, because tokenizing them takes less time than starting a thread. */
 const minCachedBytes = 256 << 10;
@@ -376,16 +380,18 @@ async function tokenize(
 
   let batchBytes = 0;
   let rowsLeft = columns.maxRows ?? Infinity;
-  const rowOptions = { columns: columnsOf(columns), sampleBy: columns.sampleBy ?? 'line', skip: skipLater };
+  const { sampleBy = 'line' } = columns;
+  const rowOptions = { columns: columnsOf(columns), sampleBy, labelColumn: labelColumnOf(columns), skip: skipLater };
+  const classNames = new Set<string>();
   const mapped = Object.entries(columns.columns ?? {}).filter((each): each is [string, string] => Boolean(each[1]));
   const unseen = new Set(mapped);
   let firstRow: Row | undefined;
-  // The Parquet reader reports corrupt rows to `dataScope().skip`, so route those reports to `skipLater` as well.
-  await withScope({ ...scope, skip: skipLater }, async () => {
+  const readFiles = async () => {
     for (const file of files) {
       let isFirst = true;
       for await (const row of readRows(file, rowOptions)) {
         firstRow ??= row;
+        if (isFirst) for (const name of allowedClassNames(row, columns)) classNames.add(name);
         // Each column that the user named must be in the first row of each file. The exception is an optional column
         // such as `system`, which may first appear in a later row.
         for (const column of mapped) {
@@ -412,7 +418,8 @@ async function tokenize(
         if (--rowsLeft === 0) return;
       }
     }
-  });
+  };
+  await readFiles();
   await flush(0);
   unreadable.forEach(skip);
   if (format === undefined) throw emptyDataset(files);
@@ -425,8 +432,17 @@ async function tokenize(
     unused: [...unused],
     checksum,
     labels: [...labels.keys()],
+    classNames: [...classNames],
     skipped,
   };
+}
+
+/** Returns the classes that a row's file names. Throws ProgramError if the user has listed other classes. */
+function allowedClassNames({ file, classNames = [] }: Row, { labels }: RowFormat): string[] {
+  const names = classNames.map(normalizedLabel);
+  if (names.every((name) => labels?.allowed?.includes(name) !== false)) return names;
+  const problem = `${file} names its classes ${textOf(names)}, but classes has other names`;
+  throw new ProgramError('badData', `${problem}; remove classes, or list these names in it`);
 }
 
 const mayBeChat = (format: TextFormat) => format === 'prompt-completion' || format === 'preference';
@@ -436,7 +452,6 @@ async function findChat(files: readonly DataFile[], columns: RowFormat): Promise
   // Ignore corrupt rows here. They are reported later, when they are tokenized.
   const options = { columns: columnsOf(columns), sampleBy: 'line', skip: () => {} } as const;
   let rowsLeft = columns.maxRows ?? Infinity;
-  return await withScope({ ...dataScope(), skip: options.skip }, async () => {
     for (const file of files) {
       let format: TextFormat | undefined;
       for await (const { value } of readRows(file, options)) {
@@ -454,7 +469,6 @@ async function findChat(files: readonly DataFile[], columns: RowFormat): Promise
       }
     }
     return false;
-  });
 }
 
 /** Returns the high and the low half of the row's entries in `rowHashes`, `splitHashes` and `promptHashes`. */

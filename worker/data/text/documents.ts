@@ -70,6 +70,9 @@ export function columnsOf({ format, column, promptColumn, labels, columns = {} }
   return [...new Set(needed.flatMap((name) => (name in columns ? (columns[name] ?? []) : name)))];
 }
 
+/** The name that the column of the classes has in the file. */
+export const labelColumnOf = ({ labels, columns }: RowFormat) => labels && (columns?.[labels.column] ?? labels.column);
+
 /** Gives access to a row's cells by the names in {@link standardColumns}, and records which columns were read. */
 export class Cells {
   readonly #row: Readonly<Record<string, unknown>>;
@@ -249,7 +252,8 @@ export const normalizedLabel = (label: string) => label.trim().replace(/^(-?\d+)
 /** Returns the normalized class label of a row. Throws if the label is missing or is not in `allowed`. */
 export function labelOf(cells: Cells, { column, allowed }: NonNullable<RowFormat['labels']>): string {
   const value = cells.get(column) ?? '';
-  const label = typeof value === 'object' ? '' : normalizedLabel(`${value as string | number}`);
+  if (Array.isArray(value)) throw cells.error(column, 'is a list, but a row can have only one class');
+  const label = typeof value === 'object' || Number.isNaN(value) ? '' : normalizedLabel(`${value as string | number}`);
   if (label === '') throw cells.error(column, 'has no class');
   if (allowed?.includes(label) === false)
     throw new Error(`column ${column} is ${textOf(value)}, and not ${textOf(allowed)}`);

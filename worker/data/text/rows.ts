@@ -1,6 +1,7 @@
+import { isUtf8 } from 'node:buffer';
 import { pipeline } from 'node:stream';
 import { createGunzip } from 'node:zlib';
-import type { Info } from 'csv-parse';
+import type { CsvError, InfoRecord } from 'csv-parse';
 import type { SchemaTree } from 'hyparquet';
 import { ProgramError } from '../../errors/program-error.ts';
 import { maxSampleValues, SampleError } from '../sample-error.ts';
@@ -19,11 +20,15 @@ export interface Row {
   value: unknown;
   /** The row's size in the file. It is 0 for Parquet, where the size limit applies to whole row groups. */
   bytes: number;
+  /** The classes of `labelColumn`, if the file names them. The row's label is then a name instead of a number. */
+  classNames?: readonly string[] | undefined;
 }
 
 export interface RowOptions {
   columns: readonly string[];
   sampleBy: 'line' | 'document';
+  labelColumn?: string | undefined;
+  /** Called for a corrupt row, and only if no other row is lost with it. */
   skip: (error: SampleError) => void;
 }
 
@@ -31,12 +36,21 @@ type Chunks = AsyncIterable<Uint8Array>;
 
 /** A row before parsing. `bytes` is undefined if the row is too large. */
 interface RawRow {
-  line: number;
+  position: string;
   bytes: Uint8Array | undefined;
+  /** Whether the row's bounds are certain only if it is valid JSON. Otherwise it may have swallowed other rows. */
+  mustParse?: boolean;
 }
 
 const utf8 = new TextDecoder('utf-8', { fatal: true });
 
+/** The error for damage that would cost more than one row. `maxSkippedSamples` does not apply to it. */
+function unskippable(file: string, position: string, cause: unknown): ProgramError {
+  const advice = 'repair the file there; this cannot be skipped, because other rows would be lost too';
+  return new ProgramError('badData', `${new SampleError(file, position, cause).message}; ${advice}`, { cause });
+}
+
+/** @throws ProgramError if the file is damaged so that its rows cannot be told apart */
 export async function* readRows(file: DataFile, options: RowOptions): AsyncGenerator<Row> {
   const { name } = file;
   const [extension, format, gzip, parquet] = textExtensions.exec(name) ?? [];
@@ -46,48 +60,65 @@ export async function* readRows(file: DataFile, options: RowOptions): AsyncGener
       `the format of ${name} is unknown; name it .txt, .jsonl, .json, .csv or .parquet`,
     );
   if (parquet !== undefined) return yield* parquetRows(file, options);
-  const chunks = gzip === undefined ? file.stream() : pipeline(file.stream(), createGunzip(), () => {});
-  let nextLine = 1;
+  const chunks = withoutBom(name, gzip === undefined ? file.stream() : pipeline(file.stream(), createGunzip(), () => {}));
+  let rows: AsyncIterable<Row>;
+  if (format === 'csv') rows = csvRows(name, chunks, options);
+  else if (format === 'txt') rows = parsed(name, lines(chunks, options.sampleBy === 'line'), String, options);
+  else rows = parsed(name, jsonRows(name, chunks, format === 'json'), jsonRowOf, options);
+  let position = 'at its start';
   try {
-    if (format === 'csv') {
-      let offset = 0;
-      for await (const { record, info } of await csvRecords(chunks)) {
-        nextLine = info.lines + 1;
-        yield { file: name, position: `line ${info.lines}`, value: record, bytes: info.bytes - offset };
-        offset = info.bytes;
-      }
-      return;
-    }
-    const rows = format === 'txt' ? lines(chunks, options.sampleBy === 'line') : jsonRows(chunks);
-    for await (const { line, bytes } of rows) {
-      nextLine = line + 1;
-      const position = `line ${line}`;
-      try {
-        if (bytes === undefined) throw new Error(`the document exceeds ${maxRowBytes >> 20} MiB`);
-        const text = utf8.decode(bytes).replace(/\r$/, '');
-        if (text.trim() === '') continue;
-        const value = format === 'txt' ? text : fromJson(text, maxSampleValues);
-        // `fromJson` returns a Map to preserve key order. Column order does not matter, so use a plain object.
-        yield {
-          file: name,
-          position,
-          value: value instanceof Map ? Object.fromEntries(value) : value,
-          bytes: bytes.length,
-        };
-      } catch (error) {
-        options.skip(new SampleError(name, position, error));
-      }
+    for await (const row of rows) {
+      position = `after ${row.position}`;
+      yield row;
     }
   } catch (error) {
-    if (error instanceof ProgramError) throw error;
-    options.skip(new SampleError(name, `from line ${nextLine}`, error));
+    throw error instanceof ProgramError ? error : unskippable(name, position, error);
   }
 }
 
-async function* parquetRows(file: DataFile, { columns, skip }: RowOptions): AsyncGenerator<Row> {
+/** Removes UTF-8's byte order mark. Refuses that of UTF-16, whose other lines would pass for UTF-8 with NUL bytes. */
+async function* withoutBom(file: string, chunks: Chunks): Chunks {
+  let isFirst = true;
+  for await (const chunk of chunks) {
+    const start = isFirst ? Buffer.from(chunk.subarray(0, 3)).toString('hex') : '';
+    if (/^(fffe|feff)/.test(start)) throw new ProgramError('badData', `${file} is in UTF-16; save it as UTF-8`);
+    yield start === 'efbbbf' ? chunk.subarray(3) : chunk;
+    isFirst = false;
+  }
+}
+
+async function* parsed(
+  file: string,
+  rows: AsyncIterable<RawRow>,
+  parse: (text: string) => unknown,
+  { skip }: RowOptions,
+): AsyncGenerator<Row> {
+  for await (const { position, bytes, mustParse } of rows) {
+    try {
+      if (bytes === undefined) throw new Error(`the document exceeds ${maxRowBytes >> 20} MiB`);
+      const text = utf8.decode(bytes).replace(/\r$/, '');
+      if (mustParse || text.trim() !== '') yield { file, position, value: parse(text), bytes: bytes.length };
+    } catch (error) {
+      if (mustParse) throw unskippable(file, position, error);
+      skip(new SampleError(file, position, error));
+    }
+  }
+}
+
+function jsonRowOf(text: string): unknown {
+  const value = fromJson(text, maxSampleValues);
+  // `fromJson` returns a Map to preserve key order. Column order does not matter, so use a plain object.
+  return value instanceof Map ? Object.fromEntries(value) : value;
+}
+
+async function* parquetRows(file: DataFile, { columns, labelColumn = '', skip }: RowOptions): AsyncGenerator<Row> {
   const { readFooter, rowGroups } = await import('../shards/row-groups.ts');
-  const footer = await readFooter(file);
-  if (footer === undefined) return;
+  const footer = await readFooter(file).catch((error: unknown) => {
+    throw error instanceof SampleError ? unskippable(file.name, error.position, error.cause) : error;
+  });
+  const listed = footer.classNames.get(labelColumn);
+  // `ClassLabel(num_classes=2)` names its classes 0 and 1, which says nothing about them.
+  const classNames = listed?.every((name, at) => name === String(at)) ? undefined : listed;
   const present = footer.allColumns;
   const schema = (await import('hyparquet')).parquetSchema(footer.metadata);
   const selected = columns.filter((column) => present.includes(column));
@@ -105,10 +136,18 @@ async function* parquetRows(file: DataFile, { columns, skip }: RowOptions): Asyn
           name,
           asJson(cell, childOf(schema, name)),
         ]);
-        yield { file: row.file, position: row.position, value: { ...unread, ...Object.fromEntries(cells) }, bytes: 0 };
+        const value = { ...unread, ...Object.fromEntries(cells) };
+        if (classNames !== undefined) value[labelColumn] = nameOfClass(value[labelColumn], classNames);
+        yield { file: row.file, position: row.position, value, bytes: 0, classNames };
       }
     }
   }
+}
+
+/** Returns the name of a `ClassLabel`. -1 marks a row without a label. Other numbers without a name give null. */
+function nameOfClass(label: unknown, names: readonly string[]): unknown {
+  if (typeof label !== 'number') return label;
+  return label === -1 && !names.includes('-1') ? label : (names[label] ?? null);
 }
 
 const childOf = (type: SchemaTree | undefined, name: string) =>
@@ -124,29 +163,77 @@ function asJson(value: unknown, type: SchemaTree | undefined): unknown {
   return Object.fromEntries(present.map(([name, field]) => [name, asJson(field, childOf(type, name))]));
 }
 
-/** Parses CSV with a header line. `info.lines` is the line number where a record ends. */
-async function csvRecords(chunks: Chunks): Promise<AsyncIterable<{ record: unknown; info: Info }>> {
+interface CsvRecord {
+  /** One character per byte, so that invalid UTF-8 spoils only its own row. */
+  cells: string[];
+  firstLine: number;
+  lineBreaks: number;
+  endByte: number;
+}
+
+const decodeCell = (cell: string) => {
+  const bytes = Buffer.from(cell, 'latin1');
+  if (!isUtf8(bytes)) throw new Error('the row is not valid utf-8');
+  return bytes.toString();
+};
+
+async function* csvRows(file: string, chunks: Chunks, { skip }: RowOptions): AsyncGenerator<Row> {
+  let header: string[] | undefined;
+  let startByte = 0;
+  for await (const { cells, firstLine, lineBreaks, endByte } of csvRecords(file, chunks)) {
+    const position = `line ${firstLine}`;
+    const bytes = endByte - startByte;
+    startByte = endByte;
+    try {
+      if (header === undefined) header = columnNames(cells.map(decodeCell));
+      else if (cells.length !== header.length)
+        throw new Error(`the row has ${cells.length} cells, but the header has ${header.length}`);
+      else yield { file, position, value: Object.fromEntries(header.map((name, at) => [name, decodeCell(cells[at]!)])), bytes };
+    } catch (error) {
+      // Stray quotes can join several rows into one record, which then has line breaks and the wrong number of cells.
+      const mayBeSeveralRows = lineBreaks > 0 && cells.length !== header?.length;
+      if (header === undefined || mayBeSeveralRows) throw unskippable(file, position, error);
+      skip(new SampleError(file, position, error));
+    }
+  }
+}
+
+async function* csvRecords(file: string, chunks: Chunks): AsyncGenerator<CsvRecord> {
   const { parse } = await import('csv-parse');
-  async function* decoded() {
-    const decoder = new TextDecoder('utf-8', { fatal: true });
+  async function* limited() {
     let lineBytes = 0;
     for await (const chunk of chunks) {
       // Limit the line length here, because the parser's own limit does not count empty fields.
       lineBytes = chunk.includes(0x0a) ? 0 : lineBytes + chunk.length;
       if (lineBytes > maxRowBytes) throw new Error(`the document exceeds ${maxRowBytes >> 20} MiB`);
-      yield decoder.decode(chunk, { stream: true });
+      yield chunk;
     }
-    yield decoder.decode();
   }
+  // Count the lines here, because the parser counts a CRLF within quotes twice.
+  let recordLines = 0;
+  const located = (cells: string[], { empty_lines, bytes }: InfoRecord): CsvRecord => {
+    const firstLine = recordLines + empty_lines + 1;
+    const lineBreaks = cells.reduce((sum, cell) => sum + (cell.match(/\r\n?|\n/g)?.length ?? 0), 0);
+    recordLines += lineBreaks + 1;
+    return { cells, firstLine, lineBreaks, endByte: bytes };
+  };
   const parser = parse({
-    columns: columnNames,
-    info: true,
+    encoding: 'latin1',
+    on_record: located as never,
+    relax_column_count: true,
     skip_empty_lines: true,
     max_record_size: maxRowBytes,
     // By default the parser accepts only the first kind of line ending that it sees, but files may mix several kinds.
     record_delimiter: ['\r\n', '\n', '\r'],
   });
-  return pipeline(decoded(), parser, () => {});
+  try {
+    yield* pipeline(limited(), parser, () => {});
+  } catch (error) {
+    if (error instanceof ProgramError) throw error;
+    const isQuote = /QUOTE/.test((error as CsvError).code);
+    const cause = isQuote ? 'a quote is misplaced or not closed; put its cell in quotes, and write "" for "' : error;
+    throw unskippable(file, `line ${recordLines + parser.info.empty_lines + 1}`, cause);
+  }
 }
 
 /** Throws if a column name repeats, because the parser would keep only the last such column. Empty names may repeat. */
@@ -186,15 +273,18 @@ async function* lines(chunks: Chunks, byLine: boolean): AsyncGenerator<RawRow> {
       const newline = byLine ? chunk.indexOf(0x0a, start) : -1;
       buffer.add(chunk.subarray(start, newline < 0 ? undefined : newline));
       if (newline < 0) break;
-      yield { line: line++, bytes: buffer.take() };
+      yield { position: `line ${line++}`, bytes: buffer.take() };
       start = newline + 1;
     }
   }
-  if (buffer.length > 0) yield { line, bytes: buffer.take() };
+  if (buffer.length > 0) yield { position: `line ${line}`, bytes: buffer.take() };
 }
 
-/** Reads a JSON array if the file starts with `[`, and JSON Lines otherwise. Both are commonly named `.json`. */
-async function* jsonRows(chunks: Chunks): AsyncGenerator<RawRow> {
+/**
+ * Reads a JSON array if the file starts with `[`, and JSON Lines otherwise.
+ * @param mayBeArray whether the file is named `.json`, which is common for both
+ */
+async function* jsonRows(file: string, chunks: Chunks, mayBeArray: boolean): AsyncGenerator<RawRow> {
   const iterator = chunks[Symbol.asyncIterator]();
   const first = await iterator.next();
   if (first.done === true) return;
@@ -204,14 +294,23 @@ async function* jsonRows(chunks: Chunks): AsyncGenerator<RawRow> {
     yield* { [Symbol.asyncIterator]: () => iterator };
   }
   try {
-    yield* /^\s*\[/.test(Buffer.from(head.subarray(0, 4096)).toString()) ? elements(all()) : lines(all(), true);
+    if (/^\s*\[/.test(Buffer.from(head.subarray(0, 4096)).toString())) return yield* elements(file, all());
+    let isKnown = !mayBeArray;
+    for await (const row of lines(all(), true)) {
+      const text = isKnown ? '' : Buffer.from(row.bytes ?? '?').toString().trim();
+      // Until a line has been a whole row, the file may be a damaged array, or one object that wraps all rows.
+      if (text !== '' && !/^(\{.*\}|".*")$/s.test(text))
+        throw unskippable(file, row.position, 'it is neither a JSON array of rows nor JSON Lines');
+      yield { ...row, mustParse: text !== '' };
+      isKnown ||= text !== '';
+    }
   } finally {
     await iterator.return?.();
   }
 }
 
 /** Splits a JSON array into elements without parsing the whole file, which may be larger than memory. */
-async function* elements(chunks: Chunks): AsyncGenerator<RawRow> {
+async function* elements(file: string, chunks: Chunks): AsyncGenerator<RawRow> {
   const buffer = new RowBuffer();
   let depth = 0;
   let line = 1;
@@ -219,6 +318,10 @@ async function* elements(chunks: Chunks): AsyncGenerator<RawRow> {
   let isInString = false;
   let isEscaped = false;
   let hasEnded = false;
+  let count = 0;
+  let previousLine = 0;
+  // Rows that share a line need different positions, because skipped rows are counted by their position.
+  const position = () => `line ${firstLine || line}${(firstLine || line) === previousLine ? `, row ${count + 1}` : ''}`;
   for await (const chunk of chunks) {
     let start = 0;
     for (let at = 0; at < chunk.length; at++) {
@@ -228,16 +331,19 @@ async function* elements(chunks: Chunks): AsyncGenerator<RawRow> {
         isInString = isEscaped || character !== '"';
         isEscaped = !isEscaped && character === '\\';
       } else if (character <= ' ') continue;
-      else if (hasEnded) throw new Error('text follows the end of the array');
+      else if (hasEnded) throw unskippable(file, `line ${line}`, 'text follows the end of the array');
       else if (depth === 0) {
         depth = Number(character === '[');
         start = at + 1;
       } else if (depth === 1 && (character === ',' || character === ']')) {
         buffer.add(chunk.subarray(start, at));
-        yield { line: firstLine || line, bytes: buffer.take() };
-        start = at + 1;
-        firstLine = 0;
         hasEnded = character === ']';
+        const isEmptyArray = hasEnded && count === 0 && firstLine === 0;
+        if (!isEmptyArray) yield { position: position(), bytes: buffer.take(), mustParse: true };
+        count++;
+        start = at + 1;
+        previousLine = firstLine;
+        firstLine = 0;
       } else {
         firstLine ||= line;
         if (character === '"') isInString = true;
@@ -247,5 +353,5 @@ async function* elements(chunks: Chunks): AsyncGenerator<RawRow> {
     }
     buffer.add(chunk.subarray(start));
   }
-  if (!hasEnded) throw new Error('the array is not closed');
+  if (!hasEnded) throw unskippable(file, position(), 'the row or the array is not closed');
 }

@@ -2,7 +2,9 @@ import { ProgramError } from '../../errors/program-error.ts';
 import { formatInteger, formatPercent, quoted } from '../../format.ts';
 import type { IndexedDataset } from '../../program/define.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
+import { describeClasses } from '../dataset-info.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
+import { listOfFiles } from '../shards/files.ts';
 import { type Corpus, readTokens } from './corpus.ts';
 import { labelBit } from './encode.ts';
 import {
@@ -21,6 +23,8 @@ import { ignoreIndex, type PackedDataset, packedCount, type SequenceDataset } fr
 export interface SampleOptions {
   /** The name of the dataset in messages, such as `training data`. */
   name: string;
+  /** The files that the summary lists. Default: none. */
+  files?: readonly string[];
   tokenizer: Tokenizer;
   sequenceLength: number;
   padId: number;
@@ -121,8 +125,6 @@ export interface Classes {
   warning?: string | undefined;
 }
 
-const maxListedClasses = 10;
-
 /**
  * Returns one sample per row: BERT's inputs for the text, and the class as the target. As in transformers, a truncated
  * text keeps its trailing special tokens.
@@ -149,11 +151,7 @@ export function classifiedSamples(corpus: Corpus, options: SampleOptions, classe
     counts.positions += Math.min(lengthOf(row), sequenceLength);
   }
   const tokensOf = (row: number) => readTokens(corpus, ends[row - 1] ?? 0, ends[row]!);
-  const listed = classes.names
-    .slice(0, maxListedClasses)
-    .map((name, at) => `${quoted(name.slice(0, 24))} (${formatInteger(sizes[at]!)})`);
-  const note = `${formatInteger(sizes.length)} classes: ${listed.join(', ')}${sizes.length > listed.length ? ', …' : ''}`;
-  const details = { unlabelled, note, warning: classes.warning };
+  const details = { unlabelled, note: describeClasses(classes.names, sizes), warning: classes.warning };
   report(corpus, options, counts, rows.length, () => tokensOf(rows[0]!).subarray(0, -1), details);
   const suffixLength = Math.max(0, tokenizer.encode('').length - 1);
   const getItem = (index: number) => {
@@ -259,6 +257,7 @@ function report(
   const unused = isHeldOut ? [] : corpus.unused.map((each) => quoted(each.slice(0, 48)));
   const parts = [
     `${name}: ${rows} (${corpus.formats.join(', ')})${split}: ${fates.filter(Boolean).join(', ')}`,
+    options.files && !isHeldOut && `read from ${listOfFiles(options.files)}`,
     `${count(numSamples, 'sample')} of ${formatInteger(sequenceLength)} tokens, ${padding} padding`,
     note,
     trainedRows > 0 && `${count(trainedRows, 'row')} also in the training data`,

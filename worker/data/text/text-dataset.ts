@@ -99,7 +99,7 @@ const isLocation = (value: unknown) => typeof value === 'string' || value instan
 export async function openCorpus(
   dataFiles: DataFiles,
   options: Omit<TextDatasetOptions, 'sequenceLength' | 'packing' | 'maxDocuments' | 'padToken' | 'format'> & RowFormat,
-): Promise<{ corpus: Corpus; tokenizer: Tokenizer; name: string }> {
+): Promise<{ corpus: Corpus; tokenizer: Tokenizer; name: string; files: string[] }> {
   const { tokenizer: given, chatTemplate, assistantOnlyLoss = true, eosToken, headers: _, ...columns } = options;
   const files = await openFiles(dataFiles, textExtensions, options);
   const tokenizer = isLocation(given) ? await loadTokenizer(given, optionsFor(given, files, options)) : given;
@@ -116,5 +116,5 @@ export async function openCorpus(
   const corpus = await sharedAcrossThreads(key, () => loadCorpus({ files, tokenizer, settings, columns }));
   registerInput('files', () => [corpus.ends.length, corpus.checksum]);
   const others = files.length > 1 ? ` and ${files.length - 1} more` : '';
-  return { corpus, tokenizer, name: nameOf(files[0]!.name) + others };
+  return { corpus, tokenizer, name: nameOf(files[0]!.name) + others, files: files.map(({ name }) => name) };
 }

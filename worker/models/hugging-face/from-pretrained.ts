@@ -13,7 +13,7 @@ import { type AdapterConfig, parseAdapterConfig } from './adapter-config.ts';
 import { parseAdapterKey, textBackboneOf, vocabularyOf } from './adapter-weights.ts';
 import { buildModel, type ModelBuilder } from './build-model.ts';
 import { type Json, modelError, type ParsedConfig, parseConfig, parseJson } from './config.ts';
-import { imageTransforms } from './image-processor.ts';
+import { exportedProcessor, imageTransforms } from './image-processor.ts';
 import { openModelFiles } from './model-source.ts';
 import { textConfig } from './multimodal.ts';
 import { ineffectiveOverrides, withOverrides } from './overrides.ts';
@@ -66,6 +66,7 @@ export interface PretrainedModel extends ModelBuilder {
 const sentencePieceTag = 0x0a;
 
 const cardFile = 'README.md';
+const processorFile = 'preprocessor_config.json';
 
 /** Caches opened models. A training program's functions run several times, and every run must see the same commit. */
 const opened = new Map<string, Promise<PretrainedModel>>();
@@ -131,8 +132,11 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
   const { tokenizer, changedFiles } = (own && withChatTemplate(config, paths, own, template)) ?? {};
 
   const read = (file: string) => readConfined(paths.get(file) ?? throwMissing(file), maxBytesOf(file));
+  const readProcessor = () => parseJson(name, processorFile, read(processorFile));
   const packFiles = () => {
     const contents = { ...Object.fromEntries(Array.from(paths.keys(), (file) => [file, read(file)])), ...changedFiles };
+    if ('image_size' in config.settings && paths.has(processorFile))
+      contents[processorFile] = exportedProcessor(readProcessor(), Number(config.settings['image_size']));
     return Object.fromEntries(
       Object.entries(contents).map(([file, each]) => [file, gzipSync(each).toString('base64')]),
     );
@@ -158,15 +162,23 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
     get tokenizer() {
       return tokenizer ?? throwMissing('tokenizer.json');
     },
-    imageTransforms: ({ augment = false } = {}) => {
-      const processor = parseJson(name, 'preprocessor_config.json', read('preprocessor_config.json'));
-      return imageTransforms(name, processor, Number(config.settings['image_size']), augment);
-    },
+    imageTransforms: ({ augment = false } = {}) =>
+      imageTransforms(name, readProcessor(), Number(config.settings['image_size']), augment),
     build: (tf, buildOptions) => {
       files ??= packFiles();
-      return buildModel(tf, config, { ...origin, files }, buildOptions);
+      const built = buildOptions?.labels === undefined ? config : withoutTask(config, options.config);
+      return buildModel(tf, built, { ...origin, files }, buildOptions);
     },
   };
+}
+
+/** Settings that describe a classifier's task. With a stale `problem_type`, a pipeline would not apply softmax. */
+const taskSettings = ['problem_type', 'finetuning_task', 'task_specific_params', '_num_labels'];
+
+/** Removes the settings of the task that the base model was trained for, except those that the user has overridden. */
+function withoutTask(config: ParsedConfig, overrides: Json = {}): ParsedConfig {
+  const kept = Object.entries(config.json).filter(([key]) => !taskSettings.includes(key) || key in overrides);
+  return { ...config, json: Object.fromEntries(kept) };
 }
 
 /** The low-rank matrices of an embedding or a head have one entry per token, so such a table cannot grow. */

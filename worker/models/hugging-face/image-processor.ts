@@ -28,6 +28,22 @@ export function imageTransforms(model: string, json: Json, imageSize: number, au
   }
   const normalize = config.do_normalize ? [transforms.normalize(config.image_mean, config.image_std)] : [];
   if (augment) return [transforms.randomResizedCrop(imageSize), transforms.randomHorizontalFlip(), ...normalize];
-  if (!config.crop_pct || imageSize >= 384) return [transforms.resize([imageSize, imageSize]), ...normalize];
-  return [transforms.resize(Math.floor(imageSize / config.crop_pct)), transforms.centerCrop(imageSize), ...normalize];
+  const cropShare = isConvNext(json) ? (config.crop_pct ?? 224 / 256) : undefined;
+  if (cropShare === undefined || imageSize >= 384) return [transforms.resize([imageSize, imageSize]), ...normalize];
+  return [transforms.resize(Math.floor(imageSize / cropShare)), transforms.centerCrop(imageSize), ...normalize];
+}
+
+/** Only `ConvNextImageProcessor` crops. A file without the name of its class is judged by its settings. */
+function isConvNext(json: Json): boolean {
+  const className = json['image_processor_type'] ?? json['feature_extractor_type'];
+  return typeof className === 'string' ? className.startsWith('ConvNext') : Boolean(json['crop_pct']);
+}
+
+/** The number of bilinear interpolation in Pillow's `Resampling`. */
+const bilinear = 2;
+
+/** Returns a preprocessor_config.json that resizes as training did, even if the base model's processor is bicubic. */
+export function exportedProcessor(json: Json, imageSize: number): string {
+  const size = json['size'] ?? (isConvNext(json) ? { shortest_edge: imageSize } : { height: imageSize, width: imageSize });
+  return `${JSON.stringify({ ...json, size, resample: bilinear }, null, 2)}\n`;
 }
