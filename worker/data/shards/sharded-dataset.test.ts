@@ -3,6 +3,7 @@ import { readFileSync, truncateSync } from 'node:fs';
 import type { TrainingProgram } from '../../program/define.ts';
 import { DataThread } from '../data-thread.ts';
 import { ProgramData } from '../program-data.ts';
+import { createScope, withScope } from '../scope.ts';
 import { DataServer } from '../testing/data-server.ts';
 import { fixture, pairSpecs, tarOf } from '../testing/shards.ts';
 import { parquetDataset } from './parquet-dataset.ts';
@@ -205,6 +206,19 @@ describe('Sharded datasets', function () {
     server.write('b.parquet', bytes.fill(255, 30, 50));
     await assert.rejects(read(data, { maxSkippedSamples: 1 }), /b\.parquet \(sample 0\)/);
     assert.deepEqual((await read(data, { maxSkippedSamples: 11 })).ids, range(24).slice(10));
+  });
+
+  it('warns in the summary that the rest of a broken shard is lost', async () => {
+    await writeShards(6, 6);
+    const parquet = readFileSync(fixture('gzip.parquet'));
+    server.write('a.parquet', parquet);
+    server.write('broken.parquet', parquet.subarray(0, 999));
+    server.write('broken.tar', (await tarOf({ '0.cls': '1', '1.cls': '1' })).subarray(0, 1200));
+    const scope = createScope(2);
+    await withScope(scope, () => webDataset(server.path('*.tar'), { map }));
+    await withScope(scope, () => parquetDataset(server.path('*.parquet'), { map }));
+    const warnings = Array.from(scope.summaries.values(), ({ warning }) => warning).join('\n');
+    assert.match(warnings, /"broken.tar".*rest of the shard is lost.*\n.*"broken.parquet".*rest of the shard is lost/);
   });
 
   it('stops decoding a corrupt Parquet page that would never finish @integration', async () => {

@@ -172,6 +172,7 @@ interface CsvRecord {
 }
 
 const decodeCell = (cell: string) => {
+  if (!/[\x80-\xff]/.test(cell)) return cell;
   const bytes = Buffer.from(cell, 'latin1');
   if (!isUtf8(bytes)) throw new Error('the row is not valid utf-8');
   return bytes.toString();

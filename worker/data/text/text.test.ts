@@ -121,20 +121,13 @@ describe('Text datasets', () => {
 
   it('names corrupt documents and skips them up to the limit', async () => {
     const lines = ['{"text":null}', '{"text":"\xff"}', 'x'.repeat(17 << 20), '{"text":"AB"}', '{"text":"A'];
-    const files = [
-      server.write('a.jsonl', Buffer.from(lines.join('\n'), 'latin1')),
-      server.write('b.txt.gz', gzipSync('ABC').subarray(0, 12)),
-    ];
-    const open = (limit: number) => withScope(createScope(limit), () => textDataset(files, options));
-    const errors = [
-      /a\.jsonl \(line 1\): column text/,
-      /line 2.*utf-8/,
-      /line 3.*16 MiB/,
-      /line 5/,
-      /gz \(from line 1/,
-    ];
+    const file = server.write('a.jsonl', Buffer.from(lines.join('\n'), 'latin1'));
+    const open = (limit: number, files = [file]) => withScope(createScope(limit), () => textDataset(files, options));
+    const errors = [/a\.jsonl \(line 1\): column text/, /line 2.*utf-8/, /line 3.*16 MiB/, /line 5/];
     for (const [limit, error] of errors.entries()) await assert.rejects(open(limit), error);
-    assert.deepEqual(await samplesOf(open(5)), ['33 34 0 → 34 0 -100']);
+    assert.deepEqual(await samplesOf(open(4)), ['33 34 0 → 34 0 -100']);
+    const truncated = server.write('b.txt.gz', gzipSync('ABC').subarray(0, 12));
+    await assert.rejects(open(99, [file, truncated]), /b\.txt\.gz \(at its start\).*cannot be skipped/);
   });
 
   it('rejects empty input and invalid options', async () => {

@@ -1,0 +1,169 @@
+import assert from 'node:assert/strict';
+import { cpSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { gunzipSync } from 'node:zlib';
+import { createScope, withScope } from '../data/scope.ts';
+import { DataServer } from '../data/testing/data-server.ts';
+import { openTestEngine } from '../engine/testing/test-engines.ts';
+import { fixture, start } from '../models/hugging-face/testing/fine-tune.ts';
+import type { IndexedDataset } from '../program/define.ts';
+import { type BuiltinName, loadBuiltin } from '../program/load.ts';
+import { parseParameters } from '../program/parameters.ts';
+import { fileTokens } from './tokens.ts';
+
+describe('what the built-in programs understand of their data', function () {
+  this.timeout(120_000);
+  let server: DataServer;
+  beforeEach(async () => (server = await DataServer.start()));
+  afterEach(() => server.close());
+  const write = (name: string, rows: object[]) => server.write(name, rows.map((row) => JSON.stringify(row)).join('\n'));
+
+  function modelWith(name: string, settings: object = {}): string {
+    cpSync(fixture(name), server.path(name), { recursive: true });
+    cpSync(fixture('llama3/tokenizer.json'), server.path(`${name}/tokenizer.json`));
+    const config = JSON.parse(readFileSync(fixture(`${name}/config.json`), 'utf8'));
+    server.write(`${name}/config.json`, JSON.stringify({ ...config, ...settings }));
+    return server.path(name);
+  }
+
+  async function open(name: BuiltinName, given: object) {
+    const program = await loadBuiltin(name);
+    const parameters = parseParameters(program, given);
+    const scope = createScope();
+    const read = async (data: typeof program.data) => (await withScope(scope, () => data({ parameters } as never))) as IndexedDataset;
+    const datasets = [await read(program.data), await read(program.validation!.data)];
+    const { classes } = datasets[0]!;
+    const labelsOf = ({ numSamples, getItem }: IndexedDataset) =>
+      Array.fromAsync({ length: numSamples }, async (_, at) => classes![((await getItem(at, Math.random)).y as Int32Array)[0]!]);
+    const summaries = [...scope.summaries.values()];
+    return {
+      classes,
+      labels: () => Array.fromAsync(datasets, labelsOf),
+      exported: async () => (await start(program, await openTestEngine('wasm'), parameters)).training.model.pretrained!,
+      lines: summaries.map(({ message }) => message),
+      warnings: summaries.flatMap(({ warning }) => warning ?? []).join('\n'),
+    };
+  }
+
+  describe('text-classification', () => {
+    const [named, reordered] = ['named', 'reordered'].map((name) => join(import.meta.dirname, `../data/testing/fixtures/${name}.parquet`));
+    const withLabels = (...labels: unknown[]) => write('a.jsonl', labels.map((label) => ({ text: 'a', label })));
+    const classify = (data: unknown, more: object = {}, settings: object = {}) =>
+      open('text-classification', { model: modelWith('bert-classifier', settings), data, validationData: data, ...more });
+    const both = [['pos', 'neg'], ['pos', 'neg']];
+
+    it("takes each Parquet file's own names, and lists the files", async () => {
+      const { classes, labels, lines } = await classify(named, { validationData: reordered });
+      assert.deepEqual([classes, await labels()], [['neg', 'pos', 'absent'], both]);
+      assert.match(lines[0]!, /1 dropped; read from "named.parquet";.* "neg" \(1\), "pos" \(1\), "absent" \(0\)$/);
+    });
+
+    it("aligns the names with the base model's, or with classes, and refuses other classes", async () => {
+      const names = ['pos', 'absent', 'neg'];
+      const id2label = Object.fromEntries(names.entries());
+      const aligned = await classify(named, {}, { id2label });
+      assert.deepEqual([aligned.classes, await aligned.labels()], [names, both]);
+      const listed = await classify(named, { classes: names, validationData: withLabels(0, 2) });
+      assert.deepEqual([listed.classes, await listed.labels()], [names, both]);
+      await assert.rejects(classify(named, { classes: ['bad', 'good', 'fair'] }), /names its classes .*remove classes/);
+      await assert.rejects(classify([named, withLabels(0, 2)]), /names in some files and numbers in others/);
+    });
+
+    it('warns of what it assumes', async () => {
+      const id2label = { 0: 'good', 1: 'bad', 2: 'fair' };
+      const warningOf = async (data: string, more = {}) => (await classify(data, more, { id2label })).warnings;
+      assert.match(await warningOf(withLabels(2, 1, 0)), /^training data: .*base model are assumed: 0 is 'good'.*set classes[^\n]*$/);
+      assert.equal(await warningOf(withLabels(2, 1, 0), { classes: ['a', 'b', 'c'] }), '');
+      assert.equal(await warningOf(withLabels('fair', 'bad', 'good')), '');
+      assert.match(await warningOf(withLabels(1, 2), { classes: ['a', 'b', 'c'] }), /0 is 'a', but no row has 0/);
+      assert.match(await warningOf(withLabels('Yes', 'no', 'yes')), /'Yes', 'yes' \] are trained as different classes/);
+    });
+
+    it('refuses scores and several classes per row', async () => {
+      for (const label of [2.5, '[0 1]', "['a', 'b']"])
+        await assert.rejects(classify(withLabels(1, label)), /looks like a score or a list/);
+      await assert.rejects(classify(withLabels(1, [0, 1])), /is a list, but a row can have only one class/);
+      assert.deepEqual((await classify(withLabels(1, 2.5), { classes: ['1', '2.5'] })).classes, ['1', '2.5']);
+      await assert.rejects(classify(named, { config: { problem_type: 'regression' } }), /remove problem_type/);
+      await assert.rejects(classify(named, { classes: ['a', 'a'] }), /a name twice/);
+    });
+
+    it("exports no setting of the base model's task", async () => {
+      const stale = { problem_type: 'multi_label_classification', finetuning_task: 'sst2', _num_labels: 2 };
+      const { config } = await (await classify(named, {}, stale)).exported();
+      assert.deepEqual(Object.keys(stale).filter((key) => key in config), []);
+    });
+  });
+
+  describe('image-classification', () => {
+    function folderOf(name: string, ...directories: string[]): string {
+      const image = join(import.meta.dirname, '../data/image/testing/rgb.jpg');
+      for (const [at, directory] of directories.entries()) cpSync(image, server.path(`${name}/${directory}/${at}.jpg`));
+      return server.path(name);
+    }
+    const classify = (data: string, more: object = {}) =>
+      open('image-classification', { model: modelWith('vit'), data, validationData: data, ...more });
+
+    it('lists the classes of each split, and what it ignores', async () => {
+      const data = folderOf('vehicles', 'bus', 'train', 'train');
+      server.write('vehicles/bus/a.heic', '');
+      const { lines, warnings } = await classify(data, { validationData: folderOf('others', 'train') });
+      assert.deepEqual(lines, [
+        'training data: 3 images from vehicles; 2 classes: "bus" (1), "train" (2); ignored: 1, such as "a.heic"',
+        'validation data: 1 image from others; 2 classes: "bus" (0), "train" (1)',
+      ]);
+      assert.equal(warnings, '');
+      const heldOut = await classify(data, { validationData: undefined, validationSplit: 1 });
+      assert.match(heldOut.lines.join('\n'), /^training data: 2 images.*\nvalidation data: 1 image/);
+    });
+
+    it('refuses subdirectories that are not classes, unless classes lists them', async () => {
+      const data = folderOf('a', 'train/cat', 'test/cat');
+      for (const more of [{}, { classes: ['cat', 'dog'] }])
+        await assert.rejects(classify(data, more), /are splits.*set data: \S+a\/train and validationData: \S+a\/test/);
+      assert.deepEqual((await classify(data, { classes: ['train', 'test'] })).classes, ['train', 'test']);
+      await assert.rejects(classify(folderOf('b', 'images/cat', 'images/dog')), /has only images; set data/);
+      const labelled = folderOf('c', 'part1', 'part2');
+      server.write('c/metadata.csv', 'file_name,label');
+      await assert.rejects(classify(labelled), /has a metadata.csv/);
+    });
+
+    it('warns of splits within the classes, and of subdirectories that it does not read', async () => {
+      const data = folderOf('a', 'cat/train', 'cat/test', 'dog', 'cow');
+      const { warnings } = await classify(data, { classes: ['cat', 'dog'] });
+      assert.match(warnings, /'cow' \] are not read.*'cat\/test', 'cat\/train' \] are all read, but look like splits/);
+    });
+
+    it('exports the interpolation that it has trained with', async () => {
+      const model = modelWith('vit');
+      server.write('vit/preprocessor_config.json', '{"resample": 3}');
+      const data = folderOf('a', 'cat', 'dog');
+      const { files } = await (await open('image-classification', { model, data, validationData: data })).exported();
+      const processor = gunzipSync(Buffer.from(files['preprocessor_config.json']!, 'base64'));
+      assert.equal(JSON.parse(String(processor)).resample, 2);
+    });
+  });
+
+  it('warns if the input of chats is in their system message, but not for copies or other rejected answers', async () => {
+    const model = modelWith('llama3');
+    server.write('llama3/generation_config.json', '{"eos_token_id": [0, 28]}');
+    const chatTemplate = server.write('a.jinja', '{% for m in messages %}{{ m.content }}.{% endfor %}');
+    const warningOf = async (name: BuiltinName, rowOf: (answer: string, input: string) => object) => {
+      const rows = 'abcdefghijklmnopqrstuvw'.split('').flatMap((answer) => ['y', 'z'].map((input) => rowOf(answer, input)));
+      return (await open(name, { model, chatTemplate, data: write('a.jsonl', rows) })).warnings;
+    };
+    const warning = /^4 of the 4 validation rows .* ignores the system message.*set validationData$/;
+    assert.match(await warningOf('causal-lm', (completion, system) => ({ system, prompt: 'x', completion })), warning);
+    assert.match(await warningOf('dpo', (chosen, system) => ({ system, prompt: 'x', chosen, rejected: 'z' })), warning);
+    assert.equal(await warningOf('causal-lm', (completion) => ({ system: 's', prompt: 'x', completion })), '');
+    assert.equal(await warningOf('dpo', (chosen, rejected) => ({ system: 's', prompt: 'x', chosen, rejected })), '');
+  });
+
+  it('reads the .bin files of a folder or a signed URL as uint16, and refuses wider ids', async () => {
+    const ids = Array.from({ length: 17 }, (_, at) => 300 + at);
+    const read = async (file: string) => (await fileTokens({ sequenceLength: 16, vocabularySize: 400 }, file)).getItem(0, Math.random);
+    server.write('a.bin', Uint16Array.from(ids));
+    for (const file of [server.directory, server.url('a.bin?signature')]) assert.deepEqual((await read(file)).y, Int32Array.from(ids.slice(1)));
+    await assert.rejects(read(server.write('a.bin', Uint32Array.from(ids))), /ids of 32 or 64 bits/);
+  });
+});

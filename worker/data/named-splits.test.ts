@@ -1,0 +1,80 @@
+import assert from 'node:assert/strict';
+import { mkdirSync } from 'node:fs';
+import { dirname } from 'node:path';
+import { refuseSplitsAsClasses } from './named-splits.ts';
+import { createScope, withScope } from './scope.ts';
+import { openFiles } from './shards/files.ts';
+import { DataServer } from './testing/data-server.ts';
+
+describe('a dataset with several splits', () => {
+  let server: DataServer;
+  beforeEach(async () => (server = await DataServer.start()));
+  afterEach(() => server.close());
+
+  function write(names: readonly string[]): void {
+    for (const name of names) {
+      mkdirSync(dirname(server.path(name)), { recursive: true });
+      server.write(name, '');
+    }
+  }
+  async function open(files: string | string[], scope = createScope()): Promise<string[]> {
+    scope.host = { ...scope.host, env: { HF_ENDPOINT: server.url('') } };
+    const opened = await withScope(scope, () => openFiles(files, /\.jsonl?$/, {}));
+    return opened.map(({ name }) => name.replace(`${server.directory}/`, ''));
+  }
+
+  for (const [training, validation, ...others] of [
+    [['train.jsonl'], ['test.jsonl']],
+    [['my_Training1.jsonl', 'my_Training2.jsonl'], ['my-dev.jsonl'], 'test.jsonl', 'notes.jsonl'],
+    [['train/a/0.jsonl', 'train/test.jsonl'], ['eval/0.jsonl']],
+    [['en/train.jsonl', 'fr/train.jsonl'], ['en/val.jsonl', 'fr/val.jsonl']],
+    [['data/old-00000-of-00002.jsonl', 'data/old-00001-of-00002.jsonl'], ['data/recent-00000-of-00001.jsonl']],
+    [['a_train.jsonl', 'train_b.jsonl'], ['train_eval.jsonl']],
+  ] as [string[], string[], ...string[]][])
+    it(`is refused with the locations of ${training.join()} and ${validation.join()}`, async () => {
+      const all = [...training, ...validation, ...others];
+      write(all);
+      for (const location of [server.directory, server.path('**/*.jsonl')]) {
+        const message = await open(location).then(String, String);
+        const [, ...advised] = /would be mixed; set data: (.*) and validationData: (.*), or list/.exec(message) ?? [];
+        const selected = await Array.fromAsync(advised, (each) => open(each.replace(/^\[|\]$/g, '').split(', ')));
+        assert.deepEqual(selected, [training, validation], message);
+      }
+      assert.deepEqual(await open(all.map((name) => server.path(name))), all);
+    });
+
+  it('is judged only by whole words below the folder', async () => {
+    const names = ['latest', 'trainer', 'train-1', 'train-2'].map((name) => `test/${name}.jsonl`).sort();
+    write(names);
+    for (const location of ['test', 'test/*.jsonl']) assert.deepEqual(await open(server.path(location)), names);
+  });
+
+  it('is refused on the Hub', async () => {
+    const siblings = ['en/train/0.json', 'en/train/1.json', 'en/test/0.json'].map((rfilename) => ({ rfilename }));
+    mkdirSync(server.path('api/datasets/a/test/revision'), { recursive: true });
+    for (const revision of ['main', 'refs%2Fconvert%2Fparquet'])
+      server.write(`api/datasets/a/test/revision/${revision}`, JSON.stringify({ sha: '1'.repeat(40), siblings }));
+    for (const root of ['hf://datasets/a/test', 'hf://datasets/a/test@refs/convert/parquet']) {
+      const advice = `set data: ${root}/en/train/*.json and validationData: ${root}/en/test/0.json,`;
+      for (const glob of ['**', 'en/*/*.json'])
+        await assert.rejects(open(`${root}/${glob}`), ({ message }: Error) => message.includes(advice));
+      assert.equal((await open(`${root}/en/train/*.json`)).length, 2);
+    }
+  });
+
+  it('is refused as an image folder only if all subdirectories are splits', () => {
+    const check = (...names: string[]) => refuseSplitsAsClasses('/a', names);
+    assert.throws(() => check('.cache', 'test', 'train', 'val'), /set data: \/a\/train and validationData: \/a\/val,/);
+    assert.throws(() => check('train'), /set data: \/a\/train, or list/);
+    check('bus', 'test', 'train');
+    check('test_failed', 'test_passed');
+  });
+
+  it('has no rows in the files that describe it, and says so', async () => {
+    write(['a/rows.json', 'a/dataset_info.json', 'a/more.tsv', 'b/data.arrow', 'b/state.json']);
+    const scope = createScope();
+    assert.deepEqual(await open(server.path('a'), scope), ['a/rows.json']);
+    assert.deepEqual([...scope.summaries.keys()], ['a: ignored 2 of its 3 files: "dataset_info.json", "more.tsv"']);
+    await assert.rejects(open(server.path('b')), /save_to_disk.*to_parquet/);
+  });
+});
