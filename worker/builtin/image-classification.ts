@@ -113,7 +113,13 @@ async function dataset(split: Split, parameters: Parameters): Promise<IndexedDat
  * Adds the classes of a split's images to the job's summary.
  * @param describesFolder whether to also report what is doubtful or ignored in the folder
  */
-function summarize(split: Split, folder: string, images: ImageFolder, indices: Iterable<number>, describesFolder: boolean): void {
+function summarize(
+  split: Split,
+  folder: string,
+  images: ImageFolder,
+  indices: Iterable<number>,
+  describesFolder: boolean,
+): void {
   const { classes, ignored, pathOf } = images;
   const [message, warning] = sharedAcrossThreads(`summary of the ${split} images in ${folder}`, () => {
     const sizes = new Map(classes.map((name) => [name, 0]));
@@ -131,7 +137,8 @@ function summarize(split: Split, folder: string, images: ImageFolder, indices: I
       describeClasses(classes, [...sizes.values()]),
     ];
     if (!describesFolder) return [parts.join('; '), undefined] as const;
-    if (ignored.count > 0) parts.push(`ignored: ${formatInteger(ignored.count)}, such as ${listOfFiles(ignored.examples)}`);
+    if (ignored.count > 0)
+      parts.push(`ignored: ${formatInteger(ignored.count)}, such as ${listOfFiles(ignored.examples)}`);
     const doubts = doubtsAbout(folder, classes, [...directories]);
     return [parts.join('; '), doubts.length > 0 ? `${split} data: ${doubts.join('; ')}` : undefined] as const;
   });

@@ -37,13 +37,15 @@ describe('the built-in programs, compared with datasets and transformers @long',
     interpreter = transformersPython();
     folder = mkdtempSync(join(tmpdir(), 'hayate-peers-'));
     written = python('write', folder);
-    for (const model of ['bert-classifier', 'vit', 'resnet', 'llama3']) cpSync(fixture(model), join(folder, model), { recursive: true });
+    for (const model of ['bert-classifier', 'vit', 'resnet', 'llama3'])
+      cpSync(fixture(model), join(folder, model), { recursive: true });
     writeFileSync(join(folder, 'llama3/chat_template.jinja'), '{% for m in messages %}{{ m.content }}.{% endfor %}');
     writeFileSync(join(folder, 'llama3/generation_config.json'), '{"eos_token_id": [0, 28]}');
     const words = ['[PAD]', '[UNK]', '[CLS]', '[SEP]', '[MASK]', 'plain', 'a', 'b', ',', '"', 'quote', 'two', 'lines'];
     python('tokenizer', join(folder, 'bert-classifier'), ...words);
     // These settings of the base models do not describe a model that Hayate has trained.
-    for (const model of ['bert-classifier', 'vit', 'resnet']) edit(join(folder, model, 'config.json'), { problem_type: 'multi_label_classification' });
+    for (const model of ['bert-classifier', 'vit', 'resnet'])
+      edit(join(folder, model, 'config.json'), { problem_type: 'multi_label_classification' });
     for (const model of ['vit', 'resnet']) edit(join(folder, model, 'preprocessor_config.json'), { resample: 3 });
   });
   after(() => rmSync(folder, { recursive: true }));
@@ -65,7 +67,11 @@ describe('the built-in programs, compared with datasets and transformers @long',
       assert.deepEqual(values, path.endsWith('.csv') ? rows.map(asText) : rows, path);
       if (!('label' in rows[0]!)) continue;
       const { labels, classes } = await open('text-classification', 'bert-classifier', path);
-      assert.deepEqual(labels, rows.map(({ label }) => names?.[label as number] ?? String(label)), path);
+      assert.deepEqual(
+        labels,
+        rows.map(({ label }) => names?.[label as number] ?? String(label)),
+        path,
+      );
       if (names !== null) assert.deepEqual(classes, names);
     }
     const { classes, labels } = await open('image-classification', 'vit', join(folder, 'images'));
@@ -95,7 +101,9 @@ describe('the built-in programs, compared with datasets and transformers @long',
       const { training, state } = await start(program, engine, parameters, { batchSize: 1 });
       const trained = { ...state, ...(await trainSingleRank(training, { state, steps: 6 })).finished.state };
       const exported = mkdtempSync(join(folder, 'export-'));
-      await writeModel(exported, trainedModel(training.model, trained), ['huggingface'], defaultStorage, { merge: Boolean(lora) });
+      await writeModel(exported, trainedModel(training.model, trained), ['huggingface'], defaultStorage, {
+        merge: Boolean(lora),
+      });
       const inputs = isText ? named.rows.map(({ text }) => String(text)) : globSync(join(stripes, '*/*')).sort();
       const expected: Record<string, number>[] = python('classify', task, exported, ...inputs);
       assert.equal(expected.length, samples.length);
@@ -106,7 +114,7 @@ describe('the built-in programs, compared with datasets and transformers @long',
         const errors = classes!.map((name, label) => Math.abs(Math.exp(logits[label]!) / sum - expected[at]![name]!));
         largestError = Math.max(largestError, ...errors);
       }
-      // Resized pixels may differ from Pillow's by one of their 255 levels.
+      // Resized pixels differ slightly from Pillow's, see worker/data/image/pipeline.test.ts.
       assert.ok(largestError < (isText ? 1e-6 : 3e-3), String(largestError));
     });
 });

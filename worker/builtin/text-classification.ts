@@ -105,10 +105,16 @@ async function classesOf(parameters: Parameters, { found, declared }: Labels): P
   const labelled = withoutNoLabel(found);
   const undeclared = labelled.filter((label) => !declared.includes(label));
   if (declared.length > 0 && undeclared.some(isNumber))
-    throw refuse('has class names in some files and numbers in others', 'list the names in classes, in the order of the numbers');
+    throw refuse(
+      'has class names in some files and numbers in others',
+      'list the names in classes, in the order of the numbers',
+    );
   const odd = undeclared.find((label) => scoreOrList.test(label));
   if (odd !== undefined)
-    throw refuse(`has ${textOf(odd)}, which looks like a score or a list, but each row needs one class`, 'set labelColumn to a column of classes, or list these values in classes');
+    throw refuse(
+      `has ${textOf(odd)}, which looks like a score or a list, but each row needs one class`,
+      'set labelColumn to a column of classes, or list these values in classes',
+    );
 
   const isUnlabelled = labelled.length > 2 && areIndices(labelled);
   const sorted = (isUnlabelled ? labelled : found).toSorted((a, b) => Number(a) - Number(b) || (a < b ? -1 : 1));
@@ -135,11 +141,15 @@ function doubtsAbout(classes: readonly string[], { found, declared }: Labels, pa
   const doubts: string[] = [];
   if (usesIndices) {
     const assumption = `the labels have no names, so those of the base model are assumed: ${firstClass}, 1 is ${textOf(classes[1])}`;
-    doubts.push(`${assumption}${classes.length > 2 ? ', and so on' : ''}; set classes to the names in the order of your labels`);
+    doubts.push(
+      `${assumption}${classes.length > 2 ? ', and so on' : ''}; set classes to the names in the order of your labels`,
+    );
   }
   if (declared.length === 0 && names.includes(noLabel) && areIndices(labelled))
     doubts.push('-1 is trained as a class; set classes, without it if it means no label');
-  const alike = Map.groupBy(names, (name) => name.toLowerCase()).values().find(({ length }) => length > 1);
+  const alike = Map.groupBy(names, (name) => name.toLowerCase())
+    .values()
+    .find(({ length }) => length > 1);
   if (declared.length === 0 && alike !== undefined)
     doubts.push(`${textOf(alike)} are trained as different classes; correct the labels, or set classes`);
   return doubts;

@@ -104,7 +104,17 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
         const hasTrainedPrompt = (hash: number, row: number) => includes(row) && includesHash(promptsInTraining, hash);
         const trainedPrompts = split === 'validation' ? corpus.promptHashes.filter(hasTrainedPrompt).length : 0;
         const name = `${split} data${suffix}`;
-        const options = { name, files, tokenizer, padId: 0, includes, isHeldOut, trainedRows, trainedPrompts, ...shape };
+        const options = {
+          name,
+          files,
+          tokenizer,
+          padId: 0,
+          includes,
+          isHeldOut,
+          trainedRows,
+          trainedPrompts,
+          ...shape,
+        };
         return { corpus, source, options, weight: isHeldOut ? undefined : weight };
       });
     };

@@ -26,15 +26,19 @@ describe('what the built-in programs understand of their data', function () {
     return server.path(name);
   }
 
-  async function open(name: BuiltinName, given: object) {
+  async function open(name: BuiltinName, given: Record<string, unknown>) {
     const program = await loadBuiltin(name);
     const parameters = parseParameters(program, given);
     const scope = createScope();
-    const read = async (data: typeof program.data) => (await withScope(scope, () => data({ parameters } as never))) as IndexedDataset;
+    const read = async (data: typeof program.data) =>
+      (await withScope(scope, () => data({ parameters } as never))) as IndexedDataset;
     const datasets = [await read(program.data), await read(program.validation!.data)];
     const { classes } = datasets[0]!;
     const labelsOf = ({ numSamples, getItem }: IndexedDataset) =>
-      Array.fromAsync({ length: numSamples }, async (_, at) => classes![((await getItem(at, Math.random)).y as Int32Array)[0]!]);
+      Array.fromAsync(
+        { length: numSamples },
+        async (_, at) => classes![((await getItem(at, Math.random)).y as Int32Array)[0]!],
+      );
     const summaries = [...scope.summaries.values()];
     return {
       classes,
@@ -46,11 +50,25 @@ describe('what the built-in programs understand of their data', function () {
   }
 
   describe('text-classification', () => {
-    const [named, reordered] = ['named', 'reordered'].map((name) => join(import.meta.dirname, `../data/testing/fixtures/${name}.parquet`));
-    const withLabels = (...labels: unknown[]) => write('a.jsonl', labels.map((label) => ({ text: 'a', label })));
+    const [named, reordered] = ['named', 'reordered'].map((name) =>
+      join(import.meta.dirname, `../data/testing/fixtures/${name}.parquet`),
+    );
+    const withLabels = (...labels: unknown[]) =>
+      write(
+        'a.jsonl',
+        labels.map((label) => ({ text: 'a', label })),
+      );
     const classify = (data: unknown, more: object = {}, settings: object = {}) =>
-      open('text-classification', { model: modelWith('bert-classifier', settings), data, validationData: data, ...more });
-    const both = [['pos', 'neg'], ['pos', 'neg']];
+      open('text-classification', {
+        model: modelWith('bert-classifier', settings),
+        data,
+        validationData: data,
+        ...more,
+      });
+    const both = [
+      ['pos', 'neg'],
+      ['pos', 'neg'],
+    ];
 
     it("takes each Parquet file's own names, and lists the files", async () => {
       const { classes, labels, lines } = await classify(named, { validationData: reordered });
@@ -72,7 +90,10 @@ describe('what the built-in programs understand of their data', function () {
     it('warns of what it assumes', async () => {
       const id2label = { 0: 'good', 1: 'bad', 2: 'fair' };
       const warningOf = async (data: string, more = {}) => (await classify(data, more, { id2label })).warnings;
-      assert.match(await warningOf(withLabels(2, 1, 0)), /^training data: .*base model are assumed: 0 is 'good'.*set classes[^\n]*$/);
+      assert.match(
+        await warningOf(withLabels(2, 1, 0)),
+        /^training data: .*base model are assumed: 0 is 'good'.*set classes[^\n]*$/,
+      );
       assert.equal(await warningOf(withLabels(2, 1, 0), { classes: ['a', 'b', 'c'] }), '');
       assert.equal(await warningOf(withLabels('fair', 'bad', 'good')), '');
       assert.match(await warningOf(withLabels(1, 2), { classes: ['a', 'b', 'c'] }), /0 is 'a', but no row has 0/);
@@ -91,7 +112,10 @@ describe('what the built-in programs understand of their data', function () {
     it("exports no setting of the base model's task", async () => {
       const stale = { problem_type: 'multi_label_classification', finetuning_task: 'sst2', _num_labels: 2 };
       const { config } = await (await classify(named, {}, stale)).exported();
-      assert.deepEqual(Object.keys(stale).filter((key) => key in config), []);
+      assert.deepEqual(
+        Object.keys(stale).filter((key) => key in config),
+        [],
+      );
     });
   });
 
@@ -149,7 +173,9 @@ describe('what the built-in programs understand of their data', function () {
     server.write('llama3/generation_config.json', '{"eos_token_id": [0, 28]}');
     const chatTemplate = server.write('a.jinja', '{% for m in messages %}{{ m.content }}.{% endfor %}');
     const warningOf = async (name: BuiltinName, rowOf: (answer: string, input: string) => object) => {
-      const rows = 'abcdefghijklmnopqrstuvw'.split('').flatMap((answer) => ['y', 'z'].map((input) => rowOf(answer, input)));
+      const rows = 'abcdefghijklmnopqrstuvw'
+        .split('')
+        .flatMap((answer) => ['y', 'z'].map((input) => rowOf(answer, input)));
       return (await open(name, { model, chatTemplate, data: write('a.jsonl', rows) })).warnings;
     };
     const warning = /^4 of the 4 validation rows .* ignores the system message.*set validationData$/;
@@ -159,11 +185,19 @@ describe('what the built-in programs understand of their data', function () {
     assert.equal(await warningOf('dpo', (chosen, rejected) => ({ system: 's', prompt: 'x', chosen, rejected })), '');
   });
 
+  it('counts the rows that a column excludes, and those with an empty answer', async () => {
+    const data = server.write('a.csv', 'prompt,completion,label\na,b,True\na,,True\na,c,False\na,d,False');
+    const { lines } = await open('causal-lm', { model: modelWith('llama3'), data, validationData: data });
+    assert.match(lines[0]!, /; 1 row with an empty answer; 2 rows excluded by the column label$/);
+  });
+
   it('reads the .bin files of a folder or a signed URL as uint16, and refuses wider ids', async () => {
     const ids = Array.from({ length: 17 }, (_, at) => 300 + at);
-    const read = async (file: string) => (await fileTokens({ sequenceLength: 16, vocabularySize: 400 }, file)).getItem(0, Math.random);
+    const read = async (file: string) =>
+      (await fileTokens({ sequenceLength: 16, vocabularySize: 400 }, file)).getItem(0, Math.random);
     server.write('a.bin', Uint16Array.from(ids));
-    for (const file of [server.directory, server.url('a.bin?signature')]) assert.deepEqual((await read(file)).y, Int32Array.from(ids.slice(1)));
+    for (const file of [server.directory, server.url('a.bin?signature')])
+      assert.deepEqual((await read(file)).y, Int32Array.from(ids.slice(1)));
     await assert.rejects(read(server.write('a.bin', Uint32Array.from(ids))), /ids of 32 or 64 bits/);
   });
 });

@@ -56,7 +56,12 @@ export const includesHash = (sorted: Float64Array, hash: number) => sorted[count
  * @param variantsBelow returns {@link countVariants} for a boundary
  * @throws ProgramError if there are too few distinct rows
  */
-export function planSplit(sorted: Float64Array, size: number, noun: 'row' | 'image', variantsBelow: (boundary: number) => number = () => 0): ContentSplit {
+export function planSplit(
+  sorted: Float64Array,
+  size: number,
+  noun: 'row' | 'image',
+  variantsBelow: (boundary: number) => number = () => 0,
+): ContentSplit {
   const total = sorted.length;
   if (size === 0 || total === 0) return { lowestTrainedHash: 0, validatedHashes: new Float64Array() };
   const withEqualRows = (count: number) => countBelow(sorted, sorted[count - 1]! + 2 ** -splitHashBits);

@@ -27,7 +27,10 @@ describe('a dataset with several splits', () => {
     [['train.jsonl'], ['test.jsonl']],
     [['my_Training1.jsonl', 'my_Training2.jsonl'], ['my-dev.jsonl'], 'test.jsonl', 'notes.jsonl'],
     [['train/a/0.jsonl', 'train/test.jsonl'], ['eval/0.jsonl']],
-    [['en/train.jsonl', 'fr/train.jsonl'], ['en/val.jsonl', 'fr/val.jsonl']],
+    [
+      ['en/train.jsonl', 'fr/train.jsonl'],
+      ['en/val.jsonl', 'fr/val.jsonl'],
+    ],
     [['data/old-00000-of-00002.jsonl', 'data/old-00001-of-00002.jsonl'], ['data/recent-00000-of-00001.jsonl']],
     [['a_train.jsonl', 'train_b.jsonl'], ['train_eval.jsonl']],
   ] as [string[], string[], ...string[]][])
@@ -47,6 +50,13 @@ describe('a dataset with several splits', () => {
     const names = ['latest', 'trainer', 'train-1', 'train-2'].map((name) => `test/${name}.jsonl`).sort();
     write(names);
     for (const location of ['test', 'test/*.jsonl']) assert.deepEqual(await open(server.path(location)), names);
+  });
+
+  it('gives a warning if only the test data has the name of a split', async () => {
+    write(['rows.jsonl', 'test.jsonl']);
+    const scope = createScope();
+    assert.equal((await open(server.directory, scope)).length, 2);
+    assert.match(scope.summaries.values().next().value!.warning!, /^"test.jsonl" is named like a test split/);
   });
 
   it('is refused on the Hub', async () => {

@@ -1,5 +1,8 @@
 import { posix } from 'node:path';
 import { ProgramError } from '../errors/program-error.ts';
+import { quoted } from '../format.ts';
+import { nameOf } from './opened-inputs.ts';
+import { addSummary } from './scope.ts';
 
 /*
  * A dataset's folder often holds all its splits. Reading it whole would train on the test data, so such a folder is
@@ -26,15 +29,21 @@ const splitOfFile = (name: string) =>
   hubShard.exec(name)?.[1] ?? (splitNamedIn(posix.dirname(name)) || splitNamedIn(posix.basename(name)));
 
 /**
- * Throws ProgramError if the files of a folder or glob belong to several splits.
+ * Throws ProgramError if the files of a folder or glob belong to several splits. Warns if files for validation or
+ * testing lie beside files of no split.
  * @param location the folder or glob, as the user wrote it
  * @param root the folder, or the part of the glob before its first wildcard. Its own name is not judged.
  * @param names the paths of the files below `root`
  */
 export function refuseMixedFiles(location: string, root: string, names: readonly string[]): void {
   const splits = Map.groupBy(names, splitOfFile);
-  splits.delete('');
-  if (splits.size < 2) return;
+  const hasUnnamed = splits.delete('');
+  if (splits.size < 2) {
+    const [[split, files] = ['train', []]] = splits;
+    if (!hasUnnamed || split.includes('train')) return;
+    const message = `${quoted(nameOf(files[0]!))} is named like a ${split} split, but is read with the other files`;
+    return addSummary(message, `${message}; if it is one, move it out, and name it in validationData`);
+  }
   const locationOf = (split: string) => selectorOf(root, splits.get(split)!, names);
   const problem = `${location} has files of the splits ${[...splits.keys()].join(', ')}, which would be mixed`;
   const advice = `${adviceOn([...splits.keys()], locationOf)}, or list the files to read`;

@@ -55,6 +55,8 @@ interface Description {
   numRows: number;
   /** The names of the columns and keys that are in the rows but do not affect the tokens. */
   unused: string[];
+  /** The number of rows with each remark, such as `with an empty answer`. */
+  remarks: Record<string, number>;
   /** CRC-32 of the tokens, the sequences' lengths and the labels. */
   checksum: number;
   /** The distinct class labels of a classification corpus. Each row's last token holds an index into this list. */
@@ -334,6 +336,7 @@ async function tokenize(
   let numRows = 0;
   const formats = new Set<TextFormat>();
   const unused = new Set<string>();
+  const remarks: Description['remarks'] = {};
   const progress = throttledProgress();
   const labels = new Map<string, number>();
   const labelIndexOf = (label: string) => {
@@ -368,6 +371,7 @@ async function tokenize(
         const hash = hashOf(each, label);
         if (label !== undefined) each.sequences[0]![each.sequences[0]!.length - 1]! += labelIndexOf(label);
         for (const name of each.unused) if (unused.size < maxUnusedNames) unused.add(name);
+        if (each.remark !== undefined) remarks[each.remark] = (remarks[each.remark] ?? 0) + 1;
         index.push(...indexEntries(each, numRows++, ofRows, hash));
         return each.sequences;
       });
@@ -430,6 +434,7 @@ async function tokenize(
     hasChats: hasChats === true,
     numRows,
     unused: [...unused],
+    remarks,
     checksum,
     labels: [...labels.keys()],
     classNames: [...classNames],
@@ -452,23 +457,23 @@ async function findChat(files: readonly DataFile[], columns: RowFormat): Promise
   // Ignore corrupt rows here. They are reported later, when they are tokenized.
   const options = { columns: columnsOf(columns), sampleBy: 'line', skip: () => {} } as const;
   let rowsLeft = columns.maxRows ?? Infinity;
-    for (const file of files) {
-      let format: TextFormat | undefined;
-      for await (const { value } of readRows(file, options)) {
-        if (rowsLeft-- === 0) return false;
-        try {
-          format ??= detectFormat(value, columns);
-          const example = mayBeChat(format) ? exampleOf(new Cells(value, columns), format, columns) : undefined;
-          if ((example?.kind === 'preference' ? example.chosen : example)?.kind === 'chat') return true;
-          // In a Parquet file, checking one usable row is enough, because all rows have the same columns and types.
-          const isDecided = example === undefined || (example.kind !== 'untrained' && file.name.endsWith('.parquet'));
-          if (isDecided && rowsLeft === Infinity) break;
-        } catch {
-          // The row is corrupt.
-        }
+  for (const file of files) {
+    let format: TextFormat | undefined;
+    for await (const { value } of readRows(file, options)) {
+      if (rowsLeft-- === 0) return false;
+      try {
+        format ??= detectFormat(value, columns);
+        const example = mayBeChat(format) ? exampleOf(new Cells(value, columns), format, columns) : undefined;
+        if ((example?.kind === 'preference' ? example.chosen : example)?.kind === 'chat') return true;
+        // In a Parquet file, checking one usable row is enough, because all rows have the same columns and types.
+        const isDecided = example === undefined || (example.kind !== 'untrained' && file.name.endsWith('.parquet'));
+        if (isDecided && rowsLeft === Infinity) break;
+      } catch {
+        // The row is corrupt.
       }
     }
-    return false;
+  }
+  return false;
 }
 
 /** Returns the high and the low half of the row's entries in `rowHashes`, `splitHashes` and `promptHashes`. */

@@ -45,7 +45,7 @@ export type Example =
   | Document
   | { kind: 'preference'; chosen: Document; rejected: Document }
   | { kind: 'classified'; text: string }
-  | { kind: 'untrained' };
+  | { kind: 'untrained'; column: string };
 
 /** The columns that may be missing from some rows of a file. */
 export const optionalColumns = ['system', 'tools', 'chat_template_kwargs', 'input', 'history'];
@@ -173,8 +173,9 @@ export function exampleOf(cells: Cells, format: TextFormat, options: RowFormat):
   // Skip rows whose `label` is false. In TRL's unpaired preference data, that label marks an undesirable answer.
   const isPreference = ([true, false, 'true', 'false', 'True', 'False'] as unknown[]).includes(cells.peek('label'));
   const flags = isPreference ? [...trainingFlags, 'label'] : trainingFlags;
-  const given = flags.filter((name) => flagOf(cells.peek(name)) !== undefined).map((name) => flagOf(cells.get(name)));
-  if (given.includes(false)) return { kind: 'untrained' };
+  const given = flags.filter((name) => flagOf(cells.peek(name)) !== undefined);
+  const [excluding] = given.filter((name) => flagOf(cells.get(name)) === false);
+  if (excluding !== undefined) return { kind: 'untrained', column: excluding };
   switch (format) {
     case 'messages':
       return chatOf(cells, [], turnsOf(cells, column ?? messagesColumn(cells)));
@@ -207,6 +208,27 @@ export function splitTextOf(example: Exclude<Example, { kind: 'untrained' }>): s
       return splitTextOf(example.chosen);
   }
 }
+
+/** Describes a row that may not mean what Hayate takes it for, such as a CSV row whose answer is missing. */
+export function remarkOn(example: Example): string | undefined {
+  switch (example.kind) {
+    case 'untrained':
+      return `excluded by the column ${example.column}`;
+    case 'classified':
+      return example.text === '' ? 'with an empty text' : undefined;
+    case 'preference':
+      return remarkOn(example.chosen) ?? remarkOn(example.rejected);
+    case 'completion':
+      return example.text === '' ? 'with an empty answer' : undefined;
+    case 'chat':
+      return example.turns.some(isEmptyAnswer) ? 'with an empty answer' : undefined;
+    case 'text':
+      return undefined;
+  }
+}
+
+const isEmptyAnswer = ({ message, isTrained }: Turn) =>
+  isTrained && message.role === 'assistant' && message.content === '' && message.tool_calls === undefined;
 
 /** The text that comes before the answer, including any system message. */
 export function promptTextOf(document: Document): string {

@@ -8,10 +8,12 @@ import {
   checked,
   commonLength,
   type Document,
+  type Example,
   exampleOf,
   promptLengthOf,
   promptTextOf,
   type RowFormat,
+  remarkOn,
   splitTextOf,
   type TextFormat,
 } from './documents.ts';
@@ -38,6 +40,8 @@ export interface EncodedRow {
   splitHash: number;
   /** Identifies the prompt of a preference pair. */
   promptHash?: number;
+  /** The summary counts the rows that have each remark. */
+  remark?: string;
 }
 
 /** The text from one special token to the next. A piece can be tokenized alone, since no token spans two pieces. */
@@ -75,8 +79,12 @@ export class Encoder {
   encodeRow(row: unknown, format: TextFormat, columns: RowFormat): EncodedRow {
     const cells = new Cells(row, columns);
     const example = exampleOf(cells, format, columns);
+    const remark = remarkOn(example);
+    return { ...this.#encodeExample(example, cells.unused), ...(remark && { remark }) };
+  }
+
+  #encodeExample(example: Example, unused: string[]): EncodedRow {
     if (example.kind === 'untrained') return { sequences: [], rejected: 0, unused: [], splitHash: Number.NaN };
-    const { unused } = cells;
     const splitHash = splitHashOf(splitTextOf(example));
     if (example.kind === 'classified')
       return {

@@ -21,13 +21,20 @@ async function read(name: string, contents: string | Uint8Array) {
   const skipped = new Set<string>();
   const skip = ({ position }: SampleError) => void skipped.add(position);
   const rows = await Array.fromAsync(readRows(file, { columns: ['text'], sampleBy: 'line', skip }));
-  return { values: rows.map(({ value }) => value), positions: rows.map(({ position }) => position), skipped: [...skipped] };
+  return {
+    values: rows.map(({ value }) => value),
+    positions: rows.map(({ position }) => position),
+    skipped: [...skipped],
+  };
 }
 
 describe('the rows of a damaged text file', () => {
   const texts = ['plain', 'a, b', 'a 5" nail', 'é 疾風', '"],\\', 'two\nlines', '{"a": [1]}'];
   // The files also exceed the 16 KiB that gunzip returns at a time.
-  const rows = Array.from({ length: 200 }, (_, at) => ({ id: `${at}${'-'.repeat(80)}`, text: texts[at % texts.length]! }));
+  const rows = Array.from({ length: 200 }, (_, at) => ({
+    id: `${at}${'-'.repeat(80)}`,
+    text: texts[at % texts.length]!,
+  }));
   const objects = rows.map((row) => JSON.stringify(row));
   const cellOf = (text: string) => (/[",\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text);
   const files = {
@@ -74,11 +81,15 @@ describe('the rows of a damaged text file', () => {
       assert.equal((await read(`${name}.gz`, compressed)).values.length, rows.length);
       const kinds = fc.constantFrom('plain', 'damaged before compression', 'damaged after compression');
       const property = fc.asyncProperty(kinds, damages, async (kind, damage) => {
-        let bytes = kind === 'damaged after compression' ? damaged(compressed, damage, false) : damaged(intact, damage, true);
+        let bytes =
+          kind === 'damaged after compression' ? damaged(compressed, damage, false) : damaged(intact, damage, true);
         fc.pre(!isOtherArray(bytes));
         if (kind === 'damaged before compression') bytes = gzipSync(bytes);
-        const result = await read(kind === 'plain' ? name : `${name}.gz`, bytes).catch((error: unknown) => error as Error);
-        if (result instanceof Error) assert.ok(result instanceof ProgramError && !(result instanceof SampleError), result);
+        const result = await read(kind === 'plain' ? name : `${name}.gz`, bytes).catch(
+          (error: unknown) => error as Error,
+        );
+        if (result instanceof Error)
+          assert.ok(result instanceof ProgramError && !(result instanceof SampleError), result);
         else assert.equal(result.values.length + result.skipped.length, rows.length);
       });
       await fc.assert(property, { numRuns: Number(process.env['RUNS'] ?? 60) });
@@ -87,7 +98,10 @@ describe('the rows of a damaged text file', () => {
   it('lose only a CSV row with other cells than the header, or with invalid UTF-8', async () => {
     const csv = Buffer.from('a,b\r\n1,"x\r\ny"\r\n\r\n2,x,y\r\n3\r\n4,caf\xe9\r\n5,\xc3\xa9', 'latin1');
     assert.deepEqual(await read('a.csv', csv), {
-      values: [{ a: '1', b: 'x\r\ny' }, { a: '5', b: 'é' }],
+      values: [
+        { a: '1', b: 'x\r\ny' },
+        { a: '5', b: 'é' },
+      ],
       positions: ['line 2', 'line 8'],
       skipped: ['line 5', 'line 6', 'line 7'],
     });

@@ -60,7 +60,10 @@ export async function* readRows(file: DataFile, options: RowOptions): AsyncGener
       `the format of ${name} is unknown; name it .txt, .jsonl, .json, .csv or .parquet`,
     );
   if (parquet !== undefined) return yield* parquetRows(file, options);
-  const chunks = withoutBom(name, gzip === undefined ? file.stream() : pipeline(file.stream(), createGunzip(), () => {}));
+  const chunks = withoutBom(
+    name,
+    gzip === undefined ? file.stream() : pipeline(file.stream(), createGunzip(), () => {}),
+  );
   let rows: AsyncIterable<Row>;
   if (format === 'csv') rows = csvRows(name, chunks, options);
   else if (format === 'txt') rows = parsed(name, lines(chunks, options.sampleBy === 'line'), String, options);
@@ -189,7 +192,13 @@ async function* csvRows(file: string, chunks: Chunks, { skip }: RowOptions): Asy
       if (header === undefined) header = columnNames(cells.map(decodeCell));
       else if (cells.length !== header.length)
         throw new Error(`the row has ${cells.length} cells, but the header has ${header.length}`);
-      else yield { file, position, value: Object.fromEntries(header.map((name, at) => [name, decodeCell(cells[at]!)])), bytes };
+      else
+        yield {
+          file,
+          position,
+          value: Object.fromEntries(header.map((name, at) => [name, decodeCell(cells[at]!)])),
+          bytes,
+        };
     } catch (error) {
       // Stray quotes can join several rows into one record, which then has line breaks and the wrong number of cells.
       const mayBeSeveralRows = lineBreaks > 0 && cells.length !== header?.length;
@@ -298,7 +307,11 @@ async function* jsonRows(file: string, chunks: Chunks, mayBeArray: boolean): Asy
     if (/^\s*\[/.test(Buffer.from(head.subarray(0, 4096)).toString())) return yield* elements(file, all());
     let isKnown = !mayBeArray;
     for await (const row of lines(all(), true)) {
-      const text = isKnown ? '' : Buffer.from(row.bytes ?? '?').toString().trim();
+      const text = isKnown
+        ? ''
+        : Buffer.from(row.bytes ?? '?')
+            .toString()
+            .trim();
       // Until a line has been a whole row, the file may be a damaged array, or one object that wraps all rows.
       if (text !== '' && !/^(\{.*\}|".*")$/s.test(text))
         throw unskippable(file, row.position, 'it is neither a JSON array of rows nor JSON Lines');

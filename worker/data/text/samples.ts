@@ -260,6 +260,7 @@ function report(
     options.files && !isHeldOut && `read from ${listOfFiles(options.files)}`,
     `${count(numSamples, 'sample')} of ${formatInteger(sequenceLength)} tokens, ${padding} padding`,
     note,
+    ...Object.entries(isHeldOut ? {} : corpus.remarks).map(([remark, number]) => `${count(number, 'row')} ${remark}`),
     trainedRows > 0 && `${count(trainedRows, 'row')} also in the training data`,
     trainedPrompts > 0 && `${count(trainedPrompts, 'pair')} with a prompt that is also in the training data`,
     unused.length > 0 && `not used: ${unused.join(', ')}`,

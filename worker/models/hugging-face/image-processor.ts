@@ -44,6 +44,7 @@ const bilinear = 2;
 
 /** Returns a preprocessor_config.json that resizes as training did, even if the base model's processor is bicubic. */
 export function exportedProcessor(json: Json, imageSize: number): string {
-  const size = json['size'] ?? (isConvNext(json) ? { shortest_edge: imageSize } : { height: imageSize, width: imageSize });
+  const size =
+    json['size'] ?? (isConvNext(json) ? { shortest_edge: imageSize } : { height: imageSize, width: imageSize });
   return `${JSON.stringify({ ...json, size, resample: bilinear }, null, 2)}\n`;
 }
