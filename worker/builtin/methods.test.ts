@@ -80,7 +80,7 @@ describe('fine-tuning methods', function () {
       });
       await withScope(scope, dataset);
       const { message } = [...scope.summaries.values()][0]!;
-      assert.ok(message.endsWith(`2 kept, 0 cut, 0 dropped; 2 samples of ${expected}`), message);
+      assert.ok(message.endsWith(`2 kept, 0 cut, 0 dropped; read from "a.jsonl"; 2 samples of ${expected}`), message);
     });
 
   describe('dpo', () => {

@@ -80,7 +80,7 @@ describe('the built-in programs, compared with datasets and transformers @long',
 
   it('train the same tokens from each format, or refuse it with the remedy', async () => {
     for (const { path } of written.files.filter(({ rows }) => !('label' in rows[0]!))) {
-      const name = basename(path).startsWith('pairs') ? 'dpo' : 'causal-lm';
+      const name = basename(path).includes('pairs') ? 'dpo' : 'causal-lm';
       const samplesOf = async (file: string) => (await open(name, 'llama3', file)).samples;
       const reference = join(folder, basename(path).replace(/^json-|\..*/g, '') + '.jsonl');
       if (/(chats|pairs)\.csv$/.test(path)) await assert.rejects(samplesOf(path), /with to_json or to_parquet/, path);

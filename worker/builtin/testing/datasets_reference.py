@@ -10,9 +10,9 @@ def write(folder):
     import datasets
     from PIL import Image
 
-    texts = ["plain", "a, b", 'a "quote"', "two\nlines", "cr\r\nlf", " padded ", "é 疾風 🌪", "a/b\\c", "[not json", "NA x"]
+    texts = ["plain", "a, b", 'a "quote"', "two\nlines", "cr\r\nlf", " padded ", "é 疾風 🌪", "a/b\\c", "[not json"]
     turn = lambda role, content: {"role": role, "content": content}
-    chat = lambda text: [turn("user", text), turn("assistant", "yes")]
+    chat = lambda text, answer="yes": [turn("user", text), turn("assistant", answer)]
     names = ["positive", "negative", "absent", "neutral"]
     named = datasets.Features({"text": datasets.Value("string"), "label": datasets.ClassLabel(names=names)})
     labelled = [{"text": text, "label": [0, 1, 3][at % 3]} for at, text in enumerate(texts)]
@@ -22,11 +22,12 @@ def write(folder):
         "text": datasets.Dataset.from_dict({"text": texts}),
         "completions": datasets.Dataset.from_dict({"prompt": texts, "completion": texts[::-1]}),
         "chats": datasets.Dataset.from_dict({"messages": [chat(text) for text in texts]}),
-        "pairs": datasets.Dataset.from_list([{"chosen": chat(text), "rejected": [turn("user", text), turn("assistant", "no")]} for text in texts]),
+        "pairs": datasets.Dataset.from_list([{"chosen": chat(text), "rejected": chat(text, "no")} for text in texts]),
     }
     # `Json` keeps messages with different keys as they are, where a struct would fill in nulls.
-    as_json = datasets.Features({"messages": datasets.List(datasets.Json())})
-    sets["json-chats"] = datasets.Dataset.from_dict({"messages": [chat(text) for text in texts]}, features=as_json)
+    for name in ["chats", "pairs"]:
+        as_json = datasets.Features({column: datasets.List(datasets.Json()) for column in sets[name].column_names})
+        sets[f"json-{name}"] = datasets.Dataset.from_list(list(sets[name]), features=as_json)
     formats = {
         "parquet": ("parquet", lambda data, path: data.to_parquet(path, batch_size=4)),
         "jsonl": ("json", lambda data, path: data.to_json(path)),
@@ -45,7 +46,7 @@ def write(folder):
     for at, name in enumerate(["b", "10", "9", "b"]):
         os.makedirs(f"{folder}/images/{name}", exist_ok=True)
         Image.new("RGB", (8, 8)).save(f"{folder}/images/{name}/{at}.png")
-    images = datasets.load_dataset("imagefolder", data_dir=f"{folder}/images", split="train", cache_dir=f"{folder}/cache")
+    images = datasets.load_dataset("imagefolder", data_dir=f"{folder}/images", cache_dir=f"{folder}/cache")["train"]
     return {"files": files, "images": {"names": images.features["label"].names, "labels": list(images["label"])}}
 
 

@@ -319,7 +319,7 @@ export function commonLength<T>(a: ArrayLike<T>, b: ArrayLike<T>): number {
 /** Whether a cell holds messages rather than text. A CSV file stores the messages as a JSON string. */
 const isChat = (cell: unknown) =>
   typeof cell === 'string'
-    ? /^\[\s*\{.*["'](role|from)["']: ?["'](user|assistant|human|gpt)["']/s.test(cell)
+    ? /^\[\s*'?\{.*["'](role|from)["']: ?["'](user|assistant|human|gpt)["']/s.test(cell)
     : Array.isArray(cell) || isObject(cell);
 
 /** Reads the messages in a cell. If `role` is given, the cell may be plain text, which becomes one message. */

@@ -144,7 +144,7 @@ function callOf(given: unknown, name: string): ToolCall {
 /** If `cell` is a string with a JSON list or object, parses it. Returns undefined for null and for an empty string. */
 export function jsonOf(cell: unknown): unknown {
   if (typeof cell !== 'string') return cell ?? undefined;
-  if (/^\[?\{'/.test(cell))
+  if (/^(\[?\{'|\['\{)/.test(cell))
     throw new Error("a cell is in Python's notation, as to_csv writes lists; save the data with to_json or to_parquet");
   return /^\s*[[{]|^null$/.test(cell) ? (fromJson(cell) ?? undefined) : cell || undefined;
 }
