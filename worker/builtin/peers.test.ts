@@ -109,7 +109,8 @@ describe('the built-in programs, compared with datasets and transformers @long',
       assert.equal(expected.length, samples.length);
       let largestError = 0;
       for (const [at, { x, y }] of samples.entries()) {
-        const logits = await logitsOf(training, trained, { ...(isText ? x : { x }), y } as never, engine);
+        const feeds = Object.assign({ y }, isText ? x : { x });
+        const logits = await logitsOf(training, trained, feeds as never, engine);
         const sum = logits.reduce((total, logit) => total + Math.exp(logit), 0);
         const errors = classes!.map((name, label) => Math.abs(Math.exp(logits[label]!) / sum - expected[at]![name]!));
         largestError = Math.max(largestError, ...errors);

@@ -313,7 +313,7 @@ async function* jsonRows(file: string, chunks: Chunks, mayBeArray: boolean): Asy
             .toString()
             .trim();
       // Until a line has been a whole row, the file may be a damaged array, or one object that wraps all rows.
-      if (text !== '' && !/^(\{.*\}|".*")$/s.test(text))
+      if (text !== '' && !/^(\{.+\}|".+")$/s.test(text))
         throw unskippable(file, row.position, 'it is neither a JSON array of rows nor JSON Lines');
       yield { ...row, mustParse: text !== '' };
       isKnown ||= text !== '';
