@@ -16,7 +16,7 @@ export const warningConditions = {
   EarlierJobUnfinished: 'WorkerWarning',
   ValidationOverlap: 'WorkerWarning',
   SplitAdjusted: 'WorkerWarning',
-  RowsTruncated: 'WorkerWarning',
+  DataWarning: 'WorkerWarning',
   AttentionFallback: 'WorkerWarning',
   LowHostMemory: 'WorkerWarning',
   LowDiskSpace: 'WorkerWarning',

@@ -224,10 +224,10 @@ class Compute {
     const summaries = fingerprint?.summaries ?? [];
     const split = fingerprint?.split;
     if (split?.warning !== undefined) this.#post({ kind: 'warning', reason: 'SplitAdjusted', message: split.warning });
-    const truncation = summaries
+    const dataProblems = summaries
       .flatMap(({ warning }) => (warning === split?.warning ? [] : (warning ?? [])))
       .join('; ');
-    if (truncation !== '') this.#post({ kind: 'warning', reason: 'RowsTruncated', message: truncation });
+    if (dataProblems !== '') this.#post({ kind: 'warning', reason: 'DataWarning', message: dataProblems });
     const hostProblem = config.rank === 0 ? hostMemoryProblem(compiled, config.pod) : undefined;
     if (hostProblem !== undefined) this.#post({ kind: 'warning', reason: 'LowHostMemory', message: hostProblem });
     const [warmup] = warmupWarnings(compiled.optimizer.learningRate, this.#built.steps);
