@@ -59,10 +59,12 @@ const backoff = z
       .max(604_800)
       .default(1800)
       .describe(
-        'The backoff resets after an attempt has run this long. If the attempt then saves a checkpoint, earlier restarts no longer count toward maxRestarts.',
+        'The backoff also resets after an attempt has run this long. If the attempt then saves a checkpoint, earlier restarts no longer count toward maxRestarts.',
       ),
   })
-  .describe('Exponential backoff between restarts. Jitter shortens each delay by up to 20 %.');
+  .describe(
+    'Exponential backoff between restarts. A persistent checkpoint beyond all earlier ones resets it. Jitter shortens each delay by up to 20 %.',
+  );
 
 export const failurePolicy = z
   .object({
@@ -115,5 +117,6 @@ export const failure = z.object({
   message: z.string().max(1024),
   logTail: z.string().max(2048).optional().describe('Last output of a container that exited without a report.'),
   step: z.int().optional(),
+  checkpointStep: z.int().optional().describe('Step of the latest persistent checkpoint at the time of the failure.'),
   time: z.iso.datetime(),
 });

@@ -283,7 +283,10 @@ export const workerReport = z.object({
     .optional(),
   /** The sharding strategy in use, as a value of `spec.memory.sharding`. */
   sharding: z.string().optional(),
+  /** The latest checkpoint that this attempt has written. */
   checkpoint: z.object({ step: z.int(), time: z.string() }).optional(),
+  /** The job's newest intact checkpoint when this attempt began. The operator may have missed the report of it. */
+  earlierCheckpoint: z.object({ step: z.int(), time: z.string() }).optional(),
   /** Step of a checkpoint whose write is late or has failed. */
   overdueCheckpointStep: z.int().optional(),
   engine: z.string(),

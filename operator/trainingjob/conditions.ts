@@ -142,3 +142,8 @@ function phaseOf(status: TrainingJobStatus): Phase {
 
 export const normal = (reason: string, message: string): EventContent => ({ type: 'Normal', reason, message });
 export const warning = (reason: string, message: string): EventContent => ({ type: 'Warning', reason, message });
+
+/** Whether the checkpoints are lost when rank 0's pod is deleted. Every resize deletes that pod. */
+export function hasEphemeralCheckpoints(status: TrainingJobStatus): boolean {
+  return conditionOf(status, 'CheckpointsPersistent')?.status === 'False';
+}

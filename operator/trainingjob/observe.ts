@@ -47,7 +47,10 @@ interface Reported {
   straggler: WorkerReport['straggler'];
   warnings: readonly ReportedWarning[];
   progress: Omit<Progress, 'time'>;
+  /** The job's latest checkpoint, which an earlier attempt may have written. */
   checkpoint?: NonNullable<TrainingJobStatus['checkpoint']>;
+  /** Whether this attempt has written a checkpoint. */
+  hasSaved: boolean;
   overdueCheckpointStep?: number | undefined;
 }
 
@@ -193,9 +196,11 @@ function readStatus(status: TrainingJobStatus = {}, pods: readonly Pod[] = []): 
 }
 
 function reported(report: WorkerReport): Reported {
-  const { job, step, totalSteps, engine, weightsDigest, memory, checkpoint, validation, best, stoppedEarly } = report;
+  const { job, step, totalSteps, engine, weightsDigest, memory, validation, best, stoppedEarly } = report;
+  const checkpoint = report.checkpoint ?? report.earlierCheckpoint;
   return {
     attempt: job.attempt,
+    hasSaved: report.checkpoint !== undefined,
     overdueCheckpointStep: report.overdueCheckpointStep,
     initialWeights: report.initialWeights ?? [],
     isPoorMatch: report.isPoorMatch === true,

@@ -39,5 +39,6 @@ describe('the startup of a fine-tuning job @e2e', function () {
     const second = await complete(rig, { ...job, worldSize: 1, steps: 3, attempt: 2 });
     const { report } = (await second.workers[0]!.ended).termination!;
     assert.match(report!.resumedFrom!, /^the checkpoint of step 2 \(.*step-2\.safetensors\)$/);
+    assert.deepEqual([report!.earlierCheckpoint?.step, report!.checkpoint?.step], [2, 3]);
   });
 });

@@ -2,7 +2,7 @@
 import type { ExcludedSize } from '@hayate/crds/elastic.ts';
 import type { Failure, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { hasEnded, hostnameLabel, type Pod } from '../../kube/core.ts';
-import { conditionOf, isBetweenAttempts, isTrue, runningChangedMs, usesKueue } from '../conditions.ts';
+import { conditionOf, hasEphemeralCheckpoints, isBetweenAttempts, isTrue, runningChangedMs, usesKueue } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
 import { podName } from '../desired/pod.ts';
 import { usableSizes } from '../desired/size.ts';
@@ -76,11 +76,6 @@ function abortedStartMsOf({ failures, startTime = '' }: TrainingJobStatus): numb
   const first = failures?.at(-1);
   // A failure due to a lost node is recorded late. Subtract the time that Kubernetes takes to notice the loss.
   return first && (Date.parse(first.time) - nodeLossDetectionMs - Date.parse(startTime) || 0);
-}
-
-/** Whether the checkpoints are lost when rank 0's pod is deleted. Every resize deletes that pod. */
-export function hasEphemeralCheckpoints(status: TrainingJobStatus): boolean {
-  return conditionOf(status, 'CheckpointsPersistent')?.status === 'False';
 }
 
 /**
@@ -158,18 +153,28 @@ export function canGrow(status: TrainingJobStatus): boolean {
   return isTrue(status, 'Running') && !isFinishing(status) && !hasEphemeralCheckpoints(status);
 }
 
+/** Says what keeps the job from growing even if there is room for more workers. Undefined if nothing does. */
+export function growthObstacle({ status, pods, nodes, pollAnswers }: Observed): string | undefined {
+  // Do not grow while the workers may be unable to save their checkpoint.
+  if (isTrue(status, 'CheckpointOverdue')) return 'it cannot write checkpoints (see the condition CheckpointOverdue)';
+  const outage = pollAnswers.find((answer) => answer.outage !== undefined)?.outage;
+  if (outage !== undefined) return `a worker cannot reach ${outage.service === 'DNS' ? 'DNS' : 'the storage'}`;
+  // Do not grow while a worker is on a cordoned or lost node. Growing recreates all pods, and the worker's new pod
+  // could not be scheduled on that node.
+  const workers = pods.filter(isActive);
+  const lost = workers.find((pod) => lossOfPodNode(pod, nodes) !== undefined);
+  if (lost !== undefined) return `its node ${lost.spec.nodeName} is unreachable or not ready`;
+  const cordoned = workers.find((pod) => nodes?.get(`/${pod.spec.nodeName}`)?.spec?.unschedulable);
+  return cordoned && `its node ${cordoned.spec.nodeName} is cordoned; uncordon or drain that node`;
+}
+
 /**
  * How many workers the job may try to add. Without Kueue, this is the number of running standby pods. A standby pod is
  * an idle placeholder that reserves room for one more worker.
  */
 function roomForMoreWorkers(observed: Observed, job: Job, offer: QueueOffer | undefined): number {
-  const { status, pods, standby, nodes, pollAnswers } = observed;
-  // Do not grow while the workers may be unable to save their checkpoint.
-  if (isTrue(status, 'CheckpointOverdue') || pollAnswers.some(({ outage }) => outage !== undefined)) return 0;
-  // Do not grow while a worker is on a cordoned or lost node. Growing recreates all pods, and the worker's new pod
-  // could not be scheduled on that node.
-  const isClosed = (pod: Pod) => nodes?.get(`/${pod.spec.nodeName}`)?.spec?.unschedulable || lossOfPodNode(pod, nodes);
-  if (pods.filter(isActive).some(isClosed)) return 0;
+  const { status, standby, nodes } = observed;
+  if (growthObstacle(observed) !== undefined) return 0;
   // A Kueue job has no standby pods that would show how much room there is. If nodes were added to the cluster, ask for
   // the maximum number of workers. Kueue then admits as many workers as fit.
   if (isTrue(status, 'Admitted')) {

@@ -1,10 +1,11 @@
 import type { ExcludedSize } from '@hayate/crds/elastic.ts';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
-import { usesKueue, withConditions } from '../conditions.ts';
+import { hasEphemeralCheckpoints, usesKueue, withConditions } from '../conditions.ts';
 import type { Plan } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import type { Observed } from '../observe.ts';
-import { hasEphemeralCheckpoints, nodeCapacityOf } from './facts.ts';
+import type { SizeDecision } from './decide.ts';
+import { growthObstacle, isFinishing, nodeCapacityOf } from './facts.ts';
 
 const fullSizeOf = (job: Job) => job.maxReplicas ?? job.spec.workers.replicas;
 
@@ -13,7 +14,7 @@ const fullSizeOf = (job: Job) => job.maxReplicas ?? job.spec.workers.replicas;
  * idle pods that wait for free nodes. If the job cannot use standby pods, the status records `nodeCapacity`, the number
  * of workers that the nodes can hold. If the capacity later exceeds that number, nodes were added and the job can grow.
  */
-export function withSizeReported(observed: Observed, job: Job, plan: Plan): Plan {
+export function withSizeReported(observed: Observed, job: Job, plan: Plan, pending?: SizeDecision): Plan {
   const { elastic, workers } = plan.status;
   if (elastic === undefined) return plan;
   const fullSize = fullSizeOf(job);
@@ -27,7 +28,7 @@ export function withSizeReported(observed: Observed, job: Job, plan: Plan): Plan
     elastic: { ...elastic, ...lowest },
   };
   const size = isReduced
-    ? `${elastic.replicas} of its ${fullSize} workers, and ${growthOutlook(observed, status)}`
+    ? `${elastic.replicas} of its ${fullSize} workers, and ${growthOutlook(observed, status, pending)}`
     : 'its full size';
   const message = [`the job has ${size}`, ...(elastic.excluded ?? []).map(describeExclusion)].join('; ');
   return withSizeCondition(observed, job, { ...plan, status }, message);
@@ -51,10 +52,19 @@ function withSizeCondition({ nowMs }: Observed, job: Job, plan: Plan, message: s
   return { ...plan, status: withConditions(plan.status, job.generation, nowMs, [condition]) };
 }
 
-function growthOutlook(observed: Observed, planned: TrainingJobStatus): string {
+function growthOutlook(observed: Observed, planned: TrainingJobStatus, pending: SizeDecision | undefined): string {
   const seesNodes = observed.nodes !== undefined;
   if (hasEphemeralCheckpoints(planned))
     return 'does not grow, because its checkpoints would be lost with its pods; set checkpoint.volumeClaimName';
+  if (isFinishing(planned)) return 'does not grow, because it has finished its steps';
+  const obstacle = growthObstacle(observed);
+  if (obstacle !== undefined) return `does not grow while ${obstacle}`;
+  if (pending?.state === 'Spare') {
+    const growth = usesKueue(observed.status) ? 'asks Kueue for more' : `grows to ${pending.to}`;
+    const wait = `once there has been room for ${Math.ceil(pending.afterMs / 1000)} s`;
+    return `${growth} ${wait}; each growth in the last three hours doubles this wait`;
+  }
+  if (pending?.state === 'Stranded') return 'does not grow, because too few of its standby pods run for a larger size';
   if (usesKueue(observed.status)) {
     const when = seesNodes
       ? 'when a node is added and no other Workload waits, but not when quota becomes free'

@@ -104,6 +104,35 @@ describe('an elastic job', () => {
     assert.equal(pool.events.filter((reason) => reason === 'Resized').length, 2);
   });
 
+  it('says what keeps it from growing', () => {
+    const pool = new Pool(3);
+    pool.advance(200);
+    assert.match(pool.outlook, /grows when its standby pods are scheduled/);
+
+    const node = pool.nodes!.store.get('/n0')!;
+    node.spec = { unschedulable: true };
+    pool.setNode(3, true);
+    pool.advance(200);
+    assert.match(pool.outlook, /does not grow while its node n0 is cordoned/);
+
+    node.spec = {};
+    const report = { job: { uid: 'job-1', attempt: pool.status.attempt! }, step: 5, totalSteps: 9, engine: 'xla' };
+    pool.report = { ...report, overdueCheckpointStep: 4 };
+    pool.advance(200);
+    assert.match(pool.outlook, /does not grow while it cannot write checkpoints/);
+
+    pool.report = { ...report, checkpoint: { step: 4, time: new Date(pool.nowMs).toISOString() } };
+    pool.advance(20);
+    assert.match(pool.outlook, /grows to 4 once there has been room for 60 s/);
+
+    pool.advance(200);
+    pool.setNode(3, false);
+    pool.advance(200);
+    pool.setNode(3, true);
+    pool.advance(60);
+    assert.match(pool.outlook, /grows to 4 once there has been room for 120 s; each growth .* doubles this wait/);
+  });
+
   it('starts on as many nodes as it can get, but not below its minimum', () => {
     const pool = new Pool(1);
     pool.advance(400);

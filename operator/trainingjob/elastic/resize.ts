@@ -10,6 +10,7 @@ import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import {
   conditionOf,
   endedForLackOfPods,
+  hasEphemeralCheckpoints,
   hasTrained,
   hasTrainedSince,
   isBetweenAttempts,
@@ -25,7 +26,7 @@ import { movesSinceTraining, suspectedNodeOf } from '../failure/avoided-nodes.ts
 import type { Observed } from '../observe.ts';
 import { restart, waitForNextAttempt } from '../status/end-attempt.ts';
 import { decideSize, minPatienceMs, type SizeChange } from './decide.ts';
-import { exclusionAfter, hasEphemeralCheckpoints, nodeCapacityOf, type QueueOffer, sizeFacts } from './facts.ts';
+import { exclusionAfter, nodeCapacityOf, type QueueOffer, sizeFacts } from './facts.ts';
 import { describeExclusion, withFinalSize, withSizeReported } from './report.ts';
 import { endStandbyPause, releaseStandbyPods } from './standby.ts';
 
@@ -62,7 +63,7 @@ function withSizeDecision(observed: Observed, job: Job, plan: Plan, offer: Queue
   const delayLeftMs = decision.afterMs - elapsedMs;
   const settlingMs = decision.state === 'Short' ? nodesSettleInMs(observed, decision) : 0;
   const leftMs = Math.max(delayLeftMs, settlingMs);
-  if (leftMs > 0) return withRequeue(report(plan), leftMs);
+  if (leftMs > 0) return withRequeue(withSizeReported(observed, job, plan, decision), leftMs);
   return report(decision.state === 'Stranded' ? releaseStandbyPods(observed, plan) : resize(observed, job, decision));
 }
 

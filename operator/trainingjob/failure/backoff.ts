@@ -1,5 +1,6 @@
 import type { Failure, TrainingJobSpec, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { credentialsRefused } from '@hayate/crds/waiting.ts';
+import { hasEphemeralCheckpoints } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
 import { mayBeOutage } from '../restart.ts';
 import { isCausedByLostNode } from './lost-nodes.ts';
@@ -14,6 +15,13 @@ const maxFreeLosses = 2;
 const refusalSeconds = 60;
 export const maxYieldBackoffMs = 120_000;
 
+/** Returns `status.failures`, with the step of the job's checkpoint in the newest one, if that outlives the pods. */
+export function failuresWithCheckpoint(status: TrainingJobStatus): Failure[] {
+  const { failures = [], checkpoint } = status;
+  if (checkpoint === undefined || hasEphemeralCheckpoints(status)) return failures;
+  return failures.map((failure, index) => (index === 0 ? { ...failure, checkpointStep: checkpoint.step } : failure));
+}
+
 /** {@link delaySeconds} in ms, with jitter. The jitter is deterministic, so an operator restart does not change it. */
 export function backoffMs({ uid, spec }: Pick<Job, 'uid' | 'spec'>, newestFirst: readonly Failure[]): number {
   const jitter = maxJitter * hashToUnit(`${newestFirst[0]?.attempt}/${uid}`);
@@ -22,9 +30,12 @@ export function backoffMs({ uid, spec }: Pick<Job, 'uid' | 'spec'>, newestFirst:
 
 /**
  * Returns the backoff after the k-th consecutive failure. It is 0 for k = 1, and then initialSeconds · factor^(k−2),
- * capped at maxSeconds. k resets after an attempt has run for resetAfterSeconds. A lost node does not increase k, since
- * waiting would not help. But if the same node is lost more than `maxFreeLosses` times, each further loss increases k.
- * That can happen if the pods tolerate all taints, and so keep landing on the failed node.
+ * capped at maxSeconds. k resets if the job has made progress, which means a persistent checkpoint beyond those of all
+ * earlier failures. k also resets after an attempt has run for resetAfterSeconds.
+ *
+ * A lost node does not increase k, since waiting would not help. But if the same node is lost more than `maxFreeLosses`
+ * times, each further loss increases k. That can happen if the pods tolerate all taints, and so keep landing on the
+ * failed node.
  */
 export function delaySeconds(
   newestFirst: readonly Failure[],
@@ -33,7 +44,11 @@ export function delaySeconds(
   let streak = 0;
   let seconds = 0;
   let previousMs = Number.NEGATIVE_INFINITY;
+  let savedStep = 0;
   for (const failure of newestFirst.toReversed()) {
+    const { checkpointStep = 0 } = failure;
+    if (checkpointStep > savedStep) streak = 0;
+    savedStep = Math.max(savedStep, checkpointStep);
     const losses = newestFirst.filter((each) => each.node === failure.node && isCausedByLostNode(each));
     if (losses.slice(-maxFreeLosses).includes(failure)) {
       seconds = 0;

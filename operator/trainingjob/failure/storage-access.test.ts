@@ -78,6 +78,23 @@ describe('a node without S3', () => {
     assert.equal(cluster.condition('CheckpointOverdue'), 'False Written');
   });
 
+  it('is named with the price of a drain, if the job has no snapshots', () => {
+    const warns = (sharding: string, failurePolicy = {}) => {
+      const cluster = runningCluster({ failurePolicy });
+      for (const [index, name] of cluster.podNames.entries()) cluster.pod(name).spec.nodeName = `n${index}`;
+      cluster.report = { job: { uid: 'job-1', attempt: 1 }, step: 2, totalSteps: 3, engine: 'xla', sharding };
+      const outage = { service: 'Storage', message: 'ETIMEDOUT' } as const;
+      cluster.testify({ pod: 'vgg-w0-a1', outage, reachesStorage: false }, { pod: 'vgg-w1-a1', reachesStorage: true });
+      cluster.reconcile();
+      cluster.nowMs += 20_000;
+      cluster.reconcile();
+      assert.match(overdueMessage(cluster), /drain n0.*Unsaved steps: 2$/);
+      return overdueMessage(cluster).includes('replacing a worker loses the unsaved steps');
+    };
+    const recreating = { restartStrategy: 'Recreate' };
+    assert.deepEqual([warns('Full'), warns('None', recreating), warns('None')], [true, true, false]);
+  });
+
   it('is left if it cannot write its shards, also if someone has cordoned it', () => {
     const cluster = training(4, fixed);
     cluster.isSharded = true;

@@ -22,8 +22,11 @@ interface PolledJob {
   timeLeft: TimeLeft;
 }
 
-/** If some of the job's nodes reach S3 and others do not, names those nodes and says what to do. */
-export function storageAdvice({ pods, pollAnswers, timeLeft }: PolledJob): string | undefined {
+/**
+ * If some of the job's nodes reach S3 and others do not, names those nodes and says what to do.
+ * @param losesSteps whether the job loses its unsaved steps if a worker is replaced
+ */
+export function storageAdvice({ pods, pollAnswers, timeLeft }: PolledJob, losesSteps = false): string | undefined {
   const nodesWhere = (holds: (answer: PollAnswer) => boolean) => {
     const answered = new Set(pollAnswers.filter(holds).map(({ pod }) => pod));
     const names = pods.flatMap(({ metadata, spec }) => (answered.has(metadata.name) ? (spec.nodeName ?? []) : []));
@@ -36,6 +39,8 @@ export function storageAdvice({ pods, pollAnswers, timeLeft }: PolledJob): strin
   if (connected.length === 0 || !pollAnswers.some(waitsForStorage)) return undefined;
   if (timeLeft('storage disagreement', disagreementMs) > 0) return undefined;
   const comparison = `but the job's other nodes can (${connected.join(', ')})`;
-  if (cutOff.length > 1) return `the nodes ${cutOff.join(', ')} cannot reach S3, ${comparison}; repair or drain them`;
-  return `node ${cutOff[0]} cannot reach S3, ${comparison}; unless it recovers, add a node or drain ${cutOff[0]}`;
+  const price = losesSteps ? ', but replacing a worker loses the unsaved steps, so try a repair first' : '';
+  if (cutOff.length > 1)
+    return `the nodes ${cutOff.join(', ')} cannot reach S3, ${comparison}; repair or drain them${price}`;
+  return `node ${cutOff[0]} cannot reach S3, ${comparison}; unless it recovers, add a node or drain ${cutOff[0]}${price}`;
 }

@@ -16,7 +16,7 @@ import {
 import { type Plan, type Wait, withRequeue } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { nodesToAvoid } from '../failure/avoided-nodes.ts';
-import { backoffMs, yieldBackoffMs } from '../failure/backoff.ts';
+import { backoffMs, failuresWithCheckpoint, yieldBackoffMs } from '../failure/backoff.ts';
 import { hasSilentKubelet } from '../failure/lost-nodes.ts';
 import { decideRestart } from '../failure/policy.ts';
 import type { Observed } from '../observe.ts';
@@ -124,7 +124,8 @@ function delayMsOf(job: Job, status: TrainingJobStatus): number {
   const reason = conditionOf(status, 'Restarting')?.reason;
   if (reason === 'Yielded') return yieldBackoffMs(job, status.scheduling);
   if (reason === 'PartiallyScheduled' || reason === 'PodsRefused') return rescheduleDelayMs(job, status.attempt ?? 0);
-  return backoffMs(job, status.failures ?? []);
+  // Evicted workers save a checkpoint after their failure was recorded. That checkpoint ends the backoff too.
+  return backoffMs(job, failuresWithCheckpoint(status));
 }
 
 function waitingCondition(status: TrainingJobStatus, wait: Wait): DesiredCondition {

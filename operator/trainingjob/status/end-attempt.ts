@@ -5,7 +5,7 @@ import { conditionOf, hasTrained, isTrue, normal, warning } from '../conditions.
 import type { Plan, Wait } from '../decision.ts';
 import type { Job } from '../desired/labels.ts';
 import { avoidedNodesNeeded, isNodeSuspect } from '../failure/avoided-nodes.ts';
-import { backoffMs, yieldBackoffMs } from '../failure/backoff.ts';
+import { backoffMs, failuresWithCheckpoint, yieldBackoffMs } from '../failure/backoff.ts';
 import { lossOfNode, nodeLossDetectionMs, pressureOfNode } from '../failure/lost-nodes.ts';
 import { decideMemoryRetry } from '../failure/memory-retries.ts';
 import { decideRestart, hasShortageSince, matches } from '../failure/policy.ts';
@@ -14,7 +14,7 @@ import type { ConditionReason } from '../reasons.ts';
 import { isRecovering, keepRunningPods, recoveryAfter, replacedIn } from '../recovery.ts';
 import { attemptOf, capitalised, type Termination } from '../restart.ts';
 import { rescheduleDelayMs } from '../startup.ts';
-import { completeStatus, countWorkers } from './status.ts';
+import { completeStatus, countWorkers, withCheckpoint } from './status.ts';
 
 /** Ends an attempt in which a worker failed. The job then either fails or restarts after a backoff. */
 export function endAttempt(observed: Observed, job: Job, cause: Termination): Plan {
@@ -41,7 +41,8 @@ export function endAttempt(observed: Observed, job: Job, cause: Termination): Pl
     savedMs: savedMsOf(status),
     isMemoryRetry: memory.isRetry,
   });
-  const { reason, failures } = decision;
+  const { reason } = decision;
+  const failures = failuresWithCheckpoint(withCheckpoint({ ...status, failures: decision.failures }, observed));
   const isRetryCancelled = memory.isRetry && decision.kind === 'fail';
   const memoryRetries = isRetryCancelled ? undefined : memory.retries;
   const base = { ...status, failures, ...(memoryRetries && { memoryRetries }), workers: countWorkers(observed, job) };

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
-import { runningCluster, SimulatedCluster } from '../testing/simulated-cluster.ts';
+import { conditionOf } from '../conditions.ts';
+import { completeRestart, runningCluster, SimulatedCluster } from '../testing/simulated-cluster.ts';
 import { goodputAt } from './status.ts';
 
 describe('goodput', () => {
@@ -34,5 +35,60 @@ describe('goodput', () => {
     cluster.nowMs += 3_600_000;
     assert.equal(cluster.reconcileOnce(), 0);
     assert.equal(goodputAt(cluster.status.goodput!, cluster.nowMs).trainingSeconds, 3600);
+  });
+});
+
+describe('status.checkpoint', () => {
+  const saved = (step: number) => ({ step, time: '2026-01-01T00:00:00Z' });
+  const reportOf = (attempt: number, fields: object) => ({
+    job: { uid: 'job-1', attempt },
+    step: 50,
+    totalSteps: 100,
+    engine: 'xla',
+    ...fields,
+  });
+
+  /** A job that has saved step 10, and whose second attempt has begun. */
+  function restarted(): SimulatedCluster {
+    const cluster = runningCluster();
+    cluster.report = reportOf(1, { checkpoint: saved(10) });
+    cluster.terminate('vgg-w1-a1', 137);
+    completeRestart(cluster);
+    assert.deepEqual([cluster.status.attempt, cluster.status.checkpoint], [2, saved(10)]);
+    return cluster;
+  }
+
+  it('is raised, but not lowered, by a report that arrives after its attempt has ended', () => {
+    const cluster = restarted();
+    for (const step of [50, 20]) {
+      cluster.report = reportOf(1, { checkpoint: saved(step) });
+      cluster.reconcile();
+      assert.deepEqual(cluster.status.checkpoint, saved(50));
+    }
+  });
+
+  it('is the checkpoint that the next attempt has found, until that attempt writes one', () => {
+    for (const step of [40, 5]) {
+      const cluster = restarted();
+      cluster.report = reportOf(2, { earlierCheckpoint: saved(step) });
+      cluster.reconcile();
+      assert.deepEqual(cluster.status.checkpoint, saved(step));
+      cluster.report = reportOf(2, { earlierCheckpoint: saved(step), checkpoint: saved(50) });
+      cluster.reconcile();
+      assert.deepEqual(cluster.status.checkpoint, saved(50));
+    }
+  });
+
+  it('gives the unsaved steps, and a checkpoint stays overdue although the next attempt has found an older one', () => {
+    const cluster = runningCluster();
+    cluster.report = reportOf(1, { overdueCheckpointStep: 50 });
+    cluster.terminate('vgg-w1-a1', 137);
+    completeRestart(cluster);
+    for (const name of cluster.podNames) cluster.run(name);
+    cluster.nowMs += 15_000;
+    cluster.report = reportOf(2, { earlierCheckpoint: saved(40) });
+    cluster.reconcile();
+    assert.equal(cluster.condition('CheckpointOverdue'), 'True NotWritten');
+    assert.match(conditionOf(cluster.status, 'CheckpointOverdue')!.message, /Unsaved steps: 10$/);
   });
 });

@@ -79,13 +79,16 @@ function overdueCondition(observed: Observed, status: TrainingJobStatus): Desire
   const { report, pollAnswers } = observed;
   const { progress, checkpoint, recovery, waiting } = status;
   const type = 'CheckpointOverdue';
-  const unsavedSteps = (progress?.step ?? report?.progress.step ?? 0) - (checkpoint?.step ?? 0);
-  const advice = storageAdvice(observed) ?? 'check the storage of checkpoint.directory';
+  const unsavedSteps = Math.max(0, (progress?.step ?? report?.progress.step ?? 0) - (checkpoint?.step ?? 0));
+  // Only an unsharded job keeps snapshots in memory, from which it can resume after it has lost a worker.
+  const takesSnapshots =
+    (progress?.sharding ?? 'None') === 'None' && observed.job?.spec.failurePolicy.restartStrategy !== 'Recreate';
+  const losesSteps = !takesSnapshots && isTrue(status, 'Running');
+  const advice = storageAdvice(observed, losesSteps) ?? 'check the storage of checkpoint.directory';
   const raise = (reason: ConditionReason, problem: string): DesiredCondition[] => [
     { type, status: true, reason, message: `${problem}; ${advice}${unsavedStepsLabel}${unsavedSteps}` },
   ];
-  // Only the survivors of an unsharded job have snapshots.
-  const hasSnapshot = recovery !== undefined && (progress?.sharding ?? 'None') === 'None' && unsavedSteps > 0;
+  const hasSnapshot = recovery !== undefined && takesSnapshots && unsavedSteps > 0;
   const snapshotStep = hasSnapshot && waiting?.for === 'Storage' ? progress?.step : undefined;
   const overdueStep = report?.overdueCheckpointStep ?? snapshotStep;
   if (overdueStep !== undefined)
@@ -96,7 +99,7 @@ function overdueCondition(observed: Observed, status: TrainingJobStatus): Desire
   const isTraining = isTrue(status, 'Running');
   const known = isTrue(status, type) ? conditionOf(status, type) : undefined;
   // The advice and the number of steps are renewed, because a restart may have left the node that the advice names.
-  if (known?.reason === 'NotWritten' && report.checkpoint === undefined)
+  if (known?.reason === 'NotWritten' && !report.hasSaved)
     return isTraining ? raise('NotWritten', known.message.split(';')[0]!) : [];
   // The checkpoint of a large model is overdue only after hours, so a loss of S3 is reported without waiting for that.
   if (isTraining && pollAnswers.some(waitsForStorage)) return raise('StorageUnreachable', 'S3 does not answer');
@@ -158,7 +161,8 @@ export function withReady(status: TrainingJobStatus, observed: Observed, job: Jo
 /** Copies rank 0's latest progress report into the status. While the job runs, this happens at most every 15 s. */
 export function withProgress(status: TrainingJobStatus, observed: Observed): TrainingJobStatus {
   const { report, nowMs } = observed;
-  if (report === undefined || report.attempt !== status.attempt) return status;
+  if (report === undefined) return status;
+  if (report.attempt !== status.attempt) return withCheckpoint(status, observed);
   const { time, ...known } = status.progress ?? { time: '' };
   const ageMs = nowMs - Date.parse(time);
   // A negative age means that the clock was set back. Update now in that case, instead of waiting for the clock.
@@ -167,10 +171,24 @@ export function withProgress(status: TrainingJobStatus, observed: Observed): Tra
   // If the job succeeded without early stopping, all steps are complete, even if the latest report shows fewer.
   const step = isTrue(status, 'Succeeded') && stoppedEarly === undefined ? totalSteps : reportedStep;
   const progress = { ...report.progress, step };
-  const checkpoint = report.checkpoint ?? status.checkpoint;
-  if (isDeepStrictEqual(known, progress) && checkpoint?.step === status.checkpoint?.step) return status;
-  const next = { ...status, progress: { ...progress, time: timestamp(nowMs) } };
-  return checkpoint === undefined ? next : { ...next, checkpoint };
+  const saved = withCheckpoint(status, observed);
+  if (isDeepStrictEqual(known, progress) && saved === status) return status;
+  return { ...saved, progress: { ...progress, time: timestamp(nowMs) } };
+}
+
+/**
+ * Copies the reported checkpoint into the status. The last report of an earlier attempt may only raise the step,
+ * because the status may be newer than that report. The current attempt may also lower the step, because it may have
+ * found the latest checkpoint damaged.
+ */
+export function withCheckpoint(status: TrainingJobStatus, { report }: Observed): TrainingJobStatus {
+  if (report?.checkpoint === undefined) return status;
+  const { attempt, checkpoint } = report;
+  const knownStep = status.checkpoint?.step ?? -1;
+  const currentAttempt = status.attempt ?? 0;
+  const isNews =
+    attempt === currentAttempt ? checkpoint.step !== knownStep : attempt < currentAttempt && checkpoint.step > knownStep;
+  return isNews ? { ...status, checkpoint } : status;
 }
 
 /** Whether the pod is the current pod of its worker, and the worker's index is less than `size`. */

@@ -80,6 +80,8 @@ export class WatchedJob implements AsyncDisposable {
   readonly intrusivePods = new Set<string>();
   /** The last step that rank 0 has reported. */
   step = 0;
+  /** The total time for which the job has waited for the end of a backoff. */
+  backoffSeconds = 0;
   /** Whether a node has begun to pull the image. */
   isPulling = false;
   readonly #site: Site;
@@ -180,12 +182,16 @@ export class WatchedJob implements AsyncDisposable {
       this.messages.add(message);
     };
     let summary = '';
+    let backoffSinceMs: number | undefined;
     this.#site.jobs.onChange(({ object: { metadata, status = {} } }) => {
       if (metadata.name !== this.name || this.#isClosed) return;
       const current = `${status.phase} ${status.workers?.summary}, attempt ${status.attempt}`;
       if (current !== summary && status.phase) this.note(`${current}, step ${status.progress?.step ?? 0}`);
       summary = current;
       const { phase, waiting } = status;
+      const nowMs = performance.now();
+      this.backoffSeconds += (nowMs - (backoffSinceMs ?? nowMs)) / 1000;
+      backoffSinceMs = waiting?.for === 'NextAttempt' ? nowMs : undefined;
       const isActive = phase !== undefined && !['Running', 'Succeeded', 'Failed'].includes(phase);
       if (isActive && !metadata.deletionTimestamp) this.waits.add(waiting?.for ?? 'unnamed');
       if (waiting) say(`waiting for ${waiting.for}: ${waiting.message}`);

@@ -17,6 +17,9 @@ export interface SoakOutcome extends Outcome {
   attempts: number;
   /** The steps that the job had when the time was up, over those of a job that trains all the time. */
   goodput: number;
+  /** The job's step at the start of each fault, and when the time was up. It rises if the job trains in between. */
+  stepsAtFaults: number[];
+  backoffSeconds: number;
   loss: string | undefined;
   weightsDigest: string | undefined;
 }
@@ -49,10 +52,12 @@ export async function soak(
   const jobs = [fixed, elastic];
 
   const faults = planFaults(seed, 60 * minutes);
+  const stepsAtFaults: number[][] = [];
   // A boot takes time that the plan does not know, so the faults of one node wait for each other.
   const injectOn = async (node: number, startMs = performance.now()) => {
     for (const fault of faults.filter((each) => each.node === node)) {
       await sleep(Math.max(0, startMs + 1000 * fault.startSeconds - performance.now()));
+      stepsAtFaults.push(jobs.map(({ step }) => step));
       await inject(site, pool, jobs, fault);
     }
   };
@@ -74,6 +79,8 @@ export async function soak(
       faults: faults.length,
       attempts: status.attempt ?? 0,
       goodput,
+      stepsAtFaults: [...stepsAtFaults, steps].map((each) => each[index]!),
+      backoffSeconds: job.backoffSeconds,
       loss,
       weightsDigest,
       ...failure,

@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import type { ReportedWarning } from '@hayate/crds/warnings.ts';
-import { onlyEvaluates, type Transfer } from '@hayate/crds/worker-config.ts';
+import { onlyEvaluates, type Transfer, type WorkerReport } from '@hayate/crds/worker-config.ts';
 import { replicaDigest } from '../../checkpoint/digest.ts';
 import type { History } from '../../checkpoint/history.ts';
 import { type JobIdentity, sharedParts } from '../../checkpoint/identity.ts';
@@ -29,7 +29,7 @@ import { TransferCounter } from '../state/transfer-counter.ts';
 import { WorkerError } from '../termination.ts';
 import { readsBaseInEachPod } from '../weights/base-model.ts';
 import { type LoadedWeights, loadWeights } from '../weights/load.ts';
-import { describePlan, resumedFrom } from '../weights/plan.ts';
+import { describePlan, ownCheckpoint, resumedFrom } from '../weights/plan.ts';
 import type { PretrainedFiles } from '../weights/pretrained-files.ts';
 import type { Backend } from './backend.ts';
 
@@ -57,6 +57,7 @@ export interface RendezvousResult {
   /** Where the weights have come from, and which ranks have read them. */
   weightsPlan: string;
   resumedFrom?: string | undefined;
+  earlierCheckpoint?: WorkerReport['earlierCheckpoint'];
   initialWeights?: MatchSummary | undefined;
 }
 
@@ -114,6 +115,7 @@ export async function rendezvous(attempt: Attempt, parts: Parts): Promise<Rendez
     outcome: loaded.outcome,
     weightsPlan: describePlan(loaded.plan, shards !== undefined),
     resumedFrom: resumedFrom(loaded.plan),
+    earlierCheckpoint: ownCheckpoint(loaded.plan),
     initialWeights: loaded.match,
   };
 }

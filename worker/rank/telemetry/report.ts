@@ -56,6 +56,7 @@ export interface Run {
   timeToFirstStep?: WorkerReport['timeToFirstStep'];
   weightsPlan?: string | undefined;
   resumedFrom?: string | undefined;
+  earlierCheckpoint?: WorkerReport['earlierCheckpoint'];
   /** Mean over all ranks. */
   loss?: number;
   lossStep?: number;
@@ -349,6 +350,7 @@ export function workerReport(run: Run): WorkerReport {
     ...(memory && { memory }),
     ...(run.built && { sharding: run.built.sharding }),
     ...(run.checkpoint === undefined ? {} : { checkpoint: run.checkpoint }),
+    ...(run.earlierCheckpoint && { earlierCheckpoint: run.earlierCheckpoint }),
     ...(run.overdueCheckpointStep !== undefined && { overdueCheckpointStep: run.overdueCheckpointStep }),
     ...(run.weightsDigest === undefined ? {} : { weightsDigest: run.weightsDigest }),
   };

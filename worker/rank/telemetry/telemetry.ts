@@ -75,6 +75,7 @@ interface RestoredRun {
   warnings?: readonly ReportedWarning[];
   weightsPlan?: string | undefined;
   resumedFrom?: string | undefined;
+  earlierCheckpoint?: WorkerReport['earlierCheckpoint'];
   initialWeights?: MatchSummary | undefined;
 }
 
@@ -280,7 +281,7 @@ export class Telemetry {
     earlier: RestoredRun = {},
     rank0?: Rank0Questions,
   ): void {
-    const { outcome, history, initialWeights, weightsPlan, resumedFrom, warnings = [] } = earlier;
+    const { outcome, history, initialWeights, weightsPlan, resumedFrom, earlierCheckpoint, warnings = [] } = earlier;
     const { spans = [], validations = [], timeline, predictions } = history ?? {};
     const { network } = this.#run;
     const { job } = this.#context.config;
@@ -298,6 +299,7 @@ export class Telemetry {
       validations,
       weightsPlan,
       resumedFrom,
+      earlierCheckpoint,
       firstJobUid,
       resizes: resizesAfter(history, step, this.#run.worldSize),
       ...(network && Number.isFinite(busBytesPerSecond) && { network: { ...network, busBytesPerSecond } }),

@@ -1,6 +1,6 @@
 import { basename } from 'node:path';
 import { redactUrls } from '@hayate/crds/redact.ts';
-import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
+import type { WorkerConfig, WorkerReport } from '@hayate/crds/worker-config.ts';
 import type { Layout } from '../../checkpoint/format.ts';
 import { namesOf } from '../../checkpoint/frozen.ts';
 import { type JobIdentity, parameterChanges, planResume } from '../../checkpoint/identity.ts';
@@ -111,6 +111,8 @@ export interface InitialWeightsPlan {
 export interface CheckpointPlan {
   path: string;
   step: number;
+  /** When the checkpoint was taken, if its header says so. */
+  time?: string;
   /** Set if the checkpoint is that of the job in checkpoint.resumeFrom. */
   earlierJob: { name: string; directory: string; jobUid: string } | undefined;
   /** If the file of frozen weights is corrupt, they are initialized again and compared with their recorded digests. */
@@ -165,6 +167,7 @@ export function planWeights(facts: Facts): Decision {
     checkpoint: checkpoint && {
       path: checkpoint.path,
       step: checkpoint.step,
+      ...(checkpoint.layout.history && { time: checkpoint.layout.history.time }),
       earlierJob: checkpoint.earlierJob,
       frozen: isFrozenCorrupt ? 'compare' : 'read',
       referenced: namesOf(checkpoint.layout.referenced),
@@ -316,6 +319,12 @@ export function resumedFrom({ source, step, checkpoint }: WeightsPlan): string |
   if (source.kind === 'snapshot') return `the in-memory snapshot of step ${step} of rank ${source.rank}`;
   const ofJob = checkpoint?.earlierJob === undefined ? '' : ` of job ${checkpoint.earlierJob.name}`;
   return checkpoint && `the checkpoint of step ${step}${ofJob} (${checkpoint.path})`;
+}
+
+/** The newest intact checkpoint of the job itself, also if the plan resumes from a newer snapshot. */
+export function ownCheckpoint({ checkpoint }: WeightsPlan): WorkerReport['earlierCheckpoint'] {
+  if (checkpoint?.time === undefined || checkpoint.earlierJob !== undefined) return undefined;
+  return { step: checkpoint.step, time: checkpoint.time };
 }
 
 /** Describes a plan in one sentence, for the log and the job's report. */
