@@ -677,7 +677,7 @@ versions:
                       - Recreate
                   backoff:
                     type: object
-                    description: Exponential backoff between restarts. Jitter shortens each delay by up to 20 %.
+                    description: Exponential backoff between restarts. A persistent checkpoint beyond all earlier ones resets it. Jitter shortens each delay by up to 20 %.
                     default:
                       initialSeconds: 5
                       factor: 2
@@ -704,7 +704,7 @@ versions:
                         maximum: 86400
                       resetAfterSeconds:
                         type: number
-                        description: The backoff resets after an attempt has run this long. If the attempt then saves a checkpoint, earlier restarts no longer count toward maxRestarts.
+                        description: The backoff also resets after an attempt has run this long. If the attempt then saves a checkpoint, earlier restarts no longer count toward maxRestarts.
                         default: 1800
                         minimum: 1
                         maximum: 604800
@@ -1458,6 +1458,10 @@ versions:
                       maxLength: 2048
                     step:
                       type: integer
+                      format: int64
+                    checkpointStep:
+                      type: integer
+                      description: Step of the latest persistent checkpoint at the time of the failure.
                       format: int64
                     time:
                       type: string

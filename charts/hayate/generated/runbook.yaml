@@ -4,7 +4,8 @@ HayateJobFailed: |-
 
   **Mitigation.** Read the `Failed` condition with `kubectl -n NAMESPACE describe tj NAME`. Fix the cause, and apply the
   job under a new name with `checkpoint.resumeFrom: NAME`. If you changed the program, also set
-  `checkpoint.acceptChangedProgram: true`.
+  `checkpoint.acceptChangedProgram: true`. If the job failed before its first checkpoint, or its checkpoints were not on
+  persistent storage, omit `checkpoint.resumeFrom`. The new job would otherwise fail with `NothingToResume`.
 
   - `MaxRestartsReached`: see HayateJobRestartingFrequently.
   - `FailurePolicy`: the message names the rule that failed the job.

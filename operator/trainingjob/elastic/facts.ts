@@ -2,7 +2,14 @@
 import type { ExcludedSize } from '@hayate/crds/elastic.ts';
 import type { Failure, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { hasEnded, hostnameLabel, type Pod } from '../../kube/core.ts';
-import { conditionOf, hasEphemeralCheckpoints, isBetweenAttempts, isTrue, runningChangedMs, usesKueue } from '../conditions.ts';
+import {
+  conditionOf,
+  hasEphemeralCheckpoints,
+  isBetweenAttempts,
+  isTrue,
+  runningChangedMs,
+  usesKueue,
+} from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
 import { podName } from '../desired/pod.ts';
 import { usableSizes } from '../desired/size.ts';

@@ -187,7 +187,9 @@ export function withCheckpoint(status: TrainingJobStatus, { report }: Observed):
   const knownStep = status.checkpoint?.step ?? -1;
   const currentAttempt = status.attempt ?? 0;
   const isNews =
-    attempt === currentAttempt ? checkpoint.step !== knownStep : attempt < currentAttempt && checkpoint.step > knownStep;
+    attempt === currentAttempt
+      ? checkpoint.step !== knownStep
+      : attempt < currentAttempt && checkpoint.step > knownStep;
   return isNews ? { ...status, checkpoint } : status;
 }
 

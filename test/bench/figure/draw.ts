@@ -93,7 +93,7 @@ const scheduleHalf = [
   ...heading(
     32,
     'Scheduled all-reduce',
-    'AlexNet’s gradients on four ranks, with emulated links and compute times, at the load that gains most',
+    'One step of AlexNet on four ranks, with emulated links and compute times, at the load that gains most',
   ),
   ...timeline(70, 'DDP order', timelines.ddp, axisMs),
   ...timeline(136, 'Hayate', timelines.scheduled, axisMs),
