@@ -7,13 +7,13 @@ import type { ChildProcess } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { setTimeout } from 'node:timers/promises';
 import type { Pod } from '@hayate/operator/kube/core.ts';
-import { hasQuota, kueueResources, trueCondition } from '@hayate/operator/kube/kueue.ts';
+import { hasQuota, isOnHold, kueueResources, trueCondition } from '@hayate/operator/kube/kueue.ts';
 import { apply, client, kubectl } from '../kubernetes.ts';
 import { changingNodes } from './changing-nodes.ts';
 import { respawn, spawnOperator, stop, until } from './control-plane.ts';
 import { jobs, nodes } from './fixture.ts';
 import { apiVersion, installKueue, spawnKueue } from './kueue.ts';
-import { admitted, gpu, queueLabel, type Scenario, setStatus, Tenant, workloads } from './tenant.ts';
+import { admitted, gpu, leftQueue, queueLabel, type Scenario, setStatus, Tenant, workloads } from './tenant.ts';
 
 /** A grace period that outlasts the restarts. */
 const patient = {
@@ -41,34 +41,55 @@ const replacesNode =
     };
   };
 
-const hasNoSpare =
-  (queueingStrategy: string): Scenario =>
-  async (tenant) => {
-    await tenant.create({ nodes: 2, quota: 16, hasTopology: true, spec: { queueingStrategy } });
-    await tenant.fill();
-    return async () => {
-      const faulty = await tenant.failWorker(18);
+/**
+ * Kueue's scheduler takes the head of a queue first, and reads the free quota afterwards. If the older job releases its
+ * quota in between, Kueue admits the younger job. Under StrictFIFO, the scheduler tries the head every 10 ms. The
+ * younger job is therefore inactive while the older job releases its quota, and competes once the older job waits.
+ */
+const blocksQueueWithoutSpare: Scenario = async (tenant) => {
+  await tenant.create({ nodes: 2, quota: 16, hasTopology: true });
+  await tenant.fill();
+  await tenant.setActive('young', false);
+  const { uid } = tenant.workload()!.metadata;
+  const pendingWorkloads = '--output=jsonpath={.status.pendingWorkloads}';
+  return async () => {
+    const faulty = await tenant.failWorker(18);
+    await nodes.terminate(tenant.pods().find(({ spec }) => spec.nodeName === faulty)!, 18);
+    await tenant.until('the wait for a node', () => /topology.* avoids fake-/.test(tenant.message('Admitted')));
+    assert.equal(tenant.workload()!.metadata.uid, uid);
+    assert.ok(!leftQueue.has(`${tenant.name}/old`), 'the older job left the queue');
+
+    // The quota and both nodes are free, so only the order of the queue keeps the younger job waiting.
+    await tenant.setActive('young', true);
+    await tenant.until('both jobs to wait', async () => {
       tenant.assertKeptPlace();
-      if (queueingStrategy !== 'StrictFIFO') return;
-      await nodes.terminate(tenant.pods().find(({ spec }) => spec.nodeName === faulty)!, 18);
-      await tenant.until('the wait for a node', () => {
-        // If the younger job has taken the quota, the job waits for quota instead, and this wait could only time out.
-        tenant.assertKeptPlace();
-        return /topology.* avoids fake-/.test(tenant.message('Admitted'));
-      });
-      await apply(nodes.manifest(`fake-${tenant.name}-new`, { pool: tenant.name }));
-      await tenant.untilRunning('old', 2);
-      tenant.assertAvoids(faulty);
+      return (await kubectl('get', 'clusterqueue', tenant.name, pendingWorkloads)) === '2';
+    });
+    await apply(nodes.manifest(`fake-${tenant.name}-new`, { pool: tenant.name }));
+    await tenant.until('the admission', () => {
       tenant.assertKeptPlace();
-    };
+      return hasQuota(tenant.workload()!);
+    });
+    await tenant.untilRunning('old', 2);
+    tenant.assertAvoids(faulty);
+    tenant.assertKeptPlace();
   };
+};
 
 const scenarios: Record<string, Scenario> = {
   ...changingNodes,
   'replaces a faulty node under StrictFIFO': replacesNode('StrictFIFO'),
   'replaces a faulty node under BestEffortFIFO': replacesNode('BestEffortFIFO'),
-  'keeps its place without a spare node under StrictFIFO': hasNoSpare('StrictFIFO'),
-  'keeps its place without a spare node under BestEffortFIFO': hasNoSpare('BestEffortFIFO'),
+  'keeps its place without a spare node under StrictFIFO': blocksQueueWithoutSpare,
+
+  async 'keeps its place without a spare node under BestEffortFIFO'(tenant) {
+    await tenant.create({ nodes: 2, quota: 16, hasTopology: true, spec: { queueingStrategy: 'BestEffortFIFO' } });
+    await tenant.fill();
+    return async () => {
+      await tenant.failWorker(18);
+      tenant.assertKeptPlace();
+    };
+  },
 
   async 'leaves a faulty node that Kueue would choose again'(tenant) {
     await tenant.create({ nodes: 2, quota: 2, hasTopology: true });
@@ -247,6 +268,21 @@ const scenarios: Record<string, Scenario> = {
 
 const outages = 'succeeds, or loses its pods with its deletion, if its export ends while the operator is down';
 
+const uninstalls = "loses its pods and its Workload to the guide's commands for Kueue, unlike a job outside the queue";
+
+async function followUninstallGuide(): Promise<void> {
+  const livePods = () => nodes.pods.store.list().filter(({ metadata }) => metadata.deletionTimestamp === undefined);
+  const isQueued = ({ metadata }: Pod) => metadata.annotations?.['kueue.x-k8s.io/workload'] !== undefined;
+  const outside = livePods().filter((pod) => !isQueued(pod) && pod.status?.phase === 'Running');
+  assert.ok(outside.length > 0 && livePods().some(isQueued));
+  const guide = readFileSync('docs/guides/install.md', 'utf8');
+  for (const [, command] of guide.matchAll(/^kubectl (delete (?:pods|workloads).*)$/gm))
+    await kubectl(...command!.split(' '), '--wait=false');
+  await until('the release of all quota', () => workloads.store.list().length === 0 && !livePods().some(isQueued));
+  const left = new Set(livePods().map(({ metadata }) => metadata.uid));
+  assert.ok(outside.every(({ metadata }) => left.has(metadata.uid)));
+}
+
 describe('a job in a busy queue', function () {
   // All scenarios run side by side, in one hook.
   this.timeout(1_200_000);
@@ -272,7 +308,9 @@ describe('a job in a busy queue', function () {
     await installKueue();
     [operator, kueue] = await Promise.all([spawnOperator('auto'), spawnKueue()]);
     workloads.onChange(({ object }) => {
-      if (hasQuota(object)) admitted.add(`${object.metadata.namespace}/${object.metadata.ownerReferences?.[0]?.name}`);
+      const job = `${object.metadata.namespace}/${object.metadata.ownerReferences?.[0]?.name}`;
+      if (hasQuota(object)) admitted.add(job);
+      if (isOnHold(object) || object.spec.active === false) leftQueue.add(job);
     });
     for (const reflector of [jobs, workloads]) reflector.start();
     await apply(
@@ -322,15 +360,14 @@ describe('a job in a busy queue', function () {
     });
 
     await stop(operator);
-    const command = /^kubectl (delete pods,workloads.*)$/m.exec(readFileSync('docs/guides/install.md', 'utf8'))![1]!;
     nodes.stopped.clear();
-    await kubectl(...command.split(' '), '--wait=false');
-    await until('the release of all quota', () => workloads.store.list().length === 0);
+    await attempt(uninstalls, unattended, followUninstallGuide);
     await kubectl('delete', 'trainingjobs', '--all', '--all-namespaces', '--wait=false');
     await kubectl('delete', 'pods', '--all', '--all-namespaces', '--force', '--wait=false');
     await kubectl('delete', 'nodes', '--selector=pool!=fake', '--wait=false');
   });
   after(() => Promise.all([stop(operator), stop(kueue), workloads.close()]));
 
-  for (const title of [...Object.keys(scenarios), outages]) it(title, () => assert.ifError(errors.get(title)));
+  for (const title of [...Object.keys(scenarios), outages, uninstalls])
+    it(title, () => assert.ifError(errors.get(title)));
 });

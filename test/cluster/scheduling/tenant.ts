@@ -17,6 +17,8 @@ export const queueLabel = 'kueue.x-k8s.io/queue-name';
 export const workloads = reflectorOf<Workload>(kueueResources.workloads);
 /** Keys of the jobs that have ever had quota. */
 export const admitted = new Set<string>();
+/** Keys of the jobs whose Workload has ever been on hold or inactive. */
+export const leftQueue = new Set<string>();
 
 export const setStatus = (object: string, status: object) =>
   kubectl('patch', object, '--subresource=status', '--type=merge', `--patch=${JSON.stringify({ status })}`);
@@ -85,6 +87,12 @@ export class Tenant {
     await setTimeout(1000);
     await this.submit('young', gpusPerWorker);
     await this.until('young to wait', () => /insufficient|topology/.test(this.message('Admitted', 'young')));
+  }
+
+  /** Activates or deactivates a job's Workload. Kueue does not consider an inactive Workload. */
+  async setActive(job: string, active: boolean): Promise<void> {
+    const { name } = this.workload(job)!.metadata;
+    await client.mergePatch(kueueResources.workloads, this.name, name, { spec: { active } });
   }
 
   /** Fails worker 1 of `old`, and waits until the job runs again. Returns the node of that worker. */
