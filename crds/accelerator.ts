@@ -18,7 +18,7 @@ const gpuName = /gpu|\/mig-/;
 /** Returns the worker container's resource limits as strings, because a manifest may write a quantity as a number. */
 function limitsOf({ template }: Workers): Map<string, string> {
   const limits = Object.entries(template.spec?.containers?.[0]?.resources?.limits ?? {});
-  return new Map(limits.map(([name, count]) => [name, String(count)]));
+  return new Map(limits.map(([name, count]) => [name, typeof count === 'string' ? count : JSON.stringify(count)]));
 }
 
 function gpuLimits(workers: Workers): [string, string][] {

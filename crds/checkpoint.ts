@@ -13,9 +13,12 @@ export const sharedStorageAdvice =
 
 export const isS3Url = (location: string): boolean => location.startsWith('s3://');
 
-/** These patterns must work in both RE2 and JavaScript. `urlPattern` also matches the typo `s3:/bucket`. */
-const urlPattern = '^ *[A-Za-z][A-Za-z0-9+.-]*:/';
-const s3Pattern = '^s3://[a-z0-9][a-z0-9.-]+[a-z0-9](/|$)';
+/**
+ * These patterns must work in both RE2 and JavaScript, and have no backslash, which a CEL string would read as an
+ * escape. `urlPattern` also matches the typo `s3:/bucket`.
+ */
+const urlPattern = /^ *[A-Za-z][A-Za-z0-9+.-]*:[/]/;
+const s3Pattern = /^s3:[/]{2}[a-z0-9][a-z0-9.-]+[a-z0-9]([/]|$)/;
 
 const fields = z.object({
   everySteps: z
@@ -83,11 +86,11 @@ export const checkpoint = withRules(
       volumeClaimName === undefined || !directory.startsWith('/') || `${directory}/`.startsWith(`${volumePath}/`),
   },
   {
-    rule: `!self.directory.matches('${urlPattern}') || (self.directory.matches('${s3Pattern}') && !(self.directory + '/').contains('/../'))`,
+    rule: `!self.directory.matches('${urlPattern.source}') || (self.directory.matches('${s3Pattern.source}') && !(self.directory + '/').contains('/../'))`,
     message: 'directory must be a path or s3://BUCKET/PREFIX; other URL schemes are not supported',
     fieldPath: '.directory',
     holds: ({ directory }) =>
-      !new RegExp(urlPattern).test(directory) ||
-      (new RegExp(s3Pattern).test(directory) && !`${directory}/`.includes('/../')),
+      !urlPattern.test(directory) ||
+      (s3Pattern.test(directory) && !`${directory}/`.includes('/../')),
   },
 ).describe('Checkpoint settings. A checkpoint holds the weights, optimizer state, step and data position.');

@@ -42,7 +42,7 @@ export const communication = z
     bandwidth: z
       .string()
       .max(32)
-      .regex(/^([1-9][0-9]*(\.[0-9]+)?|0\.[0-9]*[1-9][0-9]*) ?[kMGT]bit\/s$/, 'must be a rate such as 100Gbit/s')
+      .regex(/^([1-9][0-9]*(\.[0-9]+)?|0\.0*[1-9][0-9]*) ?[kMGT]bit\/s$/, 'must be a rate such as 100Gbit/s')
       .optional()
       .describe(
         "Bandwidth of all of a node's network links in each direction, such as 100Gbit/s. memory.sharding: Auto chooses the fastest plan for it, and assumes 25Gbit/s by default. It limits nothing. status.progress.network.advice says if the bandwidth that GPUs measure is so different that another plan may be faster.",

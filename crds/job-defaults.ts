@@ -23,7 +23,7 @@ export type JobDefaults = z.output<typeof jobDefaults>;
 const strings = z.record(z.string(), z.string());
 const quantities = z.record(
   z.string(),
-  z.union([z.number(), z.string().regex(/^(\d+\.?\d*|\.\d+)([numkMGTPE]|[KMGTPE]i|[eE][+-]?\d+)?$/)]),
+  z.union([z.number(), z.string().regex(/^(\d+(\.\d*)?|\.\d+)([numkMGTPE]|[KMGTPE]i|[eE][+-]?\d+)?$/)]),
 );
 const reference = z.strictObject({ name: z.string().min(1), optional: z.boolean().optional() });
 
@@ -118,7 +118,8 @@ export function withJobDefaults<S extends Spec>(spec: S, defaults: JobDefaults |
 function merged(defaults: object, own: object): Fields {
   const result: Fields = { ...defaults };
   for (const [field, value] of Object.entries(own)) {
-    const rule = Object.hasOwn(defaults, field) && value !== null ? mergeRules.get(field) : undefined;
+    const isSetInBoth = Object.hasOwn(defaults, field) && result[field] !== null && value !== null;
+    const rule = isSetInBoth ? mergeRules.get(field) : undefined;
     result[field] = rule === undefined ? value : rule(result[field] as never, value as never);
   }
   return result;
@@ -129,13 +130,17 @@ const byKey = (defaults: object, own: object) => ({ ...defaults, ...own });
 /** Merges two lists by `key`. Default items come first, so that a job's env variables can refer to the defaults. */
 const byItem =
   (key: string, combine = (_default: Fields, own: Fields) => own) =>
-  (defaults: Fields[], own: Fields[]) => [
-    ...defaults.map((item) => {
-      const same = own.find((other) => other[key] === item[key]);
+  (defaults: Fields[], own: Fields[]) => {
+    const defaultKeys = new Set(defaults.map((item) => item[key]));
+    const ownByKey = Map.groupBy(own, (item) => item[key]);
+    const combined = defaults.map((item) => {
+      const [same] = ownByKey.get(item[key]) ?? [];
+      // Use each of the job's items only once. Otherwise defaults that repeat a key would multiply the item.
+      ownByKey.delete(item[key]);
       return same === undefined ? item : combine(item, same);
-    }),
-    ...own.filter((item) => !defaults.some((other) => other[key] === item[key])),
-  ];
+    });
+    return [...combined, ...own.filter((item) => !defaultKeys.has(item[key]))];
+  };
 
 const mergeRules = new Map<string, (defaults: never, own: never) => unknown>(
   Object.entries({

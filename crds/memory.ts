@@ -10,7 +10,7 @@ export const memory = z
       .string()
       .max(32)
       .regex(
-        /^([1-9][0-9]*(\.[0-9]+)?|0\.[0-9]*[1-9][0-9]*)([kMGT]|[KMGT]i)$/,
+        /^([1-9][0-9]*(\.[0-9]+)?|0\.0*[1-9][0-9]*)([kMGT]|[KMGT]i)$/,
         'must be a positive quantity such as 24Gi',
       )
       .optional()

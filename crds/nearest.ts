@@ -2,8 +2,11 @@
 export function nearest(word: string, words: readonly string[]): string | undefined {
   let best: { word: string; edits: number } | undefined;
   for (const candidate of words) {
+    const maxEdits = Math.ceil(candidate.length / 3);
+    // The difference in length is a lower bound on the distance, which is slow to compute for a long word.
+    if (Math.abs(word.length - candidate.length) > maxEdits) continue;
     const edits = editDistance(word.toLowerCase(), candidate.toLowerCase());
-    if (edits <= Math.ceil(candidate.length / 3) && edits < (best?.edits ?? Number.POSITIVE_INFINITY)) {
+    if (edits <= maxEdits && edits < (best?.edits ?? Number.POSITIVE_INFINITY)) {
       best = { word: candidate, edits };
     }
   }

@@ -12,21 +12,59 @@ export interface PodProblem {
   message: string;
 }
 
-const requirements = z
-  .array(z.object({ key: z.string(), operator: z.string(), values: z.array(z.string()).optional() }))
-  .optional();
-const nodeSelectorTerms = z.array(z.object({ matchExpressions: requirements, matchFields: requirements }));
-const nodeAffinity = z.object({
-  requiredDuringSchedulingIgnoredDuringExecution: z.object({ nodeSelectorTerms }).nullish(),
+/* The message of each schema below completes the sentence "it must be …". As in Kubernetes, null means unset. */
+const aString = z.string('a string');
+const anObject = (fields: z.ZodRawShape = {}) => z.object(fields, 'an object');
+const aList = (item: z.ZodType) => z.array(item, 'a list').nullish();
+const aMap = (value: z.ZodType) => z.record(z.string(), value, 'an object').nullish();
+
+/** The API server needs quadratic time to parse a long quantity, so the operator does not send one. */
+const maxQuantityLength = 64;
+const aQuantity = z.custom(
+  (value) => value === null || typeof value === 'number' || (typeof value === 'string' && value.length <= maxQuantityLength),
+  `a quantity of at most ${maxQuantityLength} characters, such as 500m, 2 or 2Gi`,
+);
+
+const containerShape = anObject({
+  name: aString.nullish(),
+  image: aString.nullish(),
+  env: aList(anObject({ name: aString })),
+  envFrom: aList(anObject()),
+  ports: aList(anObject()),
+  volumeMounts: aList(anObject({ name: aString.nullish(), mountPath: aString })),
+  resources: anObject({ requests: aMap(aQuantity), limits: aMap(aQuantity), claims: aList(anObject()) }).nullish(),
+  securityContext: anObject({ capabilities: anObject({ add: aList(aString) }).nullish() }).nullish(),
 });
 
-/** The types of the fields of a pod spec that decide on which nodes the pod fits. */
-export const podPlacement = z.object({
-  nodeSelector: z.record(z.string(), z.string()).optional(),
-  affinity: z.object({ nodeAffinity: nodeAffinity.nullish() }).nullish(),
-  tolerations: z.array(z.object({})).nullish(),
-  containers: z.array(z.object({})),
+const requirements = aList(anObject({ key: aString, operator: aString, values: aList(aString) }));
+const nodeSelectorTerms = aList(anObject({ matchExpressions: requirements, matchFields: requirements }));
+const nodeAffinity = anObject({
+  requiredDuringSchedulingIgnoredDuringExecution: anObject({ nodeSelectorTerms }).nullish(),
+  preferredDuringSchedulingIgnoredDuringExecution: aList(anObject()),
 });
+
+/**
+ * The types of the fields of a pod template that the operator reads or merges. The CRD declares only a few of these
+ * fields. The API server checks all other fields when the operator creates a pod.
+ */
+export const templateShape = anObject({
+  metadata: anObject({ labels: aMap(aString.nullable()), annotations: aMap(aString.nullable()) }).nullish(),
+  spec: anObject({
+    containers: aList(containerShape),
+    initContainers: aList(containerShape),
+    volumes: aList(anObject({ name: aString })),
+    imagePullSecrets: aList(anObject()),
+    resourceClaims: aList(anObject()),
+    schedulingGates: aList(anObject()),
+    tolerations: aList(anObject()),
+    nodeSelector: aMap(aString.nullable()),
+    affinity: anObject({ nodeAffinity: nodeAffinity.nullish() }).nullish(),
+    securityContext: anObject().nullish(),
+    priorityClassName: aString.nullish(),
+    serviceAccount: aString.nullish(),
+    serviceAccountName: aString.nullish(),
+  }).nullish(),
+}).nullish();
 
 type Fields = Readonly<Record<string, unknown>>;
 
@@ -40,7 +78,7 @@ const listOf = (value: unknown): Fields[] => (Array.isArray(value) ? value.map(f
  */
 export function podSpecProblems(spec: unknown, granted = ''): PodProblem[] {
   const pod = fieldsOf(spec);
-  const volumes = listOf(pod['volumes']).map((volume) => volume['name']);
+  const volumes = new Set(listOf(pod['volumes']).map((volume) => volume['name']));
   const names = new Set<unknown>();
   return (['initContainers', 'containers'] as const).flatMap((list) =>
     listOf(pod[list]).flatMap((container, index) => {
@@ -54,7 +92,7 @@ export function podSpecProblems(spec: unknown, granted = ''): PodProblem[] {
         ),
         ...variableProblems(container['env'], `${field}.env`),
         ...listOf(container['volumeMounts']).flatMap(({ name }, at) =>
-          volumes.includes(name)
+          volumes.has(name)
             ? []
             : [
                 {
@@ -125,12 +163,12 @@ function variableProblems(env: unknown, field: string): PodProblem[] {
     if (kind === 'configMapKeyRef' || kind === 'secretKeyRef') return [];
     const { fieldPath, resource } = fieldsOf(source);
     if (kind === 'fieldRef') {
-      return podField.test(String(fieldPath))
+      return typeof fieldPath === 'string' && podField.test(fieldPath)
         ? []
         : [invalid(`${path}.fieldRef.fieldPath`, fieldPath, 'field label not supported')];
     }
     if (kind === 'resourceFieldRef') {
-      return containerResource.test(String(resource))
+      return typeof resource === 'string' && containerResource.test(resource)
         ? []
         : [
             invalid(
@@ -168,33 +206,26 @@ export function unknownFields(template: unknown): PodProblem[] {
   return [...outside, ...unknownPodFields(spec)];
 }
 
+/** The search for a similar name is slow, so only this many unknown fields of a pod are examined. */
+const maxExaminedFields = 100;
+
+const fieldNames = {
+  pod: { known: podFields, misplaced: containerFields, misplacedHint: 'it belongs to a container' },
+  container: { known: containerFields, misplaced: podFields, misplacedHint: 'it belongs to the spec of the pod' },
+};
+
 export function unknownPodFields(spec: unknown): PodProblem[] {
   const pod = fieldsOf(spec);
-  const containerProblems = (['initContainers', 'containers'] as const).flatMap((list) =>
-    listOf(pod[list]).flatMap((container, index) =>
-      misspelledFields(container, `spec.${list}[${index}]`, containerFields, [
-        podFields,
-        'it belongs to the spec of the pod',
-      ]),
-    ),
+  const unknownIn = (object: Fields, path: string, names: typeof fieldNames.pod) =>
+    Object.keys(object).flatMap((name) => (names.known.includes(name) ? [] : { name, path, names }));
+  const inContainers = (['initContainers', 'containers'] as const).flatMap((list) =>
+    listOf(pod[list]).flatMap((container, index) => unknownIn(container, `spec.${list}[${index}]`, fieldNames.container)),
   );
-  return [
-    ...misspelledFields(pod, 'spec', podFields, [containerFields, 'it belongs to a container']),
-    ...containerProblems,
-  ];
-}
-
-function misspelledFields(
-  object: Fields,
-  path: string,
-  known: readonly string[],
-  [others, misplacedHint]: readonly [readonly string[], string],
-): PodProblem[] {
-  return Object.keys(object).flatMap((name) => {
-    if (known.includes(name)) return [];
-    const suggestion = nearest(name, known);
+  const unknown = [...unknownIn(pod, 'spec', fieldNames.pod), ...inContainers];
+  return unknown.slice(0, maxExaminedFields).flatMap(({ name, path, names }) => {
+    const suggestion = nearest(name, names.known);
     const misspelledHint = suggestion === undefined ? undefined : `did you mean ${suggestion}?`;
-    const hint = others.includes(name) ? misplacedHint : misspelledHint;
+    const hint = names.misplaced.includes(name) ? names.misplacedHint : misspelledHint;
     return hint === undefined ? [] : [{ field: `${path}.${name}`, message: `is not a known field; ${hint}` }];
   });
 }
@@ -235,6 +266,9 @@ function invalid(field: string, value: unknown, rule: string): PodProblem {
   return { field, message: `Invalid value: ${show(value)}: ${rule}` };
 }
 
+const maxShownLength = 400;
+
 function show(value: unknown): string {
-  return JSON.stringify(value) ?? 'nothing';
+  const text = JSON.stringify(value) ?? 'nothing';
+  return text.length > maxShownLength ? `${text.slice(0, maxShownLength)}…` : text;
 }

@@ -23,7 +23,7 @@ const powers: Readonly<Record<string, number>> = {
  */
 export function parseQuantity(value: unknown): number | undefined {
   if (typeof value !== 'string' && typeof value !== 'number') return undefined;
-  const [, digits, suffix = ''] = /^([+-]?(?:\d+\.?\d*|\.\d+))([a-zA-Z]*|[eE][+-]?\d+)$/.exec(String(value)) ?? [];
+  const [, digits, suffix = ''] = /^([+-]?(?:\d+(?:\.\d*)?|\.\d+))([a-zA-Z]*|[eE][+-]?\d+)$/.exec(String(value)) ?? [];
   if (digits === undefined) return undefined;
   if (/\d$/.test(suffix)) return Number(`${digits}${suffix}`);
   return Object.hasOwn(powers, suffix) ? Number(digits) * (powers[suffix] ?? 1) : undefined;

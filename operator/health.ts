@@ -28,7 +28,7 @@ async function respond(url: string, options: HealthOptions) {
     contentType: 'text/plain; charset=utf-8',
     text: `${body}\n`,
   });
-  switch (url.replace(/\?.*$/, '')) {
+  switch (url.replace(/\?.*/s, '')) {
     case '/healthz':
       return text(200, 'ok');
     case '/readyz': {

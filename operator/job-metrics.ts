@@ -3,7 +3,6 @@ import { isManagedExternally } from '@hayate/crds/managed-by.ts';
 import {
   type TrainingJobSpec,
   type TrainingJobStatus,
-  trainingJobSpec,
   trainingJobStatus,
 } from '@hayate/crds/trainingjob.ts';
 import { Counter, Gauge, type Registry } from 'prom-client';
@@ -13,6 +12,7 @@ import { keyOf } from './kube/object.ts';
 import { type JobSnapshot, jobMetrics } from './trainingjob/metrics.ts';
 import type { Caches, StoredJob } from './trainingjob/observe.ts';
 import { scheduledMs } from './trainingjob/startup.ts';
+import { checkSpec } from './trainingjob/stored-spec.ts';
 
 type Workers = TrainingJobSpec['workers'];
 
@@ -72,7 +72,7 @@ function observer(
   /** Jobs in the cache are immutable, so each job object is parsed only once. */
   const parsed = new WeakMap<StoredJob, { status: TrainingJobStatus; workers: Workers | undefined }>();
   const parse = (job: StoredJob) => {
-    const workers = trainingJobSpec.safeParse(job.spec).data?.workers;
+    const workers = checkSpec(job).spec?.workers;
     return {
       status: trainingJobStatus.safeParse(job.status ?? {}).data ?? {},
       workers,

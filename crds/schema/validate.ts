@@ -1,7 +1,11 @@
 import { z } from 'zod';
+import type { JobDefaults } from '../job-defaults.ts';
 import { nearest } from '../nearest.ts';
 import { isObject } from '../object-meta.ts';
-import { maxNameLength, rootRules, trainingJob } from '../trainingjob.ts';
+import { templateShape } from '../pod-template.ts';
+import { exceededLimit } from '../size-limits.ts';
+import { maxNameLength, rootRules, type TrainingJobSpec, trainingJob } from '../trainingjob.ts';
+import { workers } from '../workers.ts';
 import type { StructuralSchema } from './apiextensions.ts';
 import { fieldSchema, objectMeta, pruneFields, withoutNulls } from './prune.ts';
 import { toStructural } from './structural.ts';
@@ -14,6 +18,9 @@ interface Problem {
 
 export type Validated = { ok: true; job: z.output<typeof trainingJob> } | { ok: false; problems: Problem[] };
 
+/** At most this many problems of each kind are described. */
+const maxProblems = 100;
+
 const schema = trainingJobSchema();
 
 function trainingJobSchema(): StructuralSchema {
@@ -25,7 +32,8 @@ function trainingJobSchema(): StructuralSchema {
 
 /**
  * Validates a TrainingJob manifest and applies defaults, as the API server would. Reports all problems at once: unknown
- * fields, missing fields, wrong types, invalid values and cross-field violations.
+ * fields, missing fields, wrong types, invalid values and cross-field violations. Beyond the API server's checks, it
+ * checks the size of the spec, and the types of the pod template's fields that the operator reads.
  */
 export function validateTrainingJob(raw: unknown): Validated {
   if (!isObject(raw)) {
@@ -39,17 +47,50 @@ export function validateTrainingJob(raw: unknown): Validated {
       ],
     };
   }
+  const { spec } = raw as UncheckedJob;
+  const excess = exceededLimit(spec, workerCountOf(spec));
+  if (excess !== undefined) {
+    const message = `spec ${excess}; move large values into a ConfigMap or a file.`;
+    return { ok: false, problems: [{ field: 'spec', message }] };
+  }
   const unknown: string[] = [];
   const known = pruneFields(schema, withoutNulls(schema, raw), '', unknown);
-  const problems = unknown.map(unknownProblem);
   const metadata = metadataFields.safeParse(known);
   const parsed = trainingJob.safeParse(known);
   const issues = [...(metadata.error?.issues ?? []), ...(parsed.error?.issues ?? [])];
-  for (const issue of issues) {
+  const problems = unknown.slice(0, maxProblems).map(unknownProblem);
+  for (const issue of issues.slice(0, maxProblems)) {
     const problem = issueProblem(issue, known);
     if (!problems.some((p) => p.message === problem.message)) problems.push(problem);
   }
+  for (const problem of templateProblems((known as UncheckedJob).spec?.workers?.template, 'spec.workers.template')) {
+    if (!problems.some((p) => p.field === problem.field)) problems.push(problem);
+  }
   return parsed.success && problems.length === 0 ? { ok: true, job: parsed.data } : { ok: false, problems };
+}
+
+/** Checks that the defaults in a job's status can be merged with the job's valid spec. */
+export function defaultsProblems(defaults: JobDefaults | undefined, spec: TrainingJobSpec): Problem[] {
+  if (defaults === undefined) return [];
+  const field = 'status.defaults';
+  const excess = exceededLimit({ ...spec, defaults }, spec.workers.replicas);
+  if (excess === undefined) return templateProblems(defaults.template, `${field}.template`);
+  return [{ field, message: `the spec together with ${field} ${excess}.` }];
+}
+
+interface UncheckedJob {
+  spec?: { workers?: { replicas?: unknown; template?: unknown } };
+}
+
+function workerCountOf(spec: UncheckedJob['spec']): number {
+  return workers.shape.replicas.safeParse(spec?.workers?.replicas).data ?? 1;
+}
+
+function templateProblems(template: unknown, root: string): Problem[] {
+  const issues = templateShape.safeParse(template).error?.issues ?? [];
+  return issues.slice(0, maxProblems).map(({ path, message }) =>
+    valueProblem(pathText([root, ...path]), valueAt(template, path), message),
+  );
 }
 
 const texts = z.record(z.string(), z.string().nullable()).nullish();
@@ -71,21 +112,24 @@ function issueProblem(issue: Issue, raw: unknown): Problem {
   if (issue.code === 'custom') return { field, message: `${field}: ${issue.message}.` };
   if (field === 'metadata.name' && issue.code === 'invalid_format')
     return { field, message: `${rootRules[1]?.message}.` };
-  const value = issue.path.reduce<unknown>(
+  return valueProblem(field, valueAt(raw, issue.path), allowed(schemaAt(issue.path)));
+}
+
+function valueProblem(field: string, value: unknown, expected: string): Problem {
+  return { field, message: `${field} is ${value === undefined ? 'missing' : show(value)}; it must be ${expected}.` };
+}
+
+function valueAt(root: unknown, path: readonly PropertyKey[]): unknown {
+  return path.reduce<unknown>(
     (v, key) => (Object.hasOwn(Object(v), key) ? (v as Record<PropertyKey, unknown>)[key] : undefined),
-    raw,
+    root,
   );
-  const must = `it must be ${allowed(schemaAt(issue.path))}.`;
-  return {
-    field,
-    message: value === undefined ? `${field} is missing; ${must}` : `${field} is ${show(value)}; ${must}`,
-  };
 }
 
 function unknownProblem(field: string): Problem {
-  const parts = field.split(/\.(?=[^.]*$)/);
-  const parent = parts.length > 1 ? (parts[0] ?? '') : '';
-  const name = parts.at(-1) ?? field;
+  const dot = field.lastIndexOf('.');
+  const parent = field.slice(0, Math.max(0, dot));
+  const name = field.slice(dot + 1);
   const siblings = Object.keys(schemaAt(parent.split(/[.[\]]+/).filter((p) => p !== ''))?.properties ?? {});
   const near = nearest(name, siblings);
   const where = parent === '' ? 'a TrainingJob' : parent;
@@ -149,8 +193,8 @@ function pathText(path: readonly PropertyKey[]): string {
 }
 
 function show(value: unknown): string {
-  const text = JSON.stringify(value) ?? String(value);
   if (Array.isArray(value)) return 'a list';
   if (isObject(value)) return 'an object';
+  const text = JSON.stringify(value) ?? String(value);
   return text.length > 60 ? `${text.slice(0, 57)}…"` : text;
 }

@@ -87,7 +87,7 @@ export class KubeClient {
     else this.#config.loadFromString(options.kubeconfig);
     const cluster = this.#config.getCurrentCluster();
     if (!cluster) throw new Error('the kubeconfig has no current cluster; set current-context to one of its contexts');
-    this.#server = cluster.server.replace(/\/+$/, '');
+    this.#server = cluster.server.replace(/(?<!\/)\/+$/, '');
     // @kubernetes/client-node accepts plain HTTP only with skipTLSVerify.
     const user = this.#config.getCurrentUser() ?? { name: 'nobody' };
     if (this.#server.startsWith('http:')) {

@@ -13,9 +13,10 @@ export function mergeDiff(before: object, after: object): object | undefined {
   for (const field of new Set([...old.keys(), ...desired.keys()])) {
     const from = old.get(field);
     const to = desired.get(field);
-    if (to === undefined) {
-      if (from !== undefined) patch.set(field, null);
-    } else if (isObject(from) && isObject(to)) {
+    // Do not descend into a value that was copied unchanged. It may be huge, or nested deeper than the stack allows.
+    if (from === to) continue;
+    if (to === undefined) patch.set(field, null);
+    else if (isObject(from) && isObject(to)) {
       const inner = mergeDiff(from, to);
       if (inner !== undefined) patch.set(field, inner);
     } else if (!isDeepStrictEqual(from, to)) patch.set(field, to);

@@ -4,6 +4,7 @@ import { ApiError, isNotFound } from '../kube/errors.ts';
 import type { EventContent, EventRecorder } from '../kube/events.ts';
 import { mergeDiff } from '../kube/merge-diff.ts';
 import type { Reconcile } from '../kube/runner.ts';
+import { warning } from './conditions.ts';
 import { CredentialsIssuer } from './credentials/issuer.ts';
 import type { Action, Plan, PlanSettings } from './decision.ts';
 import { Delays } from './delays.ts';
@@ -24,8 +25,30 @@ export interface ControllerParts {
   onTransition: (key: string, content: EventContent) => void;
 }
 
-/** Returns the reconcile function for TrainingJobs: observe, plan, execute, then update the status. */
+/**
+ * Returns the reconcile function for TrainingJobs. If a reconcile throws, the job's status is not updated, so the error
+ * is also recorded as an event of the job.
+ */
 export function trainingJobController(parts: ControllerParts): Reconcile {
+  const reconcile = reconciler(parts);
+  return async (key, signal) => {
+    try {
+      return await reconcile(key, signal);
+    } catch (error) {
+      const job = parts.caches.jobs.get(key);
+      const isTransient = signal.aborted || (error instanceof ApiError && error.retryable);
+      if (job !== undefined && !isTransient) {
+        const cause = error instanceof Error ? error.message : String(error);
+        const message = `the operator cannot reconcile the job, so its status may be out of date: ${cause}`;
+        await parts.events.record(job, warning('ReconcileError', message));
+      }
+      throw error;
+    }
+  };
+}
+
+/** One reconcile: observe, plan, execute, then update the status. */
+function reconciler(parts: ControllerParts): Reconcile {
   const { caches, reports, api, clock, settings } = parts;
   const delays = new Delays(clock);
   const issuer = new CredentialsIssuer(api);

@@ -24,7 +24,7 @@ export interface SchedulingFailure {
 
 /** Matches the scheduler's messages for a node that cannot reach a volume (plugins VolumeBinding and VolumeZone). */
 const volumeElsewhere =
-  /volume node affinity conflict|PersistentVolume's node affinity|no available volume zone|plugin\(s\) \[[^\]]*VolumeBinding/;
+  /volume node affinity conflict|PersistentVolume's node affinity|no available volume zone|plugin\(s\) \[[\w ,]*VolumeBinding/;
 
 /** Parses a scheduler message, or a job condition that quotes the message. Source: pkg/scheduler/framework/plugins. */
 export function parseSchedulingFailure(message: string): SchedulingFailure {
@@ -42,9 +42,11 @@ export function parseSchedulingFailure(message: string): SchedulingFailure {
   };
 }
 
+const trailingPunctuation = /(?<![.\s])[.\s]+$/;
+
 /** Shortens a scheduler message by removing the long explanation of why preemption would not help. */
 export function withoutPreemption(message: string): string {
-  return message.replace(/(no new claims to deallocate, )?preemption: .*$/s, '').replace(/[.\s]+$/, '');
+  return message.replace(/(no new claims to deallocate, )?preemption: .*$/s, '').replace(trailingPunctuation, '');
 }
 
 /** Why a pod is unschedulable. Undefined if the pod is schedulable or is only waiting for preempted pods to end. */
@@ -133,7 +135,7 @@ const known: readonly (readonly [RegExp, string])[] = [
   ],
   [/exceeded quota/, 'the job is waiting for quota: stop other workloads, or raise the quota'],
   [
-    /failed quota: .* must specify/,
+    /failed quota: \S+ must specify/,
     "the namespace's quota requires these resources: set them in resources of each container in workers.template",
   ],
   [/no PriorityClass with name/, 'correct priorityClassName in workers.template: kubectl get priorityclass'],
@@ -142,7 +144,7 @@ const known: readonly (readonly [RegExp, string])[] = [
     'remove these settings from workers.template, or run the job in a namespace that allows them (label pod-security.kubernetes.io/enforce)',
   ],
   [
-    /security context constraint.*fsGroup/s,
+    /^(?=.*security context constraint).*fsGroup/s,
     "set securityContext.fsGroup in workers.template to the first number of the namespace's annotation openshift.io/sa.scc.supplemental-groups",
   ],
   [
@@ -188,5 +190,5 @@ export function withAdvice(message: string, pod?: Pod): string {
   const advice = volumeElsewhere.test(message)
     ? volumeAdvice(claims)
     : known.find(([words]) => words.test(message))?.[1];
-  return advice === undefined ? message : `${message.replace(/[.\s]+$/, '')}; ${advice}`;
+  return advice === undefined ? message : `${message.replace(trailingPunctuation, '')}; ${advice}`;
 }

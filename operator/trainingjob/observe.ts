@@ -1,11 +1,7 @@
-import { withJobDefaults } from '@hayate/crds/job-defaults.ts';
 import { isManagedExternally } from '@hayate/crds/managed-by.ts';
-import { validateTrainingJob } from '@hayate/crds/schema/validate.ts';
 import {
-  apiVersion,
   mapDecimals,
   type Progress,
-  resource,
   type TrainingJobStatus,
   trainingJobStatus,
 } from '@hayate/crds/trainingjob.ts';
@@ -17,6 +13,7 @@ import {
   startupPhases,
   type WorkerReport,
 } from '@hayate/crds/worker-config.ts';
+import { maxReplicas } from '@hayate/crds/workers.ts';
 import type { NetworkPolicy, Node, PersistentVolume, Pod, Service } from '../kube/core.ts';
 import { controllerOf, type KubeObject, keyOf } from '../kube/object.ts';
 import type { OptionalCache } from '../kube/optional-api.ts';
@@ -31,6 +28,7 @@ import type { Poll, PollAnswer } from './failure/poll-answers.ts';
 import { type Shortage, waitingJobs } from './gang/waiting-jobs.ts';
 import { isManaged } from './other-jobs.ts';
 import { attemptOf } from './restart.ts';
+import { checkSpec } from './stored-spec.ts';
 
 /** A stored TrainingJob. Another operator version may have written it, so validate spec and status before use. */
 export interface StoredJob extends KubeObject {
@@ -151,10 +149,8 @@ export function observe(
   const pods = owned.filter((pod) => !isStandby(pod));
   const service = caches.services.get(key);
   const policy = caches.networkPolicies.get(`${namespace}/${networkPolicyName(identity)}`);
-  const manifest = { apiVersion, kind: resource.kind, metadata: { name, namespace }, spec: stored.spec };
-  const checked = validateTrainingJob(manifest);
-  const status = readStatus(written.data, pods);
-  const spec = checked.ok ? withJobDefaults(checked.job.spec, status.defaults) : undefined;
+  const status = readStatus(withoutUnknownWorkers(written.data), pods);
+  const { spec, problems } = checkSpec(stored, status.defaults);
   const dependencies = status.succeededDependencies?.filter((dependency) => dependency.uid !== '');
   const own = report?.job.uid === uid ? report : undefined;
   return {
@@ -164,7 +160,7 @@ export function observe(
     job:
       spec &&
       withLoweredBudget(atCurrentSize({ ...identity, labels, annotations, spec, dependencies }, status), status),
-    problems: checked.ok ? [] : checked.problems.map((problem) => problem.message),
+    problems,
     status,
     written: written.data ?? (stored.status as object),
     pods,
@@ -190,9 +186,18 @@ export function observe(
 }
 
 /** Returns `status`, with `attempt` raised to the highest attempt number among `pods` if that number is higher. */
-function readStatus(status: TrainingJobStatus = {}, pods: readonly Pod[] = []): TrainingJobStatus {
+function readStatus(status: TrainingJobStatus, pods: readonly Pod[]): TrainingJobStatus {
   const newest = Math.max(0, ...pods.map(attemptOf));
   return newest > (status.attempt ?? 0) ? { ...status, attempt: newest } : status;
+}
+
+/** Drops the entries of `recovery.podAttempts` that name no worker. The schema does not limit their number. */
+function withoutUnknownWorkers(status: TrainingJobStatus = {}): TrainingJobStatus {
+  const { recovery } = status;
+  if (recovery === undefined) return status;
+  const isWorker = (index: string) => /^\d{1,4}$/.test(index) && Number(index) < maxReplicas;
+  const podAttempts = Object.fromEntries(Object.entries(recovery.podAttempts).filter(([index]) => isWorker(index)));
+  return { ...status, recovery: { ...recovery, podAttempts } };
 }
 
 function reported(report: WorkerReport): Reported {
@@ -264,6 +269,8 @@ function decimal(value: number, digits = 6): string {
   return String(Number(value.toPrecision(digits)));
 }
 
+const toSafeInteger = (value: number) => Math.min(Math.max(0, Math.round(value)), Number.MAX_SAFE_INTEGER);
+
 function preparationIn(report: WorkerReport): Observed['preparation'] {
   const { job, startup, tokenizedRows, estimatedPlans, compilation, download, loading } = report;
   if ((startup ?? tokenizedRows ?? estimatedPlans ?? compilation ?? download ?? loading) === undefined)
@@ -274,7 +281,7 @@ function preparationIn(report: WorkerReport): Observed['preparation'] {
     ...(tokenizedRows !== undefined && { tokenizedRows }),
     ...(estimatedPlans !== undefined && { estimatedPlans }),
     ...(compilation && { compiledExecutables: compilation.done, totalExecutables: compilation.total }),
-    ...(download && { downloadedBytes: download.bytes, totalBytes: Math.round(download.totalBytes) }),
+    ...(download && { downloadedBytes: download.bytes, totalBytes: toSafeInteger(download.totalBytes) }),
     ...(loading && { loadedTensors: loading.tensors, totalTensors: loading.total }),
   };
 }

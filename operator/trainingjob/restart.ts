@@ -83,8 +83,12 @@ export function attemptOf(pod: Pod): number {
 /** Rank of a pod's first process, read from its worker config. Falls back to the worker index. */
 export function firstRankOf(pod: Pod): number {
   const variables = pod.spec.containers.flatMap(({ env = [] }) => env);
-  return parseRank(variables.find(({ name }) => name === configVariable)?.value ?? '') ?? indexOf(pod);
+  const rank = parseRank(variables.find(({ name }) => name === configVariable)?.value ?? '');
+  return rank !== undefined && isRank(rank) ? rank : indexOf(pod);
 }
+
+/** The API server would refuse a status with a rank that is no 32-bit integer, and the job could then never restart. */
+const isRank = (rank: number) => rank >= 0 && rank < 2 ** 31;
 
 function labelNumber(pod: Pod, label: string): number {
   const text = pod.metadata.labels?.[label] ?? '';
@@ -101,6 +105,10 @@ export function workerContainer({ spec }: Pod): Container | undefined {
     spec.containers.find(({ name }) => name === defaultWorkerName) ??
     spec.containers[0]
   );
+}
+
+export function byName<T extends { name: string }>(items: readonly T[] = []): Map<string, T> {
+  return new Map(items.map((item) => [item.name, item]));
 }
 
 export function workerStatus(pod: Pod): ContainerStatus | undefined {
@@ -172,8 +180,9 @@ function logTailOf({ message = '' }: Terminated): string | undefined {
 
 /** Describes the init container that made the pod fail. Ignores sidecars, which the kubelet kills after a failure. */
 function initFailureOf({ spec, status }: Pod) {
+  const statuses = byName(status?.initContainerStatuses);
   for (const { name, restartPolicy } of spec.initContainers ?? []) {
-    const terminated = status?.initContainerStatuses?.find((each) => each.name === name)?.state?.terminated;
+    const terminated = statuses.get(name)?.state?.terminated;
     if (restartPolicy === 'Always' || terminated === undefined || terminated.exitCode === 0) continue;
     const logTail = logTailOf(terminated);
     const message = `init container ${name}: ${logTail?.slice(-excerptLength) ?? 'no output'}`;
@@ -194,7 +203,7 @@ function terminationOf(pod: Pod, terminated: Terminated, nowMs: number): Termina
   const excerpt = isUnrelated ? undefined : logTail?.slice(-excerptLength);
   return {
     class: kind,
-    rank: reported !== undefined && reported.rank >= 0 ? reported.rank : firstRankOf(pod),
+    rank: reported !== undefined && isRank(reported.rank) ? reported.rank : firstRankOf(pod),
     ...podDetails(pod),
     container: workerContainer(pod)?.name,
     exitCode: terminated.exitCode,
@@ -330,11 +339,13 @@ export function stuckContainer(pod: Pod) {
 
 /** The containers that the kubelet has not started. The message of an init container names that container. */
 function waitingContainers({ spec, status }: Pod) {
+  const initContainers = byName(spec.initContainers);
+  const containers = byName(spec.containers);
   return [...(status?.initContainerStatuses ?? []), ...(status?.containerStatuses ?? [])].flatMap(({ name, state }) => {
     if (state?.waiting === undefined) return [];
     const { reason = '', message = '' } = state.waiting;
-    const init = spec.initContainers?.find((container) => container.name === name);
-    const { image = '' } = init ?? spec.containers.find((container) => container.name === name) ?? {};
+    const init = initContainers.get(name);
+    const { image = '' } = init ?? containers.get(name) ?? {};
     const subject = init ? `init container ${name}: ` : '';
     return { image, subject, reason: reason as KubeletReason, message: `${subject}${message}` };
   });

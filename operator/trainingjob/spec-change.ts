@@ -1,3 +1,6 @@
+import { isObject } from '@hayate/crds/object-meta.ts';
+import { parseOptional } from '@hayate/crds/optional-input.ts';
+import { exceededLimit } from '@hayate/crds/size-limits.ts';
 import { unobserved } from '@hayate/crds/trainingjob.ts';
 import { configVariable } from '@hayate/crds/worker-config.ts';
 import type { Pod } from '../kube/core.ts';
@@ -44,10 +47,13 @@ export function specChangeEvents({ status, identity }: Observed, job: Job, worke
 export function hasCurrentConfig(worker: Pod, job: Job): boolean {
   const before = settingsOf(worker);
   const now = settingsOf(desiredPod(job, indexOf(worker), attemptOf(worker), ''));
-  return Object.keys(now).every((name) => JSON.stringify(before[name]) === JSON.stringify(now[name]));
+  const isSame = (name: string) => JSON.stringify(before[name]) === JSON.stringify(now[name]);
+  return 'job' in before && Object.keys(now).every(isSame);
 }
 
 function settingsOf(pod: Pod): Record<string, unknown> {
   const config = pod.spec.containers.flatMap(({ env = [] }) => env).find(({ name }) => name === configVariable)?.value;
-  return JSON.parse(config ?? '{}') as Record<string, unknown>;
+  // A tenant can create a pod that claims to belong to the job, with any text as its config.
+  const settings = parseOptional(config ?? '');
+  return isObject(settings) && exceededLimit(settings) === undefined ? settings : {};
 }

@@ -14,6 +14,7 @@ import type { Observed } from './observe.ts';
 import {
   areApart,
   attemptOf,
+  byName,
   hasRun,
   isUp,
   podTermination,
@@ -248,7 +249,8 @@ export function rescheduleDelayMs({ uid, spec: { limits, failurePolicy } }: Job,
  * only in an event, and the operator has no permission to read events.
  */
 function kubeletProblem({ metadata: { name }, spec, status }: Pod): string | undefined {
-  const isSidecar = (container: string) => spec.initContainers?.find((each) => each.name === container)?.restartPolicy;
+  const initContainers = byName(spec.initContainers);
+  const isSidecar = (container: string) => initContainers.get(container)?.restartPolicy;
   const init = status?.initContainerStatuses?.find(
     (each) => each.state?.running && !(isSidecar(each.name) && each.started),
   );

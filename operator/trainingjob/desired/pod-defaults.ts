@@ -38,9 +38,7 @@ export function withPodDefaults(spec: Pod['spec']): Pod['spec'] {
     ...spec,
     securityContext: podSecurity(spec),
     volumes: [...volumes, ...ours.map(({ name, emptyDir }) => ({ name, emptyDir }))],
-    ...(initContainers === undefined
-      ? {}
-      : { initContainers: initContainers.map((one) => secured({ ...logFallback, ...one })) }),
+    ...(initContainers && { initContainers: initContainers.map((one) => secured({ ...logFallback, ...one })) }),
     containers: [
       {
         ...logFallback,
@@ -80,5 +78,5 @@ function secured(container: Container, more: Container['securityContext'] = {}):
 }
 
 function samePath(left: string, right: string): boolean {
-  return left.replace(/\/+$/, '') === right;
+  return left.replace(/(?<!\/)\/+$/, '') === right;
 }

@@ -7,6 +7,7 @@ import { standbyVariable } from '@hayate/crds/elastic.ts';
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import { configVariable, labels } from '@hayate/crds/worker-config.ts';
 import { type Container, hasEnded, type Pod } from '../../kube/core.ts';
+import { maxActionsPerReconcile } from '../batches.ts';
 import { isFinished, isResizing, normal, usesKueue } from '../conditions.ts';
 import { type Action, type Plan, withActions, withRequeue } from '../decision.ts';
 import { type Job, labelsOf } from '../desired/labels.ts';
@@ -33,12 +34,13 @@ export function createStandbyPods(observed: Observed, job: Job, plan: Plan, imag
   if (!wantsStandbyPods(observed, job) || !canGrow(observed.status) || !canGrow(plan.status)) return plan;
   const { replicas } = job.spec.workers;
   const existing = new Set(observed.standby.map(({ metadata }) => metadata.name));
-  const pods = Array.from({ length: job.maxReplicas! - replicas }, (_, at) =>
-    standbyPod(observed, job, replicas + at, image),
+  const missing = Array.from({ length: job.maxReplicas! - replicas }, (_, at) => replicas + at).filter(
+    (index) => !existing.has(standbyPodName(observed, job, index)),
   );
-  const creations = pods.flatMap((pod): Action[] =>
-    existing.has(pod.metadata.name) || isHeldBack(observed, pod) ? [] : [{ kind: 'createPod', pod }],
-  );
+  const pods = missing.slice(0, maxActionsPerReconcile).map((index) => standbyPod(observed, job, index, image));
+  // All standby pods select the same nodes, so the first one stands for all.
+  if (pods[0] === undefined || isHeldBack(observed, pods[0])) return plan;
+  const creations = pods.map((pod): Action => ({ kind: 'createPod', pod }));
   return withActions(plan, creations);
 }
 
@@ -120,6 +122,10 @@ function avoidedBy({ status, nowMs }: Observed, job: Job): string[] {
   return nodesToAvoid(job, status, nowMs)?.names ?? [];
 }
 
+function standbyPodName({ status }: Observed, job: Job, index: number): string {
+  return `${job.name}-s${index}-a${status.attempt ?? 0}`;
+}
+
 /**
  * Builds a standby pod from a worker pod, without the worker's index and DNS name. The job's label is kept, because
  * anti-affinity rules may select on it.
@@ -137,7 +143,7 @@ function standbyPod(observed: Observed, job: Job, index: number, image: string):
     ...worker,
     metadata: {
       ...worker.metadata,
-      name: `${job.name}-s${index}-a${attempt}`,
+      name: standbyPodName(observed, job, index),
       labels: { ...ownLabels, ...labelsOf(job, 'standby') },
       annotations: { ...worker.metadata.annotations, [avoidedAnnotation]: names.join() },
     },

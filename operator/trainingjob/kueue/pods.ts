@@ -24,7 +24,7 @@ export function flavorsOf({ status }: Workload): string[] {
  */
 export function withAdmission(pod: Pod, workload: Workload, { flavors }: KueueCaches): Pod {
   const hasTopology = topologyLevels(workload) !== undefined;
-  const isImplicit = !Object.keys(pod.metadata.annotations ?? {}).some((key) => /\/podset-.*topology/.test(key));
+  const isImplicit = !Object.keys(pod.metadata.annotations ?? {}).some((key) => key.includes('/podset-') && key.includes('topology'));
   const updates: PodSetUpdate[] = [
     { ...pod.metadata, ...pod.spec },
     ...flavorsOf(workload).map((name) => {
@@ -49,7 +49,7 @@ export function withAdmission(pod: Pod, workload: Workload, { flavors }: KueueCa
     spec: {
       ...pod.spec,
       nodeSelector: merged('nodeSelector'),
-      tolerations: updates.flatMap(({ tolerations = [] }) => tolerations),
+      tolerations: updates.flatMap(({ tolerations }) => tolerations ?? []),
       ...(hasTopology && { schedulingGates: [...(pod.spec.schedulingGates ?? []), { name: topologyGate }] }),
     },
   };

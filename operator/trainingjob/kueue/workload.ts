@@ -1,5 +1,7 @@
 import { createHash } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
+import { parseOptional } from '@hayate/crds/optional-input.ts';
+import { exceededLimit } from '@hayate/crds/size-limits.ts';
 import { labels } from '@hayate/crds/worker-config.ts';
 import type { Container } from '../../kube/core.ts';
 import { hasQuota, type KueueCaches, kueueGroup, trueCondition, type Workload } from '../../kube/kueue.ts';
@@ -65,7 +67,8 @@ export function outdatedBecause(workload: Workload, job: Job, queue: string): st
  * Prepares a container for the Workload's pod set. Missing requests are copied from the limits, because Kueue would
  * otherwise take them from a LimitRange. Environment variables are dropped, because they may hold secrets.
  */
-function forWorkload({ resources: { limits, requests, ...others } = {}, ...container }: Container): Container {
+function forWorkload({ resources, ...container }: Container): Container {
+  const { limits, requests, ...others } = resources ?? {};
   return {
     ...container,
     env: [],
@@ -116,13 +119,10 @@ export function desiredWorkload(job: Job, queueName: string, avoided: string[], 
   };
 }
 
-/** Parses JSON. Invalid JSON is returned as text, so that the API server rejects the value and names the field. */
+/** Parses JSON. Invalid or oversized JSON is returned as text, so that the API server rejects it and names the field. */
 function parsed(text: string | undefined): unknown {
-  try {
-    return text && JSON.parse(text);
-  } catch {
-    return text;
-  }
+  const value = parseOptional(text ?? '');
+  return value === undefined || exceededLimit(value) !== undefined ? text : value;
 }
 
 /** The Workload fields that are derived from the job's labels. A user can change the labels at any time. */

@@ -97,13 +97,16 @@ function failedCalls(
   pollAnswerOf: PollAnswerOf,
 ): UnreachableReport[] {
   const started = members.filter(hasStarted);
-  const podsAt = (addresses: readonly string[]) =>
-    started.filter((pod) => addresses.includes(controlAddressOf(pod, job)));
+  const podsAt = (addresses: readonly string[]) => {
+    const listed = new Set(addresses);
+    return started.filter((pod) => listed.has(controlAddressOf(pod, job)));
+  };
   const calls = started.flatMap((from): UnreachableReport[] => {
     const { reachability, attempt } = pollAnswerOf(from) ?? {};
     if (reachability === undefined || attempt !== status.attempt) return [];
     const unreached = podsAt(reachability.unreached);
-    return unreached.map((to) => ({ from, to, message: describeCalls(from, unreached, podsAt(reachability.reached)) }));
+    const message = describeCalls(from, unreached, podsAt(reachability.reached));
+    return unreached.map((to) => ({ from, to, message }));
   });
   // A worker kept from the previous attempt does not connect to the new workers, but waits for them to connect. It may
   // be slow to accept, so a missing connection does not prove a fault. Report a new worker as unreachable only if that

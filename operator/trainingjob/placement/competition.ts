@@ -1,13 +1,11 @@
-import { withJobDefaults } from '@hayate/crds/job-defaults.ts';
-import { podPlacement } from '@hayate/crds/pod-template.ts';
 import { parseQuantity } from '@hayate/crds/quantity.ts';
-import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { hostnameLabel, type Node, type Pod } from '../../kube/core.ts';
-import { conditionOf, statusOf } from '../conditions.ts';
+import { conditionOf, maxMessageLength, statusOf } from '../conditions.ts';
 import { desiredPod } from '../desired/pod.ts';
 import { parseExceededQuota, parseSchedulingFailure } from '../kubernetes-messages.ts';
 import type { Observed, StoredJob } from '../observe.ts';
 import { scheduledMs } from '../startup.ts';
+import { checkSpec } from '../stored-spec.ts';
 import { isActive } from './membership.ts';
 
 /** Decides whether deleting a job's pods can help a waiting job. When in doubt, the answer is yes. */
@@ -29,21 +27,14 @@ function demandOf(stored: StoredJob): Demand | undefined {
   return demands.get(stored);
 }
 
-/**
- * Returns undefined for a job that cannot have pods. The API server does not check the types within a pod template, and
- * a malformed template of one tenant must not fail the reconciles of other tenants' jobs.
- */
+/** Returns undefined for a job that cannot have pods. */
 function parseDemand(stored: StoredJob): Demand | undefined {
   const status = statusOf(stored);
-  try {
-    const spec = withJobDefaults(trainingJobSpec.parse(stored.spec), status.defaults);
-    const pod = desiredPod({ name: '', namespace: '', uid: '', generation: 0, spec }, 0, 0, '').spec;
-    podPlacement.parse(pod);
-    const message = conditionOf(status, 'Running')?.message ?? '';
-    return { replicas: spec.workers.minReplicas ?? spec.workers.replicas, pod, message };
-  } catch {
-    return undefined;
-  }
+  const { spec } = checkSpec(stored, status.defaults);
+  if (spec === undefined) return undefined;
+  const pod = desiredPod({ name: '', namespace: '', uid: '', generation: 0, spec }, 0, 0, '').spec;
+  const message = conditionOf(status, 'Running')?.message.slice(0, maxMessageLength) ?? '';
+  return { replicas: spec.workers.minReplicas ?? spec.workers.replicas, pod, message };
 }
 
 /**
@@ -92,7 +83,8 @@ export function mayTakeNodeOf(other: StoredJob, pod: Pod): boolean {
 }
 
 /** Whether two pods could run on the same node. Assumes that the node has the labels that the second pod selects. */
-function mayShareNodes(pod: PodSpec, { nodeSelector: labels = {} }: PodSpec): boolean {
+function mayShareNodes(pod: PodSpec, { nodeSelector }: PodSpec): boolean {
+  const labels = nodeSelector ?? {};
   return selects(pod, (requirement) => !(requirement.key in labels) || holds(requirement, labels[requirement.key]));
 }
 
@@ -118,11 +110,15 @@ export function capacityFor(pod: PodSpec, node: Node, tenants: readonly Pod[] = 
   );
   if (repels) return 0;
   const allocatable: Record<string, string> = { pods: '110', ...status?.allocatable };
-  const usedOf = (name: string) => tenants.reduce((sum, tenant) => sum + (requestsOf(tenant.spec).get(name) ?? 0), 0);
-  const freeOf = (name: string) => Math.max(0, (parseQuantity(allocatable[name]) ?? 0) - usedOf(name));
-  const counts = [...requestsOf(pod)].map(([name, amount]) => freeOf(name) / amount);
-  // Add 1e-9 to correct floating-point error. For example, 0.3 / 0.1 is slightly less than 3.
-  return Math.floor(Math.min(...counts) + 1e-9);
+  let capacity = Infinity;
+  for (const [name, amount] of requestsOf(pod)) {
+    const used = tenants.reduce((sum, tenant) => sum + (requestsOf(tenant.spec).get(name) ?? 0), 0);
+    const free = Math.max(0, (parseQuantity(allocatable[name]) ?? 0) - used);
+    // Add 1e-9 to correct floating-point error. For example, 0.3 / 0.1 is slightly less than 3.
+    capacity = Math.min(capacity, Math.floor(free / amount + 1e-9));
+    if (capacity === 0) break;
+  }
+  return capacity;
 }
 
 type Selectors = Pick<PodSpec, 'nodeSelector' | 'affinity'>;
@@ -132,23 +128,30 @@ export function selectsNode(selectors: Selectors, { metadata }: Node): boolean {
   return selects(selectors, (requirement) => holds(requirement, valueOf(requirement.key)));
 }
 
-function selects({ nodeSelector = {}, affinity }: Selectors, isMet: (requirement: Requirement) => boolean): boolean {
+function selects({ nodeSelector, affinity }: Selectors, isMet: (requirement: Requirement) => boolean): boolean {
   const terms = affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution?.nodeSelectorTerms ?? [{}];
   return (
-    Object.entries(nodeSelector).every(([key, value]) => isMet({ key, operator: 'In', values: [value] })) &&
-    terms.some(({ matchExpressions = [], matchFields = [] }) => [...matchExpressions, ...matchFields].every(isMet))
+    Object.entries(nodeSelector ?? {}).every(([key, value]) => isMet({ key, operator: 'In', values: [value] })) &&
+    terms.some((term) => (term.matchExpressions ?? []).every(isMet) && (term.matchFields ?? []).every(isMet))
   );
 }
 
-function holds({ operator, values = [] }: Requirement, value: string | undefined): boolean {
+function holds(requirement: Requirement, value: string | undefined): boolean {
+  const { operator } = requirement;
+  const values = requirement.values ?? [];
   if (value === undefined) return operator === 'NotIn' || operator === 'DoesNotExist';
   if (operator === 'In' || operator === 'NotIn') return values.includes(value) === (operator === 'In');
   if (operator === 'Gt') return Number(value) > Number(values[0]);
   return operator === 'Lt' ? Number(value) < Number(values[0]) : operator === 'Exists';
 }
 
+/** Caches the results of `requestsOf`, which is called for every pair of a pod and a node. */
+const podRequests = new WeakMap<PodSpec['containers'], ReadonlyMap<string, number>>();
+
 /** Returns a pod's total resource requests, including `pods: 1`. A missing request defaults to the limit. */
-function requestsOf({ containers }: PodSpec): Map<string, number> {
+function requestsOf({ containers }: PodSpec): ReadonlyMap<string, number> {
+  const known = podRequests.get(containers);
+  if (known !== undefined) return known;
   const sums = new Map([['pods', 1]]);
   for (const { resources } of containers) {
     for (const [name, quantity] of Object.entries({ ...resources?.limits, ...resources?.requests })) {
@@ -156,5 +159,6 @@ function requestsOf({ containers }: PodSpec): Map<string, number> {
       if (amount > 0) sums.set(name, (sums.get(name) ?? 0) + amount);
     }
   }
+  podRequests.set(containers, sums);
   return sums;
 }

@@ -1,0 +1,24 @@
+import { type JobDefaults, withJobDefaults } from '@hayate/crds/job-defaults.ts';
+import { defaultsProblems, validateTrainingJob } from '@hayate/crds/schema/validate.ts';
+import { apiVersion, resource, type TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
+import type { KubeObject } from '../kube/object.ts';
+
+interface CheckedSpec {
+  /** Undefined if there are problems. */
+  spec: TrainingJobSpec | undefined;
+  problems: string[];
+}
+
+/**
+ * Validates the spec of a stored job, and fills in the administrator's defaults. Read a stored spec only through this
+ * function. The API server checks neither the size of a spec nor most types within a pod template, and one tenant's job
+ * must not block or fail the operator's work for other jobs.
+ */
+export function checkSpec(stored: KubeObject & { spec?: unknown }, defaults?: JobDefaults): CheckedSpec {
+  const { name, namespace } = stored.metadata;
+  const manifest = { apiVersion, kind: resource.kind, metadata: { name, namespace }, spec: stored.spec };
+  const checked = validateTrainingJob(manifest);
+  const problems = checked.ok ? defaultsProblems(defaults, checked.job.spec) : checked.problems;
+  if (checked.ok && problems.length === 0) return { spec: withJobDefaults(checked.job.spec, defaults), problems: [] };
+  return { spec: undefined, problems: problems.map(({ message }) => message) };
+}
