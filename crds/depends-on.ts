@@ -53,12 +53,15 @@ export function dependencyPath(
   dependenciesOf: (name: string) => readonly string[],
 ): string[] | undefined {
   // The iterator of a Map also visits the entries that are added meanwhile, so this is a breadth-first search.
-  const paths = new Map([[from, [from]]]);
-  for (const [name, path] of paths) {
-    for (const next of dependenciesOf(name)) {
-      if (next === to) return [...path, next];
-      if (!paths.has(next)) paths.set(next, [...path, next]);
+  const predecessors = new Map<string, string | undefined>([[from, undefined]]);
+  for (const name of predecessors.keys()) {
+    const dependencies = dependenciesOf(name);
+    if (dependencies.includes(to)) {
+      const path = [to];
+      for (let at: string | undefined = name; at !== undefined; at = predecessors.get(at)) path.push(at);
+      return path.reverse();
     }
+    for (const next of dependencies) if (!predecessors.has(next)) predecessors.set(next, name);
   }
   return undefined;
 }

@@ -52,7 +52,7 @@ export const templateShape = anObject({
   spec: anObject({
     containers: aList(containerShape),
     initContainers: aList(containerShape),
-    volumes: aList(anObject({ name: aString })),
+    volumes: aList(anObject({ name: aString, persistentVolumeClaim: anObject({ claimName: aString }).nullish() })),
     imagePullSecrets: aList(anObject()),
     resourceClaims: aList(anObject()),
     schedulingGates: aList(anObject()),

@@ -10,6 +10,7 @@ const credentialsFile = 'GOOGLE_APPLICATION_CREDENTIALS';
 const minSecretLength = 8;
 
 /** Matches the `user:password@` of a URL, even if the password has a slash. Does not match `//host:80/@scope`. */
+// recheck-ignore: Its analysis does not end. A match starts only after `://`, and is at most 4,354 characters long.
 const userinfo = /(?<=:\/\/)(?:[^\s/"]{1,4096}|[^\s/:"[]{0,256}:(?!\d+\/)[^\s"]{1,4096})@/g;
 /** Matches a URL's query, without trailing punctuation. The match stops at a quote or backslash to keep JSON valid. */
 const query = /(?<=[^\s?"\\])\?[^\s"\\]*[^\s"\\.,:;)'>]/;

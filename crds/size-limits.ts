@@ -3,32 +3,30 @@
  * longer restart, so the limits lie far above real use. docs/guides/security.md lists them.
  */
 
-export const sizeLimits = { bytes: 512 * 1024, values: 16_384, depth: 64 } as const;
+const maxDepth = 64;
+/** `kubectl apply` has the same limit on bytes, because it stores the manifest in an annotation. */
+const limitsOfSpec = { kiB: 256, values: 16_384 };
+/** Every pod holds a copy of the spec, and the operator keeps all pods in memory. These limits apply to the sum. */
+const limitsOfAllPods = { kiB: 64 * 1024, values: 2 ** 21 };
 
 /**
- * Every pod holds a copy of the spec, and the operator keeps all pods in memory. A job with more workers than this
- * therefore gets proportionally lower limits on bytes and values.
- */
-export const maxWorkersAtFullSize = 128;
-
-/**
- * Returns the limit that a JSON value exceeds, such as `is larger than 512 KiB as JSON`, or undefined if it exceeds
+ * Returns the limit that a JSON value exceeds, such as `is larger than 256 KiB as JSON`, or undefined if it exceeds
  * none. Every object, list, string, number, boolean and null counts as one value.
  */
 export function exceededLimit(json: unknown, workers = 1): string | undefined {
-  const share = Math.min(1, maxWorkersAtFullSize / workers);
-  const maxValues = Math.floor(sizeLimits.values * share);
-  const maxKiB = Math.floor((sizeLimits.bytes * share) / 1024);
-  const scope = share < 1 ? `, the limit for ${workers} workers` : '';
+  const limitOf = (unit: keyof typeof limitsOfSpec) =>
+    Math.min(limitsOfSpec[unit], Math.floor(limitsOfAllPods[unit] / workers));
+  const scopeOf = (unit: keyof typeof limitsOfSpec) =>
+    limitOf(unit) < limitsOfSpec[unit] ? `, the limit for ${workers} workers` : '';
   // Walk level by level, because deep nesting would overflow the stack of a recursive function or of JSON.stringify.
   let level = [json];
   let values = 1;
   for (let depth = 0; level.length > 0; depth++) {
-    if (depth > sizeLimits.depth) return `is nested more than ${sizeLimits.depth} levels deep`;
+    if (depth > maxDepth) return `is nested more than ${maxDepth} levels deep`;
     level = level.flatMap((value) => (typeof value === 'object' && value !== null ? Object.values(value) : []));
     values += level.length;
-    if (values > maxValues) return `has more than ${maxValues} values${scope}`;
+    if (values > limitOf('values')) return `has more than ${limitOf('values')} values${scopeOf('values')}`;
   }
   const bytes = Buffer.byteLength(JSON.stringify(json) ?? '');
-  return bytes > maxKiB * 1024 ? `is larger than ${maxKiB} KiB as JSON${scope}` : undefined;
+  return bytes > limitOf('kiB') * 1024 ? `is larger than ${limitOf('kiB')} KiB as JSON${scopeOf('kiB')}` : undefined;
 }

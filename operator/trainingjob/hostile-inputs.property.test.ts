@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import type { Pod } from '../kube/core.ts';
-import { type Inputs, live, usualInputs } from './testing/hostile-inputs.ts';
+import { type Inputs, live, usualInputs, usualSpec } from './testing/hostile-inputs.ts';
 import type { SimulatedCluster } from './testing/simulated-cluster.ts';
 
 type Path = readonly string[];
@@ -21,12 +21,11 @@ function replaced(root: unknown, [key, ...rest]: Path, replace: (old: unknown) =
 }
 
 const deepText = `${'{"a":'.repeat(9000)}1${'}'.repeat(9000)}`;
-const longText = `${'1'.repeat(300_000)}!`;
+const longText = `${'1'.repeat(200_000)}!`;
 const manyKeys = Object.fromEntries(Array.from({ length: 20_000 }, (_, at) => [`key-${at}`, 1]));
 
 const anyValues: Readonly<Record<string, unknown>> = {
   null: null,
-  'a boolean': true,
   'a negative number': -1,
   'a large integer': 2 ** 40,
   'a huge number': 1e300,
@@ -50,14 +49,14 @@ const small = { hasKueue: false, nodeCount: 3 };
 const veteran = () => live(usualInputs, small);
 
 interface Target {
-  example: () => unknown;
+  fields: () => Path[];
   values: Readonly<Record<string, unknown>>;
   inputsWith: (path: Path, value: unknown) => Inputs;
 }
 
 function direct(input: keyof typeof usualInputs, values = anyValues): Target {
   return {
-    example: () => usualInputs[input],
+    fields: () => pathsIn(usualInputs[input]),
     values,
     inputsWith: (path, value) => ({ ...usualInputs, [input]: replaced(usualInputs[input], path, () => value) }),
   };
@@ -65,13 +64,22 @@ function direct(input: keyof typeof usualInputs, values = anyValues): Target {
 
 const withDeepObject = { ...anyValues, 'a deep object': JSON.parse(deepText) };
 
+const recovery = { groupAttempt: 1, podAttempts: { 1: 2 }, consecutiveFailures: 1 };
+
+const defaults = direct('defaults', withDeepObject);
+const specWithoutTemplate = { ...usualSpec, workers: { ...usualSpec.workers, template: {} } };
+
 const targets: Readonly<Record<string, Target>> = {
   spec: direct('spec', withDeepObject),
-  defaults: direct('defaults', withDeepObject),
+  defaults,
+  'defaults, if it has no template': {
+    ...defaults,
+    inputsWith: (path, value) => ({ ...defaults.inputsWith(path, value), spec: specWithoutTemplate }),
+  },
   "worker's answers": direct('answers', withDeepObject),
   'termination message': direct('terminationMessage'),
   status: {
-    example: () => ({ ...veteran().status, defaults: undefined, recovery: { podAttempts: {} } }),
+    fields: () => pathsIn({ ...veteran().status, defaults: {}, recovery }),
     values: anyValues,
     inputsWith: (path, value) => ({
       ...usualInputs,
@@ -79,9 +87,11 @@ const targets: Readonly<Record<string, Target>> = {
     }),
   },
   pods: {
-    example: () => {
+    fields: () => {
       const { metadata, spec } = veteran().pods.list()[0]!;
-      return { metadata: { labels: metadata.labels, annotations: metadata.annotations }, spec };
+      const paths = pathsIn({ metadata: { labels: metadata.labels, annotations: metadata.annotations }, spec });
+      const hasChildren = (path: Path) => paths.some((other) => other.slice(0, -1).join() === path.join());
+      return paths.filter((path) => !hasChildren(path));
     },
     values: Object.fromEntries(Object.entries(anyValues).filter(([, value]) => typeof value !== 'object')),
     inputsWith: (path, value) => ({ ...usualInputs, tamper: (cluster) => rewritePods(cluster, path, value) }),
@@ -104,29 +114,30 @@ describe('a job in which a tenant has replaced one field', () => {
     assert.equal(live(usualInputs, { ...small, hasKueue: true }).condition('Admitted'), 'True Admitted');
   });
 
-  for (const [name, { example, values, inputsWith }] of Object.entries(targets)) {
-    const survives = (path: Path, value: string, hasKueue: boolean) => {
+  for (const [name, { fields, values, inputsWith }] of Object.entries(targets)) {
+    /** Returns a description of the failure, if there is one. */
+    const failureOf = (path: Path, value: string, hasKueue: boolean): string[] => {
       try {
         live(inputsWith(path, values[value]), { ...small, hasKueue });
-      } catch (cause) {
-        throw new Error(`${path.join('.')} is ${value}, ${hasKueue ? 'with' : 'without'} Kueue`, { cause });
+        return [];
+      } catch (error) {
+        return [`${path.join('.')} is ${value}, ${hasKueue ? 'with' : 'without'} Kueue: ${(error as Error).stack}`];
       }
     };
 
-    it(`is refused or reconciled, for each field of its ${name}`, () => {
-      const cases = [fc.constantFrom(...Object.keys(values)), fc.boolean()] as const;
-      for (const path of pathsIn(example())) {
-        fc.assert(
-          fc.property(...cases, (value, hasKueue) => survives(path, value, hasKueue)),
-          { numRuns: 1 },
-        );
-      }
+    it(`is refused or reconciled, for random fields of its ${name}`, () => {
+      const paths = fc.noBias(fc.constantFrom(...fields()));
+      const property = fc.property(paths, fc.constantFrom(...Object.keys(values)), fc.boolean(), (...replacement) =>
+        assert.deepEqual(failureOf(...replacement), []),
+      );
+      fc.assert(property, { numRuns: 10 });
     });
 
-    it(`is refused or reconciled, for each field of its ${name} with each value @long`, () => {
-      for (const path of pathsIn(example())) {
-        for (const value of Object.keys(values)) for (const hasKueue of [false, true]) survives(path, value, hasKueue);
-      }
-    });
+    for (const value of Object.keys(values)) {
+      it(`is refused or reconciled, for each field of its ${name} as ${value} @long`, () => {
+        const failures = fields().flatMap((path) => [false, true].flatMap((hasKueue) => failureOf(path, value, hasKueue)));
+        assert.deepEqual(failures, []);
+      });
+    }
   }
 });

@@ -25,6 +25,9 @@ interface JobMetric {
   read: (job: JobSnapshot) => Sample[];
 }
 
+/** Each metric is a time series, and a tenant can write any number of them into a job's status. */
+const maxValidationMetrics = 256;
+
 export const jobMetrics: readonly JobMetric[] = [
   {
     name: 'hayate_job_phase',
@@ -134,10 +137,10 @@ export const jobMetrics: readonly JobMetric[] = [
   },
   {
     name: 'hayate_job_validation',
-    help: 'Latest validation metrics, such as loss and accuracy (0 to 1).',
+    help: 'Latest validation metrics, such as loss and accuracy (0 to 1). At most 256 for a job.',
     labels: ['metric'],
     read: ({ status }) =>
-      Object.entries(status.progress?.validation?.metrics ?? {}).flatMap(([metric, value]) =>
+      Object.entries(status.progress?.validation?.metrics ?? {}).slice(0, maxValidationMetrics).flatMap(([metric, value]) =>
         known(value).map(([number]): Sample => [number, { metric }]),
       ),
   },

@@ -107,8 +107,8 @@ export function workerContainer({ spec }: Pod): Container | undefined {
   );
 }
 
-export function byName<T extends { name: string }>(items: readonly T[] = []): Map<string, T> {
-  return new Map(items.map((item) => [item.name, item]));
+export function byName<T extends { name: string }>(items: readonly T[] | undefined): Map<string, T> {
+  return new Map(items?.map((item) => [item.name, item]));
 }
 
 export function workerStatus(pod: Pod): ContainerStatus | undefined {

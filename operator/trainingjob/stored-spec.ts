@@ -1,7 +1,10 @@
 import { type JobDefaults, withJobDefaults } from '@hayate/crds/job-defaults.ts';
-import { defaultsProblems, validateTrainingJob } from '@hayate/crds/schema/validate.ts';
+import { isObject } from '@hayate/crds/object-meta.ts';
+import { defaultsProblems, type Validated, validateTrainingJob } from '@hayate/crds/schema/validate.ts';
 import { apiVersion, resource, type TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import type { KubeObject } from '../kube/object.ts';
+
+type JobWithSpec = KubeObject & { spec?: unknown };
 
 interface CheckedSpec {
   /** Undefined if there are problems. */
@@ -14,11 +17,20 @@ interface CheckedSpec {
  * function. The API server checks neither the size of a spec nor most types within a pod template, and one tenant's job
  * must not block or fail the operator's work for other jobs.
  */
-export function checkSpec(stored: KubeObject & { spec?: unknown }, defaults?: JobDefaults): CheckedSpec {
-  const { name, namespace } = stored.metadata;
-  const manifest = { apiVersion, kind: resource.kind, metadata: { name, namespace }, spec: stored.spec };
-  const checked = validateTrainingJob(manifest);
+export function checkSpec(stored: JobWithSpec, defaults?: JobDefaults): CheckedSpec {
+  const checked = validate(stored);
   const problems = checked.ok ? defaultsProblems(defaults, checked.job.spec) : checked.problems;
   if (checked.ok && problems.length === 0) return { spec: withJobDefaults(checked.job.spec, defaults), problems: [] };
   return { spec: undefined, problems: problems.map(({ message }) => message) };
+}
+
+/** Every change of a pod causes a reconcile, so each version of a spec is validated only once. A spec is immutable. */
+const validated = new WeakMap<object, Validated>();
+
+function validate({ metadata: { name, namespace }, spec }: JobWithSpec): Validated {
+  const manifest = { apiVersion, kind: resource.kind, metadata: { name, namespace }, spec };
+  if (!isObject(spec)) return validateTrainingJob(manifest);
+  const checked = validated.get(spec) ?? validateTrainingJob(manifest);
+  validated.set(spec, checked);
+  return checked;
 }

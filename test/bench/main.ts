@@ -17,6 +17,7 @@ const benches: Readonly<Record<string, () => Promise<{ run: (argv: string[]) => 
   pytorch: () => import('./pytorch/suite.ts'),
   membership: () => import('./membership.ts'),
   memory: () => import('./memory.ts'),
+  reconcile: () => import('./operator/reconcile.ts'),
   recovery: () => import('./recovery.ts'),
   restarts: () => import('./restarts.ts'),
   nodes: () => import('./nodes/main.ts'),

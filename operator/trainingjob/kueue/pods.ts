@@ -58,7 +58,8 @@ export function withAdmission(pod: Pod, workload: Workload, { flavors }: KueueCa
 /** Removes the scheduling gates that Kueue's pod integration has added. See {@link parentAnnotation}. */
 export function ungate(pods: readonly Pod[], workload: Workload): Action[] {
   const ours = topologyLevels(workload) === undefined ? [admissionGate, topologyGate] : [admissionGate];
-  return pods.flatMap(({ metadata, spec: { schedulingGates: gates = [] } }): Action[] => {
+  return pods.flatMap(({ metadata, spec }): Action[] => {
+    const gates = spec.schedulingGates ?? [];
     const { name, resourceVersion, annotations, deletionTimestamp } = metadata;
     const schedulingGates = gates.filter((gate) => !ours.includes(gate.name));
     if (schedulingGates.length === gates.length || !annotations?.[parentAnnotation] || deletionTimestamp) return [];

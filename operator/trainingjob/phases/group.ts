@@ -25,9 +25,16 @@ export function groupOf(observed: Observed, job: Job): Group {
   const { status, pods, nowMs } = observed;
   const attempt = status.attempt ?? 0;
   const { replicas: size, processesPerWorker } = job.spec.workers;
-  const members = pods
-    .filter((pod) => isMember(pod, status, size))
-    .map((pod) => ({ pod, state: explained(workerState(pod, nowMs), pod, observed) }));
+  // A tenant can create any number of pods with a worker's labels, but only one of them can have the worker's name.
+  const isWorker = (pod: Pod) => pod.metadata.name === podName(job, indexOf(pod), attemptOf(pod));
+  const memberPods = pods.filter((pod) => isMember(pod, status, size) && isWorker(pod));
+  // The status shows only the first unschedulable pod, and the search for a cause examines every node.
+  const unschedulable = memberPods.find(schedulingFailureOf);
+  const members = memberPods.map((pod) => {
+    const state = workerState(pod, nowMs);
+    const cause = pod === unschedulable ? schedulingProblem(pod, observed) : undefined;
+    return { pod, state: explained(state, pod, cause, observed) };
+  });
   const present = new Set([...members.map(({ pod }) => indexOf(pod)), ...removedAfterTraining(observed, job)]);
   const missing = Array.from({ length: size }, (_, index) => index).filter((index) => !present.has(index));
   const wasComplete = status.workers !== undefined && status.workers.created >= size;
@@ -46,9 +53,9 @@ export function survivorsOf({ status }: Observed, { members }: Group): Member[] 
 }
 
 /** If the worker is waiting, adds a cause that its pod does not report, such as a lost node or a volume in use. */
-function explained(state: WorkerState, pod: Pod, observed: Observed): WorkerState {
+function explained(state: WorkerState, pod: Pod, cause: string | undefined, observed: Observed): WorkerState {
   if (state.kind !== 'waiting') return state;
-  const problem = schedulingProblem(pod, observed) ?? state.problem ?? claimProblem(pod, observed.otherPods);
+  const problem = cause ?? state.problem ?? claimProblem(pod, observed.otherPods);
   return { kind: 'waiting', problem };
 }
 

@@ -37,6 +37,11 @@ const storagePatienceMs = 300_000;
 const firstMoveMs = 60_000;
 /** No event tells a job that another node has become free, so the job looks for one at this interval. */
 const recheckMs = 30_000;
+/**
+ * Each stuck worker is compared with all other workers, so only this many are examined at a time. An attempt ends as
+ * soon as one of them is due.
+ */
+const maxExaminedWorkers = 16;
 
 /** What a worker has failed to do. */
 interface Symptom {
@@ -58,7 +63,7 @@ interface Circumstances {
 /** Returns the stuck worker that is due first, if there is one. */
 export function stuckWorker(observed: Observed, job: Job, members: readonly Pod[]): PendingFailure | undefined {
   const symptoms = members.flatMap((pod) => symptomOf(observed, pod, members) ?? []);
-  const failures = symptoms.map((symptom) => {
+  const failures = symptoms.slice(0, maxExaminedWorkers).map((symptom) => {
     const decide = symptom.reason === 'StorageUnreachable' ? failureWithoutStorage : failureOf;
     return decide(observed, job, { symptom, symptoms, members });
   });

@@ -137,9 +137,11 @@ function suspectOf(
   unreachableReports: readonly UnreachableReport[],
   pollAnswerOf: PollAnswerOf,
 ): { pod: Pod; isCertain: boolean } {
+  const reportsBy = Map.groupBy(unreachableReports, ({ from }) => from);
+  const reportsAbout = Map.groupBy(unreachableReports, ({ to }) => to);
   const evidenceAgainst = (pod: Pod) => {
     const { isSilent = false, reachability } = pollAnswerOf(pod) ?? {};
-    const disputes = unreachableReports.filter(({ from, to }) => from === pod || to === pod);
+    const disputes = [...(reportsBy.get(pod) ?? []), ...(reportsAbout.get(pod) ?? [])];
     const opponents = disputes.map(({ from, to }) => (from === pod ? to : from));
     // Each peer that cannot reach `pod`, or that `pod` cannot reach, is one vote against `pod`. Peers that share a node
     // other than `pod`'s get only one vote together, because their own node may be at fault.
@@ -147,7 +149,7 @@ function suspectOf(
       spec.nodeName === pod.spec.nodeName ? metadata.name : spec.nodeName,
     );
     const reachesNobody = !reachability?.reached.length;
-    const isUncontested = unreachableReports.every(({ from }) => from !== pod);
+    const isUncontested = !reportsBy.has(pod);
     return [Number(isSilent), new Set(votes).size, Number(reachesNobody), Number(isUncontested)];
   };
   const candidates = [...new Set(unreachableReports.flatMap(({ from, to }) => [from, to]))].map((pod) => ({

@@ -12,7 +12,7 @@ import { runningCluster, SimulatedCluster } from './simulated-cluster.ts';
 import { SimulatedKueue } from './simulated-kueue.ts';
 
 const container = {
-  name: 'main',
+  name: 'worker',
   image: 'image:1',
   command: ['node'],
   env: [{ name: 'A', valueFrom: { fieldRef: { fieldPath: 'metadata.name' } } }],
@@ -141,7 +141,7 @@ const reconcilesPerStage = 24;
 
 /**
  * Takes a job through a refused pod, scheduling, startup, training, a failed worker and a resize. After each stage, the
- * reconcile of another job looks at this job. Returns the cluster.
+ * reconcile of another job looks at this job. A job that is refused at the start goes no further. Returns the cluster.
  * @throws if a reconcile throws, or writes a status that the API server would refuse
  */
 export function live(inputs: Inputs, { hasKueue, nodeCount, around = (reconcile) => reconcile() }: Site) {
@@ -149,8 +149,8 @@ export function live(inputs: Inputs, { hasKueue, nodeCount, around = (reconcile)
   cluster.nodes = { availability: 'served', store: nodesOf(nodeCount) };
   cluster.forgeStatus({ defaults: inputs.defaults as JobDefaults });
   if (hasKueue) joinQueue(cluster);
-  const neighbor = runningCluster().pods.list();
-  const held = neighbor.map((pod) => ({ ...pod, spec: { ...pod.spec, nodeName: 'node-0' } }));
+  const neighbor = { ...runningCluster().observe()!, nodes: cluster.nodes.store, podsOf: () => cluster.pods.list() };
+  const held = neighbor.pods.map((pod) => ({ ...pod, spec: { ...pod.spec, nodeName: 'node-0' } }));
 
   const settle = () => {
     inputs.tamper?.(cluster);
@@ -160,10 +160,9 @@ export function live(inputs: Inputs, { hasKueue, nodeCount, around = (reconcile)
       if (cluster.status !== status) trainingJobStatus.parse(cluster.status);
       for (const workload of cluster.kueue?.workloads.store.list() ?? []) assert.ok(JSON.stringify(workload));
     }
-    const observed = cluster.observe();
-    if (observed === undefined) return;
-    const other = { ...observed.stored };
-    around(() => [holdsNodesOf(other, held, observed), holdsQuotaOf(other, held), mayTakeNodeOf(other, held[0]!)]);
+    const other = cluster.job;
+    if (other === undefined) return;
+    around(() => [holdsNodesOf(other, held, neighbor), holdsQuotaOf(other, held), mayTakeNodeOf(other, held[0]!)]);
   };
   const forPods = (act: (name: string, pod: Pod) => void) => {
     for (const pod of cluster.pods.list()) act(pod.metadata.name, pod);
@@ -189,6 +188,7 @@ export function live(inputs: Inputs, { hasKueue, nodeCount, around = (reconcile)
 
   cluster.admitPod = () => new ApiError(400, 'BadRequest', 'the pod cannot be decoded');
   settle();
+  if (cluster.condition('Accepted') === 'False Invalid') return cluster;
   if (cluster.kueue?.workload) cluster.kueue.admit();
   settle();
   // The client serializes each pod, and reads it back from the watch.
@@ -197,6 +197,7 @@ export function live(inputs: Inputs, { hasKueue, nodeCount, around = (reconcile)
   forPods((name) => cluster.schedule(name, noGpu));
   forPods(bind);
   forPods((name, pod) => cluster.change(name, withoutImages(pod)));
+  for (const name of cluster.podNames) cluster.change(name, { initContainerStatuses: [] });
   forPods((name) => cluster.run(name, false));
   answer('starting');
   forPods((name) => cluster.run(name));
@@ -205,8 +206,10 @@ export function live(inputs: Inputs, { hasKueue, nodeCount, around = (reconcile)
   const message = JSON.stringify(inputs.terminationMessage);
   forPods((name, pod) => indexOf(pod) > 0 && cluster.terminate(name, 18, { message }));
   wait(10);
+  wait(10);
   forPods((name, pod) => pod.spec.nodeName ?? cluster.schedule(name, noGpu));
-  wait(120);
+  wait(60);
+  wait(10);
   wait(10);
   forPods(bind);
   forPods((name) => cluster.run(name));

@@ -134,6 +134,26 @@ describe('32 GPUs without a gang scheduler', () => {
     await assert.rejects(client.create(resource, job), /remove the readinessProbe/);
   });
 
+  it('refuse a long quantity and a template of the wrong shape, and recover another job meanwhile', async () => {
+    const withCpu = (digits: number) => ({
+      containers: [{ name: 'worker', resources: { requests: { cpu: `${'1'.repeat(digits)}!` } } }],
+    });
+    const refusals = [
+      { name: 'huge', pod: withCpu(300_000), message: /spec is larger than 256 KiB/ },
+      { name: 'long', pod: withCpu(200_000), message: /requests\.cpu is "1+…"; it must be a quantity/ },
+      { name: 'map', pod: { initContainers: { name: 'fetch' } }, message: /initContainers is an object; it must be a list/ },
+    ];
+    await submit(['bystander'], 2);
+    await untilRunning('bystander');
+    for (const { name, pod } of refusals) await submit([name], 1, { workers: { replicas: 1, template: { spec: pod } } });
+    await replaceOneWorker('bystander');
+    for (const { name, message } of refusals) {
+      await until(`the refusal of ${name}`, () => conditionOf(statusOf(name), 'Accepted')?.status === 'False');
+      assert.match(conditionOf(statusOf(name), 'Accepted')!.message, message);
+      assert.deepEqual(podsOf(name), []);
+    }
+  });
+
   it('move a job off a node that fails every worker', async () => {
     nodes.faults.set('fake-2', 18);
     await submit(['bad-node'], 8, { failurePolicy: { backoff: { initialSeconds: 0 } } });

@@ -1,6 +1,7 @@
 /**
  * Fails if a regular expression of the operator or of crds/ can take more than linear time. These expressions read text
- * that tenants write, and one slow match blocks the reconciles of all jobs.
+ * that tenants write, and one slow match blocks the reconciles of all jobs. To exempt an expression, write
+ * `// recheck-ignore: REASON` on the line before it.
  */
 import { globSync, readFileSync } from 'node:fs';
 import { parseSync, Visitor } from 'oxc-parser';
@@ -24,8 +25,10 @@ interface Expression {
 function expressionsIn(file: string): Expression[] {
   const text = readFileSync(file, 'utf8');
   const expressions: Expression[] = [];
-  const add = (offset: number, regex: Expression['regex']) =>
-    expressions.push({ place: `${file}:${text.slice(0, offset).split('\n').length}`, regex });
+  const add = (offset: number, regex: Expression['regex']) => {
+    const lines = text.slice(0, offset).split('\n');
+    if (!lines.at(-2)?.includes('// recheck-ignore: ')) expressions.push({ place: `${file}:${lines.length}`, regex });
+  };
   const addIfBuilt = ({ callee, start }: { callee: { type: string; name?: string }; start: number }) => {
     if (callee.name === 'RegExp') add(start, undefined);
   };

@@ -1,0 +1,32 @@
+import assert from 'node:assert/strict';
+import { conditionOf } from './conditions.ts';
+import { SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
+
+function refusalOf(pod: object, defaults?: object): string | undefined {
+  const cluster = new SimulatedCluster(specOf({ workers: { replicas: 1, template: { spec: pod } } }));
+  if (defaults !== undefined) cluster.forgeStatus({ defaults: { template: { spec: defaults } } });
+  cluster.reconcile();
+  assert.deepEqual([cluster.condition('Stalled'), cluster.events, cluster.podNames], ['True Invalid', ['Invalid'], []]);
+  return conditionOf(cluster.status, 'Accepted')?.message.replace('correct the manifest and apply it again: ', '');
+}
+
+const withCpu = (cpu: string) => ({ containers: [{ name: 'worker', resources: { requests: { cpu } } }] });
+
+describe('a stored job is refused', () => {
+  it('with the name of a field of the wrong shape', () => {
+    const map = { initContainers: { name: 'fetch' } };
+    assert.equal(refusalOf(map), 'spec.workers.template.spec.initContainers is an object; it must be a list.');
+    assert.equal(refusalOf({}, map), 'status.defaults.template.spec.initContainers is an object; it must be a list.');
+  });
+
+  it('with the name of a long quantity', () => {
+    const expected = /^spec\..*\.requests\.cpu is "1{56}…"; it must be a quantity of at most 64 characters/;
+    assert.match(refusalOf(withCpu(`${'1'.repeat(40_000)}!`)) ?? '', expected);
+  });
+
+  it('if its spec is too large, alone or with its defaults', () => {
+    const half = { nodeName: 'x'.repeat(150_000) };
+    assert.match(refusalOf(withCpu(`${'1'.repeat(300_000)}!`)) ?? '', /^spec is larger than 256 KiB as JSON; move/);
+    assert.equal(refusalOf(half, half), 'the spec together with status.defaults is larger than 256 KiB as JSON.');
+  });
+});
