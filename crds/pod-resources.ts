@@ -44,7 +44,7 @@ export function podResourcesOf(spec: Spec): PodResources {
 export function mayShareStorage(spec: Spec): boolean {
   const { workers, checkpoint } = spec;
   if (workers.replicas < 2 || isS3Url(checkpoint.directory)) return true;
-  const { containers = [], volumes = [] } = podSpecOf(spec);
+  const { containers = [], volumes } = podSpecOf(spec);
   const directory = `${path.resolve(volumePath, checkpoint.directory)}/`;
   const [nearest] = (containers[0]?.volumeMounts ?? [])
     .map(({ name, mountPath }) => ({ name, prefix: path.join('/', mountPath, '/') }))
@@ -52,6 +52,6 @@ export function mayShareStorage(spec: Spec): boolean {
     .sort((a, b) => b.prefix.length - a.prefix.length);
   // The operator's own volumes are not shared: only rank 0 mounts the checkpoint volume, and /tmp is an emptyDir.
   if (nearest === undefined) return ![volumePath, '/tmp'].some((mountPath) => directory.startsWith(`${mountPath}/`));
-  const volume = volumes.find(({ name }) => name === nearest.name);
+  const volume = volumes?.find(({ name }) => name === nearest.name);
   return volume?.emptyDir === undefined && volume?.ephemeral === undefined;
 }

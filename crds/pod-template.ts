@@ -36,6 +36,10 @@ const containerShape = anObject({
   securityContext: anObject({ capabilities: anObject({ add: aList(aString) }).nullish() }).nullish(),
 });
 
+/** The operator adds defaults to each container, so a long list would make the pods many times as large as the spec. */
+const maxContainers = 256;
+const containersShape = z.array(containerShape, 'a list').max(maxContainers, `a list of at most ${maxContainers} items`).nullish();
+
 const requirements = aList(anObject({ key: aString, operator: aString, values: aList(aString) }));
 const nodeSelectorTerms = aList(anObject({ matchExpressions: requirements, matchFields: requirements }));
 const nodeAffinity = anObject({
@@ -50,8 +54,8 @@ const nodeAffinity = anObject({
 export const templateShape = anObject({
   metadata: anObject({ labels: aMap(aString.nullable()), annotations: aMap(aString.nullable()) }).nullish(),
   spec: anObject({
-    containers: aList(containerShape),
-    initContainers: aList(containerShape),
+    containers: containersShape,
+    initContainers: containersShape,
     volumes: aList(anObject({ name: aString, persistentVolumeClaim: anObject({ claimName: aString }).nullish() })),
     imagePullSecrets: aList(anObject()),
     resourceClaims: aList(anObject()),

@@ -478,7 +478,7 @@ versions:
                     type: string
                     description: "Bandwidth of all of a node's network links in each direction, such as 100Gbit/s. memory.sharding: Auto chooses the fastest plan for it, and assumes 25Gbit/s by default. It limits nothing. status.progress.network.advice says if the bandwidth that GPUs measure is so different that another plan may be faster."
                     maxLength: 32
-                    pattern: ^([1-9][0-9]*(\.[0-9]+)?|0\.[0-9]*[1-9][0-9]*) ?[kMGT]bit\/s$
+                    pattern: ^([1-9][0-9]*(\.[0-9]+)?|0\.0*[1-9][0-9]*) ?[kMGT]bit\/s$
                   transport:
                     type: string
                     description: Transport for the all-reduce between CPU workers. Both authenticate their peers. TCP is several times faster, and GRPC also encrypts gradients. Auto uses TCP if the worker supports it. GPU workers use NCCL and accept only Auto.
@@ -522,7 +522,7 @@ versions:
                     type: string
                     description: Limit for the peak device memory of each rank, as a quantity such as 24Gi. Hayate uses the fastest combination of activation recomputation, a chunked loss, micro-batches and sharding that fits. Defaults to 90 % of the GPU, and to no limit on a CPU.
                     maxLength: 32
-                    pattern: ^([1-9][0-9]*(\.[0-9]+)?|0\.[0-9]*[1-9][0-9]*)([kMGT]|[KMGT]i)$
+                    pattern: ^([1-9][0-9]*(\.[0-9]+)?|0\.0*[1-9][0-9]*)([kMGT]|[KMGT]i)$
                   recycling:
                     type: boolean
                     description: Free each buffer after its last use so that its memory is reused within the step. If false, all buffers stay live until the end of the step, which is useful as a baseline.
@@ -549,7 +549,7 @@ versions:
                   - rule: "!has(self.volumeClaimName) || !self.directory.startsWith('/') || (self.directory + '/').startsWith('/volume/')"
                     message: with volumeClaimName, an absolute path in directory must begin with /volume/, where the claim is mounted
                     fieldPath: .directory
-                  - rule: "!self.directory.matches('^ *[A-Za-z][A-Za-z0-9+.-]*:/') || (self.directory.matches('^s3://[a-z0-9][a-z0-9.-]+[a-z0-9](/|$)') && !(self.directory + '/').contains('/../'))"
+                  - rule: "!self.directory.matches('^ *[A-Za-z][A-Za-z0-9+.-]*:[/]') || (self.directory.matches('^s3:[/]{2}[a-z0-9][a-z0-9.-]+[a-z0-9]([/]|$)') && !(self.directory + '/').contains('/../'))"
                     message: directory must be a path or s3://BUCKET/PREFIX; other URL schemes are not supported
                     fieldPath: .directory
                 properties:

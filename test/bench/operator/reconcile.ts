@@ -37,6 +37,8 @@ const mapOf = (length: number, value: unknown) => Object.fromEntries(listOf(leng
 const podWith = (fields: object) => ({ ...usualTemplate, spec: { ...usualTemplate.spec, ...fields } });
 const workerWith = (fields: object) => podWith({ containers: [{ ...usualTemplate.spec.containers[0], ...fields }] });
 const initContainers = (count: number) => podWith({ initContainers: listOf(count, (at) => ({ name: `c${at}` })) });
+const variables = (count: number, prefix: string) =>
+  podWith({ initContainers: [{ name: 'init', env: listOf(count, (at) => ({ name: `${prefix}${at}` })) }] });
 
 function jobWith(replicas: number, template: object = usualTemplate, parameters: object = {}): Inputs {
   const workers = { ...usualSpec.workers, replicas, template };
@@ -94,11 +96,11 @@ const cases: readonly Case[] = [
   { name: 'init containers', workers, inputs: manyInitContainers },
   { name: 'init containers', workers: maxReplicas, inputs: manyInitContainers },
   {
-    name: 'init containers in the spec and the defaults',
+    name: 'variables in the spec and the defaults',
     workers,
     inputs: largest((count, size) => ({
-      ...jobWith(count, initContainers(size)),
-      defaults: { template: initContainers(size) },
+      ...jobWith(count, variables(size, 'A')),
+      defaults: { template: variables(size, 'B') },
     })),
   },
   {
