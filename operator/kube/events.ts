@@ -44,7 +44,7 @@ export class EventRecorder {
   async record(object: KubeObject, content: EventContent): Promise<void> {
     const { clock, client } = this.#options;
     const { uid = '', namespace = 'default' } = object.metadata;
-    const key = JSON.stringify([uid, content.type, content.reason, content.message]);
+    const key = JSON.stringify([uid, content.type, content.reason, content.message.slice(0, maxMessageLength)]);
     const nowMs = clock.nowMs();
     const sentMs = clock.monotonicMs();
     const known = this.#known.get(key);

@@ -1,4 +1,5 @@
 import type { Action } from './decision.ts';
+import type { Job } from './desired/labels.ts';
 
 /** Limits the concurrent API requests of one job. Further requests would fill the rate limiter and delay other jobs. */
 const maxBatchSize = 16;
@@ -7,6 +8,12 @@ const maxBatchSize = 16;
  * pod events requeue the job, and the next reconcile runs the remaining actions.
  */
 export const maxActionsPerReconcile = 128;
+const maxSpecLengthPerReconcile = 2 ** 20;
+
+/** How many pods one reconcile builds. Each pod holds a copy of the spec, so a large spec allows fewer pods. */
+export function maxPodsPerReconcile({ spec }: Job): number {
+  return Math.min(maxActionsPerReconcile, Math.ceil(maxSpecLengthPerReconcile / JSON.stringify(spec).length));
+}
 
 /**
  * Splits the actions of one reconcile into batches of concurrent requests. Consecutive pod writes use the slow start of

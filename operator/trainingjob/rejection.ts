@@ -1,7 +1,7 @@
 import { podSpecProblems, unknownFields } from '@hayate/crds/pod-template.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import type { ApiError } from '../kube/errors.ts';
-import { isFinished, isTrue, warning } from './conditions.ts';
+import { isFinished, isTrue, maxMessageLength, warning } from './conditions.ts';
 import { type Plan, withRequeue } from './decision.ts';
 import { isQuotaExceeded, namesPod, withAdvice } from './kubernetes-messages.ts';
 import type { Observed } from './observe.ts';
@@ -29,7 +29,8 @@ const transientMs = 5000;
  */
 export function afterRejection(observed: Observed, planned: Plan, rejection: ApiError): Plan {
   const { job, status, nowMs } = observed;
-  const message = [withAdvice(rejection.serverMessage), ...decodeProblems(rejection, job?.spec.workers)].join('; ');
+  const problems = [withAdvice(rejection.serverMessage), ...decodeProblems(rejection, job?.spec.workers)];
+  const message = problems.join('; ').slice(0, maxMessageLength);
   const pods = planned.actions.flatMap((action) => (action.kind === 'createPod' ? action.pod : []));
   const isOutage = rejection.retryable || rejection.code >= 500;
   const plan = isOutage ? withRequeue(planned, outageRetryMs) : planned;

@@ -12,6 +12,17 @@ function refusalOf(pod: object, defaults?: object): string | undefined {
 
 const withCpu = (cpu: string) => ({ containers: [{ name: 'worker', resources: { requests: { cpu } } }] });
 
+describe('a job with a large spec', () => {
+  it('gets all its pods, a few in each reconcile', () => {
+    const template = { spec: { schedulerName: 'x'.repeat(250_000) } };
+    const cluster = new SimulatedCluster(specOf({ workers: { replicas: 12, template } }));
+    while (cluster.podNames.length === 0) assert.ok(cluster.reconcileOnce() > 0);
+    assert.equal(cluster.podNames.length, 5);
+    cluster.reconcile();
+    assert.equal(cluster.podNames.length, 12);
+  });
+});
+
 describe('a stored job is refused', () => {
   it('with the name of a field of the wrong shape', () => {
     const map = { initContainers: { name: 'fetch' } };

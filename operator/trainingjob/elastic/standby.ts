@@ -7,7 +7,7 @@ import { standbyVariable } from '@hayate/crds/elastic.ts';
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import { configVariable, labels } from '@hayate/crds/worker-config.ts';
 import { type Container, hasEnded, type Pod } from '../../kube/core.ts';
-import { maxActionsPerReconcile } from '../batches.ts';
+import { maxPodsPerReconcile } from '../batches.ts';
 import { isFinished, isResizing, normal, usesKueue } from '../conditions.ts';
 import { type Action, type Plan, withActions, withRequeue } from '../decision.ts';
 import { type Job, labelsOf } from '../desired/labels.ts';
@@ -37,7 +37,7 @@ export function createStandbyPods(observed: Observed, job: Job, plan: Plan, imag
   const missing = Array.from({ length: job.maxReplicas! - replicas }, (_, at) => replicas + at).filter(
     (index) => !existing.has(standbyPodName(observed, job, index)),
   );
-  const pods = missing.slice(0, maxActionsPerReconcile).map((index) => standbyPod(observed, job, index, image));
+  const pods = missing.slice(0, maxPodsPerReconcile(job)).map((index) => standbyPod(observed, job, index, image));
   // All standby pods select the same nodes, so the first one stands for all.
   if (pods[0] === undefined || isHeldBack(observed, pods[0])) return plan;
   const creations = pods.map((pod): Action => ({ kind: 'createPod', pod }));

@@ -6,7 +6,7 @@ import { isSharedService } from '@hayate/crds/waiting.ts';
 import { portsOf } from '@hayate/crds/worker-ports.ts';
 import type { Pod } from '../../kube/core.ts';
 import { mergeDiff } from '../../kube/merge-diff.ts';
-import { maxActionsPerReconcile } from '../batches.ts';
+import { maxPodsPerReconcile } from '../batches.ts';
 import { type DesiredCondition, isTrue, normal } from '../conditions.ts';
 import { type Action, type Plan, type PlanSettings, type ReportSource, withRequeue } from '../decision.ts';
 import { checkpointsPersistent, withCheckpointVolume } from '../desired/checkpoint-volume.ts';
@@ -69,7 +69,7 @@ function continueAttempt(observed: Observed, job: Job, settings: PlanSettings, a
   const { overdue, ...removal } = removePods(observed, job, stale);
   const blocker = stale.find((pod) => isAwaited(observed, pod, status.recovery !== undefined));
   const mayCreate = blocker === undefined && !group.wasComplete && group.terminations.length === 0;
-  const indices = mayCreate ? group.missing.slice(0, maxActionsPerReconcile) : [];
+  const indices = mayCreate ? group.missing.slice(0, maxPodsPerReconcile(job)) : [];
   if (indices.length > 0 && status.credentials === undefined) {
     const message = 'status.credentials is missing; restarting all workers with a new Secret';
     return restartUncounted(observed, job, 'CredentialsMissing', message);

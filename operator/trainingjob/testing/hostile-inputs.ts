@@ -137,7 +137,7 @@ export interface Site {
 }
 
 const noGpu = { reason: 'Unschedulable', message: '0/3 nodes are available: 3 Insufficient nvidia.com/gpu.' } as const;
-const reconcilesPerStage = 24;
+const reconcilesPerStage = 80;
 
 /**
  * Takes a job through a refused pod, scheduling, startup, training, a failed worker and a resize. After each stage, the

@@ -2,7 +2,6 @@ import { loadavg } from 'node:os';
 import { parseArgs } from 'node:util';
 import type { JobDefaults } from '@hayate/crds/job-defaults.ts';
 import { maxReplicas } from '@hayate/crds/workers.ts';
-import { maxActionsPerReconcile } from '@hayate/operator/trainingjob/batches.ts';
 import { checkSpec } from '@hayate/operator/trainingjob/stored-spec.ts';
 import {
   type Inputs,
@@ -82,8 +81,8 @@ function withLargeReports(workers: number): Inputs {
   return { ...jobWith(workers), answers, terminationMessage, tamper };
 }
 
-/** One reconcile creates at most this many pods, and a job of this size may still have the largest spec. */
-const workers = maxActionsPerReconcile;
+/** The most workers with which a job may still have the largest spec. */
+const workers = 128;
 const longParameter = largest((count, size) => jobWith(count, usualTemplate, { text: '"'.repeat(size) }));
 const manyInitContainers = largest((count, size) => jobWith(count, initContainers(size)));
 const refused = (name: string, inputs: () => Inputs): Case => ({ name: `1 MB: ${name}`, workers: 1, inputs });
