@@ -90,7 +90,6 @@ export const checkpoint = withRules(
     message: 'directory must be a path or s3://BUCKET/PREFIX; other URL schemes are not supported',
     fieldPath: '.directory',
     holds: ({ directory }) =>
-      !urlPattern.test(directory) ||
-      (s3Pattern.test(directory) && !`${directory}/`.includes('/../')),
+      !urlPattern.test(directory) || (s3Pattern.test(directory) && !`${directory}/`.includes('/../')),
   },
 ).describe('Checkpoint settings. A checkpoint holds the weights, optimizer state, step and data position.');

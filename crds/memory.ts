@@ -9,10 +9,7 @@ export const memory = z
     budget: z
       .string()
       .max(32)
-      .regex(
-        /^([1-9][0-9]*(\.[0-9]+)?|0\.0*[1-9][0-9]*)([kMGT]|[KMGT]i)$/,
-        'must be a positive quantity such as 24Gi',
-      )
+      .regex(/^([1-9][0-9]*(\.[0-9]+)?|0\.0*[1-9][0-9]*)([kMGT]|[KMGT]i)$/, 'must be a positive quantity such as 24Gi')
       .optional()
       .describe(
         'Limit for the peak device memory of each rank, as a quantity such as 24Gi. Hayate uses the fastest combination of activation recomputation, a chunked loss, micro-batches and sharding that fits. Defaults to 90 % of the GPU, and to no limit on a CPU.',

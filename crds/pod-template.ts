@@ -21,7 +21,8 @@ const aMap = (value: z.ZodType) => z.record(z.string(), value, 'an object').null
 /** The API server needs quadratic time to parse a long quantity, so the operator does not send one. */
 const maxQuantityLength = 64;
 const aQuantity = z.custom(
-  (value) => value === null || typeof value === 'number' || (typeof value === 'string' && value.length <= maxQuantityLength),
+  (value) =>
+    value === null || typeof value === 'number' || (typeof value === 'string' && value.length <= maxQuantityLength),
   `a quantity of at most ${maxQuantityLength} characters, such as 500m, 2 or 2Gi`,
 );
 
@@ -38,7 +39,10 @@ const containerShape = anObject({
 
 /** The operator adds defaults to each container, so a long list would make the pods many times as large as the spec. */
 const maxContainers = 256;
-const containersShape = z.array(containerShape, 'a list').max(maxContainers, `a list of at most ${maxContainers} items`).nullish();
+const containersShape = z
+  .array(containerShape, 'a list')
+  .max(maxContainers, `a list of at most ${maxContainers} items`)
+  .nullish();
 
 const requirements = aList(anObject({ key: aString, operator: aString, values: aList(aString) }));
 const nodeSelectorTerms = aList(anObject({ matchExpressions: requirements, matchFields: requirements }));
@@ -223,7 +227,9 @@ export function unknownPodFields(spec: unknown): PodProblem[] {
   const unknownIn = (object: Fields, path: string, names: typeof fieldNames.pod) =>
     Object.keys(object).flatMap((name) => (names.known.includes(name) ? [] : { name, path, names }));
   const inContainers = (['initContainers', 'containers'] as const).flatMap((list) =>
-    listOf(pod[list]).flatMap((container, index) => unknownIn(container, `spec.${list}[${index}]`, fieldNames.container)),
+    listOf(pod[list]).flatMap((container, index) =>
+      unknownIn(container, `spec.${list}[${index}]`, fieldNames.container),
+    ),
   );
   const unknown = [...unknownIn(pod, 'spec', fieldNames.pod), ...inContainers];
   return unknown.slice(0, maxExaminedFields).flatMap(({ name, path, names }) => {

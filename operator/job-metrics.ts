@@ -1,10 +1,6 @@
 import { acceleratorOf, claimsGpus } from '@hayate/crds/accelerator.ts';
 import { isManagedExternally } from '@hayate/crds/managed-by.ts';
-import {
-  type TrainingJobSpec,
-  type TrainingJobStatus,
-  trainingJobStatus,
-} from '@hayate/crds/trainingjob.ts';
+import { type TrainingJobSpec, type TrainingJobStatus, trainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { Counter, Gauge, type Registry } from 'prom-client';
 import type { Clock } from './kube/clock.ts';
 import { hasEnded, type Pod } from './kube/core.ts';

@@ -88,9 +88,9 @@ function workerCountOf(spec: UncheckedJob['spec']): number {
 
 function templateProblems(template: unknown, root: string): Problem[] {
   const issues = templateShape.safeParse(template).error?.issues ?? [];
-  return issues.slice(0, maxProblems).map(({ path, message }) =>
-    valueProblem(pathText([root, ...path]), valueAt(template, path), message),
-  );
+  return issues
+    .slice(0, maxProblems)
+    .map(({ path, message }) => valueProblem(pathText([root, ...path]), valueAt(template, path), message));
 }
 
 const texts = z.record(z.string(), z.string().nullable()).nullish();

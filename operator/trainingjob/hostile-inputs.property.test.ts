@@ -41,7 +41,8 @@ const anyValues: Readonly<Record<string, unknown>> = {
 };
 
 /** The API server checks the types of a pod's fields, so a value is replaced only with a value of the same type. */
-const ofSameType = (value: unknown) => (old: unknown) => (typeof old === typeof value && !isContainer(old) ? value : old);
+const ofSameType = (value: unknown) => (old: unknown) =>
+  typeof old === typeof value && !isContainer(old) ? value : old;
 
 const small = { hasKueue: false, nodeCount: 3 };
 
@@ -135,7 +136,9 @@ describe('a job in which a tenant has replaced one field', () => {
 
     for (const value of Object.keys(values)) {
       it(`is refused or reconciled, for each field of its ${name} as ${value} @long`, () => {
-        const failures = fields().flatMap((path) => [false, true].flatMap((hasKueue) => failureOf(path, value, hasKueue)));
+        const failures = fields().flatMap((path) =>
+          [false, true].flatMap((hasKueue) => failureOf(path, value, hasKueue)),
+        );
         assert.deepEqual(failures, []);
       });
     }

@@ -140,9 +140,9 @@ export const jobMetrics: readonly JobMetric[] = [
     help: 'Latest validation metrics, such as loss and accuracy (0 to 1). At most 256 for a job.',
     labels: ['metric'],
     read: ({ status }) =>
-      Object.entries(status.progress?.validation?.metrics ?? {}).slice(0, maxValidationMetrics).flatMap(([metric, value]) =>
-        known(value).map(([number]): Sample => [number, { metric }]),
-      ),
+      Object.entries(status.progress?.validation?.metrics ?? {})
+        .slice(0, maxValidationMetrics)
+        .flatMap(([metric, value]) => known(value).map(([number]): Sample => [number, { metric }])),
   },
 ];
 

@@ -1,10 +1,5 @@
 import { isManagedExternally } from '@hayate/crds/managed-by.ts';
-import {
-  mapDecimals,
-  type Progress,
-  type TrainingJobStatus,
-  trainingJobStatus,
-} from '@hayate/crds/trainingjob.ts';
+import { mapDecimals, type Progress, type TrainingJobStatus, trainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { ReportedWarning } from '@hayate/crds/warnings.ts';
 import {
   isOfStartup,

@@ -24,7 +24,9 @@ export function flavorsOf({ status }: Workload): string[] {
  */
 export function withAdmission(pod: Pod, workload: Workload, { flavors }: KueueCaches): Pod {
   const hasTopology = topologyLevels(workload) !== undefined;
-  const isImplicit = !Object.keys(pod.metadata.annotations ?? {}).some((key) => key.includes('/podset-') && key.includes('topology'));
+  const isImplicit = !Object.keys(pod.metadata.annotations ?? {}).some(
+    (key) => key.includes('/podset-') && key.includes('topology'),
+  );
   const updates: PodSetUpdate[] = [
     { ...pod.metadata, ...pod.spec },
     ...flavorsOf(workload).map((name) => {

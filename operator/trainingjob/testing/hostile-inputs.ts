@@ -153,7 +153,7 @@ export function live(inputs: Inputs, { hasKueue, nodeCount, around = (reconcile)
   const held = neighbor.pods.map((pod) => ({ ...pod, spec: { ...pod.spec, nodeName: 'node-0' } }));
 
   const settle = () => {
-    inputs.tamper?.(cluster);
+    if (cluster.job !== undefined) inputs.tamper?.(cluster);
     for (let count = 0; count < reconcilesPerStage; count++) {
       const { status } = cluster;
       if (around(() => cluster.reconcileOnce()) === 0) break;
@@ -234,5 +234,8 @@ function joinQueue(cluster: SimulatedCluster): void {
 /** The status of a pod whose images cannot be pulled. */
 function withoutImages({ spec }: Pod): NonNullable<Pod['status']> {
   const waiting = ({ name }: { name: string }) => ({ name, state: { waiting: { reason: 'ErrImagePull' } } });
-  return { containerStatuses: spec.containers.map(waiting), initContainerStatuses: spec.initContainers?.map(waiting) ?? [] };
+  return {
+    containerStatuses: spec.containers.map(waiting),
+    initContainerStatuses: spec.initContainers?.map(waiting) ?? [],
+  };
 }

@@ -59,7 +59,10 @@ const largest = (inputsOf: (workers: number, size: number) => Inputs) => (worker
 function affinityWith(count: number) {
   const { nodeAffinity } = usualTemplate.spec.affinity;
   const unmet = listOf(count, () => ({ matchExpressions: [{ key: 'absent', operator: 'Exists' }] }));
-  const nodeSelectorTerms = [...unmet, ...nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms];
+  const nodeSelectorTerms = [
+    ...unmet,
+    ...nodeAffinity.requiredDuringSchedulingIgnoredDuringExecution.nodeSelectorTerms,
+  ];
   return { nodeAffinity: { requiredDuringSchedulingIgnoredDuringExecution: { nodeSelectorTerms } } };
 }
 
@@ -76,7 +79,8 @@ function withLargeReports(workers: number): Inputs {
   const podAttempts = Object.fromEntries(listOf(megabyte / 10, (at) => [maxReplicas + at, 1]));
   const tamper: Inputs['tamper'] = (cluster) => {
     const { recovery } = cluster.status;
-    if (recovery) cluster.forgeStatus({ recovery: { ...recovery, podAttempts: { ...podAttempts, ...recovery.podAttempts } } });
+    if (recovery)
+      cluster.forgeStatus({ recovery: { ...recovery, podAttempts: { ...podAttempts, ...recovery.podAttempts } } });
   };
   return { ...jobWith(workers), answers, terminationMessage, tamper };
 }

@@ -141,11 +141,16 @@ describe('32 GPUs without a gang scheduler', () => {
     const refusals = [
       { name: 'huge', pod: withCpu(300_000), message: /spec is larger than 256 KiB/ },
       { name: 'long', pod: withCpu(200_000), message: /requests\.cpu is "1+…"; it must be a quantity/ },
-      { name: 'map', pod: { initContainers: { name: 'fetch' } }, message: /initContainers is an object; it must be a list/ },
+      {
+        name: 'map',
+        pod: { initContainers: { name: 'fetch' } },
+        message: /initContainers is an object; it must be a list/,
+      },
     ];
     await submit(['bystander'], 2);
     await untilRunning('bystander');
-    for (const { name, pod } of refusals) await submit([name], 1, { workers: { replicas: 1, template: { spec: pod } } });
+    for (const { name, pod } of refusals)
+      await submit([name], 1, { workers: { replicas: 1, template: { spec: pod } } });
     await replaceOneWorker('bystander');
     for (const { name, message } of refusals) {
       await until(`the refusal of ${name}`, () => conditionOf(statusOf(name), 'Accepted')?.status === 'False');
