@@ -119,7 +119,7 @@ export function desiredWorkload(job: Job, queueName: string, avoided: string[], 
   };
 }
 
-/** Parses JSON. Invalid or oversized JSON is returned as text, so that the API server rejects it and names the field. */
+/** Parses JSON. Invalid or oversized JSON stays text, so that the API server rejects it and names the field. */
 function parsed(text: string | undefined): unknown {
   const value = parseOptional(text ?? '');
   return value === undefined || exceededLimit(value) !== undefined ? text : value;

@@ -126,7 +126,7 @@ export class SimulatedCluster {
     const { status, events } = outcome;
     // Every test of the planner checks that no job waits without saying for what.
     const isWaiting = !isTrue(status, 'Running') && !isFinished(status) && !observed.deleting;
-    assert.ok(!isWaiting || status.waiting?.message, `a wait without a name: ${JSON.stringify(status)}`);
+    if (isWaiting && !status.waiting?.message) assert.fail(`a wait without a name: ${JSON.stringify(status)}`);
     this.requested = { ...outcome, ...(plan.reportSource && { reportSource: plan.reportSource }) };
     const patch = mergeDiff(observed.written, status);
     // The real controller repeats a refused request only after a backoff.

@@ -4,7 +4,7 @@
  * `// recheck-ignore: REASON` on the line before it.
  */
 import { globSync, readFileSync } from 'node:fs';
-import { parseSync, Visitor } from 'oxc-parser';
+import { type CallExpression, type NewExpression, parseSync, Visitor } from 'oxc-parser';
 import { check, type Parameters } from 'recheck';
 
 /** The analysis is limited by steps instead of time, so that a busy machine gets the same result as an idle one. */
@@ -29,8 +29,8 @@ function expressionsIn(file: string): Expression[] {
     const lines = text.slice(0, offset).split('\n');
     if (!lines.at(-2)?.includes('// recheck-ignore: ')) expressions.push({ place: `${file}:${lines.length}`, regex });
   };
-  const addIfBuilt = ({ callee, start }: { callee: { type: string; name?: string }; start: number }) => {
-    if (callee.name === 'RegExp') add(start, undefined);
+  const addIfBuilt = ({ callee, start }: CallExpression | NewExpression) => {
+    if (callee.type === 'Identifier' && callee.name === 'RegExp') add(start, undefined);
   };
   new Visitor({
     Literal: (node) => {
