@@ -30,3 +30,13 @@ export function exceededLimit(json: unknown, workers = 1): string | undefined {
   const bytes = Buffer.byteLength(JSON.stringify(json) ?? '');
   return bytes > limitOf('kiB') * 1024 ? `is larger than ${limitOf('kiB')} KiB as JSON${scopeOf('kiB')}` : undefined;
 }
+
+/** Parses JSON that a tenant has written. Returns undefined if the text is not JSON or exceeds a limit. */
+export function parseWithinLimits(text: string): unknown {
+  try {
+    const value: unknown = JSON.parse(text);
+    return exceededLimit(value) === undefined ? value : undefined;
+  } catch {
+    return undefined;
+  }
+}

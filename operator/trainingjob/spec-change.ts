@@ -1,6 +1,5 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
-import { parseOptional } from '@hayate/crds/optional-input.ts';
-import { exceededLimit } from '@hayate/crds/size-limits.ts';
+import { parseWithinLimits } from '@hayate/crds/size-limits.ts';
 import { unobserved } from '@hayate/crds/trainingjob.ts';
 import { configVariable } from '@hayate/crds/worker-config.ts';
 import type { Pod } from '../kube/core.ts';
@@ -54,6 +53,6 @@ export function hasCurrentConfig(worker: Pod, job: Job): boolean {
 function settingsOf(pod: Pod): Record<string, unknown> {
   const config = pod.spec.containers.flatMap(({ env = [] }) => env).find(({ name }) => name === configVariable)?.value;
   // A tenant can create a pod that claims to belong to the job, with any text as its config.
-  const settings = parseOptional(config ?? '');
-  return isObject(settings) && exceededLimit(settings) === undefined ? settings : {};
+  const settings = parseWithinLimits(config ?? '');
+  return isObject(settings) ? settings : {};
 }

@@ -17,11 +17,11 @@ const offenders = (where: (source: Source) => boolean, forbidden: (target: strin
 
 /** Pure modules: no IO, clock or randomness. */
 const pure = [
-  /^crds\/(accelerator|communication|credentials|depends-on|elastic|host-ports|cel-rule|workers|world-size|trainingjob|checkpoint|program|worker-config|worker-ports|exit-codes|object-meta|nearest|failure-policy|managed-by|job-defaults|memory|goodput|scheduling|pod-template|pod-resources|quantity|recovery|version|waiting|warnings)\.ts$/,
+  /^crds\/(accelerator|communication|credentials|depends-on|elastic|host-ports|cel-rule|workers|world-size|trainingjob|checkpoint|program|worker-config|worker-ports|exit-codes|object-meta|nearest|failure-policy|managed-by|job-defaults|memory|goodput|scheduling|size-limits|pod-template|pod-resources|quantity|recovery|version|waiting|warnings)\.ts$/,
   /^crds\/schema\//,
   /^operator\/trainingjob\/status\/(end-attempt|lost-nodes|status)\.ts$/,
   /^operator\/trainingjob\/((gang|kueue)\/[a-z-]+|placement\/(competition|membership|volumes|yielding))\.ts$/,
-  /^operator\/trainingjob\/(dependencies|other-jobs|plan|batches|decision|conditions|kubernetes-messages|restart|recovery|rejection|removal|startup|spec-change|service-account|metrics)\.ts$/,
+  /^operator\/trainingjob\/(dependencies|other-jobs|plan|batches|decision|conditions|kubernetes-messages|restart|recovery|rejection|removal|startup|stored-spec|spec-change|service-account|metrics)\.ts$/,
   /^operator\/kube\/(core|kueue|merge-diff|object)\.ts$/,
   /^operator\/kube\/leader\/lease\.ts$/,
   /^operator\/trainingjob\/(desired|elastic|failure|phases)\//,

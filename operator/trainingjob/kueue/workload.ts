@@ -1,7 +1,6 @@
 import { createHash } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
-import { parseOptional } from '@hayate/crds/optional-input.ts';
-import { exceededLimit } from '@hayate/crds/size-limits.ts';
+import { parseWithinLimits } from '@hayate/crds/size-limits.ts';
 import { labels } from '@hayate/crds/worker-config.ts';
 import type { Container } from '../../kube/core.ts';
 import { hasQuota, type KueueCaches, kueueGroup, trueCondition, type Workload } from '../../kube/kueue.ts';
@@ -121,8 +120,7 @@ export function desiredWorkload(job: Job, queueName: string, avoided: string[], 
 
 /** Parses JSON. Invalid or oversized JSON stays text, so that the API server rejects it and names the field. */
 function parsed(text: string | undefined): unknown {
-  const value = parseOptional(text ?? '');
-  return value === undefined || exceededLimit(value) !== undefined ? text : value;
+  return parseWithinLimits(text ?? '') ?? text;
 }
 
 /** The Workload fields that are derived from the job's labels. A user can change the labels at any time. */
