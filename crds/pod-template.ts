@@ -68,6 +68,8 @@ export const templateShape = anObject({
     nodeSelector: aMap(aString.nullable()),
     affinity: anObject({ nodeAffinity: nodeAffinity.nullish() }).nullish(),
     securityContext: anObject().nullish(),
+    activeDeadlineSeconds: z.number('a number').nullish(),
+    terminationGracePeriodSeconds: z.number('a number').nullish(),
     priorityClassName: aString.nullish(),
     serviceAccount: aString.nullish(),
     serviceAccountName: aString.nullish(),

@@ -90,7 +90,9 @@ const targets: Readonly<Record<string, Target>> = {
   pods: {
     fields: () => {
       const { metadata, spec } = veteran().pods.list()[0]!;
-      const paths = pathsIn({ metadata: { labels: metadata.labels, annotations: metadata.annotations }, spec });
+      // The API server limits the length of a node's name.
+      const { nodeName: _, ...rest } = spec;
+      const paths = pathsIn({ metadata: { labels: metadata.labels, annotations: metadata.annotations }, spec: rest });
       const hasChildren = (path: Path) => paths.some((other) => other.slice(0, -1).join() === path.join());
       return paths.filter((path) => !hasChildren(path));
     },
