@@ -6,6 +6,7 @@ import { isS3, joinLocation } from '../io/storage/location.ts';
 import { defaultStorage } from '../io/storage/open-storage.ts';
 import type { FileAccess } from '../io/storage/storage.ts';
 import { StorageError } from '../io/storage/storage-error.ts';
+import { isClassifier } from '../models/export/model-card.ts';
 import { pageName } from '../models/export/page/page.ts';
 import { defaultFormats, type ModelFormat, type WriteOptions, writeModel } from '../models/export/write-model.ts';
 import { type CheckpointModel, readModel, UnusableCheckpointError } from '../models/files/read-model.ts';
@@ -94,6 +95,11 @@ export function describeExport(
   if (pretrained === undefined || format !== 'huggingface') return undefined;
   if (pretrained.adapterConfig === undefined) return 'model';
   return exportsAdapter(pretrained) && !merge ? 'LoRA adapter' : 'merged model';
+}
+
+/** Whether an export is a classifier's adapter. transformers does not read the class names of an adapter. */
+export function isClassifierAdapter(...[model, options]: Parameters<typeof describeExport>): boolean {
+  return describeExport(model, options) === 'LoRA adapter' && isClassifier(model.layers.pretrained!);
 }
 
 export function jobsAt(location: string): Promise<StoredJob[]> {

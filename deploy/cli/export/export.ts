@@ -8,7 +8,15 @@ import { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
 import { ExecError, execInPod } from '@hayate/operator/kube/exec.ts';
-import { describeExport, exportModel, isDamaged, isStored, jobsAt, loadModel } from '@hayate/worker/inspect/model.ts';
+import {
+  describeExport,
+  exportModel,
+  isClassifierAdapter,
+  isDamaged,
+  isStored,
+  jobsAt,
+  loadModel,
+} from '@hayate/worker/inspect/model.ts';
 import { type CommandOf, defaultDirectory } from '../command.ts';
 import { CommandError } from '../command-error.ts';
 import { count, displayPath } from '../format.ts';
@@ -63,6 +71,10 @@ export async function exportModels(
     });
     const exported = describeExport(model, request) ?? count(model.layers.weights.length, 'weight');
     terminal.write(`${job}: ${exported} after ${count(step, 'step')}, in ${shown}\n`);
+    if (isClassifierAdapter(model, request))
+      terminal.writeError(
+        `${job}: warning: a transformers pipeline gives an adapter the base model's class names; add --merge\n`,
+      );
     const reason = whyBaseIsUnused(model, request);
     if (reason !== undefined) terminal.writeError(`${job}: warning: --base-model was not used, since ${reason}\n`);
   }

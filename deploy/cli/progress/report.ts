@@ -313,6 +313,9 @@ export function exportCommands(name: string, source: string, report: FinalReport
   const explanation = `  (the best model, of step ${report?.best?.step}; without --best, the last, of step ${report?.steps})`;
   return [
     ...(hasEarlierBest(report) ? [`${command} --best`, explanation] : [command]),
+    ...(isAdapter && !isCausal
+      ? ["  (without --merge, a transformers pipeline has the base model's class names)"]
+      : []),
     ...(isCausal ? [`  vllm serve ./${name} --served-model-name ${name}`] : []),
   ];
 }

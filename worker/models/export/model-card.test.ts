@@ -61,6 +61,19 @@ describe('a model card', () => {
       assert.ok(card.includes(part), `${part} is missing in ${card}`);
   });
 
+  it("warns that a pipeline has the base model's class names, only for a classifier's adapter", () => {
+    const classifier = { ...pretrained, config: { architectures: ['BertForSequenceClassification'] } };
+    const cards = [
+      modelCard(classifier, history),
+      modelCard(classifier, history, { merge: true }),
+      modelCard(pretrained, history),
+    ];
+    assert.deepEqual(
+      cards.map((card) => card.includes("the base model's class names")),
+      [true, false, false],
+    );
+  });
+
   it('has no secret and no location', () => {
     const source = { name: '/private/base', adapter: { name: 's3://private/sft' } as AdapterSource };
     const card = modelCard({ ...pretrained, source }, history);

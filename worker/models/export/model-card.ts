@@ -95,6 +95,7 @@ export function modelCard(pretrained: PretrainedInfo, history: History | undefin
     `# ${history?.job ?? 'Model'}`,
     `${kind} ${origin}, trained with Hayate${durationText(history)}.`,
     ...(isAdapter ? [baseConfigNote] : []),
+    ...(isAdapter && isClassifier(pretrained) ? [classNamesNote] : []),
     ...resultSection(history),
     '## Data and settings',
     table(['setting', 'value'], Object.entries(recipe)),
@@ -105,6 +106,13 @@ export function modelCard(pretrained: PretrainedInfo, history: History | undefin
 const baseConfigNote =
   'base_config.json is the config that the base model had during training. PEFT does not read it. If the job ' +
   'overrode settings or labels, pass that file as `config` when you load the base model.';
+
+const classNamesNote =
+  "**Do not pass this adapter to `pipeline` by its name.** The pipeline would give the base model's class names to " +
+  "this model's predictions. Load the base model with base_config.json, or use the result of `hayate export --merge`.";
+
+export const isClassifier = ({ config }: PretrainedInfo): boolean =>
+  String(config['architectures']).endsWith('Classification');
 
 function pipelineTag(className: string): string {
   if (isCausal(className)) return 'text-generation';
