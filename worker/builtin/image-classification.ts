@@ -103,6 +103,9 @@ async function dataset(split: Split, parameters: Parameters): Promise<IndexedDat
   const { splitOf } = splitData(parameters, 'image', data, () => [hashes]);
   const indices = Uint32Array.from(hashes.keys()).filter((index) => splitOf(hashes[index]!) === split);
   summarize(split, data, all, indices, split === 'training');
+  // A flip can change an image's class, such as that of an arrow, so the summary shows this default.
+  if (augment && split === 'training')
+    addSummary('training images are cropped and flipped at random, as augment is true');
   // Each split gets its own digest, so that a new training image does not count as a change of the validation data.
   if (validationData === undefined) registerInput('rows', () => describeImages(data, all, indices));
   const getItem: IndexedDataset['getItem'] = (index, random) => all.getItem(indices[index]!, random);

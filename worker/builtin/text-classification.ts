@@ -119,7 +119,15 @@ async function classesOf(parameters: Parameters, { found, declared }: Labels): P
   const isUnlabelled = labelled.length > 2 && areIndices(labelled);
   const sorted = (isUnlabelled ? labelled : found).toSorted((a, b) => Number(a) - Number(b) || (a < b ? -1 : 1));
   const own = declared.length > 0 ? [...declared, ...undeclared] : sorted;
-  if (own.length < 2) throw refuse(`has only ${textOf(own)}`, 'set labelColumn to a column with at least 2 classes');
+  // Count the classes that have rows, because a file may name more. A model of one class is always right.
+  const present = declared.length > 0 && labelled.length > 0 ? labelled : own;
+  if (present.length < 2) {
+    const isCut = parameters.data.some(({ maxRows }) => maxRows !== undefined);
+    const advice = isCut
+      ? 'remove maxRows or shuffle the file, because its first rows have the same class'
+      : 'set labelColumn to a column with at least 2 classes';
+    throw refuse(`has only ${textOf(present)}`, advice);
+  }
   const known = pretrainedLabels((await openEncoder(parameters)).config) ?? [];
   const isAll = (values: string[]) => values.length === own.length && own.every((value) => values.includes(value));
   return isAll(known.map(normalizedLabel)) || (declared.length === 0 && isAll(indicesOf(known))) ? known : own;
@@ -134,11 +142,16 @@ function doubtsAbout(classes: readonly string[], { found, declared }: Labels, pa
   const labelled = withoutNoLabel(found);
   const usesIndices = !labelled.every((label) => names.includes(label));
   const firstClass = `0 is ${textOf(classes[0])}`;
+  const doubts: string[] = [];
+  const hasRows = (at: number) => found.includes(names[at]!) || (usesIndices && found.includes(String(at)));
+  const absent = classes.filter((_, at) => !hasRows(at));
+  if (absent.length > 0 && parameters.data.some(({ maxRows }) => maxRows !== undefined))
+    doubts.push(`the rows within maxRows lack the classes ${textOf(absent)}; remove maxRows, or shuffle the file`);
   if (parameters.classes !== undefined) {
     const mayCountFromOne = usesIndices && labelled.every(isNumber) && !labelled.includes('0');
-    return mayCountFromOne ? [`the labels are indices into classes, where ${firstClass}, but no row has 0`] : [];
+    if (mayCountFromOne) doubts.push(`the labels are indices into classes, where ${firstClass}, but no row has 0`);
+    return doubts;
   }
-  const doubts: string[] = [];
   if (usesIndices) {
     const assumption = `the labels have no names, so those of the base model are assumed: ${firstClass}, 1 is ${textOf(classes[1])}`;
     doubts.push(

@@ -1,5 +1,6 @@
 import { nameOf } from '../data/opened-inputs.ts';
-import { openFiles } from '../data/shards/files.ts';
+import { addSummary } from '../data/scope.ts';
+import { listOfFiles, openFiles } from '../data/shards/files.ts';
 import { ignoreIndex } from '../data/text/sequence.ts';
 import { tokenDataset } from '../data/text/token-dataset.ts';
 import { generator } from '../engine/random.ts';
@@ -26,7 +27,11 @@ export function syntheticTokens({ sequenceLength, vocabularySize }: TokenParamet
 export async function fileTokens(parameters: TokenParameters, file: string): Promise<IndexedDataset> {
   const { sequenceLength, vocabularySize } = parameters;
   // `file` may be a folder, a glob or a URL with a query, so judge by the names of the files themselves.
-  const isBinary = (await openFiles(file, /\.bin$/, {})).every(({ name }) => nameOf(name).endsWith('.bin'));
+  const names = (await openFiles(file, /\.bin$/, {})).map(({ name }) => nameOf(name));
+  const others = names.filter((name) => !name.endsWith('.bin'));
+  const isBinary = others.length < names.length;
+  if (isBinary && others.length > 0)
+    throw new RangeError(`${file} matches .bin files and also ${listOfFiles(others)}; end the glob with .bin`);
   const dataset = await tokenDataset(file, { sequenceLength, dtype: isBinary ? 'uint16' : 'uint8' });
   // Read as uint16, a wider id becomes its low bits, followed by its high bits, which are 0 to 3 in any vocabulary.
   const { x: first } = await dataset.getItem(0);
@@ -37,6 +42,9 @@ export async function fileTokens(parameters: TokenParameters, file: string): Pro
   const { y: last } = await dataset.getItem(dataset.numSamples - 1);
   const numSamples = dataset.numSamples - Number(last.includes(ignoreIndex));
   if (numSamples < 1) throw new RangeError(`${file} has at most ${sequenceLength} tokens; lower sequenceLength`);
+  addSummary(
+    `training data: read from ${listOfFiles(names)}, ${isBinary ? 'as uint16 ids' : 'with each byte as a token'}`,
+  );
   const getItem = async (index: number) => {
     const { x, y } = await dataset.getItem(index);
     const unknown = [x[0]!, ...y].find((token) => token >= vocabularySize);

@@ -100,6 +100,15 @@ describe('what the built-in programs understand of their data', function () {
       assert.match(await warningOf(withLabels('Yes', 'no', 'yes')), /'Yes', 'yes' \] are trained as different classes/);
     });
 
+    it('refuses the first rows of a sorted file if they have one class, and warns if they lack any', async () => {
+      await assert.rejects(classify({ path: named, maxRows: 1 }), /has only \[ 'pos' \]; remove maxRows/);
+      const path = withLabels(0, 1, 2);
+      const warningOf = async (maxRows: number) =>
+        (await classify({ path, maxRows }, { classes: ['a', 'b', 'c'] })).warnings;
+      assert.match(await warningOf(2), /the rows within maxRows lack the classes \[ 'c' \]/);
+      assert.equal(await warningOf(3), '');
+    });
+
     it('refuses scores and several classes per row', async () => {
       for (const label of [2.5, '[0 1]', "['a', 'b']"])
         await assert.rejects(classify(withLabels(1, label)), /looks like a score or a list/);
@@ -134,10 +143,11 @@ describe('what the built-in programs understand of their data', function () {
       const { lines, warnings } = await classify(data, { validationData: folderOf('others', 'train') });
       assert.deepEqual(lines, [
         'training data: 3 images from vehicles; 2 classes: "bus" (1), "train" (2); ignored: 1, such as "a.heic"',
+        'training images are cropped and flipped at random, as augment is true',
         'validation data: 1 image from others; 2 classes: "bus" (0), "train" (1)',
       ]);
       assert.equal(warnings, '');
-      const heldOut = await classify(data, { validationData: undefined, validationSplit: 1 });
+      const heldOut = await classify(data, { validationData: undefined, validationSplit: 1, augment: false });
       assert.match(heldOut.lines.join('\n'), /^training data: 2 images.*\nvalidation data: 1 image/);
     });
 
@@ -198,6 +208,11 @@ describe('what the built-in programs understand of their data', function () {
     server.write('a.bin', Uint16Array.from(ids));
     for (const file of [server.directory, server.url('a.bin?signature')])
       assert.deepEqual((await read(file)).y, Int32Array.from(ids.slice(1)));
+    const scope = createScope();
+    await withScope(scope, () => read(server.directory));
+    assert.deepEqual([...scope.summaries.keys()], ['training data: read from "a.bin", as uint16 ids']);
+    server.write('a.idx', 'index');
+    await assert.rejects(read(server.path('a.*')), /matches .bin files and also "a.idx"/);
     await assert.rejects(read(server.write('a.bin', Uint32Array.from(ids))), /ids of 32 or 64 bits/);
   });
 });

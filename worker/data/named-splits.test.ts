@@ -33,6 +33,8 @@ describe('a dataset with several splits', () => {
     ],
     [['data/old-00000-of-00002.jsonl', 'data/old-00001-of-00002.jsonl'], ['data/recent-00000-of-00001.jsonl']],
     [['a_train.jsonl', 'train_b.jsonl'], ['train_eval.jsonl']],
+    [['train_test_split/train.jsonl'], ['train_test_split/test.jsonl']],
+    [['train_val/train/0.jsonl'], ['train_val/val/0.jsonl']],
   ] as [string[], string[], ...string[]][])
     it(`is refused with the locations of ${training.join()} and ${validation.join()}`, async () => {
       const all = [...training, ...validation, ...others];
@@ -57,6 +59,17 @@ describe('a dataset with several splits', () => {
     const scope = createScope();
     assert.equal((await open(server.directory, scope)).length, 2);
     assert.match(scope.summaries.values().next().value!.warning!, /^"test.jsonl" is named like a test split/);
+  });
+
+  it('gives a warning if other files lie beside the training data, unless they are listed', async () => {
+    write(['holdout.jsonl', 'train.jsonl']);
+    const warningsOf = async (files: string | string[]) => {
+      const scope = createScope();
+      await open(files, scope);
+      return Array.from(scope.summaries.values(), ({ warning }) => warning).join();
+    };
+    assert.match(await warningsOf(server.directory), /^"train.jsonl" .* together with "holdout.jsonl"; list the files/);
+    assert.equal(await warningsOf([server.path('holdout.jsonl'), server.path('train.jsonl')]), '');
   });
 
   it('is refused on the Hub', async () => {

@@ -1,7 +1,6 @@
 import { posix } from 'node:path';
 import { ProgramError } from '../errors/program-error.ts';
 import { quoted } from '../format.ts';
-import { nameOf } from './opened-inputs.ts';
 import { addSummary } from './scope.ts';
 
 /*
@@ -25,24 +24,31 @@ export function splitNamedIn(name: string): string {
   return named.map(([split]) => split).join('+');
 }
 
-const splitOfFile = (name: string) =>
-  hubShard.exec(name)?.[1] ?? (splitNamedIn(posix.dirname(name)) || splitNamedIn(posix.basename(name)));
+/** A file's directories decide before its own name, unless they mention several splits, as `train_test_split` does. */
+function splitOfFile(name: string): string {
+  const ofDirectories = splitNamedIn(posix.dirname(name));
+  const ofParts = name.split('/').map(splitNamedIn);
+  const named = [ofDirectories, ...ofParts.toReversed()].filter((split) => split !== '');
+  return hubShard.exec(name)?.[1] ?? named.find((split) => !split.includes('+')) ?? named[0] ?? '';
+}
 
 /**
- * Throws ProgramError if the files of a folder or glob belong to several splits. Warns if files for validation or
- * testing lie beside files of no split.
+ * Throws ProgramError if the files of a folder or glob belong to several splits. Warns if the files of one split lie
+ * beside files of no split, which `load_dataset` would leave out.
  * @param location the folder or glob, as the user wrote it
  * @param root the folder, or the part of the glob before its first wildcard. Its own name is not judged.
  * @param names the paths of the files below `root`
  */
 export function refuseMixedFiles(location: string, root: string, names: readonly string[]): void {
   const splits = Map.groupBy(names, splitOfFile);
-  const hasUnnamed = splits.delete('');
+  const [unnamed] = splits.get('') ?? [];
+  splits.delete('');
   if (splits.size < 2) {
-    const [[split, files] = ['train', []]] = splits;
-    if (!hasUnnamed || split.includes('train')) return;
-    const message = `${quoted(nameOf(files[0]!))} is named like a ${split} split, but is read with the other files`;
-    return addSummary(message, `${message}; if it is one, move it out, and name it in validationData`);
+    const [only] = splits;
+    if (only === undefined || unnamed === undefined) return;
+    const [split, [named]] = only;
+    const message = `${quoted(named!)} is named like a ${split} split, but is read together with ${quoted(unnamed)}`;
+    return addSummary(message, `${message}; list the files to read, or select them with a glob`);
   }
   const locationOf = (split: string) => selectorOf(root, splits.get(split)!, names);
   const problem = `${location} has files of the splits ${[...splits.keys()].join(', ')}, which would be mixed`;
