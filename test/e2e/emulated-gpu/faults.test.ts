@@ -30,7 +30,7 @@ describe('a fault of an emulated GPU @native', function () {
     const onGpus = await rig.onGpus({ ...job, jobUid: `job-${++jobs}` });
     const envByWorker = onGpus.envByWorker!;
     const last = { ...envByWorker.at(-1), ...emulatorVariables(settings), ...env };
-    return { ...onGpus, envByWorker: envByWorker.with(-1, last) };
+    return { ...onGpus, envByWorker: [...envByWorker.slice(0, -1), last] };
   }
 
   const endsOf = (workers: readonly WorkerProcess[]) =>

@@ -1,7 +1,7 @@
 import { Trainer } from '../../../worker/step/trainer.ts';
 
 const pieceElements = 2 ** 24;
-const { step } = Trainer.prototype;
+const step = Reflect.get(Trainer.prototype, 'step');
 
 // The planner refuses a model that does not fit, so only memory that the planner does not know can exhaust the pool.
 Trainer.prototype.step = function (this: Trainer, dueAfter) {
