@@ -77,6 +77,7 @@ export class AttemptRunner {
       try {
         await this.#tearDown(build, unwind, resources, signal);
         saveSnapshot = retained.saveSnapshot;
+        this.#requireSoundGpu();
         build = new EarlyBuild(this.#context, this.#executables);
         resources = new AsyncDisposableStack();
         await this.#awaitNext(retained, signal);
@@ -99,6 +100,17 @@ export class AttemptRunner {
     const timeout = sleep(1000 * this.#context.config.communication.timeoutSeconds, 'timeout', { signal });
     if ((await Promise.race([closing, timeout])) === 'timeout')
       throw new Error('the compute thread or a checkpoint write did not end within communication.timeoutSeconds');
+  }
+
+  /**
+   * A rank must not rejoin with a faulted GPU, because a fault lasts until the process ends. The next attempt would
+   * fail to open the GPU, and its class `engineMissing` would fail the job without a restart.
+   */
+  #requireSoundGpu(): void {
+    const { config, gpuFault } = this.#context;
+    const fault = gpuFault?.();
+    if (fault === undefined) return;
+    throw new Error(`rank ${config.rank} cannot rejoin, because its GPU has faulted: ${fault}`);
   }
 
   async #awaitNext({ announcements }: Retained, signal: AbortSignal): Promise<void> {

@@ -105,6 +105,15 @@ describe('a fault of an emulated GPU @native', function () {
       assert.equal((await workers[1]!.ended).termination?.class, 'peerLost', outputs(workers));
     });
 
+    it('keeps the survivor of a lost peer from rejoining with its faulted context @slow', async () => {
+      const workers = rig.start(await jobWith({ ...hanging, worldSize: 2, rejoin: true }, unnoticedFault()));
+      await workers[0]!.waitForOutput(/wrote \S+step-/);
+      workers[0]!.signal('SIGKILL');
+      const { termination } = await workers[1]!.ended;
+      assert.equal(termination?.class, 'peerLost', outputs(workers));
+      assert.match(termination.message, /cannot rejoin, because its GPU has faulted: an illegal memory access/);
+    });
+
     it('does not change the class of a stop @slow', async () => {
       const [only] = rig.start(await jobWith({ ...hanging, worldSize: 1, gracePeriodSeconds: 3 }, unnoticedFault()));
       await only!.waitForOutput(/wrote \S+step-/);
