@@ -189,9 +189,10 @@ function communicationRows(first: FinalReport, ranks: readonly FinalReport[]): s
     const buckets = bucketsByCollective[collective];
     return `${collective} ${formatBytes(bytes)}${buckets === undefined ? '' : ` in ${count(buckets, 'bucket')}`}`;
   });
-  if (first.steps === 0) return [];
-  if (sent.length === 0) return [row('all-reduce', 'none (single rank)')];
   const { steps } = first.trained;
+  // The last attempt has trained no step if the job only evaluates, or was stopped in its final validation.
+  if (steps === 0) return [];
+  if (sent.length === 0) return [row('all-reduce', 'none (single rank)')];
   const scope = steps < first.steps ? `rank 0, in the last ${count(steps, 'step')}` : 'rank 0';
   const totalBytes = used.reduce((sum, [, bytes]) => sum + bytes, 0);
   const usesLinksWithinPod = networkBytes !== undefined && networkBytes < totalBytes;

@@ -319,6 +319,11 @@ describe('reportLines', () => {
     assert.match(printed, / {14}70\.0 ms exposed communication per step \(35\.0 % of the time\)/);
   });
 
+  it('says nothing about communication if the last attempt has only validated', () => {
+    const ranks = [0, 1].map((r) => rank(r, { trained: { steps: 0, seconds: 0, dataSeconds: 0 } }));
+    assert.doesNotMatch(reportLines(result({ ranks })).join('\n'), /all-reduce|communication/);
+  });
+
   it('shows the best step and the reason for early stopping', () => {
     const best = { step: 300, metrics: { loss: 0.0712, accuracy: 0.9791 } };
     const stoppedEarly = 'no lower loss on validation data since step 300';
