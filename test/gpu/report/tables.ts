@@ -9,8 +9,8 @@ import { hardwareOf, isEvidence, type Report } from './report.ts';
 
 /** By row of the status table: the items that test it on one GPU, and on several. */
 export const features: Readonly<Record<string, { one: readonly string[]; several?: readonly string[] }>> = {
-  'training on one rank': { one: ['five-models'] },
-  'memory budget': { one: ['memory-budget'] },
+  'training on one rank': { one: ['llama-8b-lora'] },
+  'memory budget': { one: ['llama-8b-qlora'] },
   'the prediction of GPU memory': { one: ['device-memory'] },
   'all-reduce': { one: ['collectives'], several: ['all-reduce'] },
   'sharding and its checkpoints': { one: ['sharding', 'sharded-llama'] },
@@ -22,6 +22,7 @@ export const features: Readonly<Record<string, { one: readonly string[]; several
   'mixtures of experts': { one: ['experts'] },
   'an 8B model with LoRA, to its export': { one: ['chat-8b'], several: ['chat-8b'] },
   'bitwise identical restarts': { one: ['restarts'] },
+  'resuming on another number of ranks': { one: ['sharded-llama'] },
   'recovery from repeated kills': { one: ['five-kills'] },
   'recovery from a cut network link': { one: ['cut-link'] },
 };
@@ -257,6 +258,6 @@ export function withTables(page: string, reports: readonly Report[]): string {
       .split(',')
       .map(textOf)
       .filter((text) => text !== '');
-    return `${begin}\n\n${texts.join('\n\n') || 'No GPU report has measured this yet.'}\n\n${end}`;
+    return `${begin}\n\n${texts.join('\n\n') || 'No further comparison has finished on a GPU.'}\n\n${end}`;
   });
 }
