@@ -20,7 +20,7 @@ export const features: Readonly<Record<string, { one: readonly string[]; several
   'LoRA and QLoRA': { one: ['lora'] },
   'sharded QLoRA': { one: ['sharded-qlora'] },
   'mixtures of experts': { one: ['experts'] },
-  'an 8B model with LoRA, to its export': { one: ['chat-8b'], several: ['chat-8b'] },
+  'training and exporting an 8B model with LoRA': { one: ['chat-8b'], several: ['chat-8b'] },
   'bitwise identical restarts': { one: ['restarts'] },
   'resuming on another number of ranks': { one: ['sharded-llama'] },
   'recovery from repeated kills': { one: ['five-kills'] },
