@@ -133,11 +133,12 @@ const byItem =
   (defaults: Fields[], own: Fields[]) => {
     const defaultKeys = new Set(defaults.map((item) => item[key]));
     const ownByKey = Map.groupBy(own, (item) => item[key]);
-    const combined = defaults.map((item) => {
-      const [same] = ownByKey.get(item[key]) ?? [];
-      // Use each of the job's items only once. Otherwise defaults that repeat a key would multiply the item.
-      ownByKey.delete(item[key]);
-      return same === undefined ? item : combine(item, same);
+    const combined = defaults.flatMap((item) => {
+      const same = ownByKey.get(item[key]);
+      if (same === undefined) return item;
+      // If the defaults repeat the key, the job's item replaces all those items, but appears only once.
+      ownByKey.set(item[key], []);
+      return same[0] === undefined ? [] : combine(item, same[0]);
     });
     return [...combined, ...own.filter((item) => !defaultKeys.has(item[key]))];
   };

@@ -37,15 +37,18 @@ const containerShape = anObject({
   securityContext: anObject({ capabilities: anObject({ add: aList(aString) }).nullish() }).nullish(),
 });
 
-/** The operator adds defaults to each container, so a long list would make the pods many times as large as the spec. */
-const maxContainers = 256;
-const containersShape = z
-  .array(containerShape, 'a list')
-  .max(maxContainers, `a list of at most ${maxContainers} items`)
-  .nullish();
+/**
+ * The operator adds defaults to each container, and the avoided nodes to each term of a node affinity. Long lists of
+ * these would make the pods many times as large as the spec.
+ */
+const maxExtendedItems = 256;
+const aShortList = (item: z.ZodType) =>
+  z.array(item, 'a list').max(maxExtendedItems, `a list of at most ${maxExtendedItems} items`).nullish();
+
+const containersShape = aShortList(containerShape);
 
 const requirements = aList(anObject({ key: aString, operator: aString, values: aList(aString) }));
-const nodeSelectorTerms = aList(anObject({ matchExpressions: requirements, matchFields: requirements }));
+const nodeSelectorTerms = aShortList(anObject({ matchExpressions: requirements, matchFields: requirements }));
 const nodeAffinity = anObject({
   requiredDuringSchedulingIgnoredDuringExecution: anObject({ nodeSelectorTerms }).nullish(),
   preferredDuringSchedulingIgnoredDuringExecution: aList(anObject()),

@@ -44,6 +44,18 @@ describe("an administrator's job defaults", () => {
     assert.equal(cluster.observe()?.job?.spec.scheduling?.queueName, 'mine');
   });
 
+  it("yield to the job's variable even if they set that variable twice", () => {
+    const withValues = (...values: string[]) => ({
+      spec: { containers: [{ name: 'worker', env: values.map((value) => ({ name: 'A', value })) }] },
+    });
+    const cluster = started(
+      { workers: { replicas: 1, template: withValues('own') } },
+      { template: withValues('1', '2') },
+    );
+    const variables = cluster.pod('vgg-w0-a1').spec.containers[0]?.env?.filter(({ name }) => name === 'A');
+    assert.deepEqual(variables, [{ name: 'A', value: 'own' }]);
+  });
+
   it("are merged with the job's maps and named lists", () => {
     const env = [{ name: 'NCCL_IB_HCA', value: 'mlx4' }];
     const containers = [{ name: 'main', env }, { name: 'sidecar' }];

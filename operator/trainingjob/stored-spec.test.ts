@@ -35,6 +35,15 @@ describe('a stored job is refused', () => {
     assert.match(refusalOf(withCpu(`${'1'.repeat(40_000)}!`)) ?? '', expected);
   });
 
+  it('if its node affinity has too many terms, each of which would repeat the avoided nodes', () => {
+    const required = { nodeSelectorTerms: Array.from({ length: 257 }, () => ({})) };
+    const affinity = { nodeAffinity: { requiredDuringSchedulingIgnoredDuringExecution: required } };
+    assert.match(
+      refusalOf({ affinity }) ?? '',
+      /\.nodeSelectorTerms is a list; it must be a list of at most 256 items/,
+    );
+  });
+
   it('if its spec is too large, alone or with its defaults', () => {
     const half = { nodeName: 'x'.repeat(150_000) };
     assert.match(refusalOf(withCpu(`${'1'.repeat(300_000)}!`)) ?? '', /^spec is larger than 256 KiB as JSON; move/);

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import type { Node, Pod } from '../../kube/core.ts';
 import { Store } from '../../kube/store.ts';
 import { SimulatedCluster, specOf } from '../testing/simulated-cluster.ts';
-import { holdsNodesOf, holdsQuotaOf } from './competition.ts';
+import { holdsNodesOf, holdsQuotaOf, selectsNode } from './competition.ts';
 
 const gpu = 'nvidia.com/gpu';
 
@@ -70,5 +70,20 @@ describe('a pod under a ResourceQuota', () => {
     assert.equal(holdsQuotaOf(exceeding(`requests.${gpu}`, 1), [gpuPod]), false);
     assert.equal(holdsQuotaOf(exceeding(`requests.${gpu}`, 2), [cpuPod]), false);
     assert.equal(holdsQuotaOf(exceeding('pods', 2), [cpuPod]), true);
+  });
+});
+
+describe('a node selector, which may have thousands of keys,', () => {
+  it('is read once for all nodes', () => {
+    let reads = 0;
+    const nodeSelector = {
+      get pool() {
+        reads += 1;
+        return 'spot';
+      },
+    };
+    const nodes = ['spot', 'reserved', 'spot'].map((pool) => ({ metadata: { name: pool, labels: { pool } } }));
+    const matches = nodes.map((node) => selectsNode({ nodeSelector }, node));
+    assert.deepEqual([matches, reads], [[true, false, true], 1]);
   });
 });

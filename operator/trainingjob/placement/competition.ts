@@ -131,9 +131,21 @@ export function selectsNode(selectors: Selectors, { metadata }: Node): boolean {
 function selects({ nodeSelector, affinity }: Selectors, isMet: (requirement: Requirement) => boolean): boolean {
   const terms = affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution?.nodeSelectorTerms ?? [{}];
   return (
-    Object.entries(nodeSelector ?? {}).every(([key, value]) => isMet({ key, operator: 'In', values: [value] })) &&
+    requirementsOf(nodeSelector).every(isMet) &&
     terms.some((term) => (term.matchExpressions ?? []).every(isMet) && (term.matchFields ?? []).every(isMet))
   );
+}
+
+/** Caches the results of `requirementsOf`, which is called for every pair of a pod and a node. */
+const selectorRequirements = new WeakMap<object, readonly Requirement[]>();
+
+function requirementsOf(nodeSelector: PodSpec['nodeSelector']): readonly Requirement[] {
+  if (!nodeSelector) return [];
+  const requirements =
+    selectorRequirements.get(nodeSelector) ??
+    Object.entries(nodeSelector).map(([key, value]) => ({ key, operator: 'In', values: [value] }));
+  selectorRequirements.set(nodeSelector, requirements);
+  return requirements;
 }
 
 function holds(requirement: Requirement, value: string | undefined): boolean {

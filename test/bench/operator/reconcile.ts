@@ -122,6 +122,11 @@ const cases: readonly Case[] = [
     workers,
     inputs: largest((count, size) => jobWith(count, podWith({ affinity: affinityWith(size) }))),
   },
+  {
+    name: 'keys of a node selector',
+    workers,
+    inputs: largest((count, size) => jobWith(count, podWith({ nodeSelector: mapOf(size, '') }))),
+  },
   { name: 'unknown fields', workers, inputs: largest((count, size) => jobWith(count, podWith(mapOf(size, 1)))) },
   { name: "status, workers' answers and termination messages", workers: maxReplicas, inputs: withLargeReports },
   refused('a quantity', () => jobWith(1, workerWith({ resources: { requests: { cpu: `${'1'.repeat(megabyte)}!` } } }))),
