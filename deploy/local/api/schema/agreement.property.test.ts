@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { templateShape } from '@hayate/crds/pod-template.ts';
 import { trainingJobCrd } from '@hayate/crds/schema/crd.ts';
 import { validateTrainingJob } from '@hayate/crds/schema/validate.ts';
 import { validSamples } from '@hayate/crds/testing/corpus.ts';
@@ -86,7 +87,9 @@ describe('the manifest check and the embedded server', () => {
         const causes = validate(schema, applyDefaults(schema, value));
         const checked = validateTrainingJob(changed);
         const problems = checked.ok ? [] : checked.problems;
-        const refused = unknown.length + causes.length > 0;
+        // The CRD declares only a few fields of the pod template, and the check also knows the types of the others.
+        const { template } = (value as { spec?: { workers?: { template?: unknown } } }).spec?.workers ?? {};
+        const refused = unknown.length + causes.length > 0 || !templateShape.safeParse(template).success;
         assert.equal(refused, problems.length > 0, JSON.stringify({ changed, unknown, causes, problems }));
       }),
       { numRuns: 3000 },
