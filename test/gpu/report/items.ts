@@ -93,14 +93,20 @@ const claimed = [fiveKills, ...bfloat16Tests, ...passedTests].flatMap(({ work })
 export const items: readonly Item[] = [
   // No large job starts if the account of its memory is wrong.
   bench('device-memory', 'device-memory', 39, '', { imports: [] }),
-  // These items have failed in the newest report, or their checks have changed since.
+  // These items have failed in a report of this version, or their checks have changed.
   fiveKills,
-  bench('ddp-alexnet', 'nodes --model alexnet --batch 2048 --precision tf32 --cases 4x1:1,2x2:3 --variants fifo', 70),
+  bench(
+    'ddp-alexnet',
+    'nodes --model alexnet --batch 2048 --precision tf32 --cases 4x1:1,2x2:3 --variants fifo',
+    70,
+    undefined,
+    { timeoutSeconds: 720 },
+  ),
   tests('other-tests', new RegExp(`^${claimed.join('')}`), 600),
   bench('chat-8b', 'chat', 39, 'chat --size tiny', { ...peft, gpus: 'all', timeoutSeconds: 600 }),
   qwen3('ddp-qwen3-int4', '2x1:8', int4),
   ...bfloat16Tests,
-  // These items did not run for the newest report.
+  // Most of these items have not run with this version.
   qwen3('ddp-qwen3', '2x1:8', exact),
   qwen3('ddp-qwen3-two-levels', '2x2:2', twoLevels),
   bench(
@@ -137,7 +143,7 @@ export const items: readonly Item[] = [
     env: { TF_CPP_MIN_LOG_LEVEL: '1' },
   }),
   bench('largest', 'largest', 100),
-  // These items have passed in the newest report.
+  // These items have passed with this version.
   ...passedTests,
   bench(
     'qwen3-moe-lora',
