@@ -29,7 +29,8 @@ HayateCheckpointOverdue: |-
   default, a checkpoint is late if writing it takes more than 30 s plus 0.6 s for each million parameters. For a billion
   parameters, that is 10.5 minutes. The 30 s are a quarter of `checkpoint.timeoutSeconds` if you set that field. A timeout
   of 600 s thus allows 150 s, plus the time for the parameters. The alert and the condition `CheckpointOverdue` say how
-  many steps are unsaved.
+  many steps are unsaved. Until a job with `checkpoint.resumeFrom` has saved a checkpoint of its own, that number includes
+  the steps of the earlier job.
 
   **Mitigation.** Do not delete the pods, because they hold the unsaved steps. The job trains on, and loses no step if the
   storage recovers within `checkpoint.timeoutSeconds`. If that field is unset, the job waits 120 s for a volume, and waits
