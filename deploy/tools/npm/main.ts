@@ -39,11 +39,11 @@ const copiedVerbatim = [
   'deploy/checkpoint-volume.yaml',
   'worker/engine/xla/addon',
 ];
-/** Error messages refer to the guides and to the list of models. None refers to the guides on operating a cluster. */
-const guides = globSync(['docs/guides/*.md', 'docs/reference/models.md'], {
-  cwd: root,
-  exclude: ['docs/guides/{monitoring,queues,runbook,security,spot-nodes}.md'],
-});
+/** The pages that help texts and error messages refer to. The package's test fails if such a page is missing. */
+const guides = globSync(
+  ['docs/guides/{architectures,data,images,install,jobs,multi-node,programs}.md', 'docs/reference/models.md'],
+  { cwd: root },
+);
 const workspaces = ['crds', 'operator', 'worker', 'deploy/local', 'deploy/cli'];
 
 async function main(into: string): Promise<void> {
