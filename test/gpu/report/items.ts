@@ -117,7 +117,8 @@ export const items: readonly Item[] = [
   ),
   bench(
     'fsdp-1b',
-    'fsdp --parameters {"size":"1B"} --nodes 2 --sides hayate,pytorch',
+    // No plan of Hayate fits the default budget, which is FSDP2's peak of 7.56 GiB.
+    'fsdp --parameters {"size":"1B"} --nodes 2 --sides hayate,pytorch --memory-budget 10Gi',
     70,
     `fsdp --parameters ${tinyLlama} --world-size 2 --nodes 2 --sides hayate,pytorch --steps 2`,
     peft,

@@ -195,7 +195,7 @@ const tables: Readonly<Record<string, Table>> = {
   },
   fsdp: {
     caption:
-      '`npm run bench -- fsdp --parameters \'{"size":"1B"}\' --nodes 2` runs four such ranks in the memory of FSDP2.',
+      '`npm run bench -- fsdp --parameters \'{"size":"1B"}\' --nodes 2 --memory-budget 10Gi` runs a fully sharded Llama 1B on four such ranks.',
     items: ['fsdp-1b'],
     header: ['side', 'step, ms', 'peak per rank'],
     rows: (figures: Fsdp[]) =>
