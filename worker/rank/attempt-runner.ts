@@ -104,7 +104,7 @@ export class AttemptRunner {
 
   /**
    * A rank must not rejoin with a faulted GPU, because a fault lasts until the process ends. The next attempt would
-   * fail to open the GPU, and its class `engineMissing` would fail the job without a restart.
+   * fail to open the GPU, and so cost the job another restart.
    */
   #requireSoundGpu(): void {
     const { config, gpuFault } = this.#context;

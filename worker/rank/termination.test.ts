@@ -47,9 +47,9 @@ describe('withGpuFault', () => {
   const classes = Object.keys(failureMessages) as FailureClass[];
   const failed = (cause: FailureClass) => ({ class: cause, reason: 'Threw', message: 'm', blamedRank: 2 }) as const;
 
-  it('blames a faulted GPU for three classes, and changes no other class', () => {
+  it('blames a faulted GPU for four classes, and changes no other class', () => {
     const changed = classes.filter((cause) => withGpuFault(failed(cause), () => 'ECC error').class !== cause);
-    assert.deepEqual(changed.toSorted(), ['nonFinite', 'program', 'unknown']);
+    assert.deepEqual(changed.toSorted(), ['engineMissing', 'nonFinite', 'program', 'unknown']);
     const { class: cause, blamedRank, message } = withGpuFault(failed('nonFinite'), () => 'ECC error');
     assert.deepEqual([cause, blamedRank], ['deviceFailed', undefined]);
     assert.match(message, /^the GPU has faulted: ECC error; .*: m$/);

@@ -67,7 +67,7 @@ export function terminationOf(error: unknown): Termination {
 }
 
 /** The failure classes that a faulted GPU can cause, through an unexpected error or through undefined results. */
-const possibleGpuFaults: ReadonlySet<FailureClass> = new Set(['program', 'nonFinite', 'unknown']);
+const possibleGpuFaults: ReadonlySet<FailureClass> = new Set(['program', 'nonFinite', 'engineMissing', 'unknown']);
 
 /**
  * Changes the class to `deviceFailed` if the failure may come from a faulted GPU, and the GPU has faulted. Any call can

@@ -102,9 +102,10 @@ describe('a failing node', () => {
     assert.equal(affinityOf(cluster), undefined);
   });
 
-  it('is not blamed for a missing engine if it is the only node, or if the failure recurs', () => {
+  it("is not blamed for a new job's missing engine if it is the only node, or if the failure recurs", () => {
     for (const attempts of [['a a'], ['a b', 'b c']]) {
-      const cluster = runningCluster();
+      const cluster = new SimulatedCluster();
+      cluster.reconcile();
       for (const nodes of attempts) failOn(cluster, 15, nodes.split(' '));
       assert.deepEqual([cluster.condition('Failed'), cluster.status.attempt], ['True EngineMissing', attempts.length]);
     }

@@ -1,7 +1,7 @@
 import { linkDown } from '@hayate/crds/exit-codes.ts';
 import type { Failure, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import type { Pod } from '../../kube/core.ts';
-import { conditionOf, runningChangedMs } from '../conditions.ts';
+import { conditionOf, hasTrained, runningChangedMs } from '../conditions.ts';
 import type { Job } from '../desired/labels.ts';
 import { schedulingFailureOf } from '../kubernetes-messages.ts';
 import type { CauseClass, Termination } from '../restart.ts';
@@ -93,11 +93,14 @@ export function movesSinceTraining(status: TrainingJobStatus): Failure[] {
 }
 
 /**
- * Whether to retry on another node after a worker could not load its engine. The retry shows whether the image or the
- * node is at fault. The job retries once, and only if it already has a pod on another node.
+ * Whether to retry after a worker could not load its engine or open its GPU. A job that has trained always retries,
+ * because its image has worked before. For a new job, a retry on another node shows whether the image or the node is at
+ * fault. A new job retries once, and only if it already has a pod on another node.
  */
 export function isNodeSuspect(cause: Termination, status: TrainingJobStatus, pods: readonly Pod[]): boolean {
-  if (cause.class !== 'engineMissing' || status.failures?.[0]?.class === 'engineMissing') return false;
+  if (cause.class !== 'engineMissing') return false;
+  if (hasTrained(status)) return true;
+  if (status.failures?.[0]?.class === 'engineMissing') return false;
   return pods.some(({ spec }) => spec.nodeName !== undefined && spec.nodeName !== cause.node);
 }
 

@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
-import { completeRestart, runningCluster } from '../testing/simulated-cluster.ts';
+import { exitCodes } from '@hayate/crds/exit-codes.ts';
+import { completeRestart, runningCluster, type SimulatedCluster } from '../testing/simulated-cluster.ts';
 import { withRecoveredBudget } from './policy.ts';
 
 describe('failurePolicy.rules', () => {
@@ -29,6 +30,36 @@ describe('failurePolicy.rules', () => {
     cluster.evict('vgg-w1-a1', 'PreemptionByScheduler');
     cluster.reconcile();
     assert.equal(cluster.condition('Failed'), 'True MaxRestartsReached');
+  });
+});
+
+describe('an unusable engine or GPU', () => {
+  function onePodAfter(step: number): SimulatedCluster {
+    const cluster = runningCluster({ workers: { replicas: 1 }, failurePolicy: { maxRestarts: 2 } });
+    cluster.status.progress = { step, totalSteps: 100, time: new Date(cluster.nowMs).toISOString() };
+    return cluster;
+  }
+
+  function failToOpen(cluster: SimulatedCluster): void {
+    cluster.terminate(cluster.podNames[0]!, exitCodes.engineMissing);
+    completeRestart(cluster);
+  }
+
+  it('restarts a job that has trained, until maxRestarts ends the job', () => {
+    const cluster = onePodAfter(1);
+    for (const counted of [1, 2]) {
+      failToOpen(cluster);
+      assert.deepEqual([cluster.condition('Failed'), cluster.status.restarts], [undefined, { counted }]);
+      assert.deepEqual(cluster.podNames, [`vgg-w0-a${counted + 1}`]);
+    }
+    failToOpen(cluster);
+    assert.equal(cluster.condition('Failed'), 'True MaxRestartsReached');
+  });
+
+  it('fails a job that has never trained', () => {
+    const cluster = onePodAfter(0);
+    failToOpen(cluster);
+    assert.deepEqual([cluster.condition('Failed'), cluster.status.attempt], ['True EngineMissing', 1]);
   });
 });
 

@@ -37,9 +37,9 @@ describe('a fault of an emulated GPU @native', function () {
     Promise.all(workers.map(async ({ ended }) => (await ended).termination));
 
   /** Faults the GPU of rank 1. Returns that rank's termination message. */
-  async function assertDeviceFails(phase: string, call: string): Promise<string> {
+  async function assertDeviceFails(phase: string, call: string, job: WorkerGroupOptions = sharded): Promise<string> {
     const faultTrigger = path.join(rig.directory, `${phase}-${call}`);
-    const workers = rig.start(await jobWith(sharded, { faultTrigger }, { FAULT_PHASE: phase, FAULT_CALL: call }));
+    const workers = rig.start(await jobWith(job, { faultTrigger }, { FAULT_PHASE: phase, FAULT_CALL: call }));
     const [peer, faulted] = await endsOf(workers);
     const context = `${call} in the phase ${phase}:\n${outputs(workers)}`;
     assert.deepEqual([faulted?.class, peer?.class, peer?.blamedRank], ['deviceFailed', 'peerLost', 1], context);
@@ -51,6 +51,20 @@ describe('a fault of an emulated GPU @native', function () {
   it('is the cause if a bucket has lost its address', async () => {
     const message = await assertDeviceFails('step', 'PJRT_Buffer_OpaqueDeviceMemoryDataPointer');
     assert.match(message, /^the GPU has faulted: .*is not in its all-reduce buffer/);
+  });
+
+  it('is the cause if the query of free memory notices it first', async () => {
+    // A rank queries the free memory once a second, so the job has to train for longer than that.
+    const message = await assertDeviceFails('step', 'cuMemGetInfo_v2', { ...sharded, steps: 200 });
+    assert.match(message, /^the GPU has faulted: .*querying the GPU's memory/);
+  });
+
+  it('is the cause if it occurs while the rank opens its GPU @slow', async () => {
+    const faultTrigger = path.join(rig.directory, 'trigger');
+    writeFileSync(faultTrigger, 'cuMemGetInfo_v2');
+    const [end] = await endsOf(rig.start(await jobWith({ worldSize: 1 }, { faultTrigger })));
+    assert.equal(end?.class, 'deviceFailed', end?.message);
+    assert.match(end.message, /^the GPU has faulted: .*querying the GPU's memory/);
   });
 
   it('is the cause of an uncaught exception @slow', async () => {
