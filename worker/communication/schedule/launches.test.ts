@@ -48,8 +48,38 @@ describe('planLaunches', () => {
           assert.deepEqual([...own.map(({ first }) => first), elements], [0, ...ends]);
           assert.ok(own.length > 0);
         }
-        if (given.fixedChunkBytes === undefined) assert.ok(launches.length <= 3 * given.buckets.length);
+        if (given.fixedChunkBytes === undefined) assert.ok(launches.length <= 2 * given.buckets.length);
       }),
+    );
+  });
+
+  it('follows each cut with a more urgent bucket', () => {
+    fc.assert(
+      fc.property(inputs, (given) => {
+        const launches = planLaunches({ ...given, fixedChunkBytes: undefined });
+        for (const [at, { bucket, first, elements }] of launches.entries()) {
+          const isCut = first + elements < given.buckets[bucket]!.elements;
+          if (isCut) assert.ok(launches[at + 1]!.bucket < bucket, JSON.stringify(launches));
+        }
+      }),
+    );
+  });
+
+  it("sends AlexNet's eight buckets in at most 15 launches", () => {
+    // These times were recorded with NCCL on an H200, between two emulated nodes with a link of 20 Gbit/s.
+    const readyMs = [66, 51, 35, 23, 12, 4, 2, 1];
+    const allReduceMs = [0.14, 0.14, 0.19, 0.23, 0.65, 1.72, 7.24, 29.01];
+    const weights = [23_296, 307_392, 663_936, 884_992, 590_080, 37_752_832, 16_781_312, 4_097_000];
+    const allReduceTimes = allReduceMs.map((ms, at) => ({ bytes: 4096 * 4 ** at, seconds: ms / 1000 }));
+    const link = { alphaSeconds: 0, betaSecondsPerByte: 0, gammaSecondsPerByte: 0, overheadSeconds: 0, allReduceTimes };
+    const launches = planLaunches({
+      buckets: weights.map((elements, id) => ({ id, elements, readySeconds: readyMs[id]! / 1000 })),
+      secondsOf: (bytes) => allReduceSeconds('nccl', bytes, { worldSize: 2, ranksPerHost: 1 }, link),
+    });
+    assert.ok(launches.length <= 15, `${launches.length} launches`);
+    assert.deepEqual(
+      launches.map(({ bucket }) => bucket).filter((bucket) => bucket < 5),
+      [4, 3, 2, 1, 0],
     );
   });
 

@@ -45,9 +45,9 @@ export function planLaunches({ buckets, secondsOf, fixedChunkBytes: fixedBytes }
     const next = pending[at]!;
     const { id, first, elementBytes = 4 } = next;
     const remainingBytes = (next.elements - first) * elementBytes;
-    const fittingBytes = bytesWithin(earliest(pending.slice(0, at)) - now, remainingBytes, secondsOf);
-    const isWorthCutting = remainingBytes > fittingBytes + smallBytes;
-    const chunkBytes = fixedBytes ?? (isWorthCutting ? Math.max(fittingBytes, smallBytes) : remainingBytes);
+    const partBytes = bytesUntil(now, earliest(pending.slice(0, at)), remainingBytes, secondsOf);
+    const isWorthCutting = remainingBytes > partBytes + smallBytes;
+    const chunkBytes = fixedBytes ?? (isWorthCutting ? Math.max(partBytes, smallBytes) : remainingBytes);
     const bytes = Math.min(remainingBytes, chunkBytes);
     launches.push({ bucket: id, first, elements: bytes / elementBytes });
     now += secondsOf(bytes);
@@ -90,13 +90,22 @@ function earliest(buckets: LaunchInputs['buckets']): number {
   return Math.min(...buckets.map(({ readySeconds }) => readySeconds));
 }
 
-function bytesWithin(seconds: number, maxBytes: number, secondsOf: LaunchInputs['secondsOf']): number {
+/**
+ * Returns the smallest aligned size whose all-reduce lasts from `startSeconds` until at least `endSeconds`, up to
+ * `maxBytes`. The size is rounded up, because a part that ended early would leave a gap for another, tiny launch.
+ */
+function bytesUntil(
+  startSeconds: number,
+  endSeconds: number,
+  maxBytes: number,
+  secondsOf: LaunchInputs['secondsOf'],
+): number {
   let low = 0;
   let high = Math.floor(maxBytes / alignmentBytes);
   while (low < high) {
-    const middle = Math.ceil((low + high) / 2);
-    if (secondsOf(middle * alignmentBytes) <= seconds) low = middle;
-    else high = middle - 1;
+    const middle = Math.floor((low + high) / 2);
+    if (startSeconds + secondsOf(middle * alignmentBytes) >= endSeconds) high = middle;
+    else low = middle + 1;
   }
   return low * alignmentBytes;
 }
