@@ -3,6 +3,7 @@ import { version } from '@hayate/crds/version.ts';
 import type { Computation } from '../engine/computation.ts';
 import type { ExecutableStore } from '../engine/engine.ts';
 import { ConfigurationError } from '../errors/program-error.ts';
+import { isConvolution } from '../graph/kernel-kinds.ts';
 import { explainRefusal } from './alternatives.ts';
 import { type Candidate, canRun } from './budget/estimate.ts';
 import { fitBudget } from './budget/fit.ts';
@@ -54,7 +55,7 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
     const stored = await store?.get(key);
     if (stored !== undefined) {
       const { reservedForBytes, autotuningBytes, ...choice } = JSON.parse(Buffer.from(stored).toString()) as Choice;
-      const poolBytes = request.reservePool?.(reservedForBytes, autotuningBytes);
+      const poolBytes = reservePool(planner, reservedForBytes, autotuningBytes);
       plan = { ...choice, ...(await compile(choice.strategy)), poolBytes, isStored: true };
       // Use the stored choice only if it still fits. It may come from another XLA version that needed less memory.
       if (plan.peakBytes <= machine.deviceBytes) {
@@ -74,6 +75,12 @@ export async function choosePlan(planner: Planner, store?: ExecutableStore): Pro
     const kept = new Set(plan?.computations);
     target.compiler?.unload(compiled.difference(kept));
   }
+}
+
+/** Returns the size of the reserved pool, or undefined on a CPU. */
+function reservePool({ request, traces }: Planner, peakBytes: number, autotuningBytes: number): number | undefined {
+  const hasConvolutions = traces.training.graph.nodes.some(isConvolution);
+  return request.reservePool?.(peakBytes, { autotuningBytes, hasConvolutions });
 }
 
 /**
@@ -104,7 +111,7 @@ async function searchAndCompile(
   const estimatedBytes = Math.min(estimated.deviceBytes, budgetBytes);
   const step = request.reservePool && target.compiler && (await planner.builder.orderStep(estimated.strategy));
   const autotuningBytes = largestAutotuningBytes(step?.nodes ?? []);
-  const poolBytes = request.reservePool?.(estimatedBytes, autotuningBytes);
+  const poolBytes = reservePool(planner, estimatedBytes, autotuningBytes);
   const limitBytes = Math.min(budgetBytes, poolBytes ?? Infinity);
   const verify = async (strategy: Strategy) => {
     const plan = await compile(strategy);

@@ -7,6 +7,7 @@ const gib = 2 ** 30;
 /** Its allowances are 1.25 GiB for the context, 2 for executables and 4.5 for NCCL. */
 const gpu = { ...estimatedTarget({ device: 'gpu', precision: 'bfloat16' }), memory: { totalBytes: 80 * gib } };
 const ranks = { worldSize: 32, ranksPerPod: 8 };
+const convolutional = { autotuningBytes: 0, hasConvolutions: true };
 
 describe('memoryOptionsOf', () => {
   const poolOf = (freeGib: number, existingGib?: number): MemoryPool => ({
@@ -15,7 +16,7 @@ describe('memoryOptionsOf', () => {
     reserve: (bytes) => (existingGib === undefined ? bytes : existingGib * gib),
   });
   const reserve = (peakGib: number, pool: MemoryPool, budget?: string) =>
-    memoryOptionsOf({ budget }, gpu, ranks, pool).reservePool!(peakGib * gib) / gib;
+    memoryOptionsOf({ budget }, gpu, ranks, pool).reservePool!(peakGib * gib, convolutional) / gib;
 
   it("defaults to 90 % of a GPU, and never exceeds the GPU's capacity", () => {
     const budgets = [undefined, '1Gi', '1Ti'].map((budget) => memoryOptionsOf({ budget }, gpu, ranks).budgetBytes);
@@ -34,13 +35,19 @@ describe('memoryOptionsOf', () => {
   it("gives AlexNet's estimate the 24 GiB with which it has trained on an H200, unless a limit is lower", () => {
     const poolGibOf = (limitBytes: number | undefined) => {
       const h200 = { ...gpu, memory: { totalBytes: 139 * gib, limitBytes } };
-      return memoryOptionsOf({}, h200, { worldSize: 4, ranksPerPod: 2 }).reservePool!(7.2 * gib) / gib;
+      return memoryOptionsOf({}, h200, { worldSize: 4, ranksPerPod: 2 }).reservePool!(7.2 * gib, convolutional) / gib;
     };
     assert.ok(poolGibOf(undefined) >= 24);
     assert.ok(
       poolGibOf(Number(sharedGpuEnvironment(4, { memoryMiB: 143_771 })['HAYATE_GPU_MEMORY_LIMIT_MIB']) * 2 ** 20) >= 24,
     );
     assert.equal(poolGibOf(12 * gib), 12);
+  });
+
+  it('gives an estimate without convolutions an eighth and 2 GiB of headroom', () => {
+    const h200 = { ...gpu, memory: { totalBytes: 139 * gib } };
+    const { reservePool } = memoryOptionsOf({}, h200, { worldSize: 1, ranksPerPod: 1 });
+    assert.equal(reservePool!(36.5 * gib, { autotuningBytes: 0, hasConvolutions: false }) / gib, 43.0625);
   });
 
   it('fits a small job beside another process, also if its budget does not', () => {
@@ -51,7 +58,7 @@ describe('memoryOptionsOf', () => {
     assert.throws(() => reserve(60, poolOf(51.5)), {
       code: 'outOfMemory',
       message:
-        /^the plan needs 60\.0 GiB, but its pool has 45\.0 GiB: .* 80\.0 GiB, 51\.5 GiB were free, .* need 6\.50 GiB; end/,
+        /^the plan needs 60\.0 GiB, but its pool has 45\.0 GiB: .* 80\.0 GiB, 51\.5 GiB were free, .* need 6\.50 GiB; end.* HAYATE_GPU_MEMORY_LIMIT_MIB /,
     });
   });
 

@@ -4,6 +4,7 @@ import {
   allowancesOf,
   autotuningBytesOf,
   capacityOf,
+  crowdedGpuAdvice,
   defaultBudgetOf,
   type GpuMemory,
   type PlannedMemory,
@@ -52,10 +53,16 @@ export interface MemoryOptions {
   requestedBudgetBytes?: number | undefined;
   /**
    * Reserves the GPU memory pool before a plan is compiled. Returns the pool's size, which is at least `peakBytes`.
-   * @param autotuningBytes see {@link largestAutotuningBytes}
    * @throws EngineError `outOfMemory` if other processes hold too much of the GPU's memory
    */
-  reservePool?: ((peakBytes: number, autotuningBytes?: number) => number) | undefined;
+  reservePool?: ((peakBytes: number, needs?: PoolNeeds) => number) | undefined;
+}
+
+/** What a pool needs room for, apart from the plan's peak. */
+export interface PoolNeeds {
+  /** See {@link largestAutotuningBytes}. */
+  autotuningBytes: number;
+  hasConvolutions: boolean;
 }
 
 export interface PoolSizes {
@@ -82,11 +89,16 @@ export function memoryOptionsOf(
   if (memory === undefined) return { budgetBytes: requestedBytes };
   const budgetBytesOn = (on: Ranks) => Math.min(capacityOf(memory, on), requestedBytes ?? defaultBudgetOf(memory, on));
   const budgetBytes = budgetBytesOn(ranks);
-  const reservePool = (peakBytes: number, autotuningBytes?: number) => {
+  const reservePool = (
+    peakBytes: number,
+    { autotuningBytes = 0, hasConvolutions = false }: Partial<PoolNeeds> = {},
+  ) => {
     const freeBytes = pool?.freeBytes();
     // If the user has set a budget, reserve all of it, in case the plan's estimate is too low.
     const planned: PlannedMemory =
-      requestedBytes === undefined ? { kind: 'estimate', bytes: peakBytes } : { kind: 'budget', bytes: budgetBytes };
+      requestedBytes === undefined
+        ? { bytes: peakBytes, omitsConvolutionWorkspaces: hasConvolutions }
+        : { bytes: budgetBytes, omitsConvolutionWorkspaces: false };
     // Apply the rank's limit last. The limit caps only the pool, so the driver needs no spare memory within the limit.
     const capacityBytes = capacityOf({ totalBytes: memory.totalBytes }, ranks, freeBytes);
     const limitedBytes = Math.min(poolBytesOf(planned, capacityBytes, autotuningBytes), memory.limitBytes ?? Infinity);
@@ -99,7 +111,7 @@ export function memoryOptionsOf(
       'outOfMemory',
       `the plan needs ${formatBytes(peakBytes)}, but its pool has ${formatBytes(poolBytes)}: of the GPU's ` +
         `${formatBytes(memory.totalBytes)}, ${formatBytes(freeBytes!)} were free, and executables and NCCL need ` +
-        `${formatBytes(executablesBytes + communicatorsBytes)}; end the GPU's other processes, or set a lower memory.budget`,
+        `${formatBytes(executablesBytes + communicatorsBytes)}; ${crowdedGpuAdvice}, or set a lower memory.budget`,
     );
   };
   return { budgetBytes, budgetBytesOn, requestedBudgetBytes: requestedBytes, reservePool };

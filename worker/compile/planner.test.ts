@@ -9,7 +9,14 @@ import { fromConfig } from '../models/hugging-face/build-model.ts';
 import type { TrainingProgram } from '../program/define.ts';
 import { peakBytes } from './budget/peak.ts';
 import { type BuildRequest, hostBytes, hostMemoryProblem, planTraining } from './build.ts';
-import { estimatedTarget, memoryOptionsOf, type PlanTarget, targetOf } from './plan-target.ts';
+import {
+  estimatedTarget,
+  memoryOptionsOf,
+  type PlanTarget,
+  type PoolNeeds,
+  type PoolSizes,
+  targetOf,
+} from './plan-target.ts';
 import { Planner } from './planner.ts';
 
 const gpu = estimatedTarget({ device: 'gpu', precision: 'float32' });
@@ -273,11 +280,31 @@ describe('Planner', function () {
         put: async (key: string, value: Uint8Array) => void entries.set(key, value),
       };
       const asked: unknown[] = [];
-      const reservePool = (_: number, autotuningBytes?: number) => asked.push(autotuningBytes) && 2 ** 33;
+      const reservePool = (_: number, needs?: PoolNeeds) => asked.push(needs?.autotuningBytes) && 2 ** 33;
       for (const _ of ['searched', 'stored']) await inPool(2 ** 33, { planCache, reservePool });
       // The input and two copies of the output, the weight, four pairs of red zones, and the workspace.
       const expected = 4 * (3 * fixed.batchSize * units + units ** 2) + 4 * 2 ** 24 + 2 ** 30;
       assert.deepEqual(asked, [expected, expected]);
+    });
+
+    it('gives the large headroom only to models with convolutions, also with a stored plan', async () => {
+      const h200 = estimatedTarget({ device: 'gpu', precision: 'tf32' }, true, gpuModelOf('NVIDIA H200'));
+      const ranks = { worldSize: 1, ranksPerPod: 1 };
+      const headroomsOf = async (trained: TrainingProgram, batchSize: number) => {
+        const entries = new Map<string, Uint8Array>();
+        const planCache = {
+          get: async (key: string) => entries.get(key),
+          put: async (key: string, value: Uint8Array) => void entries.set(key, value),
+        };
+        const reserved: PoolSizes[] = [];
+        const memory = memoryOptionsOf({}, h200, ranks, undefined, (sizes) => reserved.push(sizes));
+        for (const _ of ['searched', 'stored']) await plan({ ...memory, ranks, batchSize, planCache }, h200, trained);
+        return reserved.map((sizes) => (sizes.poolBytes > 3.49 * sizes.peakBytes ? 'large' : 'usual'));
+      };
+      const convolutional: TrainingProgram['model'] = (tf) =>
+        tf.sequential({ layers: [tf.layers.conv2d({ inputShape: [16, 16, 8], filters: 8, kernelSize: 3 })] });
+      assert.deepEqual(await headroomsOf({ ...program, model: convolutional }, 2 ** 18), ['large', 'large']);
+      assert.deepEqual(await headroomsOf(program, 2 ** 20), ['usual', 'usual']);
     });
 
     it('plans again, and says why, if the compiled plan exceeds it', async () => {

@@ -2,7 +2,7 @@ import { busBytes } from '../communication/schedule/cost.ts';
 import { type AllReduceTime, type Bucket, type LinkConstants } from '../communication/types.ts';
 import { EngineError } from '../errors/engine-error.ts';
 import { formatBytes } from '../format.ts';
-import type { MemoryAccount } from './device-memory.ts';
+import { crowdedGpuAdvice, type MemoryAccount } from './device-memory.ts';
 import { type DeviceAllReduce, type Diagnostics, type MemoryPool } from './engine.ts';
 
 /* Checks and measurements that run after NCCL has connected, before training. All ranks must call them together. */
@@ -35,7 +35,7 @@ export function requireRoomForExecutables({ executablesBytes }: MemoryAccount, p
   const freeBytes = pool.freeBytes();
   if (freeBytes >= executablesBytes) return;
   const problem = `only ${formatBytes(freeBytes)} of GPU memory are left for the executables once NCCL has connected`;
-  const advice = "end the GPU's other processes, set a lower memory.budget, or set NCCL_NVLS_ENABLE=0";
+  const advice = `${crowdedGpuAdvice}, or set a lower memory.budget, or set NCCL_NVLS_ENABLE=0`;
   throw new EngineError('outOfMemory', `${problem}; ${advice}`);
 }
 

@@ -11,7 +11,7 @@ import {
 
 const gib = 2 ** 30;
 const h100 = { totalBytes: 79 * gib };
-const estimate = (bytes: number) => ({ kind: 'estimate', bytes }) as const;
+const withConvolutions = (bytes: number) => ({ bytes, omitsConvolutionWorkspaces: true });
 const oneRank = { worldSize: 1, ranksPerPod: 1 };
 const fourNodes = { worldSize: 32, ranksPerPod: 8 };
 
@@ -43,15 +43,15 @@ describe("the account of a GPU's memory", () => {
       ranks: fc.constantFrom(oneRank, fourNodes),
       freeShare: share,
       plannedShare: share,
-      kind: fc.constantFrom('estimate' as const, 'budget' as const),
+      omitsConvolutionWorkspaces: fc.boolean(),
     });
     fc.assert(
-      fc.property(job, ({ totalBytes, ranks, freeShare, plannedShare, kind }) => {
+      fc.property(job, ({ totalBytes, ranks, freeShare, plannedShare, omitsConvolutionWorkspaces }) => {
         const { contextBytes, executablesBytes, communicatorsBytes } = allowancesOf({ totalBytes }, ranks);
         const freeBytes = Math.floor(freeShare * totalBytes);
         const plannedBytes = Math.floor(plannedShare * totalBytes);
         const capacityBytes = capacityOf({ totalBytes }, ranks, freeBytes);
-        const poolBytes = poolBytesOf({ kind, bytes: plannedBytes }, capacityBytes);
+        const poolBytes = poolBytesOf({ bytes: plannedBytes, omitsConvolutionWorkspaces }, capacityBytes);
         const laterBytes = poolBytes + executablesBytes + communicatorsBytes;
         assert.ok(laterBytes <= freeBytes && laterBytes + contextBytes <= totalBytes);
         assert.ok(poolBytes >= Math.min(plannedBytes, capacityBytes));
@@ -60,13 +60,15 @@ describe("the account of a GPU's memory", () => {
   });
 
   it('leaves most of a GPU to others if the plan is small, and shares what a large one leaves', () => {
-    const pools = [0, 0.5, 8, 40, 68].map((gibibytes) => poolBytesOf(estimate(gibibytes * gib), 72 * gib) / gib);
+    const pools = [0, 0.5, 8, 40, 68].map(
+      (gibibytes) => poolBytesOf(withConvolutions(gibibytes * gib), 72 * gib) / gib,
+    );
     assert.deepEqual(pools, [2, 2.5625, 28, 56, 70]);
   });
 
   it('grows for the autotuning of a large op, up to the capacity', () => {
     const pools = [5, 30, 80].map(
-      (autotuningGib) => poolBytesOf(estimate(8 * gib), 72 * gib, autotuningGib * gib) / gib,
+      (autotuningGib) => poolBytesOf(withConvolutions(8 * gib), 72 * gib, autotuningGib * gib) / gib,
     );
     assert.deepEqual(pools, [28, 30, 72]);
   });

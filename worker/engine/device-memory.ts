@@ -109,18 +109,19 @@ export function autotuningBytesOf(operandSizes: readonly number[], resultSizes: 
 
 /** What a pool has to hold: the planner's estimate of the peak, or all of the job's `memory.budget`. */
 export interface PlannedMemory {
-  kind: 'estimate' | 'budget';
   bytes: number;
+  /** True if `bytes` is the estimate for a model with convolutions, whose workspaces cuDNN chooses only later. */
+  omitsConvolutionWorkspaces: boolean;
 }
 
 /**
- * The most headroom that XLA's pool gets above the planned memory, unless autotuning needs more. An estimate gets more
- * headroom than a budget, because the estimate is made before cuDNN has chosen its algorithms and their workspaces. On
- * an H200, AlexNet with an estimate of 7.2 GiB ran out of memory in a pool of 10 GiB, and trained in a pool of 24 GiB.
+ * The most headroom that XLA's pool gets above the planned memory, unless autotuning needs more. The workspaces of
+ * convolutions get more headroom, because they can be very large. On an H200, AlexNet with an
+ * estimate of 7.2 GiB ran out of memory in a pool of 10 GiB, and trained in a pool of 24 GiB.
  */
-function maxHeadroomBytesOf({ kind, bytes }: PlannedMemory): number {
+function maxHeadroomBytesOf({ bytes, omitsConvolutionWorkspaces }: PlannedMemory): number {
   const usualBytes = 2 * gib + bytes / 8;
-  return kind === 'budget' ? usualBytes : Math.max(usualBytes, 2.5 * bytes);
+  return omitsConvolutionWorkspaces ? Math.max(usualBytes, 2.5 * bytes) : usualBytes;
 }
 
 /**
@@ -135,6 +136,10 @@ export function poolBytesOf(planned: PlannedMemory, capacityBytes: number, autot
   const usualBytes = Math.floor(planned.bytes + headroomBytes);
   return Math.max(usualBytes, Math.min(autotuningBytes, capacityBytes));
 }
+
+/** What to do if other processes hold too much of a GPU's memory. These may be ranks of Hayate, with their pools. */
+export const crowdedGpuAdvice =
+  "end the GPU's other processes (see nvidia-smi), or set HAYATE_GPU_MEMORY_LIMIT_MIB for all jobs that share the GPU";
 
 /** Splits the GPU's memory by use. The parts add up to the total. */
 export function partsOf(account: MemoryAccount) {

@@ -2,9 +2,14 @@ import { type KernelCall, unaryKernels } from '../engine/kernel-call.ts';
 
 type Call = Pick<KernelCall, 'kernel'>;
 
+/** True for convolutions and their gradient kernels. */
+export function isConvolution({ kernel }: Call): boolean {
+  return /Conv[23][dD]/.test(kernel);
+}
+
 /** Whether a kernel runs on tensor cores. True for matmuls, convolutions, attention, and their gradient kernels. */
-export function isContraction({ kernel }: Call): boolean {
-  return /MatMul|Conv[23][dD]|^Attention|^GroupedLinear/.test(kernel);
+export function isContraction(call: Call): boolean {
+  return isConvolution(call) || /MatMul|^Attention|^GroupedLinear/.test(call.kernel);
 }
 
 const fusible = new Set([

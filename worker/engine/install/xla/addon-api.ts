@@ -5,6 +5,8 @@ export interface GpuProperties {
   name: string;
   computeCapability: number;
   memoryMiB: number;
+  /** The streaming multiprocessors that this process may use. MPS can limit a process to a part of the GPU. */
+  multiprocessors: number;
 }
 
 /** The exports of xla/addon. Its errors have a `code` such as RESOURCE_EXHAUSTED. */

@@ -3,7 +3,7 @@ import { gpuMemoryLimitMib } from '../../install/cuda/gpu-support.ts';
 import { xlaFlags } from '../../install/xla/load.ts';
 import { inspectGpu } from './gpu.ts';
 
-const gpu = { name: 'NVIDIA A100', computeCapability: 8, memoryMiB: 40_000 };
+const gpu = { name: 'NVIDIA A100', computeCapability: 8, memoryMiB: 40_000, multiprocessors: 108 };
 const driver = { driverVersion: () => 13_000, gpuCount: () => 1, gpuProperties: () => gpu };
 
 describe('inspectGpu', () => {

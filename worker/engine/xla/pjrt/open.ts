@@ -1,6 +1,6 @@
 import { availableParallelism, cpus } from 'node:os';
 import { EngineError } from '../../../errors/engine-error.ts';
-import { capacityOf, nominalBytesOf } from '../../device-memory.ts';
+import { capacityOf, crowdedGpuAdvice, nominalBytesOf } from '../../device-memory.ts';
 import { gpuMemoryLimitMib } from '../../install/cuda/gpu-support.ts';
 import type { NativeClient } from '../../install/xla/addon-api.ts';
 import { type LoadedPlugin, loadPlugin } from '../../install/xla/load.ts';
@@ -30,7 +30,7 @@ function usingGpu<T>(body: () => T): T {
     return body();
   } catch (cause) {
     if (engineErrorOf('opening the GPU', cause).code === 'outOfMemory') {
-      const message = 'the GPU has too little free memory even to be opened; end its other processes (see nvidia-smi)';
+      const message = `the GPU has too little free memory even to be opened; ${crowdedGpuAdvice}`;
       throw new EngineError('outOfMemory', message, { cause });
     }
     const problem = `the GPU cannot be used: ${(cause as Error).message}`;
@@ -51,13 +51,16 @@ function openCpu(plugin: LoadedPlugin, env: Environment): AddonClient {
 function openGpu(plugin: LoadedPlugin, env: Environment): AddonClient {
   const { addon, file, flags, cuda } = plugin;
   const limitMib = gpuMemoryLimitMib(env);
-  const { name: deviceName, computeCapability, memoryMiB } = inspectGpu(addon, limitMib);
+  const { name: deviceName, computeCapability, memoryMiB, multiprocessors } = inspectGpu(addon, limitMib);
   // Switch off XLA's asynchronous dispatch, which an image may have switched on. With that option, another thread
   // launches the kernels after `execute` has returned, so NCCL could reduce a bucket before the bucket is written.
   addon.setEnvironment('PJRT_GPU_ENABLE_ASYNC_DISPATCH', '0');
   // Load the user's NCCL library first. Otherwise the plugin could load a second NCCL from its Python wheels.
   if (env['HAYATE_NCCL_LIBRARY']) addon.loadLibrary(cuda.nccl);
-  const fingerprint = fingerprintOf([file, ...cuda.codeGenerators], [deviceName, addon.driverVersion(), flags]);
+  // The fingerprint includes the number of multiprocessors, because an executable that was compiled for a whole GPU
+  // computes wrong values on a part of that GPU. The GPU's name stays the same if MPS limits a process to such a part.
+  const facts = [deviceName, multiprocessors, addon.driverVersion(), flags];
+  const fingerprint = fingerprintOf([file, ...cuda.codeGenerators], facts);
   const memory = { totalBytes: nominalBytesOf(memoryMiB * mib), limitBytes: limitMib && limitMib * mib };
   const open = (fixedBytes?: number) => {
     const poolMib = (fixedBytes ?? capacityOf(memory, { worldSize: 1, ranksPerPod: 1 })) / mib;

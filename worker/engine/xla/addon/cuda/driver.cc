@@ -85,6 +85,7 @@ GpuProperties Properties() {
   GpuProperties properties{name};
   Check(Load().device_attribute(&properties.major, kMajor, gpu), what);
   Check(Load().device_attribute(&properties.minor, kMinor, gpu), what);
+  Check(Load().device_attribute(&properties.multiprocessors, kMultiprocessorCount, gpu), what);
   Check(Load().device_memory(&properties.memory_bytes, gpu), what);
   return properties;
 }

@@ -20,6 +20,7 @@ inline constexpr int kNotReady = 600;
 inline constexpr unsigned kStreamNonBlocking = 1;
 inline constexpr unsigned kEventDisableTiming = 2;
 inline constexpr unsigned kHostPortable = 1;
+inline constexpr int kMultiprocessorCount = 16;
 inline constexpr int kMajor = 75, kMinor = 76;
 
 struct Driver {
@@ -63,6 +64,7 @@ struct GpuProperties {
   std::string name;
   int major, minor;
   size_t memory_bytes;
+  int multiprocessors;
 };
 
 GpuProperties Properties();

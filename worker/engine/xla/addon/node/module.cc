@@ -55,6 +55,7 @@ void AddDriverCalls(const Exports& exports) {
     properties.Set("name", gpu.name);
     properties.Set("computeCapability", (10 * gpu.major + gpu.minor) / 10.0);
     properties.Set("memoryMiB", gpu.memory_bytes >> 20);
+    properties.Set("multiprocessors", gpu.multiprocessors);
     return properties;
   });
   exports.Add("gpuFreeBytes", [](Call) { return cuda::FreeBytes(); });

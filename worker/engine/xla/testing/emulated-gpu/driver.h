@@ -13,6 +13,9 @@ namespace cuda = hayate::cuda;
 inline constexpr int kOutOfMemory = 2, kNotInitialized = 3, kInvalidContext = 201, kInvalidHandle = 400;
 inline constexpr int kIllegalAddress = 700;
 
+// CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT in cuda.h
+inline constexpr int kMultiprocessorCountAttribute = 16;
+
 inline std::atomic<bool> is_initialized = false;
 inline thread_local bool has_context = false;
 
@@ -84,6 +87,7 @@ int cuDeviceGetName(char* name, int size, cuda::Device) {
   return 0;
 }
 int cuDeviceGetAttribute(int* value, int attribute, cuda::Device) {
+  if (attribute == kMultiprocessorCountAttribute) return *value = Setting("EMULATED_GPU_MULTIPROCESSORS", 132), 0;
   if (attribute != cuda::kMajor && attribute != cuda::kMinor) Reject("attribute " + std::to_string(attribute));
   return *value = attribute == cuda::kMajor ? 9 : 0, 0;
 }

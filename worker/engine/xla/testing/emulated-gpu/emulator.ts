@@ -13,6 +13,8 @@ import { cpuFeatures, fingerprintOf } from '../../pjrt/fingerprint.ts';
 const variables = {
   /** By default 'emulated GPU'. */
   name: 'EMULATED_GPU_NAME',
+  /** By default 132, as on an H200. */
+  multiprocessors: 'EMULATED_GPU_MULTIPROCESSORS',
   /** By default 16 GiB. Only the pages that are written take host memory. */
   memoryMiB: 'EMULATED_GPU_MEMORY_MIB',
   /** What other processes hold. */
