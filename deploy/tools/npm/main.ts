@@ -39,11 +39,10 @@ const copiedVerbatim = [
   'deploy/checkpoint-volume.yaml',
   'worker/engine/xla/addon',
 ];
-/** The pages that help texts and error messages refer to. The package's test fails if such a page is missing. */
-const guides = globSync(
-  ['docs/guides/{architectures,data,images,install,jobs,multi-node,programs}.md', 'docs/reference/models.md'],
-  { cwd: root },
-);
+/** All pages for users. Help texts and error messages refer to some of these pages, which link to the others. */
+const pages = globSync(['docs/{index,status,benchmarks}.md', 'docs/{tutorials,concepts,guides,reference}/*.md'], {
+  cwd: root,
+});
 const workspaces = ['crds', 'operator', 'worker', 'deploy/local', 'deploy/cli'];
 
 async function main(into: string): Promise<void> {
@@ -75,7 +74,7 @@ async function main(into: string): Promise<void> {
     }
     for (const each of [...loaded.filter((file) => !isCode(file)), ...copiedVerbatim])
       cpSync(path.join(root, each), path.join(staged, each), { recursive: true });
-    for (const guide of guides) write(guide, withoutLinks(read(guide)));
+    for (const page of pages) write(page, withoutBrokenLinks(page));
     write(
       'package.json',
       JSON.stringify(describePackage(readPackageJson('.'), workspaces.map(readPackageJson)), null, 2),
@@ -89,9 +88,12 @@ async function main(into: string): Promise<void> {
   }
 }
 
-/** Replaces relative Markdown links with their text, because most of the linked files are not in the package. */
-function withoutLinks(text: string): string {
-  return text.replace(/\[([^\]]+)\]\((?!https:)[^)]+\)/g, '$1');
+/** Reads a page, and replaces each link to a file that is not a packaged page with the link's text. */
+function withoutBrokenLinks(page: string): string {
+  return read(page).replace(/!?\[([^[\]]+)\]\((?!https:|#)([^()]+)\)/g, (link, text: string, target: string) => {
+    const file = path.join(path.dirname(page), target.split('#')[0]!);
+    return pages.includes(file) ? link : text;
+  });
 }
 
 /** Emits type declarations for the program API and for the modules that it imports. */

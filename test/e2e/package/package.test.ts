@@ -23,8 +23,8 @@ const root = path.resolve(import.meta.dirname, '../../..');
 const { version } = JSON.parse(readFileSync(path.join(root, 'package.json'), 'utf8')) as { version: string };
 const tarball = `hayate-${version}.tgz`;
 const unreachable = /ENOTCACHED|ENOTFOUND|EAI_AGAIN|ECONNREFUSED|ETIMEDOUT|ENETUNREACH/;
-/** The XLA addon takes 0.2 MB of this. */
-const maxBytes = 1_400_000;
+/** The XLA addon and the documentation each take 0.2 MB of this. */
+const maxBytes = 1_600_000;
 /** Omits the optional Node binary (190 MB), since the running Node is recent enough. */
 const npmSettings = { npm_config_omit: 'optional', npm_config_prefer_offline: 'true', npm_config_audit: 'false' };
 
@@ -82,6 +82,17 @@ describe('The npm package @e2e', function () {
     const named = new Set(code.join('\n').match(/\bdocs\/[\w/-]+\.md/g));
     const missing = [...named].filter((guide) => !existsSync(path.join(installed, guide)));
     assert.deepEqual(missing, [], 'help or errors refer to guides that are not packaged');
+    const linksIn = (folder: string, page: string) =>
+      [...readFileSync(path.join(folder, page), 'utf8').matchAll(/\]\((?!https:)([^()#\s]+)/g)].map(([, target]) =>
+        path.join(path.dirname(page), target!),
+      );
+    const isMissing = (file: string) => !existsSync(path.join(installed, file));
+    const pages = globSync('docs/**/*.md', { cwd: installed });
+    const brokenLinks = ['README.md', ...pages].flatMap((page) => linksIn(installed, page)).filter(isMissing);
+    assert.deepEqual(brokenLinks, []);
+    const isForUsers = (file: string) => /^docs\/(concepts|guides|reference|tutorials)\//.test(file);
+    const neededPages = pages.flatMap((page) => linksIn(root, page)).filter(isForUsers);
+    assert.deepEqual(neededPages.filter(isMissing), [], 'the guides refer to pages that are not packaged');
 
     const tsc = path.join(root, 'node_modules/.bin/tsc');
     assert.equal(await run(tsc, '--project', 'moons'), '');
