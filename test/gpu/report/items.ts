@@ -106,7 +106,7 @@ export const items: readonly Item[] = [
   bench('chat-8b', 'chat', 39, 'chat --size tiny', { ...peft, gpus: 'all', timeoutSeconds: 600 }),
   qwen3('ddp-qwen3-int4', '2x1:8', int4),
   ...bfloat16Tests,
-  // Most of these items have not run with this version.
+  // These items compare Hayate with PyTorch, or need several GPUs.
   qwen3('ddp-qwen3', '2x1:8', exact),
   qwen3('ddp-qwen3-two-levels', '2x2:2', twoLevels),
   bench(
