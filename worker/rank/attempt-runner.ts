@@ -56,16 +56,18 @@ export class AttemptRunner {
       return termination;
     };
 
+    let hasTrained = false;
     for (;;) {
       const { config, stopping, engine } = this.#context;
       const unwind = new AsyncDisposableStack();
       const attempt = { telemetry: this.#telemetry, retained, open: resources, unwind };
       const termination = await work(this.#context, attempt, build).catch(terminationOf);
       this.#telemetry.attemptEnded(termination);
+      hasTrained ||= this.#telemetry.stepsDone > 0;
       const isInvited = retained.announcements.latest.attempt > this.current;
       // A tfjs-node rank cannot rejoin: rejoining starts a new compute thread, but tfjs-node's addon works only on the
       // first thread that loaded it.
-      if (termination === undefined || engine === 'node' || !mayRejoin(config, termination, isInvited))
+      if (termination === undefined || engine === 'node' || !mayRejoin(config, termination, { isInvited, hasTrained }))
         return await leave(termination);
 
       this.#context.log.warn(

@@ -67,6 +67,26 @@ describe('a fault of an emulated GPU @native', function () {
     assert.match(end.message, /^the GPU has faulted: .*querying the GPU's memory/);
   });
 
+  it('leaves the survivor of a job that has trained waiting, if a replacement cannot use its GPU @slow', async () => {
+    const job = { worldSize: 2, program: programNamed('interrupted'), steps: 8, everySteps: 2, rejoin: true };
+    const hanging = await jobWith(job, {}, { HANGS_AT_STEP: '5' });
+    const workers = rig.start(hanging);
+    await workers[0]!.waitForOutput(/wrote \S+step-2\./);
+    workers[1]!.signal('SIGKILL');
+    await workers[1]!.ended;
+
+    const replace = (attempt: number, settings: EmulatorSettings) => {
+      const env = { ...hanging.env, NCCL_HOSTID: 'node1', ...emulatorVariables(settings) };
+      rig.replace(workers, 1, { ...hanging, envByWorker: [], attempt, env });
+    };
+    replace(2, { problem: 'Bootstrap : no socket interface found' });
+    assert.equal((await workers[1]!.ended).termination?.class, 'engineMissing', outputs(workers));
+    replace(3, {});
+    const classes = (await endsOf(workers)).map((end) => end?.class);
+    assert.deepEqual(classes, ['done', 'done'], outputs(workers));
+    assert.match(workers[0]!.output, /failed first \(engineMissing\)[^]*rejoining in attempt 3/);
+  });
+
   it('is the cause of an uncaught exception @slow', async () => {
     const faultTrigger = path.join(rig.directory, 'trigger');
     const alone = { ...sharded, worldSize: 1, sharding: 'None', parameters: { batchMs: 2000 } } as const;
