@@ -120,11 +120,11 @@ async function validationDocuments(parameters: Parameters): Promise<Document[]> 
   let index = 0;
   for (const file of await openFiles(locationOf(source), textExtensions, {})) {
     let detected: TextFormat | undefined;
-    for await (const { value } of readRows(file, rowOptions)) {
+    for await (const { value, isCsv } of readRows(file, rowOptions)) {
       let example: Document | { kind: 'untrained' };
       try {
         detected ??= detectFormat(value, { format, columns });
-        example = exampleOf(new Cells(value, { columns }), detected, { hasChats }) as typeof example;
+        example = exampleOf(new Cells(value, { columns, isCsv }), detected, { hasChats }) as typeof example;
       } catch {
         continue; // The dataset counts and reports it.
       }

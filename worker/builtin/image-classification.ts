@@ -4,14 +4,14 @@ import { isDeepStrictEqual } from 'node:util';
 import { z } from 'zod';
 import { splitHashOf } from '../data/content-split.ts';
 import { describeClasses } from '../data/dataset-info.ts';
-import { describeImages, type ImageFolder, imageFolder } from '../data/image/folder.ts';
+import { describeImages, findDeepGrayImage, type ImageFolder, imageFolder } from '../data/image/folder.ts';
 import { subdirectories } from '../data/image/listing.ts';
 import { refuseSplitsAsClasses, splitNamedIn } from '../data/named-splits.ts';
 import { nameOf, registerInput } from '../data/opened-inputs.ts';
 import { addSummary, sharedAcrossThreads } from '../data/scope.ts';
 import { listOfFiles } from '../data/shards/files.ts';
 import { ProgramError, textOf } from '../errors/program-error.ts';
-import { formatInteger } from '../format.ts';
+import { formatInteger, quoted } from '../format.ts';
 import { pretrainedLabels } from '../models/hugging-face/build-model.ts';
 import { modelError } from '../models/hugging-face/config.ts';
 import { defineTraining, type IndexedDataset } from '../program/define.ts';
@@ -95,14 +95,14 @@ async function dataset(split: Split, parameters: Parameters): Promise<IndexedDat
   const open = (folder: string) => imageFolder(folder, { transforms, ...(classes && { classes }) });
   if (split === 'validation' && validationData !== undefined) {
     const images = open(validationData);
-    summarize(split, validationData, images, Array(images.numSamples).keys(), true);
+    await summarize(split, validationData, images, Array(images.numSamples).keys(), true);
     return images;
   }
   const all = open(data);
   const hashes = sharedAcrossThreads(`hashes of the images in ${data}`, () => nameHashes(all));
   const { splitOf } = splitData(parameters, 'image', data, () => [hashes]);
   const indices = Uint32Array.from(hashes.keys()).filter((index) => splitOf(hashes[index]!) === split);
-  summarize(split, data, all, indices, split === 'training');
+  await summarize(split, data, all, indices, split === 'training');
   // A flip can change an image's class, such as that of an arrow, so the summary shows this default.
   if (augment && split === 'training')
     addSummary('training images are cropped and flipped at random, as augment is true');
@@ -116,15 +116,15 @@ async function dataset(split: Split, parameters: Parameters): Promise<IndexedDat
  * Adds the classes of a split's images to the job's summary.
  * @param describesFolder whether to also report what is doubtful or ignored in the folder
  */
-function summarize(
+async function summarize(
   split: Split,
   folder: string,
   images: ImageFolder,
   indices: Iterable<number>,
   describesFolder: boolean,
-): void {
+): Promise<void> {
   const { classes, ignored, pathOf } = images;
-  const [message, warning] = sharedAcrossThreads(`summary of the ${split} images in ${folder}`, () => {
+  const [message, warning] = await sharedAcrossThreads(`summary of the ${split} images in ${folder}`, async () => {
     const sizes = new Map(classes.map((name) => [name, 0]));
     const directories = new Set<string>();
     let total = 0;
@@ -143,6 +143,11 @@ function summarize(
     if (ignored.count > 0)
       parts.push(`ignored: ${formatInteger(ignored.count)}, such as ${listOfFiles(ignored.examples)}`);
     const doubts = doubtsAbout(folder, classes, [...directories]);
+    const deep = await findDeepGrayImage(folder, images);
+    if (deep !== undefined)
+      doubts.push(
+        `gray images with more than 8 bits, such as ${quoted(deep)}, are scaled to 8 bits, but a pipeline of transformers clips them; convert the images to 8 bits, for training and for inference`,
+      );
     return [parts.join('; '), doubts.length > 0 ? `${split} data: ${doubts.join('; ')}` : undefined] as const;
   });
   addSummary(message, warning);

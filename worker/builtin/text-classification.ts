@@ -1,6 +1,7 @@
 import { z } from 'zod';
-import { normalizedLabel } from '../data/text/documents.ts';
+import { classNamed, normalizedLabel } from '../data/text/documents.ts';
 import { classifiedSamples } from '../data/text/samples.ts';
+import { sourceOf } from '../data/text/tokenizer.ts';
 import { ProgramError, textOf } from '../errors/program-error.ts';
 import { pretrainedLabels } from '../models/hugging-face/build-model.ts';
 import { defineTraining } from '../program/define.ts';
@@ -40,16 +41,27 @@ const data = textData<Parameters>({
     },
   }),
   isPacked: () => false,
-  async samples(corpus, options, parameters, labels) {
-    const classes = await classesOf(parameters, labels);
+  maxLength: modelMaxLength,
+  async samples(corpus, options, parameters, written) {
+    const classes = await classesOf(parameters, written);
     const names = classes.map(normalizedLabel);
+    const renamed = parameters.classes ? renamedClasses(written.lists, names) : new Map<string, string>();
+    const nameOf = (label: string) => classNamed(label, names) ?? renamed.get(label) ?? label;
+    const isListed = (label: string) => label === noLabel || names.includes(nameOf(label));
+    const unlisted = parameters.classes && corpus.classLists.find((list) => !list.every(isListed));
+    if (unlisted !== undefined) {
+      const problem = `a file of the ${options.name} names its classes ${textOf(unlisted)}, but classes has other names`;
+      throw new ProgramError('badData', `${problem}; list these names in classes, or rename them in the file`);
+    }
+    const labels = { ...written, found: written.found.map(nameOf), declared: written.declared.map(nameOf) };
+    const ownLabels = corpus.labels.map(nameOf);
     // The label column holds either class names or class indices. Sources may differ in this only if the user has given
     // the order of the classes, and no name can be mistaken for an index.
     const mayDiffer = parameters.classes !== undefined && !names.some(isNumber);
-    const deciding = withoutNoLabel(mayDiffer ? corpus.labels : labels.found);
+    const deciding = withoutNoLabel(mayDiffer ? ownLabels : labels.found);
     const values = deciding.every((label) => names.includes(label)) ? names : indicesOf(classes);
-    const hasAllClasses = corpus.classNames.length > 0 || withoutNoLabel(labels.found).length >= classes.length;
-    const classOf = corpus.labels.map((label) => {
+    const hasAllClasses = corpus.classLists.length > 0 || withoutNoLabel(labels.found).length >= classes.length;
+    const classOf = ownLabels.map((label) => {
       if (values.includes(label)) return values.indexOf(label);
       // The label -1 means "unlabelled" only if every class already has another label. Otherwise -1 might stand for
       // the missing class, so report an error.
@@ -59,6 +71,14 @@ const data = textData<Parameters>({
     });
     // All sources have the same classes, so warn only with the training data.
     const doubts = options.name.startsWith('training') ? doubtsAbout(classes, labels, parameters) : [];
+    const moved = [...renamed].filter(([label]) => corpus.classLists.flat().includes(label));
+    if (moved.length > 0) {
+      const [from, to] = [moved.map(([label]) => label), moved.map(([, name]) => name)];
+      doubts.push(`the classes ${textOf(from)} are read as ${textOf(to)}, by their order; check the order of classes`);
+    }
+    const maxLength = await modelMaxLength(parameters);
+    if (options.sequenceLength > maxLength)
+      doubts.push(`a pipeline cuts texts at the tokenizer's model_max_length; set sequenceLength to ${maxLength}`);
     const warning = doubts.length > 0 ? doubts.join('; ') : undefined;
     return { ...classifiedSamples(corpus, options, { names: classes, classOf, warning }), classes };
   },
@@ -69,7 +89,8 @@ export default defineTraining({
   parameters: schema.superRefine(checkCombinations),
   model: async (tf, parameters) => {
     const { build } = await openEncoder(parameters);
-    const { shape, labels = { found: ['LABEL_0', 'LABEL_1'], declared: [] } } = await data.describe(parameters);
+    const { shape, labels = { found: ['LABEL_0', 'LABEL_1'], declared: [], lists: [] } } =
+      await data.describe(parameters);
     return build(tf, { ...shape, labels: await classesOf(parameters, labels), ...buildOptions(parameters) });
   },
   loss: 'sparseSoftmaxCrossEntropy',
@@ -85,11 +106,34 @@ export default defineTraining({
 });
 
 const openEncoder = (parameters: Parameters) => openModel(parameters, ['bert']);
+
+/** The number of tokens to which a pipeline of transformers truncates a text. */
+async function modelMaxLength(parameters: Parameters): Promise<number> {
+  const settings = sourceOf((await openEncoder(parameters)).tokenizer)?.config?.settings;
+  const length = settings?.['model_max_length'] ?? settings?.['max_len'];
+  return typeof length === 'number' && length >= 2 ? Math.floor(length) : Infinity;
+}
+
 const indicesOf = (classes: readonly string[]) => classes.map((_, index) => String(index));
 const areIndices = (labels: readonly string[]) => indicesOf(labels).every((index) => labels.includes(index));
 
 const withoutNoLabel = (labels: readonly string[]) => labels.filter((label) => label !== noLabel);
 const isNumber = (label: string) => /^-?\d*\.?\d+(e[-+]?\d+)?$/i.test(label);
+
+/**
+ * Maps the names in the files' metadata that are not among `classes` to the classes at the same positions. A list is
+ * renamed only if it is as long as `classes`, and if none of its names is known at another position.
+ */
+function renamedClasses(lists: Labels['lists'], classes: readonly string[]): Map<string, string> {
+  const renamed = new Map<string, string>();
+  for (const list of lists) {
+    const known = list.map((name) => classNamed(name, classes) ?? renamed.get(name));
+    const isAligned = known.every((name, at) => name === undefined || name === classes[at]);
+    if (list.length !== classes.length || !isAligned) continue;
+    for (const [at, name] of list.entries()) if (known[at] === undefined) renamed.set(name, classes[at]!);
+  }
+  return renamed;
+}
 
 /**
  * Returns the class names in label order. If the data's labels match the pretrained model's class names or indices,
@@ -129,7 +173,8 @@ async function classesOf(parameters: Parameters, { found, declared }: Labels): P
     throw refuse(`has only ${textOf(present)}`, advice);
   }
   const known = pretrainedLabels((await openEncoder(parameters)).config) ?? [];
-  const isAll = (values: string[]) => values.length === own.length && own.every((value) => values.includes(value));
+  const isAll = (values: string[]) =>
+    values.length === own.length && values.every((value) => own.some((name) => classNamed(name, values) === value));
   return isAll(known.map(normalizedLabel)) || (declared.length === 0 && isAll(indicesOf(known))) ? known : own;
 }
 
@@ -137,7 +182,7 @@ async function classesOf(parameters: Parameters, { found, declared }: Labels): P
 const scoreOrList = /^-?\d*\.\d+(e[-+]?\d+)?$|^\[\s*(['"\d].*)?\]$/s;
 
 /** Describes what Hayate had to assume about the classes. */
-function doubtsAbout(classes: readonly string[], { found, declared }: Labels, parameters: Parameters): string[] {
+function doubtsAbout(classes: readonly string[], { found, declared, lists }: Labels, parameters: Parameters): string[] {
   const names = classes.map(normalizedLabel);
   const labelled = withoutNoLabel(found);
   const usesIndices = !labelled.every((label) => names.includes(label));
@@ -160,6 +205,11 @@ function doubtsAbout(classes: readonly string[], { found, declared }: Labels, pa
   }
   if (declared.length === 0 && names.includes(noLabel) && areIndices(labelled))
     doubts.push('-1 is trained as a class; set classes, without it if it means no label');
+  const undeclared = declared.length > 0 ? labelled.filter((label) => !declared.includes(label)) : [];
+  const partial = [...new Set(lists.flat())].filter((name) => !lists.every((list) => list.includes(name)));
+  partial.push(...undeclared);
+  if (partial.length > 0)
+    doubts.push(`only some of the files name the classes ${textOf(partial)}; correct the files, or set classes`);
   const alike = Map.groupBy(names, (name) => name.toLowerCase())
     .values()
     .find(({ length }) => length > 1);

@@ -35,11 +35,15 @@ export interface Labels {
   found: readonly string[];
   /** The classes that the files name in their metadata. */
   declared: readonly string[];
+  /** The lists of classes in the metadata of the training files, followed by those of the validation files. */
+  lists: readonly (readonly string[])[];
 }
 
 interface TextTask<P> {
   corpusOptions: (parameters: P) => Promise<globalThis.Parameters<typeof openCorpus>[1]>;
   isPacked: (parameters: P) => boolean;
+  /** A further limit of the default `sequenceLength`. */
+  maxLength?: (parameters: P) => Promise<number>;
   samples: (
     corpus: Corpus,
     options: SampleOptions,
@@ -119,14 +123,15 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
       });
     };
     const isText = data.every(({ corpus }) => corpus.formats.join() === 'text');
-    const maxLength =
-      parameters.sequenceLength ?? (await withinContext(isText ? maxTextLength : maxRowLength, parameters));
+    const limit = Math.min(isText ? maxTextLength : maxRowLength, (await task.maxLength?.(parameters)) ?? Infinity);
+    const maxLength = parameters.sequenceLength ?? (await withinContext(limit, parameters));
     const needed = Math.min(maxLength, Math.max(...sources.map(({ corpus }) => paddedLengthOf(corpus))));
     const padded = { sequenceLength: parameters.sequenceLength ?? needed };
     const shape = task.isPacked(parameters) ? commonShape(partsOf, padded, maxLength) : padded;
     const labels = {
       found: [...new Set(corpora.flatMap((corpus) => corpus.labels))],
-      declared: [...new Set(corpora.flatMap((corpus) => corpus.classNames))],
+      declared: [...new Set(corpora.flatMap((corpus) => corpus.classLists.flat()))],
+      lists: sources.flatMap(({ corpus }) => corpus.classLists),
     };
     const samples = async (split: Split) => {
       const selected = partsOf(split, shape);

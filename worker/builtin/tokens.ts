@@ -28,10 +28,7 @@ export async function fileTokens(parameters: TokenParameters, file: string): Pro
   const { sequenceLength, vocabularySize } = parameters;
   // `file` may be a folder, a glob or a URL with a query, so judge by the names of the files themselves.
   const names = (await openFiles(file, /\.bin$/, {})).map(({ name }) => nameOf(name));
-  const others = names.filter((name) => !name.endsWith('.bin'));
-  const isBinary = others.length < names.length;
-  if (isBinary && others.length > 0)
-    throw new RangeError(`${file} matches .bin files and also ${listOfFiles(others)}; end the glob with .bin`);
+  const isBinary = names.some((name) => name.endsWith('.bin'));
   const dataset = await tokenDataset(file, { sequenceLength, dtype: isBinary ? 'uint16' : 'uint8' });
   // Read as uint16, a wider id becomes its low bits, followed by its high bits, which are 0 to 3 in any vocabulary.
   const { x: first } = await dataset.getItem(0);

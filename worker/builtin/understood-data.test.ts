@@ -1,10 +1,12 @@
 import assert from 'node:assert/strict';
-import { cpSync, readFileSync } from 'node:fs';
+import { cpSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
+import { libvips } from '../data/image/libraries.ts';
 import { createScope, withScope } from '../data/scope.ts';
 import { DataServer } from '../data/testing/data-server.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
+import { fromPretrained } from '../models/hugging-face/from-pretrained.ts';
 import { fixture, start } from '../models/hugging-face/testing/fine-tune.ts';
 import type { IndexedDataset } from '../program/define.ts';
 import { type BuiltinName, loadBuiltin } from '../program/load.ts';
@@ -42,6 +44,7 @@ describe('what the built-in programs understand of their data', function () {
     const summaries = [...scope.summaries.values()];
     return {
       classes,
+      first: async () => (await datasets[0]!.getItem(0, Math.random)).x as Record<string, Int32Array>,
       labels: () => Array.fromAsync(datasets, labelsOf),
       exported: async () => (await start(program, await openTestEngine('wasm'), parameters)).training.model.pretrained!,
       lines: summaries.map(({ message }) => message),
@@ -50,7 +53,7 @@ describe('what the built-in programs understand of their data', function () {
   }
 
   describe('text-classification', () => {
-    const [named, reordered] = ['named', 'reordered'].map((name) =>
+    const [named, reordered, capitals] = ['named', 'reordered', 'capitals'].map((name) =>
       join(import.meta.dirname, `../data/testing/fixtures/${name}.parquet`),
     );
     const withLabels = (...labels: unknown[]) =>
@@ -76,15 +79,125 @@ describe('what the built-in programs understand of their data', function () {
       assert.match(lines[0]!, /1 dropped; read from "named.parquet";.* "neg" \(1\), "pos" \(1\), "absent" \(0\)$/);
     });
 
-    it("aligns the names with the base model's, or with classes, and refuses other classes", async () => {
+    it("aligns the names with the base model's, or with classes", async () => {
       const names = ['pos', 'absent', 'neg'];
       const id2label = Object.fromEntries(names.entries());
       const aligned = await classify(named, {}, { id2label });
       assert.deepEqual([aligned.classes, await aligned.labels()], [names, both]);
       const listed = await classify(named, { classes: names, validationData: withLabels(0, 2) });
       assert.deepEqual([listed.classes, await listed.labels()], [names, both]);
-      await assert.rejects(classify(named, { classes: ['bad', 'good', 'fair'] }), /names its classes .*remove classes/);
-      await assert.rejects(classify([named, withLabels(0, 2)]), /names in some files and numbers in others/);
+    });
+
+    it("keeps the base model's classes if the data spells them in another case", async () => {
+      const names = ['POS', 'ABSENT', 'NEG'];
+      const id2label = Object.fromEntries(names.entries());
+      for (const data of [named, withLabels('pos', 'neg', 'absent')])
+        for (const more of [{}, { classes: names }]) {
+          const { classes, labels } = await classify(data, more, { id2label });
+          assert.deepEqual([classes, (await labels())[1]!.slice(0, 2)], [names, ['POS', 'NEG']]);
+        }
+    });
+
+    it("renames a file's classes by their order in classes, and aligns the other files by name", async () => {
+      const { labels, warnings } = await classify(named, {
+        classes: ['bad', 'good', 'absent'],
+        validationData: reordered,
+      });
+      assert.deepEqual(await labels(), [
+        ['good', 'bad'],
+        ['good', 'bad'],
+      ]);
+      assert.match(warnings, /'neg', 'pos' \] are read as \[ 'bad', 'good' \], by their order/);
+    });
+
+    it('warns if the files name different classes, until classes merges them', async () => {
+      const warning = /only some of the files name the classes .*'Neg'.*set classes/;
+      assert.match((await classify([named, capitals])).warnings, warning);
+      assert.match((await classify(named, { validationData: capitals })).warnings, warning);
+      assert.match((await classify([named, withLabels('Neg')])).warnings, warning);
+      assert.doesNotMatch((await classify([named, reordered])).warnings, /only some/);
+      const merged = await classify([named, capitals], { classes: ['neg', 'pos', 'absent'] });
+      assert.deepEqual((await merged.labels())[0], both.flat());
+      assert.doesNotMatch(merged.warnings, /only some/);
+    });
+
+    it('accepts all rows once the advice of a refusal is followed', async () => {
+      const rows = (name: string, ...labels: unknown[]) =>
+        write(
+          name,
+          labels.map((label, at) => ({ text: 'a', label, kind: 'xy'[at % 2] })),
+        );
+      const [numbers, words, scores] = [rows('n.jsonl', 1, 0), rows('w.jsonl', 'a', 'b'), rows('s.jsonl', 1, 2.5)];
+      const all = ['neg', 'pos', 'absent'];
+      const ids = rows('ids.jsonl', ...Array(10_001).keys());
+      const cases: [given: object, advice: RegExp, followed: object, labels: string][] = [
+        [{ data: named, classes: ['bad', 'good'] }, /list these names in classes/, { classes: all }, 'pos,neg'],
+        [{ data: named, classes: ['pos', 'bad', 'x'] }, /list these names in classes/, { classes: all }, 'pos,neg'],
+        [{ data: [named, numbers] }, /list the names in classes, in the order/, { classes: all }, 'pos,neg,pos,neg'],
+        [{ data: words, classes: ['a', 'c'] }, /add it to classes/, { classes: ['a', 'c', 'b'] }, 'a,b'],
+        [
+          { data: numbers, validationData: words },
+          /list all classes in classes/,
+          { classes: ['0', '1', 'a', 'b'] },
+          'a,b',
+        ],
+        [{ data: scores }, /list these values in classes/, { classes: ['1', '2.5'] }, '1,2.5'],
+        [{ data: scores }, /set labelColumn/, { labelColumn: 'kind' }, 'x,y'],
+        [{ data: rows('one.jsonl', 'a', 'a') }, /set labelColumn/, { labelColumn: 'kind' }, 'x,y'],
+        [{ data: ids, validationData: words }, /set labelColumn/, { labelColumn: 'kind' }, 'x,y'],
+        [{ data: { path: words, maxRows: 1 } }, /remove maxRows/, { data: words }, 'a,b'],
+      ];
+      for (const [given, advice, followed, expected] of cases) {
+        const run = (parameters: { data?: unknown }) => classify(parameters.data, parameters);
+        await assert.rejects(run(given), advice);
+        const { labels, lines } = await run({ ...given, ...followed });
+        assert.equal((await labels())[1]!.join(), expected, String(advice));
+        assert.doesNotMatch(lines.join(), /corrupt/);
+      }
+    });
+
+    it("follows the tokenizer's truncation, and warns of the settings that it ignores", async () => {
+      const data = write(
+        'a.jsonl',
+        [0, 1].map((label) => ({ text: 'abcdefghijkl', label })),
+      );
+      const run = async (name: string, settings: object, more = {}) => {
+        const model = server.path(name);
+        cpSync(modelWith('bert-classifier'), model, { recursive: true });
+        server.write(`${name}/tokenizer_config.json`, JSON.stringify(settings));
+        const json = JSON.parse(readFileSync(join(model, 'tokenizer.json'), 'utf8'));
+        const [cls, sep] = ['y', 'z'].map((token) => [token, json.model.vocab[token]]);
+        server.write(
+          `${name}/tokenizer.json`,
+          JSON.stringify({ ...json, post_processor: { type: 'BertProcessing', cls, sep } }),
+        );
+        const opened = await classify(data, { model, classes: ['a', 'b'], ...more });
+        const ids = (await opened.first())['input_ids']!;
+        return { ...opened, text: (await fromPretrained(model)).tokenizer.decode(ids).replaceAll(' ', '') };
+      };
+      assert.equal((await run('right', { model_max_length: 5 })).text, 'yabcz');
+      assert.equal((await run('left', { model_max_length: 5, truncation_side: 'left' })).text, 'yjklz');
+      const longer = await run('longer', { model_max_length: 5, truncation_side: 'left' }, { sequenceLength: 14 });
+      assert.equal(longer.text, 'yabcdefghijklz');
+      assert.match(longer.warnings, /model_max_length; set sequenceLength to 5/);
+
+      const ignored = {
+        tokenizer_class: 'BertJapaneseTokenizer',
+        auto_map: { AutoTokenizer: ['own.Tokenizer', null] },
+        fast_tokenizer_files: ['tokenizer.5.0.0.json'],
+        padding_side: 'left',
+        model_input_names: ['input_ids'],
+        sanitize_control_tokens: true,
+      };
+      const { warnings, exported } = await run('ignored', ignored);
+      assert.deepEqual(warnings.match(/(?<=setting )\w+(?= is ignored)/g), Object.keys(ignored));
+      const packed = (await exported()).files['tokenizer_config.json']!;
+      assert.deepEqual(JSON.parse(String(gunzipSync(Buffer.from(packed, 'base64')))), {
+        tokenizer_class: 'PreTrainedTokenizerFast',
+        padding_side: 'right',
+        model_input_names: ['input_ids', 'attention_mask'],
+        sanitize_control_tokens: true,
+      });
     });
 
     it('warns of what it assumes', async () => {
@@ -162,6 +275,48 @@ describe('what the built-in programs understand of their data', function () {
       await assert.rejects(classify(labelled), /has a metadata.csv/);
     });
 
+    it('accepts all images once the advice of a refusal is followed', async () => {
+      const labelsOf = async (data: string, more = {}) => (await (await classify(data, more)).labels()).join(';');
+      const splits = folderOf('a', 'train/cat', 'train/dog', 'test/cat');
+      const message = await classify(splits).then(String, String);
+      const [, data, validationData] = /set data: (\S+) and validationData: (\S+),/.exec(message)!;
+      assert.equal(await labelsOf(data!, { validationData }), 'cat,dog;cat');
+      assert.equal(await labelsOf(splits, { classes: ['train', 'test'] }), 'train,train,test;train,train,test');
+
+      const pets = folderOf('b/images', 'cat', 'dog');
+      await assert.rejects(classify(server.path('b')), /set data to the folder that has the subdirectories/);
+      assert.equal(await labelsOf(pets), 'cat,dog;cat,dog');
+
+      const more = { validationData: folderOf('c', 'cat', 'cow') };
+      await assert.rejects(classify(pets, more), /training data lacks: cow; remove them or set classes/);
+      assert.equal(await labelsOf(pets, { ...more, classes: ['cat', 'dog', 'cow'] }), 'cat,dog;cat,cow');
+
+      rmSync(join(folderOf('b/images', 'empty'), 'empty/0.jpg'));
+      await assert.rejects(classify(pets), /no images in empty; remove these directories or set classes/);
+      server.write('b/images/metadata.csv', 'file_name,label');
+      await assert.rejects(classify(pets), /list these in classes/);
+      assert.equal(await labelsOf(pets, { classes: ['cat', 'dog'] }), 'cat,dog;cat,dog');
+    });
+
+    it('warns of the images whose pixels Pillow clips', async () => {
+      const image = libvips()({ create: { width: 4, height: 4, channels: 3, background: 'gray' } });
+      for (const [space, format, isClipped] of [
+        ['grey16', 'png', true],
+        ['grey16', 'tiff', true],
+        ['rgb16', 'png', false],
+        ['b-w', 'png', false],
+      ] as const) {
+        const data = folderOf(space + format, 'cat', 'dog');
+        await image
+          .clone()
+          .toColourspace(space)
+          .toFormat(format, { compression: 'none' })
+          .toFile(join(data, `dog/scan.${format}`));
+        const { warnings } = await classify(data);
+        assert.equal(/more than 8 bits, such as "dog\/scan/.test(warnings), isClipped, space + format);
+      }
+    });
+
     it('warns of splits within the classes, and of subdirectories that it does not read', async () => {
       const data = folderOf('a', 'cat/train', 'cat/test', 'dog', 'cow');
       const { warnings } = await classify(data, { classes: ['cat', 'dog'] });
@@ -195,6 +350,16 @@ describe('what the built-in programs understand of their data', function () {
     assert.equal(await warningOf('dpo', (chosen, rejected) => ({ system: 's', prompt: 'x', chosen, rejected })), '');
   });
 
+  it('warns of a string that looks like messages, and makes no chats of the other rows', async () => {
+    const completion = JSON.stringify([{ role: 'assistant', content: 'a' }]);
+    const data = write('a.jsonl', [
+      { prompt: 'a', completion },
+      { prompt: 'a', completion: 'b' },
+    ]);
+    const { warnings } = await open('causal-lm', { model: modelWith('llama3'), data, validationData: data });
+    assert.match(warnings, /looks like messages in 1 row, but is a string, and so is read as text/);
+  });
+
   it('counts the rows that a column excludes, and those with an empty answer', async () => {
     const data = server.write('a.csv', 'prompt,completion,label\na,b,True\na,,True\na,c,False\na,d,False');
     const { lines } = await open('causal-lm', { model: modelWith('llama3'), data, validationData: data });
@@ -212,7 +377,7 @@ describe('what the built-in programs understand of their data', function () {
     await withScope(scope, () => read(server.directory));
     assert.deepEqual([...scope.summaries.keys()], ['training data: read from "a.bin", as uint16 ids']);
     server.write('a.idx', 'index');
-    await assert.rejects(read(server.path('a.*')), /matches .bin files and also "a.idx"/);
+    assert.deepEqual((await read(server.path('a.*'))).y, Int32Array.from(ids.slice(1)));
     await assert.rejects(read(server.write('a.bin', Uint32Array.from(ids))), /ids of 32 or 64 bits/);
   });
 });

@@ -35,6 +35,10 @@ describe('a dataset with several splits', () => {
     [['a_train.jsonl', 'train_b.jsonl'], ['train_eval.jsonl']],
     [['train_test_split/train.jsonl'], ['train_test_split/test.jsonl']],
     [['train_val/train/0.jsonl'], ['train_val/val/0.jsonl']],
+    [['train/sql.jsonl', 'train/unit-test.jsonl', 'train/web-dev.jsonl'], ['test/all.jsonl']],
+    [['train/en/unit-test.jsonl', 'train/en/web-dev.jsonl'], ['test/all.jsonl']],
+    [['sql-train/a/dev-1.jsonl', 'sql-train/a/unit-test.jsonl'], ['test.jsonl']],
+    [['training_data/train.jsonl'], ['training_data/test.jsonl']],
   ] as [string[], string[], ...string[]][])
     it(`is refused with the locations of ${training.join()} and ${validation.join()}`, async () => {
       const all = [...training, ...validation, ...others];
@@ -47,6 +51,63 @@ describe('a dataset with several splits', () => {
       }
       assert.deepEqual(await open(all.map((name) => server.path(name))), all);
     });
+
+  async function warningsOf(files: string | string[]): Promise<string> {
+    const scope = createScope();
+    await open(files, scope);
+    return Array.from(scope.summaries.values(), ({ warning }) => warning).join();
+  }
+
+  it('is read with a warning if the folder or the start of the glob names one split', async () => {
+    const topics = ['sql', 'unit-test', 'web-dev'];
+    write(topics.flatMap((topic) => [`train/${topic}.jsonl`, `flat/train-${topic}.jsonl`, `train_dev/${topic}.jsonl`]));
+    for (const location of ['train', 'train/', 'train/*.jsonl', 'flat/train-*.jsonl'].map((each) =>
+      server.path(each),
+    )) {
+      const names = await open(location);
+      assert.equal(names.length, 3);
+      assert.match(await warningsOf(location), /unit-test.jsonl" is named like a \S+ split.*list the files/);
+      assert.equal(await warningsOf(names.map((name) => server.path(name))), '');
+    }
+    for (const location of ['flat', 'flat/*train*', 'train_dev'])
+      await assert.rejects(open(server.path(location)), /would be mixed/);
+  });
+
+  for (const names of [
+    ['test.jsonl', 'train.jsonl'],
+    ['dev_1.json', 'notes.json', 'train.2.json'],
+    ['test-00000-of-00001-a1b2.jsonl', 'train-00000-of-00001-c3d4.jsonl'],
+    ['test/a.jsonl', 'train/a.jsonl'],
+  ])
+    it(`is refused in a folder of any name if it has ${names.join()}`, async () => {
+      write(names.map((name) => `training_data/${name}`));
+      for (const location of ['training_data', 'training_data/**'])
+        await assert.rejects(open(server.path(location)), /would be mixed/);
+    });
+
+  it('has the same files as a folder and as a glob, unless the glob asks for another extension', async () => {
+    write([
+      'a/README.md',
+      'a/dataset_info.json',
+      'a/rows.json',
+      'a/test.py',
+      'a/z/more.json',
+      'b/README.md',
+      'b/1.txt',
+    ]);
+    for (const location of ['a', 'a/**']) {
+      const scope = createScope();
+      assert.deepEqual(await open(server.path(location), scope), ['a/rows.json', 'a/z/more.json']);
+      const summary = 'a: ignored 3 of its 5 files: "README.md", "dataset_info.json", "test.py"';
+      assert.deepEqual([...scope.summaries.keys()], [summary]);
+    }
+    assert.deepEqual(await open(server.path('b/*')), ['b/1.txt']);
+    const siblings = ['README.md', 'config.json', 'rows.json'].map((rfilename) => ({ rfilename }));
+    write(['api/datasets/a/b/revision/main']);
+    server.write('api/datasets/a/b/revision/main', JSON.stringify({ sha: '1'.repeat(40), siblings }));
+    assert.match((await open('hf://datasets/a/b/*')).join(), /^[^,]*rows.json$/);
+    assert.match((await open('hf://datasets/a/b/config.json')).join(), /config.json$/);
+  });
 
   it('is judged only by whole words below the folder', async () => {
     const names = ['latest', 'trainer', 'train-1', 'train-2'].map((name) => `test/${name}.jsonl`).sort();
@@ -63,11 +124,6 @@ describe('a dataset with several splits', () => {
 
   it('gives a warning if other files lie beside the training data, unless they are listed', async () => {
     write(['holdout.jsonl', 'train.jsonl']);
-    const warningsOf = async (files: string | string[]) => {
-      const scope = createScope();
-      await open(files, scope);
-      return Array.from(scope.summaries.values(), ({ warning }) => warning).join();
-    };
     assert.match(await warningsOf(server.directory), /^"train.jsonl" .* together with "holdout.jsonl"; list the files/);
     assert.equal(await warningsOf([server.path('holdout.jsonl'), server.path('train.jsonl')]), '');
   });

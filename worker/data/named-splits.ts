@@ -24,36 +24,83 @@ export function splitNamedIn(name: string): string {
   return named.map(([split]) => split).join('+');
 }
 
+/** Returns the split if a name says nothing else, as `test`, `dev2.jsonl` and `train-00000-of-00002.parquet` do. */
+function splitAloneIn(name: string): string {
+  const [, word = ''] = /^[-_ \d]*([a-z]+)(?:-\d+-of-\d[^.]*|[-_ \d]*)(?:\.\d+)?(?:\.\w+(?:\.gz)?)?$/i.exec(name) ?? [];
+  return splitNamedIn(word);
+}
+
+/** Returns the split of a file whose name, or the name of one of whose directories, says nothing else. */
+const certainSplitOf = (name: string) => hubShard.exec(name)?.[1] ?? name.split('/').map(splitAloneIn).find(Boolean);
+
 /** A file's directories decide before its own name, unless they mention several splits, as `train_test_split` does. */
 function splitOfFile(name: string): string {
   const ofDirectories = splitNamedIn(posix.dirname(name));
   const ofParts = name.split('/').map(splitNamedIn);
   const named = [ofDirectories, ...ofParts.toReversed()].filter((split) => split !== '');
-  return hubShard.exec(name)?.[1] ?? named.find((split) => !split.includes('+')) ?? named[0] ?? '';
+  return hubShard.exec(name)?.[1] ?? named.find(isOneSplit) ?? named[0] ?? '';
+}
+
+const isOneSplit = (split: string) => split !== '' && !split.includes('+');
+
+/** Groups files by their split. Files such as `train.jsonl` beside `test.jsonl` overrule their directory's name. */
+function groupBySplit(names: readonly string[]): Map<string, string[]> {
+  const ownSplitOf = (name: string) => splitAloneIn(posix.basename(name));
+  const siblings = Map.groupBy(names.filter(ownSplitOf), (name) => posix.dirname(name));
+  const overruling = new Set([...siblings.values()].filter((files) => new Set(files.map(ownSplitOf)).size > 1).flat());
+  return Map.groupBy(names, (name) => (overruling.has(name) ? ownSplitOf(name) : splitOfFile(name)));
+}
+
+/** The part of a glob before its first wildcard, without the start of a name. */
+export const folderOfGlob = (pattern: string) => posix.dirname(pattern.replace(/[*?[{].*/s, '*'));
+
+/** The files of a folder or a glob. */
+export interface Selection {
+  /** The folder or glob, as the user wrote it. */
+  location: string;
+  /** The folder, or {@link folderOfGlob}. */
+  root: string;
+  /** The last name in the path of `root`. It is empty for the top of a dataset on the Hub. */
+  folderName: string;
+  /** The paths of the files below `root`. */
+  names: readonly string[];
+}
+
+/** Returns the split that the user has selected by the folder's name, or by the fixed start of the glob's file name. */
+function selectedSplit({ location, root, folderName }: Selection): string | undefined {
+  const start = location === root ? '' : posix.basename(location).replace(/[*?[{].*/s, '');
+  return [start, folderName].map(splitNamedIn).find(isOneSplit);
+}
+
+/** If the user has selected one split, a name such as `web-dev.jsonl` is probably a topic, and so proves nothing. */
+function mixesSplits(selection: Selection): boolean {
+  const { names } = selection;
+  const splits = new Set(groupBySplit(selectedSplit(selection) ? names.filter(certainSplitOf) : names).keys());
+  splits.delete('');
+  return splits.size > 1;
 }
 
 /**
- * Throws ProgramError if the files of a folder or glob belong to several splits. Warns if the files of one split lie
- * beside files of no split, which `load_dataset` would leave out.
- * @param location the folder or glob, as the user wrote it
- * @param root the folder, or the part of the glob before its first wildcard. Its own name is not judged.
- * @param names the paths of the files below `root`
+ * Throws ProgramError if the files of a folder or glob belong to several splits. Warns if they only may do so, and if
+ * the files of one split lie beside files of no split, which `load_dataset` would leave out.
  */
-export function refuseMixedFiles(location: string, root: string, names: readonly string[]): void {
-  const splits = Map.groupBy(names, splitOfFile);
+export function refuseMixedFiles(selection: Selection): void {
+  const splits = groupBySplit(selection.names);
   const [unnamed] = splits.get('') ?? [];
   splits.delete('');
-  if (splits.size < 2) {
-    const [only] = splits;
-    if (only === undefined || unnamed === undefined) return;
-    const [split, [named]] = only;
-    const message = `${quoted(named!)} is named like a ${split} split, but is read together with ${quoted(unnamed)}`;
-    return addSummary(message, `${message}; list the files to read, or select them with a glob`);
+  if (mixesSplits(selection)) {
+    const locationOf = (split: string) => selectorOf(selection, splits.get(split)!);
+    const problem = `${selection.location} has files of the splits ${[...splits.keys()].join(', ')}, which would be mixed`;
+    const advice = `${adviceOn([...splits.keys()], locationOf)}, or list the files to read`;
+    throw new ProgramError('badData', `${problem}; ${advice}`);
   }
-  const locationOf = (split: string) => selectorOf(root, splits.get(split)!, names);
-  const problem = `${location} has files of the splits ${[...splits.keys()].join(', ')}, which would be mixed`;
-  const advice = `${adviceOn([...splits.keys()], locationOf)}, or list the files to read`;
-  throw new ProgramError('badData', `${problem}; ${advice}`);
+  const selected = selectedSplit(selection);
+  const [doubtful, other] = [...splits].toSorted(([a], [b]) => Number(a === selected) - Number(b === selected));
+  const companion = other?.[1][0] ?? unnamed;
+  if (doubtful === undefined || companion === undefined) return;
+  const [split, [named]] = doubtful;
+  const message = `${quoted(named!)} is named like a ${split} split, but is read together with ${quoted(companion)}`;
+  addSummary(message, `${message}; list the files to read, or select them with a glob`);
 }
 
 /**
@@ -82,8 +129,8 @@ function adviceOn(splits: readonly string[], locationOf: (split: string) => stri
 
 const maxListedFiles = 8;
 
-/** Returns a path, a glob or a list that selects the files `wanted`, and no others of `all`. */
-function selectorOf(root: string, wanted: readonly string[], all: readonly string[]): string {
+/** Returns a path, a glob or a list that selects the files `wanted` and no others, and that is not refused itself. */
+function selectorOf({ root, folderName, names: all }: Selection, wanted: readonly string[]): string {
   const inRoot = (name: string) => `${root.replace(/\/$/, '')}/${name}`;
   const first = wanted[0]!;
   if (wanted.length === 1) return inRoot(first);
@@ -94,7 +141,19 @@ function selectorOf(root: string, wanted: readonly string[], all: readonly strin
   for (const name of wanted) while (!name.slice(prefix.length).endsWith(suffix)) suffix = suffix.slice(1);
   const selected = new Set(wanted);
   const isExact = (glob: string) => all.every((name) => posix.matchesGlob(name, glob) === selected.has(name));
-  const glob = [`${prefix}*${suffix}`, `${prefix}**/*${suffix}`].find(isExact);
+  const isAccepted = (glob: string) => {
+    const folder = folderOfGlob(glob);
+    const names = wanted.map((name) => posix.relative(folder, name));
+    return !mixesSplits({
+      location: glob,
+      root: folder,
+      folderName: posix.basename(posix.join(folderName, folder)),
+      names,
+    });
+  };
+  const topFolder = prefix.slice(0, prefix.indexOf('/') + 1);
+  const globs = [`${prefix}*${suffix}`, `${prefix}**/*${suffix}`, `${topFolder}**/*${suffix}`];
+  const glob = globs.find((each) => isExact(each) && isAccepted(each));
   if (glob !== undefined) return inRoot(glob);
   const listed = wanted.slice(0, maxListedFiles).map(inRoot);
   return `[${listed.join(', ')}${wanted.length > listed.length ? ', …' : ''}]`;

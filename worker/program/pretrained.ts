@@ -226,7 +226,7 @@ export function quantizedShapes(info: PretrainedInfo | undefined): Map<string, r
   return new Map(info?.weights.flatMap(({ name, quantized }) => (quantized ? [[name, quantized]] : [])));
 }
 
-export const copiedFiles = [
+const copiedFiles = [
   'tokenizer.json',
   'tokenizer.model',
   'vocab.json',
@@ -242,3 +242,17 @@ export const copiedFiles = [
   'processor_config.json',
   'chat_template.json',
 ];
+
+/** The subfolder with a tokenizer's named chat templates, such as `tool_use.jinja`. No other subfolder is read. */
+export const templateFolder = 'additional_chat_templates';
+const namedTemplate = new RegExp(String.raw`^${templateFolder}/[^/\\\p{Cc}]+\.jinja$`, 'u');
+
+/** Whether a file of a pretrained model is copied into checkpoints and exports. */
+export const isCopiedFile = (name: string) => copiedFiles.includes(name) || namedTemplate.test(name);
+
+/** Lists a model's folder, together with the content of its {@link templateFolder}. */
+export async function listModelFolder(list: (subfolder: string) => string[] | Promise<string[]>): Promise<string[]> {
+  const names = await list('');
+  const templates = names.includes(templateFolder) ? await list(templateFolder) : [];
+  return [...names, ...templates.map((name) => `${templateFolder}/${name}`)];
+}

@@ -33,10 +33,11 @@ const options: SharpOptions = { autoOrient: true, ignoreIcc: true, failOn: 'erro
 /** The magic numbers of JPEG, PNG, WebP, TIFF and GIF. SVG is excluded, since rendering it can take unbounded time. */
 const signatures = /^(ffd8ff|89504e47|52494646.{8}57454250|49492[ab]00|4d4d002[ab]|47494638)/;
 
+const hasKnownFormat = (bytes: Uint8Array) => signatures.test(Buffer.from(bytes.subarray(0, 12)).toString('hex'));
+
 /** Decodes to RGB on libuv's thread pool, applying EXIF rotation. Rejects if the file is corrupt or too large. */
 export async function decodeAny(bytes: Uint8Array): Promise<Bitmap> {
-  if (!signatures.test(Buffer.from(bytes.subarray(0, 12)).toString('hex')))
-    throw new Error('it has an unsupported image format; use JPEG, PNG, WebP or TIFF');
+  if (!hasKnownFormat(bytes)) throw new Error('it has an unsupported image format; use JPEG, PNG, WebP or TIFF');
   const image = libvips()(bytes, options);
   const { height, width, channels, depth } = await image.metadata();
   // Limit the size in bytes, because an interlaced file is decoded in one piece, with all channels at full bit depth.
@@ -48,6 +49,16 @@ export async function decodeAny(bytes: Uint8Array): Promise<Bitmap> {
     );
   const { data, info } = await image.removeAlpha().raw().toBuffer({ resolveWithObject: true });
   return toRgb({ data, height: info.height, width: info.width, channels: info.channels as Bitmap['channels'] });
+}
+
+/**
+ * Whether a file is a gray image with more than 8 bits. {@link decodeAny} scales its pixels to 8 bits, but Pillow clips
+ * them at 255. Rejects if the file is corrupt.
+ */
+export async function isDeepGray(bytes: Uint8Array): Promise<boolean> {
+  if (!hasKnownFormat(bytes)) return false;
+  const { channels, depth } = await libvips()(bytes, options).metadata();
+  return channels === 1 && !depth.endsWith('char');
 }
 
 /** Allow as many concurrent decodes as libuv's thread pool has threads, which keeps the pool busy. */

@@ -13,7 +13,7 @@ import { SampleError } from '../sample-error.ts';
 import { rejectUnknownOptions } from '../samples.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
 import { createCache, readCache, writeCache } from './cache.ts';
-import { withDecoderSlot } from './decode.ts';
+import { isDeepGray, withDecoderSlot } from './decode.ts';
 import { type Listing, listImages, pathAt, subdirectories } from './listing.ts';
 import { applyTransforms, checkTransforms, toPixels } from './pipeline.ts';
 
@@ -102,6 +102,28 @@ function describeListing(root: string, listing: Listing) {
 export function describeImages(root: string, { pathOf }: ImageFolder, indices: Uint32Array) {
   const sizes = spread(indices.length, sizedFiles).map((at) => sizeOf(root, pathOf(indices[at]!)));
   return [indices.reduce((checksum, index) => crc32(`${pathOf(index)}\0`, checksum), 0), sizes];
+}
+
+/** Only this many files are checked for their bit depth, since opening a file is slow on network storage. */
+const checkedFiles = 100;
+
+/** Returns the path of a gray image with more than 8 bits, if a sample of the folder's PNG and TIFF files has one. */
+export async function findDeepGrayImage(
+  root: string,
+  { numSamples, pathOf }: ImageFolder,
+): Promise<string | undefined> {
+  const candidates = Uint32Array.from(Array(numSamples).keys()).filter((index) =>
+    /\.(png|tiff?)$/i.test(pathOf(index)),
+  );
+  for (const at of spread(candidates.length, checkedFiles)) {
+    const file = pathOf(candidates[at]!);
+    try {
+      if (await isDeepGray(readListed(path.join(root, file), maxFileBytes, root))) return file;
+    } catch {
+      // The error is reported when the image is loaded as a sample.
+    }
+  }
+  return undefined;
 }
 
 const sizeOf = (root: string, file: string) => statSync(path.join(root, file), { throwIfNoEntry: false })?.size;

@@ -12,7 +12,7 @@ import { HttpFile } from '../../io/storage/http-file.ts';
 import { isS3 } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import { rangesOf } from '../../io/storage/readable-file.ts';
-import { refuseMixedFiles } from '../named-splits.ts';
+import { folderOfGlob, refuseMixedFiles } from '../named-splits.ts';
 import { nameOf } from '../opened-inputs.ts';
 import { addSummary, dataScope, sharedAcrossThreads } from '../scope.ts';
 import { S3File } from './s3-file.ts';
@@ -86,7 +86,8 @@ export function openFile(file: string | URL, { headers }: FileOptions = {}, fold
 }
 
 /**
- * @param extensions if a path is a directory, only the files that match this pattern are opened
+ * @param extensions of a directory or a glob, only the files that match this pattern are opened. If a glob has no
+ *   such file, its files are opened whatever their extension is.
  * @throws ProgramError if a directory or a glob has files of several splits, such as `train` and `test`
  */
 export async function openFiles(files: DataFiles, extensions: RegExp, options: FileOptions): Promise<DataFile[]> {
@@ -97,11 +98,14 @@ export async function openFiles(files: DataFiles, extensions: RegExp, options: F
     const onHub = datasetResolver(host.env, pinRevision, warn);
     const expand = async (pattern: string): Promise<Match[]> => {
       if (!/^hf:/i.test(pattern)) return isRemote(pattern) ? [{ file: pattern }] : matches(pattern, extensions);
-      const found = await onHub(pattern);
+      const listed = await onHub(pattern);
+      if (!isGlob(pattern)) return listed.map((file) => ({ file }));
       const root = folderOfGlob(pattern);
+      const found = dataFilesAmong(listed, root, extensionsOfGlob(listed, extensions));
+      if (found.length === 0) throw new ProgramError('readFailed', `no data files match ${pattern}`);
       const pathOf = (location: string) => location.replace(hubRepository, '');
-      const below = found.map((file) => path.relative(pathOf(root), pathOf(file)));
-      refuseMixedFiles(pattern, root, below);
+      const names = found.map((file) => path.relative(pathOf(root), pathOf(file)));
+      refuseMixedFiles({ location: pattern, root, folderName: path.basename(pathOf(root)), names });
       return found.map((file) => ({ file }));
     };
     return (await Array.fromAsync(patterns.flatMap(expandRanges), expand)).flat();
@@ -149,18 +153,19 @@ function expandRanges(pattern: string): string[] {
   return numbers.flatMap((number) => suffixes.map((suffix) => `${before}${number}${suffix}`));
 }
 
-const folderOfGlob = (pattern: string) => path.dirname(pattern.replace(/[*?[{].*/s, '*'));
+const isGlob = (pattern: string) => /[*?[{]/.test(pattern);
 
 /** Matches the part of an `hf://` location that precedes the file's path. */
 const hubRepository = /^hf:\/\/datasets\/[^/]+\/[^/@]+(@(refs\/\w+\/\w+|[^/]+))?\/?/;
 
 function matches(pattern: string, extensions: RegExp): Match[] {
   const stats = statSync(pattern, { throwIfNoEntry: false });
-  if (stats === undefined ? !/[*?[{]/.test(pattern) : !stats.isDirectory()) return [{ file: pattern }];
-  const found = stats === undefined ? globSync(pattern) : filesBelow(pattern, extensions);
+  if (stats === undefined ? !isGlob(pattern) : !stats.isDirectory()) return [{ file: pattern }];
   const folder = stats === undefined ? folderOfGlob(pattern) : pattern;
-  const below = found.sort().map((file) => path.relative(folder, file));
-  refuseMixedFiles(pattern, folder, below);
+  const listed = stats === undefined ? filesOfGlob(pattern) : filesBelow(pattern);
+  const found = dataFilesAmong(listed, folder, stats === undefined ? extensionsOfGlob(listed, extensions) : extensions);
+  const names = found.sort().map((file) => path.relative(folder, file));
+  refuseMixedFiles({ location: pattern, root: folder, folderName: path.basename(path.resolve(folder)), names });
   if (found.length > 0) return found.map((file) => ({ file, folder }));
   const problem = `no data files match ${path.resolve(pattern)}`;
   try {
@@ -173,17 +178,36 @@ function matches(pattern: string, extensions: RegExp): Match[] {
 }
 
 /** The files that describe a dataset instead of holding its rows. `load_dataset` ignores them too. */
-const descriptionFiles = ['config.json', 'dataset_info.json', 'dataset_infos.json', 'dataset_dict.json'];
+const descriptionFiles = ['README.md', 'config.json', 'dataset_info.json', 'dataset_infos.json', 'dataset_dict.json'];
 
-function filesBelow(directory: string, extensions: RegExp): string[] {
-  const all = globSync('**', { cwd: directory, withFileTypes: true })
+function filesBelow(directory: string): string[] {
+  return globSync('**', { cwd: directory, withFileTypes: true })
     .filter((entry) => !entry.isDirectory())
     .map(({ parentPath, name }) => path.join(parentPath, name));
+}
+
+/** Leaves out the directories whose content also matches, as it does with `**`. */
+function filesOfGlob(pattern: string): string[] {
+  const found = globSync(pattern);
+  const directories = new Set(found.map((name) => path.dirname(name)));
+  return found.filter((name) => !directories.has(name));
+}
+
+/** A glob such as `*.txt` may ask for files of another extension, which a dataset of tokens reads as bytes. */
+function extensionsOfGlob(files: readonly string[], usual: RegExp): RegExp {
+  return files.some((name) => isDataFile(name, usual)) ? usual : /./;
+}
+
+const isDataFile = (name: string, extensions: RegExp) =>
+  extensions.test(name) && !descriptionFiles.includes(nameOf(name));
+
+/** Returns the files that hold rows, and names the others in the summary. */
+function dataFilesAmong(all: readonly string[], directory: string, extensions: RegExp): string[] {
   if (all.some((name) => name.endsWith('.arrow')) && all.some((name) => nameOf(name) === 'state.json')) {
     const problem = `${directory} was written by save_to_disk, whose Arrow files Hayate cannot read`;
     throw new ProgramError('badData', `${problem}; write each split with to_parquet instead`);
   }
-  const isData = (name: string) => extensions.test(name) && !descriptionFiles.includes(nameOf(name));
+  const isData = (name: string) => isDataFile(name, extensions);
   const ignored = all.filter((name) => !isData(name)).sort();
   if (ignored.length > 0)
     addSummary(`${nameOf(directory)}: ignored ${ignored.length} of its ${all.length} files: ${listOfFiles(ignored)}`);

@@ -84,11 +84,28 @@ const maxRenderedMessages = 1_000_000;
 const maxTotalLength = 4 * maxRowBytes;
 const advice = 'change the messages or set chatTemplate';
 
+const toolBranch = '{% if tools is none %}\n';
+const probeTool = {
+  type: 'function',
+  function: { name: 'f', description: '', parameters: { type: 'object', properties: {}, required: [] } },
+};
+
+/** Combines the named templates `default` and `tool_use` into one that chooses between them as transformers does. */
+export function withToolTemplate(plain: string, withTools: string): string {
+  // The added line breaks and empty strings keep Jinja from trimming the templates' white space.
+  const branch = (template: string) => `${template.replace(/\r?\n$/, '')}{{ '' }}`;
+  return `${toolBranch}${branch(plain)}{% else %}\n${branch(withTools)}{% endif %}`;
+}
+
 export class ChatTemplate {
   readonly #render: Render;
   readonly #tokenizer: Tokenizer;
   readonly #tokens: TemplateTokens;
   readonly #readsToolCalls: boolean;
+  /** Whether the source is from {@link withToolTemplate}. Each of its two templates has its own dialect. */
+  readonly #hasToolTemplate: boolean;
+  readonly #dialects = new Map<boolean, Dialect>();
+  /** The dialect of the chat that is being rendered. */
   #dialect: Dialect | undefined;
 
   /** @throws ProgramError if the template is not valid Jinja */
@@ -102,6 +119,7 @@ export class ChatTemplate {
     this.#tokenizer = tokenizer;
     this.#tokens = tokens;
     this.#readsToolCalls = source.includes('tool_calls');
+    this.#hasToolTemplate = source.startsWith(toolBranch);
   }
 
   /** Like `apply_chat_template` of transformers. Throws if the template raises an error. */
@@ -122,8 +140,8 @@ export class ChatTemplate {
 
   /** Returns the ids of the special tokens that end an assistant turn. Throws if a simple chat cannot be rendered. */
   endsOfTurns(): number[] {
-    const { endId, callEndId } = this.#probe({});
-    return [endId, callEndId].filter((id) => id !== undefined);
+    const dialects = [{}, { tools: [probeTool] }].map((variables) => this.#selectDialect(variables));
+    return dialects.flatMap(({ endId, callEndId }) => [endId, callEndId]).filter((id) => id !== undefined);
   }
 
   /** Lists the chat's template variables and message keys that have no effect on the rendered text. */
@@ -134,7 +152,7 @@ export class ChatTemplate {
         keys.set(`${key} of ${message.role} messages`, { role: message.role, key });
     if (keys.size + Object.keys(variables).length === 0) return [];
 
-    const dialect = (this.#dialect ??= this.#probe(variables));
+    const dialect = this.#selectDialect(variables);
     const messages = turns.map(({ message }) => inDialect(message, dialect));
     const lastAnswer = messages.findLastIndex(({ role }) => role === 'assistant');
     const textOf = (all: readonly Message[], given: Variables) =>
@@ -168,7 +186,7 @@ export class ChatTemplate {
    * @throws ProgramError if the template is unusable, and Error if the template cannot render all of this chat
    */
   sequences({ turns, variables }: Chat, trainsAllRoles: boolean): LabelledText[] {
-    const dialect = (this.#dialect ??= this.#probe(variables));
+    const dialect = this.#selectDialect(variables);
     if (turns.length ** 2 / 2 > maxRenderedMessages)
       throw new Error(`the chat has too many messages (${turns.length}); divide it`);
     const chat = { turns, variables, messages: turns.map(({ message }) => inDialect(message, dialect)) };
@@ -313,8 +331,16 @@ export class ChatTemplate {
     return { prompt, completion: completion + eos, suffix: '' };
   }
 
+  #selectDialect(variables: Variables): Dialect {
+    const usesTools = this.#hasToolTemplate && Boolean(variables['tools']);
+    this.#dialect =
+      this.#dialects.get(usesTools) ?? this.#probe({ ...variables, tools: usesTools ? [probeTool] : null });
+    this.#dialects.set(usesTools, this.#dialect);
+    return this.#dialect;
+  }
+
   #probe(given: Variables): Dialect {
-    const variables = { ...given, ...thinkingOn, tools: null };
+    const variables = { ...given, ...thinkingOn };
     const user = { role: 'user', content: 'Hello' };
     const assistant = { role: 'assistant', content: sentinel };
     const parts = this.render([user, assistant, user, assistant], variables).split(sentinel);

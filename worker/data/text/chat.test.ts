@@ -5,6 +5,7 @@ import { fromPretrained } from '../../models/hugging-face/from-pretrained.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { DataServer } from '../testing/data-server.ts';
 import { fixture } from '../testing/shards.ts';
+import { withToolTemplate } from './chat-template.ts';
 import { readTokens } from './corpus.ts';
 import { labelBit } from './encode.ts';
 import { compileJinja } from './jinja.ts';
@@ -97,7 +98,7 @@ describe('Chats and completions', () => {
     assert.deepEqual([count('<s>'), count('</s>')], [1, 1]);
   });
 
-  it('are also read in the formats of ShareGPT and Alpaca, and as the JSON text of a CSV cell', async () => {
+  it('are also read in the formats of ShareGPT and Alpaca, and as a string of JSON', async () => {
     const first = async (row: object) => await (await open([row])).getItem(0);
     const expected = await first({ messages: [{ role: 'user', content: 'a\n\nb' }, assistant] });
     const conversations = [
@@ -124,9 +125,9 @@ describe('Chats and completions', () => {
 
   it('are the same if every list and object is the JSON text of a CSV cell', async () => {
     const chatTemplate = `{{ colour }}{{ tools | tojson }}${reference.templates['chatml']}`;
-    const checksumOf = async (row: object, format: 'preference' | undefined) => {
+    const checksumOf = async (file: string, format: 'preference' | undefined) => {
       const options = { tokenizer: tokenizers['sentence_piece']!, chatTemplate, format };
-      return (await openCorpus(server.write('a.jsonl', JSON.stringify(row)), options)).corpus.checksum;
+      return (await openCorpus(file, options)).corpus.checksum;
     };
     const other = { ...assistant, content: 'red' };
     for (const [row, format] of [
@@ -135,8 +136,10 @@ describe('Chats and completions', () => {
       [{ prompt: [user], chosen: [assistant], rejected: [other] }, 'preference'],
       [{ chosen: [user, assistant], rejected: [user, other] }, 'preference'],
     ] as const) {
-      const cells = Object.fromEntries(Object.entries(row).map(([name, value]) => [name, JSON.stringify(value)]));
-      assert.equal(await checksumOf(cells, format), await checksumOf(row, format), Object.keys(row).join());
+      const cells = Object.values(row).map((value) => `"${JSON.stringify(value).replaceAll('"', '""')}"`);
+      const csv = server.write('a.csv', `${Object.keys(row).join()}\n${cells.join()}`);
+      const jsonl = server.write('a.jsonl', JSON.stringify(row));
+      assert.equal(await checksumOf(csv, format), await checksumOf(jsonl, format), Object.keys(row).join());
     }
   });
 
@@ -415,6 +418,43 @@ describe('Chats and completions', () => {
     }
     assert.deepEqual(await textsOf(fixture('tool-numbers.parquet')), ['u:a</s>a:⟦f{"count": 1, "scales": [1.0]}</s>⟧']);
   }).timeout(60_000);
+
+  it('take a string in a prompt or an answer for text, except in a CSV file', async () => {
+    const json = JSON.stringify([user, assistant]);
+    const rows = [
+      { prompt: 'a:', completion: 'b' },
+      { prompt: 'a:', completion: json },
+      { prompt: json, completion: 'b' },
+    ];
+    assert.deepEqual(await textsOf(rows), ['a:⟦b</s>⟧', `a:⟦${json}</s>⟧`, `${json}⟦b</s>⟧`]);
+    assert.deepEqual(await textsOf([{ instruction: 'a', output: json }]), [`u:a</s>a:⟦${json}</s>⟧`]);
+    assert.deepEqual(await textsOf([{ prompt: 'a:', chosen: json, rejected: 'b' }], { format: 'preference' }), [
+      `a:⟦${json}</s>⟧`,
+      'a:⟦b</s>⟧',
+    ]);
+    const encoded = { messages: json, tools: '[{"name":"f"}]', chat_template_kwargs: '{"colour":"red"}' };
+    assert.deepEqual(await textsOf([encoded], { chatTemplate: `{{ colour }}{{ tools[0].name if tools }}${short}` }), [
+      'redfu:cat</s>a:⟦dog</s>⟧',
+    ]);
+    const answer = JSON.stringify([assistant]);
+    mkdirSync(server.path('mixed'));
+    const csv = server.write('mixed/a.csv', `prompt,completion\na,"${answer.replaceAll('"', '""')}"`);
+    server.write('mixed/b.jsonl', JSON.stringify({ prompt: 'a', completion: answer }));
+    assert.deepEqual(await textsOf(new URL('.', pathToFileURL(csv))), [
+      'u:a</s>a:⟦dog</s>⟧',
+      `u:a</s>a:⟦${answer}</s>⟧`,
+    ]);
+  });
+
+  it('end each turn as its own template does, if chats with tools have another template', async () => {
+    const chatTemplate = withToolTemplate(short, templateWith('{{ m.content }}<|im_end|>'));
+    const plain = { messages: [user, assistant] };
+    assert.deepEqual(await textsOf([plain, { ...plain, tools: [{}] }, plain], { chatTemplate }), [
+      'u:cat</s>a:⟦dog</s>⟧',
+      'u:cat<|im_end|>a:⟦dog<|im_end|>⟧',
+      'u:cat</s>a:⟦dog</s>⟧',
+    ]);
+  });
 
   it('use a system column in every format', async () => {
     const expected = 's:S</s>u:cat</s>a:⟦dog</s>⟧';

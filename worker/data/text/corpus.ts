@@ -61,8 +61,8 @@ interface Description {
   checksum: number;
   /** The distinct class labels of a classification corpus. Each row's last token holds an index into this list. */
   labels: string[];
-  /** The classes that the files name in their metadata, also those without a row. */
-  classNames: string[];
+  /** The distinct lists of classes that the files name in their metadata. A class need not have a row. */
+  classLists: string[][];
   skipped: SkippedSample[];
 }
 
@@ -86,7 +86,7 @@ export interface CorpusRequest {
 }
 
 /** Increase this number whenever a change may turn the same rows and settings into other tokens, labels or hashes. */
-export const encodingVersion = 8;
+export const encodingVersion = 9;
 
 /** Datasets below this size are not cached, because tokenizing them takes less time than starting a thread. */
 const minCachedBytes = 256 << 10;
@@ -327,7 +327,7 @@ async function tokenize(
     if (unreadable.length > rowsPerRequest) unreadable.splice(0).forEach(skip);
   };
   type Queued = Row & { after: SkippedSample[] };
-  const pending: { rows: Queued[]; format: TextFormat; result: Promise<EncodeResult> }[] = [];
+  const pending: { rows: Queued[]; format: TextFormat; ofFile: RowFormat; result: Promise<EncodeResult> }[] = [];
   let format: TextFormat | undefined;
   let hasChats: boolean | undefined;
   let batch: Queued[] = [];
@@ -350,12 +350,13 @@ async function tokenize(
     if (batch.length > 0) {
       if (mayBeChat(format!)) hasChats ??= await findChat(files, columns);
       const values = batch.map(({ value }) => value);
-      const result = pool.encode({ rows: values, format: format!, columns: { ...columns, hasChats } });
-      pending.push({ rows: batch, format: format!, result });
+      const ofFile = { ...formatOfFile(batch[0]!, columns), hasChats };
+      const result = pool.encode({ rows: values, format: format!, columns: ofFile });
+      pending.push({ rows: batch, format: format!, ofFile, result });
       batch = [];
     }
     while (pending.length > keep) {
-      const { rows, format: ofRows, result } = pending.shift()!;
+      const { rows, format: ofRows, ofFile, result } = pending.shift()!;
       const response = await result;
       if ('problem' in response) throw new ProgramError('badData', response.problem);
       const index: number[] = [];
@@ -366,7 +367,7 @@ async function tokenize(
           skip(new SampleError(file, position, each));
           return [];
         }
-        const label = ofRows === 'classification' ? labelOf(new Cells(value, columns), columns.labels!) : undefined;
+        const label = ofRows === 'classification' ? labelOf(new Cells(value, ofFile), ofFile.labels!) : undefined;
         // Hash the class name instead of the class index, because a class's index differs between datasets.
         const hash = hashOf(each, label);
         if (label !== undefined) each.sequences[0]![each.sequences[0]!.length - 1]! += labelIndexOf(label);
@@ -386,7 +387,7 @@ async function tokenize(
   let rowsLeft = columns.maxRows ?? Infinity;
   const { sampleBy = 'line' } = columns;
   const rowOptions = { columns: columnsOf(columns), sampleBy, labelColumn: labelColumnOf(columns), skip: skipLater };
-  const classNames = new Set<string>();
+  const classLists = new Map<string, string[]>();
   const mapped = Object.entries(columns.columns ?? {}).filter((each): each is [string, string] => Boolean(each[1]));
   const unseen = new Set(mapped);
   let firstRow: Row | undefined;
@@ -395,7 +396,8 @@ async function tokenize(
       let isFirst = true;
       for await (const row of readRows(file, rowOptions)) {
         firstRow ??= row;
-        if (isFirst) for (const name of allowedClassNames(row, columns)) classNames.add(name);
+        if (isFirst && row.classNames)
+          classLists.set(JSON.stringify(row.classNames), row.classNames.map(normalizedLabel));
         // Each column that the user named must be in the first row of each file. The exception is an optional column
         // such as `system`, which may first appear in a later row.
         for (const column of mapped) {
@@ -410,7 +412,8 @@ async function tokenize(
           skipLater(new SampleError(row.file, row.position, error));
           continue;
         }
-        if (detected !== format || batch.length >= rowsPerRequest || batchBytes >= minCachedBytes) {
+        // Each file starts a new batch, because the rows of a batch share their file's format.
+        if (isFirst || batch.length >= rowsPerRequest || batchBytes >= minCachedBytes) {
           await flush(maxPending - 1);
           format = detected!;
           formats.add(format);
@@ -437,17 +440,15 @@ async function tokenize(
     remarks,
     checksum,
     labels: [...labels.keys()],
-    classNames: [...classNames],
+    classLists: [...classLists.values()],
     skipped,
   };
 }
 
-/** Returns the classes that a row's file names. Throws ProgramError if the user has listed other classes. */
-function allowedClassNames({ file, classNames = [] }: Row, { labels }: RowFormat): string[] {
-  const names = classNames.map(normalizedLabel);
-  if (names.every((name) => labels?.allowed?.includes(name) !== false)) return names;
-  const problem = `${file} names its classes ${textOf(names)}, but classes has other names`;
-  throw new ProgramError('badData', `${problem}; remove classes, or list these names in it`);
+/** Adapts `columns` to a row's file. A label that the file itself names is never corrupt. */
+function formatOfFile({ isCsv, classNames }: Row, columns: RowFormat): RowFormat {
+  const { labels } = columns;
+  return { ...columns, isCsv, ...(labels && classNames && { labels: { ...labels, allowed: undefined } }) };
 }
 
 const mayBeChat = (format: TextFormat) => format === 'prompt-completion' || format === 'preference';
@@ -459,11 +460,13 @@ async function findChat(files: readonly DataFile[], columns: RowFormat): Promise
   let rowsLeft = columns.maxRows ?? Infinity;
   for (const file of files) {
     let format: TextFormat | undefined;
-    for await (const { value } of readRows(file, options)) {
+    for await (const { value, isCsv } of readRows(file, options)) {
       if (rowsLeft-- === 0) return false;
       try {
         format ??= detectFormat(value, columns);
-        const example = mayBeChat(format) ? exampleOf(new Cells(value, columns), format, columns) : undefined;
+        const example = mayBeChat(format)
+          ? exampleOf(new Cells(value, { ...columns, isCsv }), format, columns)
+          : undefined;
         if ((example?.kind === 'preference' ? example.chosen : example)?.kind === 'chat') return true;
         // In a Parquet file, checking one usable row is enough, because all rows have the same columns and types.
         const isDecided = example === undefined || (example.kind !== 'untrained' && file.name.endsWith('.parquet'));

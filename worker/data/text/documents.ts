@@ -28,6 +28,8 @@ export interface RowFormat extends Omit<DocumentOptions, 'format'> {
   maxRows?: number | undefined;
   /** Whether the dataset contains chats. If so, the chat template is also applied to plain prompts and answers. */
   hasChats?: boolean | undefined;
+  /** Whether the rows are from a CSV file. Only then may a string in a prompt or an answer hold messages. */
+  isCsv?: boolean | undefined;
   /** For `classification`: the column that holds each row's class, and the allowed classes. */
   labels?: { column: string; allowed: readonly string[] | undefined };
 }
@@ -77,12 +79,16 @@ export const labelColumnOf = ({ labels, columns }: RowFormat) => labels && (colu
 export class Cells {
   readonly #row: Readonly<Record<string, unknown>>;
   readonly #columns: NonNullable<RowFormat['columns']>;
+  readonly #isCsv: boolean;
   readonly #used = new Set<string | undefined>();
+  /** Whether a cell that was read as text looks like a list of messages. */
+  hasMessagesAsText = false;
 
-  constructor(row: unknown, { columns = {} }: RowFormat) {
+  constructor(row: unknown, { columns = {}, isCsv = false }: RowFormat) {
     if (typeof row !== 'string' && !isObject(row)) throw new Error(`the row has no columns: ${textOf(row)}`);
     this.#row = typeof row === 'string' ? { text: row } : row;
     this.#columns = columns;
+    this.#isCsv = isCsv;
   }
 
   /**
@@ -108,6 +114,12 @@ export class Cells {
 
   isMapped = (column: string): boolean => typeof this.#columns[column] === 'string';
 
+  /** Whether a cell holds messages rather than text. A CSV file has no lists, so it stores messages as JSON. */
+  isChat(column: string): boolean {
+    const cell = this.peek(column);
+    return typeof cell === 'string' ? this.#isCsv && looksLikeMessages(cell) : Array.isArray(cell) || isObject(cell);
+  }
+
   get(column: string): unknown {
     this.#used.add(this.#nameOf(column));
     return this.peek(column);
@@ -116,6 +128,7 @@ export class Cells {
   text(column: string): string {
     const value = this.get(column);
     if (typeof value !== 'string') throw this.error(column, 'is not a string');
+    this.hasMessagesAsText ||= looksLikeMessages(value);
     return checked(value);
   }
 
@@ -209,6 +222,9 @@ export function splitTextOf(example: Exclude<Example, { kind: 'untrained' }>): s
   }
 }
 
+/** The remark on a row whose prompt or answer may have been meant as a chat. The job warns of such rows. */
+export const messagesAsText = 'with a string that looks like messages';
+
 /** Describes a row that may not mean what Hayate takes it for, such as a CSV row whose answer is missing. */
 export function remarkOn(example: Example): string | undefined {
   switch (example.kind) {
@@ -255,7 +271,7 @@ const messagesColumn = (cells: Cells) =>
  * have a system prompt.
  */
 function completionOf(cells: Cells, prompt: string, completion: string, hasChats: boolean): Document {
-  if (hasChats || isChat(cells.peek(prompt)) || isChat(cells.peek(completion)) || cells.exists('system'))
+  if (hasChats || cells.isChat(prompt) || cells.isChat(completion) || cells.exists('system'))
     return chatOf(cells, turnsOf(cells, prompt, 'user'), turnsOf(cells, completion, 'assistant'));
   return { kind: 'completion', prompt: cells.text(prompt), text: cells.text(completion) };
 }
@@ -271,14 +287,23 @@ function alpacaPrompt(cells: Cells): Turn[] {
 /** Trims a label and turns `1.0` into `1`, because pandas writes integers as floats in a column with empty cells. */
 export const normalizedLabel = (label: string) => label.trim().replace(/^(-?\d+)\.0+$/, '$1');
 
+/** Returns the class that a label names, or else the one class that differs from the label only in case. */
+export function classNamed(label: string, classes: readonly string[]): string | undefined {
+  if (classes.includes(label)) return label;
+  const alike = classes.filter((name) => name.toLowerCase() === label.toLowerCase());
+  return alike.length === 1 ? alike[0] : undefined;
+}
+
 /** Returns the normalized class label of a row. Throws if the label is missing or is not in `allowed`. */
 export function labelOf(cells: Cells, { column, allowed }: NonNullable<RowFormat['labels']>): string {
   const value = cells.get(column) ?? '';
   if (Array.isArray(value)) throw cells.error(column, 'is a list, but a row can have only one class');
   const label = typeof value === 'object' || Number.isNaN(value) ? '' : normalizedLabel(`${value as string | number}`);
   if (label === '') throw cells.error(column, 'has no class');
-  if (allowed?.includes(label) === false)
-    throw new Error(`column ${column} is ${textOf(value)}, and not ${textOf(allowed)}`);
+  if (allowed !== undefined && classNamed(label, allowed) === undefined)
+    throw new Error(
+      `column ${column} is ${textOf(value)}, and not ${textOf(allowed)}; correct it, or add it to classes`,
+    );
   return label;
 }
 
@@ -291,7 +316,7 @@ function preferenceOf(cells: Cells, hasChats: boolean): Example {
     throw cells.error('chosen', 'is missing, or equals the column rejected');
   const pair = (of: (column: string) => Document) =>
     ({ kind: 'preference', chosen: of('chosen'), rejected: of('rejected') }) as const;
-  if (isChat(cells.peek('chosen')) && !isChat(cells.peek('prompt'))) {
+  if (cells.isChat('chosen') && !cells.isChat('prompt')) {
     const [chosen, rejected] = ['chosen', 'rejected'].map((name) =>
       turnsOf(cells, name, 'assistant').map((each) => toJson(each.message)),
     );
@@ -304,7 +329,7 @@ function preferenceOf(cells: Cells, hasChats: boolean): Example {
   if (cells.has(messagesColumn(cells))) return after(turnsOf(cells, messagesColumn(cells)));
   if (cells.has('instruction')) return after(alpacaPrompt(cells));
   if (hasChats) throw new Error('the row has no prompt, which it needs because other rows are chats');
-  const [chosen, rejected] = ['chosen', 'rejected'].map((name) => (isChat(cells.peek(name)) ? '' : cells.text(name)));
+  const [chosen, rejected] = ['chosen', 'rejected'].map((name) => (cells.isChat(name) ? '' : cells.text(name)));
   const prompt = chosen!.slice(0, commonLength(chosen!, rejected!)).replace(/[ \ud800-\udbff]$/, '');
   if (prompt === '') throw new Error('the row has no prompt: it lacks that column, and the answers do not begin alike');
   return pair((name) => ({ kind: 'completion', prompt, text: cells.text(name).slice(prompt.length) }));
@@ -316,15 +341,12 @@ export function commonLength<T>(a: ArrayLike<T>, b: ArrayLike<T>): number {
   return length;
 }
 
-/** Whether a cell holds messages rather than text. A CSV file stores the messages as a JSON string. */
-const isChat = (cell: unknown) =>
-  typeof cell === 'string'
-    ? /^\[\s*'?\{.*["'](role|from)["']: ?["'](user|assistant|human|gpt)["']/s.test(cell)
-    : Array.isArray(cell) || isObject(cell);
+const looksLikeMessages = (text: string) =>
+  /^\[\s*'?\{.*["'](role|from)["']: ?["'](user|assistant|human|gpt)["']/s.test(text);
 
 /** Reads the messages in a cell. If `role` is given, the cell may be plain text, which becomes one message. */
 function turnsOf(cells: Cells, column: string, role?: 'user' | 'assistant'): Turn[] {
-  const isText = role !== undefined && !isChat(cells.peek(column));
+  const isText = role !== undefined && !cells.isChat(column);
   const messages = isText ? { role, content: cells.text(column) } : jsonOf(cells.get(column));
   if (typeof messages !== 'object') throw cells.error(column, 'is not a list of messages');
   return [messages].flat().map((message, at) => turnOf(message, `message ${at + 1}`));

@@ -10,6 +10,7 @@ import {
   type Document,
   type Example,
   exampleOf,
+  messagesAsText,
   promptLengthOf,
   promptTextOf,
   type RowFormat,
@@ -79,7 +80,8 @@ export class Encoder {
   encodeRow(row: unknown, format: TextFormat, columns: RowFormat): EncodedRow {
     const cells = new Cells(row, columns);
     const example = exampleOf(cells, format, columns);
-    const remark = remarkOn(example);
+    const hasAnswer = format !== 'text' && format !== 'classification';
+    const remark = hasAnswer && cells.hasMessagesAsText ? messagesAsText : remarkOn(example);
     return { ...this.#encodeExample(example, cells.unused), ...(remark && { remark }) };
   }
 

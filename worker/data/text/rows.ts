@@ -20,6 +20,8 @@ export interface Row {
   value: unknown;
   /** The row's size in the file. It is 0 for Parquet, where the size limit applies to whole row groups. */
   bytes: number;
+  /** Whether the row is from a CSV file, whose cells are all strings. */
+  isCsv?: boolean;
   /** The classes of `labelColumn`, if the file names them. The row's label is then a name instead of a number. */
   classNames?: readonly string[] | undefined;
 }
@@ -198,6 +200,7 @@ async function* csvRows(file: string, chunks: Chunks, { skip }: RowOptions): Asy
           position,
           value: Object.fromEntries(header.map((name, at) => [name, decodeCell(cells[at]!)])),
           bytes,
+          isCsv: true,
         };
     } catch (error) {
       // Stray quotes can join several rows into one record, which then has line breaks and the wrong number of cells.

@@ -6,6 +6,7 @@ import { describeClasses } from '../dataset-info.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
 import { listOfFiles } from '../shards/files.ts';
 import { type Corpus, readTokens } from './corpus.ts';
+import { messagesAsText } from './documents.ts';
 import { labelBit } from './encode.ts';
 import {
   chooseMaxDocuments,
@@ -19,6 +20,7 @@ import {
   sequenceKinds,
 } from './packing.ts';
 import { ignoreIndex, type PackedDataset, packedCount, type SequenceDataset } from './sequence.ts';
+import { sourceOf } from './tokenizer.ts';
 
 export interface SampleOptions {
   /** The name of the dataset in messages, such as `training data`. */
@@ -127,7 +129,7 @@ export interface Classes {
 
 /**
  * Returns one sample per row: BERT's inputs for the text, and the class as the target. As in transformers, a truncated
- * text keeps its trailing special tokens.
+ * text keeps its special tokens, and loses its start if the tokenizer's `truncation_side` is `left`.
  */
 export function classifiedSamples(corpus: Corpus, options: SampleOptions, classes: Classes): IndexedDataset {
   const { tokenizer, sequenceLength, padId, includes = () => true } = options;
@@ -153,11 +155,15 @@ export function classifiedSamples(corpus: Corpus, options: SampleOptions, classe
   const tokensOf = (row: number) => readTokens(corpus, ends[row - 1] ?? 0, ends[row]!);
   const details = { unlabelled, note: describeClasses(classes.names, sizes), warning: classes.warning };
   report(corpus, options, counts, rows.length, () => tokensOf(rows[0]!).subarray(0, -1), details);
-  const suffixLength = Math.max(0, tokenizer.encode('').length - 1);
+  // A tokenizer puts one special token before the text, and its others after the text.
+  const numSpecials = tokenizer.encode('').length;
+  const prefixLength = Math.min(1, numSpecials);
+  const truncatesLeft = sourceOf(tokenizer)?.truncatesLeft === true;
   const getItem = (index: number) => {
     const tokens = tokensOf(rows[index]!);
     const length = Math.min(tokens.length - 1, sequenceLength);
     const ids = new Int32Array(sequenceLength).fill(padId);
+    const suffixLength = truncatesLeft ? length - prefixLength : numSpecials - prefixLength;
     ids.set(tokens.subarray(0, length));
     ids.set(tokens.subarray(-1 - suffixLength, -1), length - suffixLength);
     const mask = new Int32Array(sequenceLength).fill(1, 0, length);
@@ -268,10 +274,13 @@ function report(
   const loss = ([fate, number]: [string, number]) =>
     `${formatInteger(number)} of ${units} ${number === 1 ? 'was' : 'were'} ${fate}`;
   const losses = Object.entries({ cut, dropped }).filter(([, number]) => number > 0);
+  const rowsWithMessages = isHeldOut ? undefined : corpus.remarks[messagesAsText];
   const warnings = [
     isTooShort && `${losses.map(loss).join(', and ')}; ${advice}`,
     unlabelled > 0 &&
       `${loss(['dropped', unlabelled])}, because -1 means no label; if it is a class, list it in classes`,
+    rowsWithMessages &&
+      `a prompt or an answer looks like messages in ${count(rowsWithMessages, 'row')}, but is a string, and so is read as text; if it is a chat, store it as a list`,
     warning,
   ].filter(Boolean);
   dataScope().summaries.set(`${name} ${corpus.checksum}`, {

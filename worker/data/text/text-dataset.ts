@@ -2,14 +2,14 @@ import { ProgramError, textOf } from '../../errors/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { nameOf, registerInput } from '../opened-inputs.ts';
 import { rejectUnknownOptions } from '../samples.ts';
-import { sharedAcrossThreads } from '../scope.ts';
+import { addSummary, sharedAcrossThreads } from '../scope.ts';
 import { type DataFiles, type FileOptions, openFiles, optionsFor } from '../shards/files.ts';
 import { type Corpus, loadCorpus } from './corpus.ts';
 import { type DocumentOptions, type RowFormat, textFormats } from './documents.ts';
 import { textExtensions } from './rows.ts';
 import { concatenatedSamples, packedSamples, paddedSamples } from './samples.ts';
 import { checkCount, type PackedDataset, type SequenceDataset } from './sequence.ts';
-import { loadTokenizer } from './tokenizer.ts';
+import { loadTokenizer, sourceOf } from './tokenizer.ts';
 
 export interface TextDatasetOptions extends DocumentOptions, FileOptions {
   /** Path or URL of a `tokenizer.json`, or a loaded tokenizer. */
@@ -103,6 +103,10 @@ export async function openCorpus(
   const { tokenizer: given, chatTemplate, assistantOnlyLoss = true, eosToken, headers: _, ...columns } = options;
   const files = await openFiles(dataFiles, textExtensions, options);
   const tokenizer = isLocation(given) ? await loadTokenizer(given, optionsFor(given, files, options)) : given;
+  for (const { name, instead, exported } of sourceOf(tokenizer)?.ignored ?? []) {
+    const message = `the tokenizer's setting ${name} is ignored${exported ? ', and changed in the export' : ''}`;
+    addSummary(message, `${message}: ${instead}`);
+  }
   const eosId = eosToken === undefined ? tokenizer.eosTokenId : tokenizer.tokenToId(eosToken);
   const settings = {
     ...(eosId !== undefined && { eosTokenId: eosId }),

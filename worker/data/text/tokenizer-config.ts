@@ -24,12 +24,15 @@ export interface TokenizerJson {
     byte_fallback?: boolean;
     unk_token?: string | null;
     unk_id?: number;
+    dropout?: number | null;
   };
   added_tokens: (AddedToken & { id: number })[];
   normalizer?: Json | null;
   pre_tokenizer?: Json | null;
   post_processor?: Json | null;
   decoder?: Json | null;
+  truncation?: Json | null;
+  padding?: Json | null;
 }
 
 export interface TokenizerConfig {
@@ -39,6 +42,8 @@ export interface TokenizerConfig {
   settings: Json;
   /** The contents of added_tokens.json. transformers reads it only if `settings` has no `added_tokens_decoder`. */
   legacyTokens: Json;
+  /** Whether the model is an encoder, such as BERT. The result of an encoder depends on how its input is padded. */
+  isEncoder: boolean;
 }
 
 interface TokenizerClass {
@@ -143,7 +148,8 @@ function tokenOf(value: unknown): AddedToken | undefined {
 }
 
 export function namedTokens(json: TokenizerJson, config: TokenizerConfig): Map<string, AddedToken> {
-  const { extra_special_tokens: extra } = config.settings;
+  const { extra_special_tokens: listed, model_specific_special_tokens: saved } = config.settings;
+  const extra = isObject(listed) ? listed : saved;
   const settings: Json = { ...classOf(json, config)?.tokens, ...config.settings, ...(isObject(extra) && extra) };
   const names = Object.keys(settings).filter((key) => key.endsWith('_token') || (isObject(extra) && key in extra));
   const named = new Map<string, AddedToken>();
@@ -162,6 +168,46 @@ export function configured(json: TokenizerJson, config: TokenizerConfig): Tokeni
   const steps = own && { ...own.steps({ ...own.tokens, ...config.settings }), model: withoutIgnoreMerges(json.model) };
   const result = { ...json, ...steps, added_tokens: addedTokens(json, config) };
   return config.settings['fix_mistral_regex'] === true ? withTekkenPattern(result) : result;
+}
+
+/** Whether a tokenizer truncates or pads on the left. tokenizer_config.json takes precedence over tokenizer.json. */
+export function isOnLeft(step: 'truncation' | 'padding', json: TokenizerJson, settings: Json = {}): boolean {
+  return /^left$/i.test(String(settings[`${step}_side`] ?? json[step]?.['direction']));
+}
+
+/** A setting that changes what a model reads in transformers, but that training does not follow. */
+export interface IgnoredSetting {
+  name: string;
+  /** What training does instead. */
+  instead: string;
+  /** The changes to tokenizer_config.json that make the export agree with training. Undefined removes a key. */
+  exported?: Json;
+}
+
+/** The classes that use tokenizer.json as it is. */
+const plainClasses = ['TokenizersBackend', 'PreTrainedTokenizer', 'PythonBackend'];
+
+export function ignoredSettings(json: TokenizerJson, config: TokenizerConfig): IgnoredSetting[] {
+  const { className, settings, isEncoder } = config;
+  const { tokenizer_class, auto_map, fast_tokenizer_files, model_input_names: inputs } = settings;
+  const isPlain = plainClasses.includes(className) || (className === 'LlamaTokenizer' && isByteLevel(json));
+  const hasClass = classOf(json, config) !== undefined;
+  const ignored: IgnoredSetting[] = [];
+  const add = (name: string, instead: string, exported?: Json) =>
+    ignored.push({ name, instead, ...(exported && { exported }) });
+  if (tokenizer_class && !isPlain && !hasClass)
+    add('tokenizer_class', 'tokenizer.json is used as it is', { tokenizer_class: 'PreTrainedTokenizerFast' });
+  if (auto_map) add('auto_map', "the model's own code is not run", { auto_map: undefined });
+  if (fast_tokenizer_files) add('fast_tokenizer_files', 'tokenizer.json is used', { fast_tokenizer_files: undefined });
+  if (isEncoder && isOnLeft('padding', json, settings))
+    add('padding_side', 'texts are padded on the right', { padding_side: 'right' });
+  if (isEncoder && Array.isArray(inputs) && !inputs.includes('attention_mask'))
+    add('model_input_names', 'the padding is masked', { model_input_names: [...inputs, 'attention_mask'] });
+  // The export keeps this setting, because it protects a served model from the control tokens that a user types.
+  if (settings['sanitize_control_tokens'])
+    add('sanitize_control_tokens', 'a control token in a message stays a token, so remove the rows that have one');
+  if (json.model.dropout && !hasClass) add('dropout', 'no merge is dropped, so set it to null in tokenizer.json');
+  return ignored;
 }
 
 /** Turns off `ignore_merges`. That option encodes any word in the vocabulary as one token, bypassing the BPE merges. */

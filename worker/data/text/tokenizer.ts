@@ -6,7 +6,15 @@ import type { Tokenizer } from '../../program/tokenizer.ts';
 import { registerInput } from '../opened-inputs.ts';
 import { sharedAcrossThreads } from '../scope.ts';
 import { type FileOptions, openFile } from '../shards/files.ts';
-import { configured, namedTokens, type TokenizerConfig, type TokenizerJson } from './tokenizer-config.ts';
+import {
+  configured,
+  type IgnoredSetting,
+  ignoredSettings,
+  isOnLeft,
+  namedTokens,
+  type TokenizerConfig,
+  type TokenizerJson,
+} from './tokenizer-config.ts';
 
 /** Declared here because the type declarations of `@huggingface/tokenizers` do not resolve under `nodenext`. */
 interface HuggingFaceTokenizer {
@@ -76,6 +84,9 @@ export interface TokenizerSource {
   specials: ReadonlyMap<number, string>;
   /** Matches just before special tokens. Splitting a text at these positions does not change its tokens. */
   boundary: RegExp;
+  /** Whether transformers cuts off the start of a text that is too long, instead of its end. */
+  truncatesLeft: boolean;
+  ignored: readonly IgnoredSetting[];
 }
 
 /** Each tokenizer's source, keyed by its `encode` function, so that the lookup also works for `{ ...tokenizer }`. */
@@ -147,10 +158,14 @@ export async function parseTokenizer(
   const markers: string[] = [];
   let specialTokens: Record<string, string> | undefined;
   let embeddedWord: RegExp | undefined;
+  let truncatesLeft: boolean;
+  let ignored: IgnoredSetting[];
   try {
     const given = parseBoundedJson(text, maxTokenizerValues) as TokenizerJson;
     checkSizes(given);
     const json = config === undefined ? given : configured(given, config);
+    truncatesLeft = isOnLeft('truncation', given, config?.settings);
+    ignored = config === undefined ? [] : ignoredSettings(given, config);
     const created: object = new library.Tokenizer(json, { clean_up_tokenization_spaces: false });
     tokenizer = created as HuggingFaceTokenizer;
     cacheWords(tokenizer);
@@ -181,7 +196,7 @@ export async function parseTokenizer(
     return tokenizer.encode(input, { add_special_tokens: addSpecialTokens }).ids.filter((id) => id !== undefined);
   };
   const boundary = new RegExp(`(?=${anyOf(markers) || '$'})`);
-  sources.set(encode, { text, config, specials, boundary });
+  sources.set(encode, { text, config, specials, boundary, truncatesLeft, ignored });
   return {
     location: name,
     vocabSize: 1 + vocabulary.values().reduce((max, id) => Math.max(max, id), -1),

@@ -2,7 +2,7 @@ import { createHash, randomUUID } from 'node:crypto';
 import { accessSync, constants, existsSync, mkdirSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { mkdir, open, symlink, writeFile } from 'node:fs/promises';
 import { homedir, tmpdir } from 'node:os';
-import { basename, dirname, join } from 'node:path';
+import { basename, dirname, join, relative } from 'node:path';
 import { readOptional } from '@hayate/crds/optional-input.ts';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
 import { createByRename, createOnce, removeOlder, staleTemporaryMs } from '../create-once.ts';
@@ -51,8 +51,8 @@ export class HubCache {
     await this.#create(join('refs', revision), (path) => writeFile(path, commit, { flush: true }));
   }
 
-  list(commit: string): string[] {
-    return this.#existing('snapshots', commit).flatMap((snapshot) => readdirSync(snapshot));
+  list(commit: string, subfolder = ''): string[] {
+    return this.#existing('snapshots', commit, subfolder).flatMap((snapshot) => readdirSync(snapshot));
   }
 
   find(commit: string, name: string): string | undefined {
@@ -78,7 +78,8 @@ export class HubCache {
     };
     await mkdir(this.#writable('blobs'), { recursive: true });
     await createOnce(this.#writable(blob), Date.now, create, onBusy);
-    return await this.#create(join('snapshots', commit, file.name), (path) => symlink(join('../..', blob), path));
+    const link = join('snapshots', commit, file.name);
+    return await this.#create(link, (path) => symlink(relative(dirname(link), blob), path));
   }
 
   findNote(name: string): string | undefined {

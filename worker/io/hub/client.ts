@@ -1,6 +1,7 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { open } from 'node:fs/promises';
 import { join } from 'node:path';
+import { dirname } from 'node:path/posix';
 import { configVariable } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
@@ -102,15 +103,23 @@ export class HubClient {
   }
 
   /**
-   * Resolves a revision of a model, and lists the files in the repository's root.
+   * Resolves a revision of a model, and lists the files in the repository's root and in one subfolder.
    * @param waits if true, a rate-limited request is retried after a delay. A worker also retries during a short outage
    *   of the Hub. If false, the call fails quickly, so that the caller can use the cache.
    */
-  async listModel(revision: string, waits: boolean): Promise<{ commit: string; files: HubFile[] }> {
-    const get = <T>(route: string, at: string, schema: z.ZodType<T>) =>
-      waits ? this.#withRetries(() => this.#get(route, at, schema)) : this.#get(route, at, schema);
+  async listModel(revision: string, waits: boolean, subfolder: string): Promise<{ commit: string; files: HubFile[] }> {
+    const get = <T>(route: string, at: string, schema: z.ZodType<T>, folder = '') => {
+      const request = () => this.#get(route, at, schema, folder);
+      return waits ? this.#withRetries(request) : request();
+    };
     const commit = isCommit(revision) ? revision : (await get('revision', revision, modelInfo)).sha;
-    const entries = (await get('tree', commit, tree)).filter(({ path }) => !path.includes('/'));
+    const listed = await get('tree', commit, tree);
+    // The Hub lists a subfolder as one entry, but a mirror may list the subfolder's files right away.
+    const isInSubfolder = ({ path }: { path: string }) => dirname(path) === subfolder;
+    const needsRequest = listed.some(({ path }) => path === subfolder) && !listed.some(isInSubfolder);
+    const nested = needsRequest ? await get('tree', commit, tree, `/${subfolder}`) : listed;
+    const inRoot = listed.filter(({ path }) => !path.includes('/') && path !== subfolder);
+    const entries = [...inRoot, ...nested.filter(isInSubfolder)];
     return {
       commit,
       files: entries.map(({ path, size, oid, lfs }) => ({ name: path, bytes: size, oid: lfs?.oid ?? oid })),
@@ -214,8 +223,8 @@ export class HubClient {
     });
   }
 
-  async #get<T>(route: string, revision: string, schema: z.ZodType<T>): Promise<T> {
-    const url = new URL(`${this.#url}/${this.#apiPath(route, revision)}`);
+  async #get<T>(route: string, revision: string, schema: z.ZodType<T>, folder: string): Promise<T> {
+    const url = new URL(`${this.#url}/${this.#apiPath(route, revision)}${folder}`);
     let status: number | undefined;
     try {
       if (this.#isOffline) throw new Error('HF_HUB_OFFLINE is set');

@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
-import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { ChatTemplate } from '../../data/text/chat-template.ts';
 import { textDataset } from '../../data/text/text-dataset.ts';
 import { openEngine } from '../../engine/open.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
@@ -80,6 +81,45 @@ describe('a merged export', function () {
     assert.equal(String(read('chat_template.jinja')), template);
     assert.deepEqual(readJson('tokenizer_config.json'), { chat_template: template, legacy: true });
     assert.deepEqual(readJson('generation_config.json'), { eos_token_id: [0, 31] });
+  });
+
+  const named = (name: string) => `additional_chat_templates/${name}.jinja`;
+  const templates = {
+    'chat_template.jinja': '{% for m in messages %}{{ m.content }}{% endfor %}',
+    [named('tool_use')]: 'tools{% for m in messages %}{{ m.content }}-{% endfor %}',
+    [named('rag')]: 'documents',
+  };
+
+  function withNamedTemplates(): string {
+    const base = withSpecialTokens();
+    mkdirSync(join(base, 'additional_chat_templates'));
+    for (const [name, content] of Object.entries(templates)) writeFileSync(join(base, name), content);
+    return base;
+  }
+
+  it("has the base model's named templates, stops where tool_use ends a turn, and keeps no stale template", async () => {
+    const base = withNamedTemplates();
+    const { tokenizer } = await fromPretrained(base);
+    const template = new ChatTemplate(tokenizer.chatTemplate!, tokenizer);
+    assert.deepEqual([template.render([]), template.render([], { tools: [{}] })], ['', 'tools']);
+    assert.equal(
+      (await fromPretrained(fixture('llama3'), { chatTemplate: base })).tokenizer.chatTemplate,
+      tokenizer.chatTemplate,
+    );
+    await merge(base);
+    for (const [name, content] of Object.entries(templates)) assert.equal(String(read(name)), content);
+    assert.deepEqual(readJson('generation_config.json'), { eos_token_id: [0, 31] });
+    await merge(fixture('qwen2'));
+    assert.throws(() => read(named('tool_use')), /ENOENT/);
+  });
+
+  it("has the user's chat template in place of tool_use", async () => {
+    writeFileSync(join(folder, 'own.jinja'), 'own');
+    await merge(withNamedTemplates(), { chatTemplate: join(folder, 'own.jinja') });
+    assert.deepEqual(
+      Object.keys(templates).map((name) => String(read(name))),
+      ['own', 'own', 'documents'],
+    );
   });
 
   it("stops at the end of a turn of a base model's own template", async () => {

@@ -7,11 +7,11 @@ import type { SavedModel } from '../../graph/saved-model.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import { StorageError } from '../../io/storage/storage-error.ts';
 import {
-  copiedFiles,
   type Dtype,
   dtypes,
   exportsAdapter,
   hubBaseOf,
+  isCopiedFile,
   type Lineage,
   lineageKey,
   lineageOf,
@@ -102,7 +102,7 @@ export async function huggingFaceFormat(model: TrainedModel, given: HuggingFaceO
   const isAdapter = exportsAdapter(pretrained) && !given.merge;
   const copies = Object.entries(pretrained.files)
     // The checkpoint may be untrusted, so allow only known file names and limit the unpacked size.
-    .filter(([name]) => copiedFiles.includes(name))
+    .filter(([name]) => isCopiedFile(name))
     .map(([name, packed]) => ({
       name,
       content: [gunzipSync(Buffer.from(packed, 'base64'), { maxOutputLength: maxBytesOf(name) })],

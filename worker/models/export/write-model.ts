@@ -4,7 +4,13 @@ import type { SavedModel, TensorSpec } from '../../graph/saved-model.ts';
 import { joinLocation } from '../../io/storage/location.ts';
 import { type Content, chunksOf, type Storage } from '../../io/storage/storage.ts';
 import { StorageError, storageError } from '../../io/storage/storage-error.ts';
-import { copiedFiles, exportsAdapter, originOf, type WeightMapping } from '../../program/pretrained.ts';
+import {
+  exportsAdapter,
+  isCopiedFile,
+  listModelFolder,
+  originOf,
+  type WeightMapping,
+} from '../../program/pretrained.ts';
 import { layersFormat, type ModelFile, type TrainedModel } from '../files/layers-format.ts';
 import { dequantized } from '../files/quantized-weights.ts';
 import {
@@ -106,8 +112,9 @@ export async function writeModel(
   const replaces = (format: ModelFormat) => removesOtherFormats || formats.includes(format);
   const isStale = (name: string) =>
     (replaces('tfjs') && /^(model\.json|weights-[0-9a-f]{12}\.bin)$/.test(name)) ||
-    (!keepsBase && replaces('huggingface') && (isReplaced(name) || copiedFiles.includes(name)));
-  const replaced = (await storage.list(folder).catch(fail)).filter((name) => written.has(name) || isStale(name));
+    (!keepsBase && replaces('huggingface') && (isReplaced(name) || isCopiedFile(name)));
+  const existing = await listModelFolder((subfolder) => storage.list(joinLocation(folder, subfolder))).catch(fail);
+  const replaced = existing.filter((name) => written.has(name) || isStale(name));
   if (replaced.length > 0) beforeReplacing?.(replaced.toSorted());
   try {
     await storage.abortWrites(folder).catch(() => {});

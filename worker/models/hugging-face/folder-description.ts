@@ -6,8 +6,8 @@ import { ProgramError } from '../../errors/program-error.ts';
 import { isS3, joinLocation } from '../../io/storage/location.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
 import { codeOf } from '../../io/storage/storage-error.ts';
-import { copiedFiles } from '../../program/pretrained.ts';
-import { checkSize, isWeights, openRepository, type Repository } from './repository.ts';
+import { isCopiedFile, listModelFolder } from '../../program/pretrained.ts';
+import { checkSize, copiedFilesAmong, isWeights, openRepository, type Repository } from './repository.ts';
 
 /*
  * Every rank needs a model's config and tokenizer, but often only rank 0 mounts the volume with the model's folder. So
@@ -15,13 +15,8 @@ import { checkSize, isWeights, openRepository, type Repository } from './reposit
  * folder can be a local path, an S3 prefix, or the export of an earlier job.
  */
 
-const describedFiles = [
-  'config.json',
-  'base_config.json',
-  'adapter_config.json',
-  'model.safetensors.index.json',
-  ...copiedFiles,
-];
+const configFiles = ['config.json', 'base_config.json', 'adapter_config.json', 'model.safetensors.index.json'];
+const describedFile = z.string().refine((name) => configFiles.includes(name) || isCopiedFile(name));
 
 export const folderDescription = z.union([
   z.object({
@@ -30,7 +25,7 @@ export const folderDescription = z.union([
     weightsBytes: z.number(),
     weightsDigest: z.string(),
     /** The content of each small file, in base64. */
-    files: z.partialRecord(z.enum(describedFiles), z.string()),
+    files: z.record(describedFile, z.string()),
   }),
   /** A failed read. If `kind` is `missing` or `unavailable`, another machine may still be able to read the model. */
   z.object({ problem: z.string(), kind: z.enum(['invalid', 'missing', 'unavailable']) }),
@@ -62,7 +57,7 @@ async function readFolder(location: string): Promise<FolderDescription> {
   const { names, fetch } = isS3(location) ? await openBucket(location) : await openRepository(location, undefined, {});
   if (names.length === 0) return { kind: 'missing', problem: `${location} has no files; check its path` };
   const files: Record<string, string> = {};
-  for (const name of describedFiles.filter((each) => names.includes(each))) {
+  for (const name of [...configFiles.filter((each) => names.includes(each)), ...copiedFilesAmong(names)]) {
     const [path] = (await fetch([name])) as [string];
     const bytes = await sizeOf(path);
     checkSize(path, bytes);
@@ -77,7 +72,7 @@ async function readFolder(location: string): Promise<FolderDescription> {
 
 async function openBucket(location: string): Promise<Pick<Repository, 'names' | 'fetch'>> {
   const fetch = async (names: readonly string[]) => names.map((name) => joinLocation(location, name));
-  return { names: await defaultStorage.list(location), fetch };
+  return { names: await listModelFolder((subfolder) => defaultStorage.list(joinLocation(location, subfolder))), fetch };
 }
 
 const sizeOf = async (path: string) => (await defaultStorage.stat(path))?.bytes ?? 0;

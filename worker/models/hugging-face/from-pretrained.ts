@@ -6,7 +6,7 @@ import { rejectUnknownOptions } from '../../data/samples.ts';
 import { ProgramError } from '../../errors/program-error.ts';
 import { readConfined } from '../../io/local-files.ts';
 import type { Transform } from '../../program/pixels.ts';
-import { copiedFiles, lineageOf, type PretrainedSource, type TrainableTokens } from '../../program/pretrained.ts';
+import { lineageOf, type PretrainedSource, type TrainableTokens } from '../../program/pretrained.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import type { FileTensor } from '../files/source-tensor.ts';
 import { type AdapterConfig, parseAdapterConfig } from './adapter-config.ts';
@@ -18,7 +18,7 @@ import { openModelFiles } from './model-source.ts';
 import { textConfig } from './multimodal.ts';
 import { ineffectiveOverrides, withOverrides } from './overrides.ts';
 import { unreadableFormat, unreadableFormatProblem } from './quantization-config.ts';
-import { maxBytesOf, type Repository } from './repository.ts';
+import { copiedFilesAmong, maxBytesOf, type Repository } from './repository.ts';
 import {
   loadChatTemplate,
   type Paths,
@@ -270,7 +270,7 @@ async function openFiles(name: string, revision: string | undefined): Promise<Mo
   // apply to Hub repositories.
   const holdsBase = source.commit === undefined && names.includes('config.json') && hasWeights(repository, 'model');
   const base = holdsBase ? await wholeModelFiles(name, repository) : await openBase(name, adapter.base);
-  const ownPaths = await fetchAll(repository, copiedFiles);
+  const ownPaths = await fetchAll(repository, copiedFilesAmong(names));
   // If the adapter has a tokenizer, drop the base model's tokenizer files, so that two tokenizers are never mixed.
   const isReplaced = (file: string) => ownPaths.has('tokenizer.json') && !/(generation|processor)_config/.test(file);
   // An adapter exported by Hayate stores its training config, including overrides and labels, in base_config.json.
@@ -297,7 +297,7 @@ async function openBase(adapter: string, { name, revision }: AdapterConfig['base
 
 async function wholeModelFiles(name: string, base: Repository): Promise<ModelFiles> {
   const json = await readJson(name, base, 'config.json');
-  return { base, source: base.source, json, paths: await fetchAll(base, copiedFiles) };
+  return { base, source: base.source, json, paths: await fetchAll(base, copiedFilesAmong(base.names)) };
 }
 
 /** Fetches the `wanted` files that exist, and returns their paths. */

@@ -1,7 +1,7 @@
 import { createHash } from 'node:crypto';
 import { existsSync } from 'node:fs';
-import { writeFile } from 'node:fs/promises';
-import { isAbsolute, join } from 'node:path';
+import { mkdir, writeFile } from 'node:fs/promises';
+import { dirname, isAbsolute, join } from 'node:path';
 import { jobIn } from '../../checkpoint/earlier-model.ts';
 import { cachedFolder, tokenCacheDirectory } from '../../data/text/token-cache.ts';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
@@ -35,7 +35,7 @@ export async function openModelFiles(name: string, revision?: string): Promise<R
     throw modelError(name, folder.problem);
   }
   const { location, files, ...listing } = folder;
-  const contents = Object.entries(files).map(([file, base64 = '']) => [file, Buffer.from(base64, 'base64')] as const);
+  const contents = Object.entries(files).map(([file, base64]) => [file, Buffer.from(base64, 'base64')] as const);
   const local = await storeFiles(new Map(contents));
   const fetch = async (names: readonly string[]) =>
     names.map((file) => local.get(file) ?? joinLocation(location, file));
@@ -50,7 +50,10 @@ export async function storeFiles(contents: ReadonlyMap<string, Uint8Array | stri
   for (const [name, content] of contents) hash.update(`${name} ${content.length} `).update(content);
   const cache = { root: tokenCacheDirectory(process.env), clock: Date.now };
   const folder = await cachedFolder(cache, hash.digest('hex'), async (partial) => {
-    for (const [name, content] of contents) await writeFile(join(partial, name), content);
+    for (const [name, content] of contents) {
+      await mkdir(dirname(join(partial, name)), { recursive: true });
+      await writeFile(join(partial, name), content);
+    }
   });
   return new Map(Array.from(contents.keys(), (name) => [name, join(folder, name)]));
 }

@@ -22,7 +22,9 @@ import * as fc from 'fast-check';
 import { override } from '../../engine/override.ts';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
 import { type Env, verifiedDigestOf } from '../../io/hub/cache.ts';
-import { type DownloadProgress, openRepository, planDownloads } from './repository.ts';
+import { describeFolder, folderDescription } from './folder-description.ts';
+import { storeFiles } from './model-source.ts';
+import { copiedFilesAmong, type DownloadProgress, openRepository, planDownloads } from './repository.ts';
 import { fixture } from './testing/fine-tune.ts';
 import { commit, HubServer } from './testing/hub-server.ts';
 
@@ -55,6 +57,26 @@ describe('a model on the Hugging Face Hub', function () {
     assert.match(readlinkSync(await download()), /^\.\.\/\.\.\/blobs\/[0-9a-f]{64}$/);
     for (const ref of ['main', 'refs/pr/1']) assert.equal(readFileSync(cached('refs', ref), 'utf8'), commit);
     assert.deepEqual(server.downloads, ['model.safetensors']);
+  });
+
+  it('has its named chat templates, also offline and in the description of a folder', async () => {
+    const folder = join(env.HF_HOME, 'model');
+    const name = 'additional_chat_templates/tool_use.jinja';
+    mkdirSync(join(folder, 'additional_chat_templates'), { recursive: true });
+    writeFileSync(join(folder, name), 'tools');
+    server.close();
+    server = new HubServer(folder);
+    env.HF_ENDPOINT = await server.listen();
+    for (const changes of [{}, { HF_HUB_OFFLINE: '1' }]) {
+      const { names, fetch } = await open(changes);
+      assert.deepEqual(copiedFilesAmong(names), [name]);
+      assert.equal(readFileSync((await fetch([name]))[0]!, 'utf8'), 'tools');
+    }
+    const described = folderDescription.parse(await describeFolder(folder));
+    assert.deepEqual('files' in described && described.files, { [name]: btoa('tools') });
+    assert.equal(readFileSync((await storeFiles(new Map([[name, 'tools']]))).get(name)!, 'utf8'), 'tools');
+    const outside = ['additional_chat_templates/../a.jinja', 'additional_chat_templates/a/b.jinja'];
+    assert.deepEqual(copiedFilesAmong(outside), []);
   });
 
   it("does not count the copy of the weights that Mistral's repositories have in their own format", async () => {

@@ -11,7 +11,7 @@ import { HubClient } from '../../io/hub/client.ts';
 import { openPinned, pinRevision } from '../../io/hub/revisions.ts';
 import { confine } from '../../io/local-files.ts';
 import type { ReadableFile } from '../../io/storage/readable-file.ts';
-import type { PretrainedSource } from '../../program/pretrained.ts';
+import { isCopiedFile, listModelFolder, type PretrainedSource, templateFolder } from '../../program/pretrained.ts';
 
 export interface DownloadProgress {
   bytes: number;
@@ -47,6 +47,16 @@ export interface Repository {
 const invalid = (message: string, cause?: unknown) => new ProgramError('badWeights', message, { cause });
 
 export const isWeights = (name: string) => name.endsWith('.safetensors');
+
+/** The number of copied files is limited, because every checkpoint stores them. */
+const maxCopiedFiles = 32;
+
+/** Returns the files that are copied into checkpoints and exports. Throws ProgramError if there are too many. */
+export function copiedFilesAmong(names: readonly string[]): string[] {
+  const copied = [...new Set(names.filter(isCopiedFile))].sort();
+  if (copied.length <= maxCopiedFiles) return copied;
+  throw invalid(`the tokenizer has more than ${maxCopiedFiles} files; remove some from ${templateFolder}`);
+}
 
 /** One connection to a CDN carries about 0.09 GB/s, so 32 connections fill a link of 25 Gbit/s. */
 const connectionsPerPod = 32;
@@ -100,7 +110,7 @@ function checked(file: string): string {
 export async function openRepository(name: string, revision: string | undefined, env: Env): Promise<Repository> {
   if (isAbsolute(name)) {
     if (revision !== undefined) throw invalid(`${name} is a folder, which has no revisions; remove revision`);
-    return openFolder(resolve(name));
+    return await openFolder(resolve(name));
   }
   if (!/^\w[\w.-]*(\/\w[\w.-]*)?$/.test(name))
     throw invalid(
@@ -117,10 +127,10 @@ export async function openRepository(name: string, revision: string | undefined,
   return await openPinned(name, revision ?? 'main', pinRevision, open, ({ source }) => source.commit);
 }
 
-function openFolder(folder: string): Repository {
+async function openFolder(folder: string): Promise<Repository> {
   try {
     const fetch = async (wanted: readonly string[]) => wanted.map((name) => checked(join(folder, name)));
-    const names = readdirSync(folder);
+    const names = await listModelFolder((subfolder) => readdirSync(confine(join(folder, subfolder), folder)));
     const sizeOf = (name: string) => statSync(join(folder, name), { throwIfNoEntry: false })?.size ?? 0;
     const weightsBytes = names.filter(isWeights).reduce((sum, name) => sum + sizeOf(name), 0);
     return { source: { name: folder }, names, weightsBytes, fetch };
@@ -136,12 +146,12 @@ async function openHub(model: string, revision: string, env: Env): Promise<Repos
   // cache without weights does not qualify, because another rank may still be filling it.
   const cached = cache.commitOf(revision);
   const isCached = cached !== undefined && cache.list(cached).some(isWeights);
-  const listing = await client.listModel(revision, !isCached).catch((error: unknown) => {
+  const listing = await client.listModel(revision, !isCached, templateFolder).catch((error: unknown) => {
     // Fall back to the cache, as transformers does, even if the repository is now private or the commit is gone.
     if (error instanceof DataUnavailableError || error instanceof ProgramError) return error;
     throw error;
   });
-  if (listing instanceof Error) return openCached(model, cache, revision, listing);
+  if (listing instanceof Error) return await openCached(model, cache, revision, listing);
   const { commit, files } = listing;
   const fetch: Repository['fetch'] = async (names, onProgress, share = wholeTensor) => {
     const missing = files.filter(({ name }) => names.includes(name) && cache.find(commit, name) === undefined);
@@ -178,11 +188,12 @@ async function openHub(model: string, revision: string, env: Env): Promise<Repos
   return { source: { name: model, commit }, names, weightsBytes, fetch, openRemote };
 }
 
-function openCached(model: string, cache: HubCache, revision: string, unavailable: Error): Repository {
+async function openCached(model: string, cache: HubCache, revision: string, unavailable: Error): Promise<Repository> {
   const commit = cache.commitOf(revision);
   if (commit === undefined) throw unavailable;
   const fetch = async (names: readonly string[]) => cachedPaths(cache, commit, names, () => unavailable);
-  return { source: { name: model, commit }, names: cache.list(commit), unavailable, fetch };
+  const names = await listModelFolder((subfolder) => cache.list(commit, subfolder));
+  return { source: { name: model, commit }, names, unavailable, fetch };
 }
 
 function cachedPaths(cache: HubCache, commit: string, names: readonly string[], missing: (name: string) => Error) {

@@ -1,11 +1,12 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { openFile } from '../../data/shards/files.ts';
-import { ChatTemplate } from '../../data/text/chat-template.ts';
+import { ChatTemplate, withToolTemplate } from '../../data/text/chat-template.ts';
 import { maxTokenizerValues, openTokenizer, sourceOf } from '../../data/text/tokenizer.ts';
 import { configured, type TokenizerConfig, type TokenizerJson } from '../../data/text/tokenizer-config.ts';
 import { readAtMost } from '../../io/http.ts';
 import { parseBoundedJson } from '../../io/json.ts';
 import { readConfined } from '../../io/local-files.ts';
+import { templateFolder } from '../../program/pretrained.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { type Json, modelError, type ParsedConfig, parseJson } from './config.ts';
 import { openModelFiles, storeFiles } from './model-source.ts';
@@ -14,6 +15,9 @@ import { maxBytesOf } from './repository.ts';
 export type Paths = ReadonlyMap<string, string>;
 
 const templateFile = 'chat_template.jinja';
+/** The named templates that `apply_chat_template` chooses by itself. Others are only copied to the export. */
+const chosenTemplates = ['default', 'tool_use'];
+const fileOfTemplate = (name: string) => `${templateFolder}/${name}.jinja`;
 const configFile = 'tokenizer_config.json';
 /** Older multimodal models keep a second copy of the chat template in this file, for their processor. */
 const processorTemplateFile = 'chat_template.json';
@@ -110,9 +114,15 @@ export function withChatTemplate(
   const isStopping = stopTokenIds.every((id) => published.flatMap((each) => each['eos_token_id']).includes(id));
   const changed = (file: string, settings: Json) =>
     `${JSON.stringify({ ...readJson(name, paths, file), ...settings }, null, 2)}\n`;
-  const changedFiles: Record<string, string> = {
+  const changedSettings: Json = Object.assign(
     // Also write the template to tokenizer_config.json, because transformers before 4.47 looks only there.
-    ...(given !== undefined && { [templateFile]: given, [configFile]: changed(configFile, { chat_template: given }) }),
+    given === undefined ? {} : { chat_template: given },
+    ...sourceOf(own)!.ignored.map(({ exported }) => exported),
+  );
+  const templateFiles = [templateFile, ...chosenTemplates.map(fileOfTemplate).filter((file) => paths.has(file))];
+  const changedFiles: Record<string, string> = {
+    ...(Object.keys(changedSettings).length > 0 && { [configFile]: changed(configFile, changedSettings) }),
+    ...(given !== undefined && Object.fromEntries(templateFiles.map((file) => [file, given]))),
     ...(given !== undefined &&
       paths.has(processorTemplateFile) && {
         [processorTemplateFile]: changed(processorTemplateFile, { chat_template: given }),
@@ -138,10 +148,17 @@ function tokenizerConfigOf(paths: Paths, { name, json }: ParsedConfig): Tokenize
   // `fix_mistral_regex` applies only to Mistral models that were saved before transformers 5.
   const mayNeedFix =
     /^(mistral3?|ministral)$/.test(modelType) && !/^[5-9]\./.test(String(json['transformers_version']));
+  const tokenizer_class = own['tokenizer_class'] ?? json['tokenizer_class'];
   return {
-    className: classNameOf(modelType, own['tokenizer_class'] ?? json['tokenizer_class']),
-    settings: { ...own, ...readLegacy('special_tokens_map.json'), ...(mayNeedFix && { fix_mistral_regex }) },
+    className: classNameOf(modelType, tokenizer_class),
+    settings: {
+      ...own,
+      tokenizer_class,
+      ...readLegacy('special_tokens_map.json'),
+      ...(mayNeedFix && { fix_mistral_regex }),
+    },
     legacyTokens: readLegacy('added_tokens.json'),
+    isEncoder: modelType === 'bert',
   };
 }
 
@@ -165,18 +182,25 @@ function classNameOf(modelType: string, named: unknown): string {
   return typeof named === 'string' && !forced ? named.replace(/Fast$/, '') : registered;
 }
 
-function templateOf(paths: Paths, { chat_template: given }: Json): string | undefined {
-  if (paths.has(templateFile)) return String(read(paths, templateFile));
-  if (!Array.isArray(given)) return typeof given === 'string' ? given : undefined;
-  const [plain, withTools] = ['default', 'tool_use'].map((name) => {
-    const template: unknown = given.find((each) => isObject(each) && each['name'] === name)?.template;
+/** Returns the templates by name. As in transformers, tokenizer_config.json counts only if no template has a file. */
+function namedTemplates(paths: Paths, { chat_template: given }: Json): Map<unknown, unknown> {
+  const files = [
+    ['default', templateFile] as const,
+    ...chosenTemplates.map((name) => [name, fileOfTemplate(name)] as const),
+  ];
+  const present = files.filter(([, file]) => paths.has(file));
+  if (present.length > 0) return new Map(present.map(([name, file]) => [name, String(read(paths, file))]));
+  if (!Array.isArray(given)) return new Map([['default', given]]);
+  return new Map(given.filter(isObject).map(({ name, template }) => [name, template]));
+}
+
+function templateOf(paths: Paths, config: Json): string | undefined {
+  const templates = namedTemplates(paths, config);
+  const [plain, withTools] = chosenTemplates.map((name) => {
+    const template = templates.get(name);
     return typeof template === 'string' ? template : undefined;
   });
-  if (plain === undefined || withTools === undefined) return plain;
-  // Combine both templates into one that branches on `tools`, as transformers does. The added line breaks and empty
-  // strings keep Jinja from trimming the templates' white space.
-  const branch = (template: string) => `\n${template.replace(/\r?\n$/, '')}{{ '' }}`;
-  return `{% if tools is none %}${branch(plain)}{% else %}${branch(withTools)}{% endif %}`;
+  return plain === undefined || withTools === undefined ? plain : withToolTemplate(plain, withTools);
 }
 
 /**
@@ -187,7 +211,9 @@ export async function loadChatTemplate(location: string): Promise<string> {
   if (/\.(jinja2?|j2)($|\?)/.test(location))
     return String(await readAtMost(openFile(location).stream(), maxBytesOf(templateFile)));
   const repository = await openModelFiles(location);
-  const names = [templateFile, configFile].filter((file) => repository.names.includes(file));
+  const names = [templateFile, ...chosenTemplates.map(fileOfTemplate), configFile].filter((file) =>
+    repository.names.includes(file),
+  );
   const paths = new Map((await repository.fetch(names)).map((path, at) => [names[at]!, path]));
   const template = templateOf(paths, readJson(location, paths, configFile));
   if (template !== undefined) return template;

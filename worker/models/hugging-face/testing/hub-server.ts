@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
-import { readdirSync, readFileSync } from 'node:fs';
+import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
@@ -56,7 +56,7 @@ export class HubServer {
     else if (this.failures-- > 0) response.writeHead(503).end();
     else if (route === undefined) response.writeHead(404).end();
     else if (route === 'revision') response.end(JSON.stringify({ sha }));
-    else if (route === 'tree') response.end(JSON.stringify(readdirSync(this.#folder).map((path) => this.#entry(path))));
+    else if (route === 'tree') response.end(JSON.stringify(this.#tree(name)));
     else if (this.token !== undefined && headers.authorization !== `Bearer ${this.token}`)
       response.writeHead(401).end();
     else this.#download(name, headers.range, response);
@@ -76,7 +76,12 @@ export class HubServer {
     else fault(part, response);
   }
 
+  #tree(subfolder: string) {
+    return readdirSync(join(this.#folder, subfolder)).map((name) => this.#entry(join(subfolder, name)));
+  }
+
   #entry(path: string) {
+    if (statSync(join(this.#folder, path)).isDirectory()) return { path, size: 0, oid: '0'.repeat(40) };
     const content = readFileSync(join(this.#folder, path));
     const oid = createHash('sha1').update(`blob ${content.length}\0`).update(content).digest('hex');
     const lfs = { oid: createHash('sha256').update(content).digest('hex') };
