@@ -173,8 +173,11 @@ async function classesOf(parameters: Parameters, { found, declared }: Labels): P
     throw refuse(`has only ${textOf(present)}`, advice);
   }
   const known = pretrainedLabels((await openEncoder(parameters)).config) ?? [];
-  const isAll = (values: string[]) =>
-    values.length === own.length && values.every((value) => own.some((name) => classNamed(name, values) === value));
+  const isAll = (values: string[]) => {
+    if (values.length !== own.length) return false;
+    const matched = new Set(own.map((name) => classNamed(name, values)));
+    return !matched.has(undefined) && matched.size === own.length;
+  };
   return isAll(known.map(normalizedLabel)) || (declared.length === 0 && isAll(indicesOf(known))) ? known : own;
 }
 

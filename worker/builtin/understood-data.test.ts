@@ -2,6 +2,8 @@ import assert from 'node:assert/strict';
 import { cpSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
+import { checkSameEncoding } from '../data/dataset-info.ts';
+import { imageFolder } from '../data/image/folder.ts';
 import { libvips } from '../data/image/libraries.ts';
 import { createScope, withScope } from '../data/scope.ts';
 import { DataServer } from '../data/testing/data-server.ts';
@@ -110,6 +112,14 @@ describe('what the built-in programs understand of their data', function () {
       assert.match(warnings, /'neg', 'pos' \] are read as \[ 'bad', 'good' \], by their order/);
     });
 
+    it("keeps the base model's head, which an evaluation needs, once classes lists the model's names", async () => {
+      const id2label = { 0: 'bad', 1: 'good', 2: 'fair' };
+      const hasNewWeights = async (more: object) =>
+        (await (await classify(named, more, { id2label })).exported()).weights.some(({ origin }) => origin === 'new');
+      assert.equal(await hasNewWeights({}), true);
+      assert.equal(await hasNewWeights({ classes: Object.values(id2label) }), false);
+    });
+
     it('warns if the files name different classes, until classes merges them', async () => {
       const warning = /only some of the files name the classes .*'Neg'.*set classes/;
       assert.match((await classify([named, capitals])).warnings, warning);
@@ -146,6 +156,7 @@ describe('what the built-in programs understand of their data', function () {
         [{ data: rows('one.jsonl', 'a', 'a') }, /set labelColumn/, { labelColumn: 'kind' }, 'x,y'],
         [{ data: ids, validationData: words }, /set labelColumn/, { labelColumn: 'kind' }, 'x,y'],
         [{ data: { path: words, maxRows: 1 } }, /remove maxRows/, { data: words }, 'a,b'],
+        [{ data: words, validationData: undefined }, /or set validationData/, { validationData: words }, 'a,b'],
       ];
       for (const [given, advice, followed, expected] of cases) {
         const run = (parameters: { data?: unknown }) => classify(parameters.data, parameters);
@@ -296,6 +307,20 @@ describe('what the built-in programs understand of their data', function () {
       server.write('b/images/metadata.csv', 'file_name,label');
       await assert.rejects(classify(pets), /list these in classes/);
       assert.equal(await labelsOf(pets, { classes: ['cat', 'dog'] }), 'cat,dog;cat,dog');
+    });
+
+    it('accepts the folders of a program once both have the same classes', () => {
+      const [training, validation] = [folderOf('a', 'cat', 'dog'), folderOf('b', 'dog')];
+      assert.throws(
+        () => checkSameEncoding(imageFolder(training), imageFolder(validation)),
+        /give both the same classes/,
+      );
+      const folders = [training, validation].map((folder) => imageFolder(folder, { classes: ['cat', 'dog'] }));
+      checkSameEncoding(folders[0]!, folders[1]!);
+      assert.deepEqual(
+        folders.map(({ numSamples }) => numSamples),
+        [2, 1],
+      );
     });
 
     it('warns of the images whose pixels Pillow clips', async () => {

@@ -51,7 +51,7 @@ function groupBySplit(names: readonly string[]): Map<string, string[]> {
   return Map.groupBy(names, (name) => (overruling.has(name) ? ownSplitOf(name) : splitOfFile(name)));
 }
 
-/** The part of a glob before its first wildcard, without the start of a name. */
+/** Returns the last folder before a glob's first wildcard. */
 export const folderOfGlob = (pattern: string) => posix.dirname(pattern.replace(/[*?[{].*/s, '*'));
 
 /** The files of a folder or a glob. */

@@ -97,7 +97,7 @@ describe('a merged export', function () {
     return base;
   }
 
-  it("has the base model's named templates, stops where tool_use ends a turn, and keeps no stale template", async () => {
+  it('has the named templates, stops where tool_use ends a turn, and keeps no stale template', async () => {
     const base = withNamedTemplates();
     const { tokenizer } = await fromPretrained(base);
     const template = new ChatTemplate(tokenizer.chatTemplate!, tokenizer);

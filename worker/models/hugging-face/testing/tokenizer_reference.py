@@ -70,7 +70,7 @@ CASES = [
     case("named tokens", "byte_level", "llama", {**FAST, **NAMED, "additional_special_tokens": ["<extra>"]}),
     case("a list of extra tokens", "byte_level", "llama", {**FAST, "extra_special_tokens": ["<extra>", "<think>"]}),
     case("extra tokens with names", "byte_level", "llama", {**FAST, "extra_special_tokens": {"more_token": "<extra>"}}),
-    case("saved tokens with names", "byte_level", "llama", {**FAST, "model_specific_special_tokens": {"more": "<extra>"}}),
+    case("saved names", "byte_level", "llama", {**FAST, "model_specific_special_tokens": {"more": "<extra>"}}),
     case("older files", "byte_level", "llama", {**FAST, "eos_token": "</s>"}, **LEGACY),
     case("older files beside newer settings", "byte_level", "llama", {**FAST, "added_tokens_decoder": DECODER}, **LEGACY),
     case("add_bos_token", "byte_level", "llama", {**FAST, "bos_token": "<s>", "add_bos_token": True}),
