@@ -76,9 +76,17 @@ const data = textData<Parameters>({
       const [from, to] = [moved.map(([label]) => label), moved.map(([, name]) => name)];
       doubts.push(`the classes ${textOf(from)} are read as ${textOf(to)}, by their order; check the order of classes`);
     }
+    const isReordered = (list: readonly string[]) => list.some((label, at) => nameOf(label) !== names[at]);
+    const reordered = values === names ? undefined : written.lists.find(isReordered);
+    if (reordered !== undefined) {
+      const problem = 'the labels are indices into classes, but a Parquet file has these classes in another order';
+      doubts.push(`${problem}; if the labels count as in that file, set classes to ${textOf(reordered)}`);
+    }
     const maxLength = await modelMaxLength(parameters);
     if (options.sequenceLength > maxLength)
-      doubts.push(`a pipeline cuts texts at the tokenizer's model_max_length; set sequenceLength to ${maxLength}`);
+      doubts.push(
+        `a pipeline with truncation cuts texts at the tokenizer's model_max_length; set sequenceLength to ${maxLength}`,
+      );
     const warning = doubts.length > 0 ? doubts.join('; ') : undefined;
     return { ...classifiedSamples(corpus, options, { names: classes, classOf, warning }), classes };
   },

@@ -7,6 +7,7 @@ import { imageFolder } from '../data/image/folder.ts';
 import { libvips } from '../data/image/libraries.ts';
 import { createScope, withScope } from '../data/scope.ts';
 import { DataServer } from '../data/testing/data-server.ts';
+import { sourceOf } from '../data/text/tokenizer.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
 import { fromPretrained } from '../models/hugging-face/from-pretrained.ts';
 import { fixture, start } from '../models/hugging-face/testing/fine-tune.ts';
@@ -88,6 +89,9 @@ describe('what the built-in programs understand of their data', function () {
       assert.deepEqual([aligned.classes, await aligned.labels()], [names, both]);
       const listed = await classify(named, { classes: names, validationData: withLabels(0, 2) });
       assert.deepEqual([listed.classes, await listed.labels()], [names, both]);
+      assert.match(listed.warnings, /indices into classes, but a Parquet file has these classes in another order/);
+      const inOrder = await classify(named, { classes: ['neg', 'pos', 'absent'], validationData: withLabels(1, 0) });
+      assert.doesNotMatch(inOrder.warnings, /another order/);
     });
 
     it("keeps the base model's classes if the data spells them in another case", async () => {
@@ -191,6 +195,10 @@ describe('what the built-in programs understand of their data', function () {
       const longer = await run('longer', { model_max_length: 5, truncation_side: 'left' }, { sequenceLength: 14 });
       assert.equal(longer.text, 'yabcdefghijklz');
       assert.match(longer.warnings, /model_max_length; set sequenceLength to 5/);
+
+      await run('alias', { tokenizer_class: 'DistilBertTokenizerFast' });
+      const { tokenizer } = await fromPretrained(server.path('alias'));
+      assert.equal(sourceOf(tokenizer)?.config?.className, 'BertTokenizer');
 
       const ignored = {
         tokenizer_class: 'BertJapaneseTokenizer',

@@ -39,6 +39,7 @@ describe('a dataset with several splits', () => {
     [['train/en/unit-test.jsonl', 'train/en/web-dev.jsonl'], ['test/all.jsonl']],
     [['sql-train/a/dev-1.jsonl', 'sql-train/a/unit-test.jsonl'], ['test.jsonl']],
     [['training_data/train.jsonl'], ['training_data/test.jsonl']],
+    ['train', 'test'].map((split) => Array.from('abcdefghi', (topic) => `${topic}/${split}/${topic}.jsonl`)),
   ] as [string[], string[], ...string[]][])
     it(`is refused with the locations of ${training.join()} and ${validation.join()}`, async () => {
       const all = [...training, ...validation, ...others];
@@ -69,6 +70,8 @@ describe('a dataset with several splits', () => {
       assert.match(await warningsOf(location), /unit-test.jsonl" is named like a \S+ split.*list the files/);
       assert.equal(await warningsOf(names.map((name) => server.path(name))), '');
     }
+    write(topics.flatMap((topic) => [`nested/${topic}/train.jsonl`, `nested/${topic}/test.jsonl`]));
+    assert.equal((await open(server.path('nested/*/train.jsonl'))).length, 3);
     for (const location of ['flat', 'flat/*train*', 'train_dev'])
       await assert.rejects(open(server.path(location)), /would be mixed/);
   });
@@ -78,6 +81,7 @@ describe('a dataset with several splits', () => {
     ['dev_1.json', 'notes.json', 'train.2.json'],
     ['test-00000-of-00001-a1b2.jsonl', 'train-00000-of-00001-c3d4.jsonl'],
     ['test/a.jsonl', 'train/a.jsonl'],
+    ['test-00000-of-00001.snappy.json', 'train.zstd.json'],
   ])
     it(`is refused in a folder of any name if it has ${names.join()}`, async () => {
       write(names.map((name) => `training_data/${name}`));

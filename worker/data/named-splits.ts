@@ -26,12 +26,14 @@ export function splitNamedIn(name: string): string {
 
 /** Returns the split if a name says nothing else, as `test`, `dev2.jsonl` and `train-00000-of-00002.parquet` do. */
 function splitAloneIn(name: string): string {
-  const [, word = ''] = /^[-_ \d]*([a-z]+)(?:-\d+-of-\d[^.]*|[-_ \d]*)(?:\.\d+)?(?:\.\w+(?:\.gz)?)?$/i.exec(name) ?? [];
+  const withoutCodec = name.replace(/\.(snappy|zstd|gzip|gz|lz4|brotli)\b/, '');
+  const [, word = ''] = /^[-_ \d]*([a-z]+)(?:-\d+-of-\d[^.]*|[-_ \d]*)(?:\.\d+)?(?:\.\w+)?$/i.exec(withoutCodec) ?? [];
   return splitNamedIn(word);
 }
 
 /** Returns the split of a file whose name, or the name of one of whose directories, says nothing else. */
-const certainSplitOf = (name: string) => hubShard.exec(name)?.[1] ?? name.split('/').map(splitAloneIn).find(Boolean);
+const certainSplitOf = (name: string) =>
+  hubShard.exec(name)?.[1] ?? name.split('/').map(splitAloneIn).find(Boolean) ?? '';
 
 /** A file's directories decide before its own name, unless they mention several splits, as `train_test_split` does. */
 function splitOfFile(name: string): string {
@@ -44,11 +46,11 @@ function splitOfFile(name: string): string {
 const isOneSplit = (split: string) => split !== '' && !split.includes('+');
 
 /** Groups files by their split. Files such as `train.jsonl` beside `test.jsonl` overrule their directory's name. */
-function groupBySplit(names: readonly string[]): Map<string, string[]> {
+function groupBySplit(names: readonly string[], splitOf = splitOfFile): Map<string, string[]> {
   const ownSplitOf = (name: string) => splitAloneIn(posix.basename(name));
   const siblings = Map.groupBy(names.filter(ownSplitOf), (name) => posix.dirname(name));
   const overruling = new Set([...siblings.values()].filter((files) => new Set(files.map(ownSplitOf)).size > 1).flat());
-  return Map.groupBy(names, (name) => (overruling.has(name) ? ownSplitOf(name) : splitOfFile(name)));
+  return Map.groupBy(names, (name) => (overruling.has(name) ? ownSplitOf(name) : splitOf(name)));
 }
 
 /** Returns the last folder before a glob's first wildcard. */
@@ -74,8 +76,7 @@ function selectedSplit({ location, root, folderName }: Selection): string | unde
 
 /** If the user has selected one split, a name such as `web-dev.jsonl` is probably a topic, and so proves nothing. */
 function mixesSplits(selection: Selection): boolean {
-  const { names } = selection;
-  const splits = new Set(groupBySplit(selectedSplit(selection) ? names.filter(certainSplitOf) : names).keys());
+  const splits = groupBySplit(selection.names, selectedSplit(selection) ? certainSplitOf : splitOfFile);
   splits.delete('');
   return splits.size > 1;
 }
@@ -152,7 +153,13 @@ function selectorOf({ root, folderName, names: all }: Selection, wanted: readonl
     });
   };
   const topFolder = prefix.slice(0, prefix.indexOf('/') + 1);
-  const globs = [`${prefix}*${suffix}`, `${prefix}**/*${suffix}`, `${topFolder}**/*${suffix}`];
+  const parentFolder = posix.basename(posix.dirname(first));
+  const globs = [
+    `${prefix}*${suffix}`,
+    `${prefix}**/*${suffix}`,
+    `${topFolder}**/*${suffix}`,
+    `**/${parentFolder}/*${suffix}`,
+  ];
   const glob = globs.find((each) => isExact(each) && isAccepted(each));
   if (glob !== undefined) return inRoot(glob);
   const listed = wanted.slice(0, maxListedFiles).map(inRoot);

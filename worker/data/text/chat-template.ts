@@ -140,7 +140,12 @@ export class ChatTemplate {
 
   /** Returns the ids of the special tokens that end an assistant turn. Throws if a simple chat cannot be rendered. */
   endsOfTurns(): number[] {
-    const dialects = [{}, { tools: [probeTool] }].map((variables) => this.#selectDialect(variables));
+    const dialects = [this.#selectDialect({})];
+    try {
+      dialects.push(this.#selectDialect({ tools: [probeTool] }));
+    } catch {
+      // The template for tools may expect tools of another form. That must not hide the end of a plain chat's turn.
+    }
     return dialects.flatMap(({ endId, callEndId }) => [endId, callEndId]).filter((id) => id !== undefined);
   }
 
@@ -333,8 +338,7 @@ export class ChatTemplate {
 
   #selectDialect(variables: Variables): Dialect {
     const usesTools = this.#hasToolTemplate && Boolean(variables['tools']);
-    this.#dialect =
-      this.#dialects.get(usesTools) ?? this.#probe({ ...variables, tools: usesTools ? [probeTool] : null });
+    this.#dialect = this.#dialects.get(usesTools) ?? this.#probe(usesTools ? variables : { ...variables, tools: null });
     this.#dialects.set(usesTools, this.#dialect);
     return this.#dialect;
   }

@@ -5,7 +5,7 @@ import { fromPretrained } from '../../models/hugging-face/from-pretrained.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { DataServer } from '../testing/data-server.ts';
 import { fixture } from '../testing/shards.ts';
-import { withToolTemplate } from './chat-template.ts';
+import { ChatTemplate, withToolTemplate } from './chat-template.ts';
 import { readTokens } from './corpus.ts';
 import { labelBit } from './encode.ts';
 import { compileJinja } from './jinja.ts';
@@ -454,6 +454,15 @@ describe('Chats and completions', () => {
       'u:cat<|im_end|>a:⟦dog<|im_end|>⟧',
       'u:cat</s>a:⟦dog</s>⟧',
     ]);
+  });
+
+  it('find the end of a turn although the template for tools expects tools of another form', async () => {
+    const toolNames = '{% for tool in tools %}{{ tool.spec.name }}{% endfor %}';
+    const chatTemplate = withToolTemplate(short, toolNames + short);
+    const tokenizer = tokenizers['sentence_piece']!;
+    assert.deepEqual(new Set(new ChatTemplate(chatTemplate, tokenizer).endsOfTurns()), new Set([tokenizer.eosTokenId]));
+    const row = { messages: [user, assistant], tools: [{ spec: { name: 'f' } }] };
+    assert.deepEqual(await textsOf([row], { chatTemplate }), ['fu:cat</s>a:⟦dog</s>⟧']);
   });
 
   it('use a system column in every format', async () => {

@@ -177,9 +177,13 @@ const registeredClasses: [modelTypes: RegExp, className: string, forced?: 'force
   [/^bert$/, 'BertTokenizer'],
 ];
 
+/** The tokenizer classes that encode a single text exactly as `BertTokenizer` does. */
+const bertAliases = /^((Conv|Distil|Mobile|Squeeze)Bert|DPR(Context|Question)Encoder)Tokenizer$/;
+
 function classNameOf(modelType: string, named: unknown): string {
   const [, registered = 'TokenizersBackend', forced] = registeredClasses.find(([types]) => types.test(modelType)) ?? [];
-  return typeof named === 'string' && !forced ? named.replace(/Fast$/, '') : registered;
+  if (typeof named !== 'string' || forced) return registered;
+  return named.replace(/Fast$/, '').replace(bertAliases, 'BertTokenizer');
 }
 
 /** Returns the templates by name. As in transformers, tokenizer_config.json counts only if no template has a file. */
