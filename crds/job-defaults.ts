@@ -110,19 +110,22 @@ export function withJobDefaults<S extends Spec>(spec: S, defaults: JobDefaults |
     ...spec,
     ...(queueName && { scheduling: { queueName, ...spec.scheduling } }),
     checkpoint: { ...spec.checkpoint, ...(hasCheckpointLocation(spec, own) ? {} : defaults.checkpoint) },
-    workers: { ...spec.workers, template: merged(withWorker(defaults.template ?? {}), withWorker(own)) },
+    workers: { ...spec.workers, template: mergeTemplates(withWorker(defaults.template ?? {}), withWorker(own)) },
   };
 }
 
-/** Merges two templates or two containers. If a field has no entry in `mergeRules`, the value in `own` wins. */
-function merged(defaults: object, own: object): Fields {
-  const result: Fields = { ...defaults };
-  for (const [field, value] of Object.entries(own)) {
-    const isSetInBoth = Object.hasOwn(defaults, field) && result[field] !== null && value !== null;
-    const rule = isSetInBoth ? mergeRules.get(field) : undefined;
-    result[field] = rule === undefined ? value : rule(result[field] as never, value as never);
-  }
-  return result;
+/** Returns a function that merges two objects. If a field has no entry in `rules`, the value in `own` wins. */
+function byField(rules: Record<string, (defaults: never, own: never) => unknown>) {
+  return (defaults: object, own: object): Fields => {
+    // Use a Map, because assigning a field named `__proto__` to an object would give the object unchecked fields.
+    const result = new Map<string, unknown>(Object.entries(defaults));
+    for (const [field, value] of Object.entries(own)) {
+      const defaultValue = result.get(field) ?? null;
+      const isMerged = Object.hasOwn(rules, field) && defaultValue !== null && value !== null;
+      result.set(field, isMerged ? rules[field]!(defaultValue as never, value as never) : value);
+    }
+    return Object.fromEntries(result);
+  };
 }
 
 const byKey = (defaults: object, own: object) => ({ ...defaults, ...own });
@@ -143,26 +146,32 @@ const byItem =
     return [...combined, ...own.filter((item) => !defaultKeys.has(item[key]))];
   };
 
-const mergeRules = new Map<string, (defaults: never, own: never) => unknown>(
-  Object.entries({
-    metadata: merged,
-    spec: merged,
-    labels: byKey,
-    annotations: byKey,
-    nodeSelector: byKey,
+/*
+ * A rule relies on the type of its field, so `templateShape` must check each of these fields. Each level has its own
+ * rules, because a field at another level, such as `env` in the pod's spec, can have any type.
+ */
+const mergeContainers = byField({
+  env: byItem('name'),
+  envFrom: (defaults: object[], own: object[]) => [...defaults, ...own],
+  resources: withDefaultResources,
+  securityContext: byKey,
+  volumeMounts: byItem('mountPath'),
+});
+
+const mergeTemplates = byField({
+  metadata: byField({ labels: byKey, annotations: byKey }),
+  spec: byField({
     affinity: byKey,
-    securityContext: byKey,
-    containers: byItem('name', merged),
-    initContainers: byItem('name', merged),
-    env: byItem('name'),
+    containers: byItem('name', mergeContainers),
     imagePullSecrets: byItem('name'),
+    initContainers: byItem('name', mergeContainers),
+    nodeSelector: byKey,
     resourceClaims: byItem('name'),
-    volumes: byItem('name'),
-    volumeMounts: byItem('mountPath'),
-    envFrom: (defaults: object[], own: object[]) => [...defaults, ...own],
     resources: withDefaultResources,
+    securityContext: byKey,
+    volumes: byItem('name'),
   }),
-);
+});
 
 /**
  * Merges a container's resources. If the job sets a request or a limit for a resource, both defaults for that resource

@@ -26,6 +26,8 @@ const aQuantity = z.custom(
   `a quantity of at most ${maxQuantityLength} characters, such as 500m, 2 or 2Gi`,
 );
 
+const resourcesShape = anObject({ requests: aMap(aQuantity), limits: aMap(aQuantity), claims: aList(anObject()) });
+
 const containerShape = anObject({
   name: aString.nullish(),
   image: aString.nullish(),
@@ -33,7 +35,7 @@ const containerShape = anObject({
   envFrom: aList(anObject()),
   ports: aList(anObject()),
   volumeMounts: aList(anObject({ name: aString.nullish(), mountPath: aString })),
-  resources: anObject({ requests: aMap(aQuantity), limits: aMap(aQuantity), claims: aList(anObject()) }).nullish(),
+  resources: resourcesShape.nullish(),
   securityContext: anObject({ capabilities: anObject({ add: aList(aString) }).nullish() }).nullish(),
 });
 
@@ -66,6 +68,7 @@ export const templateShape = anObject({
     volumes: aList(anObject({ name: aString, persistentVolumeClaim: anObject({ claimName: aString }).nullish() })),
     imagePullSecrets: aList(anObject()),
     resourceClaims: aList(anObject()),
+    resources: resourcesShape.nullish(),
     schedulingGates: aList(anObject()),
     tolerations: aList(anObject()),
     nodeSelector: aMap(aString.nullable()),

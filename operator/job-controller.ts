@@ -18,7 +18,7 @@ import {
 import { ApiError, isConflict } from './kube/errors.ts';
 import { EventRecorder } from './kube/events.ts';
 import { type KueueCaches, kueueResources, type LocalQueue } from './kube/kueue.ts';
-import { controllerOf, type KubeObject, keyOf, type Resource } from './kube/object.ts';
+import { controllerOf, type KubeObject, keyOf, namespaceOfKey, type Resource } from './kube/object.ts';
 import { OptionalApi } from './kube/optional-api.ts';
 import { Reflector, type ReflectorOptions } from './kube/reflector.ts';
 import { type Reconcile, Runner } from './kube/runner.ts';
@@ -63,7 +63,14 @@ export interface Controller {
   close(): Promise<void>;
 }
 
-const concurrency = 8;
+const concurrency = 32;
+/** A reconcile can wait 30 s for a namespace's admission webhook, so no namespace may occupy all reconciles. */
+const concurrencyPerNamespace = 8;
+/**
+ * The page size for the kinds of objects that tenants can write. One such object can take 1.5 MB as JSON, and 25 MB
+ * once it is parsed.
+ */
+const tenantPageSize = 8;
 /** Every job is reconciled again after this time, in case an event was missed. */
 const resyncMs = 10 * 60_000;
 /** How often to check a job that another operator manages. If that operator is uninstalled, the job is taken over. */
@@ -76,8 +83,16 @@ export function jobController(options: ControllerOptions): Controller {
   const jobs = new Reflector<StoredJob>({ ...reflectorOptions(options, jobResource), indexOf: shortageIndex });
   const owned = { labelSelector: `${managedBy.label}=${managedBy.value}`, indexOf: jobKeyOf };
   const pods = new Reflector<Pod>({ ...reflectorOptions(options, podResource), ...owned });
-  const services = new Reflector<Service>({ ...reflectorOptions(options, serviceResource), ...owned });
-  const policies = new Reflector<NetworkPolicy>({ ...reflectorOptions(options, networkPolicyResource), ...owned });
+  const services = new Reflector<Service>({
+    ...reflectorOptions(options, serviceResource),
+    ...owned,
+    trim: trimUnlessOwned,
+  });
+  const policies = new Reflector<NetworkPolicy>({
+    ...reflectorOptions(options, networkPolicyResource),
+    ...owned,
+    trim: trimUnlessOwned,
+  });
   const reflectors = [jobs, pods, services, policies];
   const { gangs, kueue, nodes, volumes, apis } = schedulingApis(options, jobs, (key) => runner.queue.add(key));
   const reports = new ReportReader({ clock, onReport: (key) => runner.queue.add(key) });
@@ -97,6 +112,7 @@ export function jobController(options: ControllerOptions): Controller {
   const runner = new Runner({
     clock,
     concurrency,
+    concurrencyPerNamespace,
     observer: metrics.observer(name, failed),
     reconcile: unlessForeign(options, {
       caches: {
@@ -199,10 +215,11 @@ function schedulingApis(options: ControllerOptions, jobs: Reflector<StoredJob>, 
     apis.push(api);
     return api;
   };
-  const owned = { namespace, labelSelector: `${managedBy.label}=${managedBy.value}` };
+  const namespaced = { namespace, pageSize: tenantPageSize };
+  const owned = { ...namespaced, labelSelector: `${managedBy.label}=${managedBy.value}` };
   const kueue: KueueCaches = {
     workloads: watch(kueueResources.workloads, owned),
-    localQueues: watch<LocalQueue>(kueueResources.localQueues, { namespace }, (change) => {
+    localQueues: watch<LocalQueue>(kueueResources.localQueues, namespaced, (change) => {
       onChange(change);
       requeueJobsWaitingToGrow();
     }),
@@ -235,6 +252,16 @@ function schedulingApis(options: ControllerOptions, jobs: Reflector<StoredJob>, 
   return { apis, gangs, kueue, nodes, volumes };
 }
 
+/**
+ * Keeps only the identity of an object that has Hayate's label, but that no job owns. The operator never reads such an
+ * object. Its annotations are dropped too, because `kubectl apply` copies the spec into an annotation.
+ */
+export function trimUnlessOwned<T extends Service | NetworkPolicy>(object: T): T {
+  if (controllerOf(object)?.kind === 'TrainingJob') return object;
+  const { name, namespace = '', uid = '', resourceVersion = '' } = object.metadata;
+  return { metadata: { name, namespace, uid, resourceVersion }, spec: {} } as T;
+}
+
 function trimVolume({ metadata: { name, uid = '', resourceVersion = '' }, spec }: PersistentVolume): PersistentVolume {
   const { claimRef, nodeAffinity } = spec ?? {};
   return {
@@ -260,7 +287,7 @@ function trimNode({ metadata: { name, uid = '', resourceVersion = '', labels = {
 function unlessForeign({ isForeign }: ControllerOptions, parts: ControllerParts): Reconcile {
   const reconcile = trainingJobController(parts);
   return async (key, signal) =>
-    isForeign(key.split('/')[0] ?? '') ? { requeueAfterMs: foreignRequeueMs } : reconcile(key, signal);
+    isForeign(namespaceOfKey(key)) ? { requeueAfterMs: foreignRequeueMs } : reconcile(key, signal);
 }
 
 /**
@@ -283,6 +310,7 @@ function reflectorOptions(options: ControllerOptions, resource: Resource): Omit<
     clock,
     random,
     resource,
+    pageSize: tenantPageSize,
     onRound: (kind) => metrics.round(resource.plural, kind),
     onResponse: () => {
       failures = 0;

@@ -69,6 +69,16 @@ describe('startOperator', () => {
     assert.deepEqual(events(), ['Started', 'Running', 'Succeeded']);
   });
 
+  it('lists the objects that tenants can write in small pages', async () => {
+    const limits = new Map<string, string | null>();
+    api.fault = ({ method, url }) => {
+      if (method === 'GET') limits.set(url.pathname.split('/').at(-1)!, url.searchParams.get('limit'));
+      return false;
+    };
+    await start();
+    assert.deepEqual(Object.fromEntries(limits), { trainingjobs: '8', pods: '8', services: '8', networkpolicies: '8' });
+  });
+
   it('clears a watch problem once the API server responds again', async () => {
     api.fault = ({ url }, response) => {
       if (!url.pathname.endsWith('/services') || !url.searchParams.has('watch')) return false;

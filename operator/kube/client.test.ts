@@ -55,6 +55,16 @@ describe('KubeClient', () => {
     assert.equal(api.requests.length, 1);
   });
 
+  it('lists without waiting for the rate limiter', async () => {
+    const clock = new ManualClock();
+    const rateLimiter = new RateLimiter({ requestsPerSecond: 1, burst: 1 }, clock);
+    client = new KubeClient({ kubeconfig, clock, random: () => 0.5, rateLimiter });
+    await client.create(things, thing);
+    const listing = client.list(things, { namespace: 'n' });
+    assert.deepEqual(clock.waitingMs, []);
+    assert.equal((await listing).items.length, 1);
+  });
+
   it('reuses connections after a DELETE', async () => {
     const sockets = new Set<unknown>();
     api.fault = (_request, response) => {

@@ -58,7 +58,7 @@ export interface ClientOptions {
    */
   mayWriteForMs?: (() => number) | undefined;
   requestTimeoutMs?: number;
-  /** Throttles every request and retry. Watches and log requests are exempt. Unlimited by default. */
+  /** Throttles every request and retry. Lists, watches and log requests are exempt. Unlimited by default. */
   rateLimiter?: RateLimiter;
 }
 
@@ -105,6 +105,10 @@ export class KubeClient {
     return this.#json('GET', path);
   }
 
+  /**
+   * Returns one page. The rate limiter does not apply, because the pages of a list are requested one after another. If
+   * each of hundreds of pages waited behind all writes, the list could expire before its last page.
+   */
   async list<T extends KubeObject>(resource: Resource, options: ListOptions): Promise<Page<T>> {
     const response = (await this.#json('GET', pathOf(resource, options.namespace), {
       query: {
@@ -113,6 +117,7 @@ export class KubeClient {
         continue: options.continueToken,
       },
       signal: options.signal,
+      isThrottled: false,
     })) as { apiVersion: string; kind: string; metadata: { resourceVersion: string; continue?: string }; items: T[] };
     const kind = response.kind.replace(/List$/, '');
     return {
@@ -237,14 +242,21 @@ export class KubeClient {
   async #json(
     method: Method,
     path: string,
-    content: { query?: Query; body?: object; contentType?: string; signal?: AbortSignal | undefined } = {},
+    content: {
+      query?: Query;
+      body?: object;
+      contentType?: string;
+      signal?: AbortSignal | undefined;
+      isThrottled?: boolean;
+    } = {},
   ): Promise<unknown> {
     const isIdempotent = method === 'GET' || method === 'DELETE' || content.contentType === applyPatch;
     const tries = isIdempotent ? maxIdempotentAttempts : 1;
     const { requestTimeoutMs = defaultTimeoutMs } = this.#options;
+    const { isThrottled = true } = content;
     for (let attempt = 1; ; attempt++) {
       // Wait for the rate limiter first and check leadership afterwards, because the lease may expire during the wait.
-      await this.#options.rateLimiter?.wait(content.signal);
+      if (isThrottled) await this.#options.rateLimiter?.wait(content.signal);
       try {
         const timeout = AbortSignal.timeout(Math.min(requestTimeoutMs, this.#allowedMs(method, path)));
         const signal = content.signal === undefined ? timeout : AbortSignal.any([content.signal, timeout]);
@@ -387,12 +399,11 @@ const types: ReadonlySet<unknown> = new Set(['ADDED', 'MODIFIED', 'DELETED', 'BO
 async function* watchEvents<T extends KubeObject>(chunks: AsyncIterable<string>): AsyncGenerator<WatchEvent<T>> {
   let rest = '';
   for await (const chunk of chunks) {
-    rest += chunk;
-    for (let end = rest.indexOf('\n'); end >= 0; end = rest.indexOf('\n')) {
-      const line = rest.slice(0, end);
-      rest = rest.slice(end + 1);
-      if (line.trim() !== '') yield parse<T>(line);
-    }
+    // Search only the new chunk. Searching `rest` too would copy a long line once for each of its chunks.
+    const lines = chunk.split('\n');
+    lines[0] = rest + lines[0]!;
+    rest = lines.pop()!;
+    for (const line of lines) if (line.trim() !== '') yield parse<T>(line);
     if (rest.length > maxLineLength) throw new ApiError(0, 'BadWatchLine', 'a watch line is longer than 16 MiB');
   }
   if (rest.trim() !== '') throw new ApiError(0, 'BadWatchLine', 'the watch ended with a truncated line');

@@ -6,7 +6,7 @@ import { ManualClock } from './testing/manual-clock.ts';
 describe('KeyedQueue', () => {
   const make = () => {
     const clock = new ManualClock();
-    return { clock, queue: new KeyedQueue({ clock }) };
+    return { clock, queue: new KeyedQueue({ clock, concurrencyPerNamespace: 2 }) };
   };
 
   it('deduplicates keys', async () => {
@@ -43,7 +43,7 @@ describe('KeyedQueue', () => {
 
   it('backs off exponentially up to a limit, and resets on forget', () => {
     const clock = new ManualClock();
-    const queue = new KeyedQueue({ clock, firstDelayMs: 5, maxDelayMs: 30 });
+    const queue = new KeyedQueue({ clock, concurrencyPerNamespace: 2, firstDelayMs: 5, maxDelayMs: 30 });
     const delays = [1, 2, 3, 4].map(() => {
       queue.addAfterFailure('a');
       const [delay] = clock.waitingMs;
@@ -70,6 +70,49 @@ describe('KeyedQueue', () => {
     assert.equal(await waiting, undefined);
     assert.equal(await queue.take(), undefined);
     assert.deepEqual(clock.waitingMs, []);
+  });
+
+  it('serves the namespaces in turn, and the keys of each in order', async () => {
+    const { queue } = make();
+    for (const key of ['a/1', 'a/2', 'a/3', 'b/1', 'b/2', 'c/1']) queue.add(key);
+    const served: string[] = [];
+    while (queue.depth > 0) {
+      served.push((await queue.take())!);
+      queue.done(served.at(-1)!);
+    }
+    assert.deepEqual(served, ['a/1', 'b/1', 'c/1', 'a/2', 'b/2', 'a/3']);
+  });
+
+  it("leaves a worker idle only if every waiting key's namespace is at its limit, in any interleaving", async () => {
+    const keys = ['a/1', 'a/2', 'a/3', 'a/4', 'ab/1', 'ab/2', 'ab/3', 'c/1'];
+    const move = fc.record({ kind: fc.constantFrom('add', 'take', 'done'), key: fc.constantFrom(...keys) });
+    await fc.assert(
+      fc.asyncProperty(fc.array(move, { maxLength: 80, size: 'max' }), async (moves) => {
+        const { queue } = make();
+        const working = new Set<string>();
+        const owed = new Set<string>();
+        let idleWorkers = 0;
+        const begin = (key: string | undefined) => {
+          idleWorkers -= 1;
+          owed.delete(key!);
+          working.add(key!);
+        };
+        const loadBeside = (key: string) => [...working].filter((other) => other.slice(0, -1) === key.slice(0, -1));
+        for (const { kind, key } of moves) {
+          if (kind === 'add') {
+            owed.add(key);
+            queue.add(key);
+          } else if (kind === 'take') {
+            idleWorkers += 1;
+            void queue.take().then(begin);
+          } else if (working.delete(key)) queue.done(key);
+          await Promise.resolve();
+          assert.ok(keys.every((each) => loadBeside(each).length <= 2));
+          const servable = [...owed].filter((each) => !working.has(each) && loadBeside(each).length < 2);
+          if (idleWorkers > 0) assert.deepEqual(servable, []);
+        }
+      }),
+    );
   });
 
   it('never processes a key concurrently or loses an add, in any interleaving', async () => {

@@ -1,7 +1,10 @@
 import type { Clock } from './clock.ts';
+import { namespaceOfKey } from './object.ts';
 
 export interface QueueOptions {
   clock: Clock;
+  /** How many keys of one namespace may be processed at a time. */
+  concurrencyPerNamespace: number;
   /** Initial backoff. It doubles with each consecutive failure. */
   firstDelayMs?: number;
   maxDelayMs?: number;
@@ -12,10 +15,14 @@ export interface QueueOptions {
 /**
  * Work queue like client-go's. A key is queued at most once and processed by one worker at a time. A key added during
  * processing is requeued afterwards. Failed keys back off exponentially until {@link KeyedQueue.forget}.
+ *
+ * Keys have the form `namespace/name`. The namespaces with waiting keys take turns, and the keys of one namespace are
+ * served first come, first served.
  */
 export class KeyedQueue {
   readonly #options: QueueOptions;
-  readonly #waiting = new Set<string>();
+  /** The waiting keys by namespace, in the order of the namespaces' turns. No set is empty. */
+  readonly #waiting = new Map<string, Set<string>>();
   readonly #processing = new Set<string>();
   readonly #dirty = new Set<string>();
   readonly #timers = new Map<string, { dueMs: number; cancel: () => void }>();
@@ -28,17 +35,19 @@ export class KeyedQueue {
   }
 
   get depth(): number {
-    return this.#waiting.size;
+    return this.#waiting.values().reduce((sum, keys) => sum + keys.size, 0);
   }
 
   add(key: string): void {
-    if (this.#closed || this.#waiting.has(key)) return;
+    const namespace = namespaceOfKey(key);
+    const waiting = this.#waiting.get(namespace) ?? new Set();
+    if (this.#closed || waiting.has(key)) return;
     if (this.#processing.has(key)) {
       this.#dirty.add(key);
       return;
     }
     this.#options.onAdd?.();
-    this.#waiting.add(key);
+    this.#waiting.set(namespace, waiting.add(key));
     this.#dispatch();
   }
 
@@ -82,6 +91,7 @@ export class KeyedQueue {
   done(key: string): void {
     this.#processing.delete(key);
     if (this.#dirty.delete(key)) this.add(key);
+    this.#dispatch();
   }
 
   close(): void {
@@ -92,12 +102,21 @@ export class KeyedQueue {
   }
 
   #dispatch(): void {
-    for (const key of this.#waiting) {
-      const consumer = this.#consumers.shift();
-      if (consumer === undefined) return;
-      this.#waiting.delete(key);
+    // A namespace that has had its turn moves to the end of the map, where this loop visits the namespace again.
+    for (const [namespace, keys] of this.#waiting) {
+      if (this.#consumers.length === 0) return;
+      if (this.#isAtLimit(namespace)) continue;
+      const key = keys.values().next().value!;
+      keys.delete(key);
+      this.#waiting.delete(namespace);
+      if (keys.size > 0) this.#waiting.set(namespace, keys);
       this.#processing.add(key);
-      consumer(key);
+      this.#consumers.shift()!(key);
     }
+  }
+
+  #isAtLimit(namespace: string): boolean {
+    const processed = [...this.#processing].filter((key) => namespaceOfKey(key) === namespace);
+    return processed.length >= this.#options.concurrencyPerNamespace;
   }
 }

@@ -76,6 +76,16 @@ describe('Reflector', () => {
     );
   });
 
+  it('reads an event that spans many chunks, and the event that follows it', async () => {
+    await open();
+    const note = 'ü<'.repeat(200_000);
+    api.put(path('a'), { metadata: { annotations: { note } } });
+    api.put(path('b'), { metadata: {} });
+    await until('both events', () => seen.length === 2);
+    assert.ok(reflector.store.get('n/a')?.metadata.annotations?.['note'] === note);
+    assert.deepEqual(errors, []);
+  });
+
   it('resumes after a connection reset without relisting', async () => {
     await open();
     api.endWatches('reset');

@@ -1,4 +1,4 @@
-import type { KubeClient } from './client.ts';
+import type { KubeClient, Page } from './client.ts';
 import { type Clock, sleep } from './clock.ts';
 import { ApiError, isGone } from './errors.ts';
 import type { KubeObject, Resource } from './object.ts';
@@ -13,6 +13,8 @@ export interface ReflectorOptions<T extends KubeObject> {
   indexOf?: (object: T) => string | undefined;
   /** Removes unneeded fields from an object before it is stored, to save memory. */
   trim?: (object: T) => T;
+  /** Objects per list request. A whole page is in memory before `trim` sees it. Defaults to 500, as in client-go. */
+  pageSize?: number;
   clock: Clock;
   random: () => number;
   /** A hook for metrics. Called for every list request, watch request and 410 Gone response. */
@@ -112,20 +114,13 @@ export class Reflector<T extends KubeObject> {
   }
 
   async #list(): Promise<void> {
-    const { client, resource, namespace, labelSelector } = this.#options;
     this.#options.onRound?.('list');
     const objects: T[] = [];
     let continueToken: string | undefined;
     let resourceVersion: string;
     do {
-      const page = await client.list<T>(resource, {
-        namespace,
-        labelSelector,
-        limit: 500,
-        continueToken,
-        signal: this.#stop.signal,
-      });
-      for (const object of page.items) objects.push(this.#trim(object));
+      const page = await this.#trimmedPage(continueToken);
+      for (const object of page.items) objects.push(object);
       ({ continueToken, resourceVersion } = page);
     } while (continueToken !== undefined);
     this.#options.onResponse?.();
@@ -135,6 +130,14 @@ export class Reflector<T extends KubeObject> {
     this.#hasSynced = true;
     this.#synced.resolve();
     this.#step({ kind: 'listed', resourceVersion });
+  }
+
+  /** Trims before it returns. A variable in the caller's loop would keep the whole page alive during the next one. */
+  async #trimmedPage(continueToken: string | undefined): Promise<Page<T>> {
+    const { client, resource, namespace, labelSelector, pageSize = 500 } = this.#options;
+    const { signal } = this.#stop;
+    const page = await client.list<T>(resource, { namespace, labelSelector, limit: pageSize, continueToken, signal });
+    return { ...page, items: page.items.map((object) => this.#trim(object)) };
   }
 
   async #watch(resourceVersion: string): Promise<void> {
@@ -160,7 +163,7 @@ export class Reflector<T extends KubeObject> {
   }
 
   #trim(object: T): T {
-    return (this.#options.trim ?? stripManagedFields)(object);
+    return stripManagedFields(this.#options.trim?.(object) ?? object);
   }
 
   #report(error: unknown): void {

@@ -10,6 +10,7 @@ function runner(reconcile: (key: string) => Promise<Outcome>) {
     clock,
     reconcile,
     concurrency: 2,
+    concurrencyPerNamespace: 1,
     observer: {
       reconciled: (result) => results.push(result),
       added: () => {},

@@ -27,7 +27,9 @@ export interface RunnerOptions {
   reconcile: Reconcile;
   clock: Clock;
   observer: RunnerObserver;
+  /** How many reconciles may run at a time, in total and for one namespace. */
   concurrency: number;
+  concurrencyPerNamespace: number;
 }
 
 /** A controller: takes keys from its queue and reconciles them until it is closed. Failures are retried later. */
@@ -39,8 +41,13 @@ export class Runner {
 
   constructor(options: RunnerOptions) {
     this.#options = options;
-    const { clock, observer } = options;
-    this.queue = new KeyedQueue({ clock, onAdd: () => observer.added(), onRetry: () => observer.retried() });
+    const { clock, observer, concurrencyPerNamespace } = options;
+    this.queue = new KeyedQueue({
+      clock,
+      concurrencyPerNamespace,
+      onAdd: () => observer.added(),
+      onRetry: () => observer.retried(),
+    });
   }
 
   start(): void {

@@ -1,5 +1,8 @@
 import assert from 'node:assert/strict';
+import { containerFields, podFields } from '@hayate/crds/pod-template.ts';
 import { conditionOf } from './conditions.ts';
+import { desiredPod } from './desired/pod.ts';
+import { checkSpec } from './stored-spec.ts';
 import { SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
 
 function refusalOf(pod: object, defaults?: object): string | undefined {
@@ -21,6 +24,34 @@ describe('a job with a large spec', () => {
     cluster.reconcile();
     assert.equal(cluster.podNames.length, 12);
   });
+});
+
+describe('a field that both the template and the defaults set', () => {
+  const fields = new Set(['metadata', 'spec', 'labels', 'annotations', '__proto__', ...podFields, ...containerFields]);
+  const values = [1, 'text', [null], { env: 1, volumes: 1, requests: 1 }];
+  const places: Record<string, (fields: object) => object> = {
+    template: (template) => template,
+    metadata: (metadata) => ({ metadata }),
+    pod: (spec) => ({ spec }),
+    container: (container) => ({ spec: { containers: [{ name: 'worker', ...container }] } }),
+    'init container': (container) => ({ spec: { initContainers: [container] } }),
+  };
+
+  for (const [place, templateWith] of Object.entries(places)) {
+    it(`is refused or merged, with any name and type in the ${place}`, () => {
+      for (const field of fields) {
+        for (const value of values) {
+          const template = templateWith({ [field]: value });
+          const stored = { metadata: { name: 'job' }, spec: { ...specOf({}), workers: { replicas: 1, template } } };
+          const buildPod = () => {
+            const { spec } = checkSpec(stored, { template });
+            if (spec) desiredPod({ name: 'job', namespace: 'n', uid: '', generation: 1, spec }, 0, 1, 'image');
+          };
+          assert.doesNotThrow(buildPod, JSON.stringify(template));
+        }
+      }
+    });
+  }
 });
 
 describe('a stored job is refused', () => {

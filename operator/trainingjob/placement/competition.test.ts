@@ -73,6 +73,19 @@ describe('a pod under a ResourceQuota', () => {
   });
 });
 
+describe('a job whose defaults cannot be read', () => {
+  it('competes for nothing, and does not fail the reconcile of another job', () => {
+    const defaults = {
+      get template(): never {
+        throw new TypeError('unreadable');
+      },
+    };
+    const job = waitingJob('exceeded quota');
+    assert.equal(holdsQuotaOf(job, [gpuPod]), true);
+    assert.equal(holdsQuotaOf({ ...job, status: { ...job.status, defaults } }, [gpuPod]), false);
+  });
+});
+
 describe('a node selector, which may have thousands of keys,', () => {
   it('is read once for all nodes', () => {
     let reads = 0;

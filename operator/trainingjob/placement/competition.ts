@@ -23,7 +23,12 @@ interface Demand {
 const demands = new WeakMap<StoredJob, Demand | undefined>();
 
 function demandOf(stored: StoredJob): Demand | undefined {
-  if (!demands.has(stored)) demands.set(stored, parseDemand(stored));
+  try {
+    if (!demands.has(stored)) demands.set(stored, parseDemand(stored));
+  } catch {
+    // The error must not fail the reconcile of a competing job. The reconcile of `stored` itself reports the error.
+    demands.set(stored, undefined);
+  }
   return demands.get(stored);
 }
 

@@ -58,7 +58,8 @@ apiserver=() controllers=() scheduler=()
 if [ "$2" = controlPlane ]; then
   gates=--feature-gates=GenericWorkload=true,GangScheduling=true
   # Fake nodes send no heartbeats. The controllers get the operator's rate limit, and the scheduler's limits neither.
-  apiserver=("$gates" --runtime-config=scheduling.k8s.io/v1alpha2=true --disable-admission-plugins=TaintNodesByCondition)
+  apiserver=("$gates" --runtime-config=scheduling.k8s.io/v1alpha2=true --disable-admission-plugins=TaintNodesByCondition
+    --audit-policy-file=/mnt/conf/audit-policy.yaml --audit-log-path=/var/log/audit.log)
   controllers=("$gates" '--controllers=*,-node-lifecycle-controller' --kube-api-qps=200 --kube-api-burst=200)
   scheduler=("$gates" --kube-api-qps=1000 --kube-api-burst=1000)
 fi

@@ -34,21 +34,34 @@ export async function untilReady(url: string): Promise<void> {
 /** Installs the chart without replicas, and runs the operator as a local process with the chart's service account. */
 export async function spawnOperator(gangScheduler: GangSchedulerName): Promise<ChildProcess> {
   await install('--create-namespace', `--set=operator.replicas=0,gangScheduler=${gangScheduler}`);
-  const token = await kubectl('create', 'token', 'hayate-operator', `--namespace=${operatorNamespace}`);
+  const command = await operatorCommand(operatorNamespace);
+  return launch([...command, `--gang-scheduler=${gangScheduler}`, '--worker-image=worker', '--log-level=error']);
+}
+
+/** Like {@link spawnOperator}, but installs a release with `scope: namespace`, and uses its Deployment's arguments. */
+export async function spawnRelease(namespace: string, metricsPort: number): Promise<ChildProcess> {
+  await install(`--namespace=${namespace}`, '--set=scope=namespace,operator.replicas=0,operator.logLevel=error');
+  const field = '--output=jsonpath={.spec.template.spec.containers[0].args}';
+  const args = JSON.parse(
+    await kubectl('get', 'deployment/hayate-operator', `--namespace=${namespace}`, field),
+  ) as string[];
+  const command = await operatorCommand(namespace);
+  return launch([...command, ...args, `--metrics-port=${metricsPort}`], `http://127.0.0.1:${metricsPort}`);
+}
+
+/** Node's arguments for an operator with the service account of the release in `namespace`. */
+async function operatorCommand(namespace: string): Promise<string[]> {
+  const token = await kubectl('create', 'token', 'hayate-operator', `--namespace=${namespace}`);
   const admin = readFileSync(path.join(files, 'kubeconfig'), 'utf8');
-  const kubeconfig = path.join(files, 'operator.kubeconfig');
+  const kubeconfig = path.join(files, `${namespace}.kubeconfig`);
   writeFileSync(kubeconfig, admin.replace(/token: '.*'/, `token: '${token.trim()}'`));
-  const args = [
+  return [
     // The chart's heap limits, with 75% of 512 MiB for the old generation.
     '--max-semi-space-size=8',
     '--max-old-space-size=384',
     path.resolve(import.meta.dirname, '../../../operator/main.ts'),
     `--kubeconfig=${kubeconfig}`,
-    `--gang-scheduler=${gangScheduler}`,
-    '--worker-image=worker',
-    '--log-level=error',
   ];
-  return launch(args);
 }
 
 /** Kills the operator, and starts it again. */
@@ -57,10 +70,10 @@ export async function respawn(operator: ChildProcess): Promise<ChildProcess> {
   return launch(operator.spawnargs.slice(1));
 }
 
-async function launch(args: string[]): Promise<ChildProcess> {
+async function launch(args: string[], url = operatorUrl): Promise<ChildProcess> {
   const operator = spawn(process.execPath, args, { stdio: 'inherit' });
   process.once('exit', () => operator.kill());
-  await untilReady(operatorUrl);
+  await untilReady(url);
   return operator;
 }
 

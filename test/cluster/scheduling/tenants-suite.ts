@@ -1,0 +1,214 @@
+/** One tenant's accidents, and the recovery of another tenant's job beside them. */
+import assert from 'node:assert/strict';
+import type { ChildProcess } from 'node:child_process';
+import { once } from 'node:events';
+import { readFileSync } from 'node:fs';
+import { createServer } from 'node:https';
+import type { AddressInfo } from 'node:net';
+import path from 'node:path';
+import { json } from 'node:stream/consumers';
+import { resource } from '@hayate/crds/trainingjob.ts';
+import { labels } from '@hayate/crds/worker-config.ts';
+import { networkPolicyResource, type Pod, podResource } from '@hayate/operator/kube/core.ts';
+import { isNotFound } from '@hayate/operator/kube/errors.ts';
+import { managedBy } from '@hayate/operator/trainingjob/desired/labels.ts';
+import { apply, client, install, kubectl } from '../kubernetes.ts';
+import { files, gpuJob, respawn, spawnOperator, spawnRelease, stop, until } from './control-plane.ts';
+import { jobs, nodes } from './fixture.ts';
+
+const isFullSize = process.env['HAYATE_TEST_FULL_SIZE'] === 'true';
+const troubled = 'troubled';
+const teams = ['team-a', 'team-b'] as const;
+/** The chart's memory limit. */
+const limitMiB = 512;
+
+const statusIn = (namespace: string, job = 'healthy') => jobs.store.get(`${namespace}/${job}`)?.status ?? {};
+const podsIn = (namespace: string) => nodes.pods.store.list().filter((pod) => pod.metadata.namespace === namespace);
+
+const submitTo = (namespace: string, name: string, replicas: number, spec?: object) =>
+  client.create(resource, { ...gpuJob(name, replicas, spec), metadata: { name, namespace } });
+
+async function startHealthyJob(namespace: string): Promise<void> {
+  await submitTo(namespace, 'healthy', 2);
+  await until(`the job in ${namespace} to run`, () => statusIn(namespace).phase === 'Running');
+}
+
+const killWorker = (namespace: string) =>
+  nodes.terminate(podsIn(namespace).find(({ status }) => status?.phase === 'Running')!, 137);
+
+/** Kills a worker of the namespace's job, and returns the seconds until the job runs again. */
+async function recover(namespace: string): Promise<number> {
+  const { attempt = 0 } = statusIn(namespace);
+  await killWorker(namespace);
+  const hasRecovered = () => statusIn(namespace).phase === 'Running' && statusIn(namespace).attempt === attempt + 1;
+  return until(`the recovery in ${namespace}`, hasRecovered, 300);
+}
+
+interface Review {
+  request: { uid: string; dryRun: boolean; object: Pod };
+}
+
+/** Starts a pod webhook that answers only dry runs. `askedJobs` has the names of the jobs whose pods it has seen. */
+async function startSilentWebhook(namespace: string): Promise<AsyncDisposable & { askedJobs: Set<string> }> {
+  // The API server's certificate is also valid for loopback.
+  const cert = readFileSync(path.join(files, 'pki/apiserver.crt'));
+  const key = readFileSync(path.join(files, 'pki/apiserver.key'));
+  const askedJobs = new Set<string>();
+  const server = createServer({ cert, key }, (request, response) => {
+    void (json(request) as Promise<Review>).then(({ request: { uid, dryRun, object }, ...type }) => {
+      if (dryRun) response.end(JSON.stringify({ ...type, response: { uid, allowed: false } }));
+      else askedJobs.add(object.metadata.labels![labels.job]!);
+    });
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const url = `https://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const webhook = {
+    name: 'injector.example.com',
+    clientConfig: { url, caBundle: cert.toString('base64') },
+    rules: [{ apiGroups: [''], apiVersions: ['v1'], operations: ['CREATE'], resources: ['pods'] }],
+    namespaceSelector: { matchLabels: { 'kubernetes.io/metadata.name': namespace } },
+    admissionReviewVersions: ['v1'],
+    sideEffects: 'None',
+    timeoutSeconds: 30,
+  };
+  const kind = 'MutatingWebhookConfiguration';
+  await apply({
+    apiVersion: 'admissionregistration.k8s.io/v1',
+    kind,
+    metadata: { name: 'silent' },
+    webhooks: [webhook],
+  });
+  const probe: Pod = { metadata: { name: 'probe', namespace }, spec: { containers: [{ name: 'a', image: 'a' }] } };
+  await until('the webhook to take effect', async () => {
+    const outcome = await client.create(podResource, probe, { dryRun: 'All' }).catch((error: unknown) => error);
+    return outcome instanceof Error && outcome.message.includes('denied the request');
+  });
+  return {
+    askedJobs,
+    async [Symbol.asyncDispose]() {
+      await kubectl('delete', kind, 'silent');
+      server.close();
+      server.closeAllConnections();
+    },
+  };
+}
+
+/** The operator has the chart's heap limit, but runs in no container. This checks the container's limit. */
+function assertFitsLimit({ pid }: ChildProcess, when: string): void {
+  const [, peakKiB] = /^VmHWM:\s+(\d+)/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8')) ?? [];
+  const peakMiB = Math.round(Number(peakKiB) / 1024);
+  console.log(`      at most ${peakMiB} MiB ${when}`);
+  assert.ok(peakMiB < limitMiB, `the operator used ${peakMiB} MiB ${when}`);
+}
+
+interface AuditEvent {
+  verb: string;
+  objectRef?: { resource: string; namespace?: string };
+  responseStatus: { code: number };
+}
+
+/** The requests for resources that the API server has granted to the operator of team-a. See audit-policy.yaml. */
+function grantedRequests(): AuditEvent[] {
+  const lines = readFileSync(path.join(files, 'log/audit.log'), 'utf8').split('\n').slice(0, -1);
+  const events = lines.map((line) => JSON.parse(line) as AuditEvent);
+  return events.filter(({ objectRef, responseStatus }) => objectRef !== undefined && responseStatus.code !== 403);
+}
+
+describe("Beside another tenant's trouble", () => {
+  const operators: ChildProcess[] = [];
+  const namespaces = [troubled, ...teams];
+
+  before(async () => {
+    await install('--create-namespace', '--set=operator.replicas=0');
+    jobs.start();
+    await apply(...namespaces.map((name) => ({ apiVersion: 'v1', kind: 'Namespace', metadata: { name } })));
+    for (const name of namespaces) await kubectl('wait', '--for=create', 'serviceaccount/default', '--namespace', name);
+  });
+
+  afterEach(async () => {
+    await Promise.all(operators.splice(0).map(stop));
+    for (const namespace of namespaces) {
+      await kubectl('delete', `--raw=/apis/${resource.group}/${resource.version}/namespaces/${namespace}/trainingjobs`);
+      await kubectl('delete', `--raw=/apis/networking.k8s.io/v1/namespaces/${namespace}/networkpolicies`);
+      await kubectl('delete', `--raw=/api/v1/namespaces/${namespace}/services`);
+      // The response of a bulk deletion would hold all the large pods.
+      for (const {
+        metadata: { name, uid = '' },
+      } of podsIn(namespace)) {
+        await client
+          .delete(podResource, namespace, name, { uid, gracePeriodSeconds: 0 })
+          .catch((error: unknown) => assert.ok(isNotFound(error), error as Error));
+      }
+    }
+  });
+
+  it('a worker is replaced while 40 jobs wait for a silent webhook', async () => {
+    operators.push(await spawnOperator('none'));
+    await startHealthyJob('default');
+    await using webhook = await startSilentWebhook(troubled);
+    const waiting = Array.from({ length: 40 }, (_, index) => `waiting-${index}`);
+    await Promise.all(waiting.map((name) => submitTo(troubled, name, 1)));
+    await until('eight blocked reconciles', () => webhook.askedJobs.size >= 8);
+    console.log(`      replaced after ${(await recover('default')).toFixed(1)} s`);
+    // With a first-come queue, each of the waiting jobs would have had its turn before the recovery.
+    assert.ok(webhook.askedJobs.size < waiting.length, 'the recovery waited for all jobs of the other namespace');
+  });
+
+  describe('with large objects', () => {
+    /** The operator receives the objects first as watch events, and after a restart as pages of a list. */
+    async function assertSurvives(createObjects: () => Promise<void>): Promise<void> {
+      const first = await spawnOperator('none');
+      operators.push(first);
+      await startHealthyJob('default');
+      await createObjects();
+      await recover('default');
+      assertFitsLimit(first, 'while the objects were created');
+      const second = await respawn(first);
+      operators.push(second);
+      await recover('default');
+      assertFitsLimit(second, 'after a restart');
+    }
+
+    it("the operator survives NetworkPolicies that have Hayate's label and no owner", async () => {
+      const ingress = Array.from({ length: isFullSize ? 400_000 : 20_000 }, () => ({}));
+      await assertSurvives(async () => {
+        for (let index = 0; index < 14; index++) {
+          const metadata = {
+            name: `large-${index}`,
+            namespace: troubled,
+            labels: { [managedBy.label]: managedBy.value },
+          };
+          await client.create(networkPolicyResource, { metadata, spec: { podSelector: {}, ingress } });
+        }
+        // The operator recreates the job's own policy only after it has received all earlier events of that watch.
+        await kubectl('delete', 'networkpolicy', 'healthy-workers', '--wait=false');
+        await kubectl('wait', '--for=create', 'networkpolicy/healthy-workers', '--timeout=5m');
+      });
+    });
+
+    it('the operator survives pods with 240 KiB of annotations that JSON makes six times as large', async () => {
+      const replicas = isFullSize ? 128 : 10;
+      const template = { metadata: { annotations: { note: '<'.repeat(240 * 1024) } } };
+      await assertSurvives(async () => {
+        await submitTo(troubled, 'large', replicas, { workers: { replicas, template } });
+        await until('the large job to run', () => statusIn(troubled, 'large').phase === 'Running', 500);
+      });
+    });
+  });
+
+  it("a namespace's operator recovers its job while another's is down, and reads only its own namespace", async () => {
+    const [own, other] = teams;
+    operators.push(...(await Promise.all([spawnRelease(own, 8081), spawnRelease(other, 8082)])));
+    await Promise.all(teams.map(startHealthyJob));
+    await stop(operators[1]);
+    await killWorker(other);
+    await recover(own);
+    assert.equal(statusIn(other).attempt, 1);
+
+    const requests = grantedRequests();
+    assert.ok(requests.some(({ verb, objectRef }) => verb === 'watch' && objectRef?.resource === 'pods'));
+    const outside = requests.filter(({ objectRef }) => objectRef?.namespace !== own);
+    const outsideResources = new Set(outside.map(({ objectRef }) => objectRef?.resource));
+    assert.deepEqual([...outsideResources], ['selfsubjectaccessreviews']);
+  });
+});
