@@ -66,11 +66,10 @@ export interface Controller {
 const concurrency = 32;
 /** A reconcile can wait 30 s for a namespace's admission webhook, so no namespace may occupy all reconciles. */
 const concurrencyPerNamespace = 8;
-/**
- * The page size for the kinds of objects that tenants can write. One such object can take 1.5 MB as JSON, and 25 MB
- * once it is parsed.
- */
-const tenantPageSize = 8;
+/** The page size for the kinds of objects that tenants can write. An accepted job's pod can take 1.5 MB as JSON. */
+const tenantPageSize = 16;
+/** The page size for Services and NetworkPolicies. A policy can take 25 MB from its parsing until it is trimmed. */
+const networkPageSize = 4;
 /** Every job is reconciled again after this time, in case an event was missed. */
 const resyncMs = 10 * 60_000;
 /** How often to check a job that another operator manages. If that operator is uninstalled, the job is taken over. */
@@ -83,16 +82,9 @@ export function jobController(options: ControllerOptions): Controller {
   const jobs = new Reflector<StoredJob>({ ...reflectorOptions(options, jobResource), indexOf: shortageIndex });
   const owned = { labelSelector: `${managedBy.label}=${managedBy.value}`, indexOf: jobKeyOf };
   const pods = new Reflector<Pod>({ ...reflectorOptions(options, podResource), ...owned });
-  const services = new Reflector<Service>({
-    ...reflectorOptions(options, serviceResource),
-    ...owned,
-    trim: trimUnlessOwned,
-  });
-  const policies = new Reflector<NetworkPolicy>({
-    ...reflectorOptions(options, networkPolicyResource),
-    ...owned,
-    trim: trimUnlessOwned,
-  });
+  const network = { ...owned, pageSize: networkPageSize, trim: trimUnlessOwned };
+  const services = new Reflector<Service>({ ...reflectorOptions(options, serviceResource), ...network });
+  const policies = new Reflector<NetworkPolicy>({ ...reflectorOptions(options, networkPolicyResource), ...network });
   const reflectors = [jobs, pods, services, policies];
   const { gangs, kueue, nodes, volumes, apis } = schedulingApis(options, jobs, (key) => runner.queue.add(key));
   const reports = new ReportReader({ clock, onReport: (key) => runner.queue.add(key) });

@@ -76,7 +76,12 @@ describe('startOperator', () => {
       return false;
     };
     await start();
-    assert.deepEqual(Object.fromEntries(limits), { trainingjobs: '8', pods: '8', services: '8', networkpolicies: '8' });
+    assert.deepEqual(Object.fromEntries(limits), {
+      trainingjobs: '16',
+      pods: '16',
+      services: '4',
+      networkpolicies: '4',
+    });
   });
 
   it('clears a watch problem once the API server responds again', async () => {

@@ -4,7 +4,7 @@ import { setTimeout } from 'node:timers/promises';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import type { KubeObject } from '@hayate/operator/kube/object.ts';
 import { client, kubectl, reflectorOf } from '../../cluster/kubernetes.ts';
-import { gpuJob, operatorUrl, spawnOperator, until } from '../../cluster/scheduling/control-plane.ts';
+import { gpuJob, operatorUrl, respawn, spawnOperator, until } from '../../cluster/scheduling/control-plane.ts';
 import { FakeNodes, gpusPerNode } from '../../cluster/scheduling/fake-nodes.ts';
 import { thisMachine } from '../document.ts';
 import type { Settings } from './main.ts';
@@ -130,8 +130,15 @@ async function idle(count: number): Promise<void> {
   report(`${count} idle jobs`, { seconds: idleSeconds, writes: (await settledWrites()) - before, residentMiB });
 }
 
+/** The operator is ready once it has listed all jobs, and their pods, Services and NetworkPolicies. */
+async function restart(count: number): Promise<void> {
+  const startMs = performance.now();
+  await respawn(operator);
+  report(`restart beside ${count} jobs`, { seconds: (performance.now() - startMs) / 1000 });
+}
+
 // A batch Job has no PodGroup either.
-await spawnOperator('none');
+const operator = await spawnOperator('none');
 await nodes.start(Math.ceil(Math.max(settings.workers, 2 * settings.jobs, settings.idleJobs) / gpusPerNode) + 1);
 nodes.pods.onChange(({ kind }) => {
   if (kind === 'add') Object.assign(created, { pods: created.pods + 1, lastMs: performance.now() });
@@ -150,6 +157,7 @@ await clear();
 await compareStartup(settings.jobs, 2, workerSpec);
 await clear();
 await idle(settings.idleJobs);
+await restart(settings.idleJobs);
 if (settings.json)
   console.log(JSON.stringify({ bench: 'operator', settings, machine: thisMachine(), repeats: 1, results }));
 process.exit(0);

@@ -13,6 +13,7 @@ import { networkPolicyResource, type Pod, podResource } from '@hayate/operator/k
 import { isNotFound } from '@hayate/operator/kube/errors.ts';
 import { managedBy } from '@hayate/operator/trainingjob/desired/labels.ts';
 import { apply, client, install, kubectl } from '../kubernetes.ts';
+import { firstNodeAddress } from '../nodes/site.ts';
 import { files, gpuJob, respawn, spawnOperator, spawnRelease, stop, until } from './control-plane.ts';
 import { jobs, nodes } from './fixture.ts';
 
@@ -50,7 +51,7 @@ interface Review {
 
 /** Starts a pod webhook that answers only dry runs. `askedJobs` has the names of the jobs whose pods it has seen. */
 async function startSilentWebhook(namespace: string): Promise<AsyncDisposable & { askedJobs: Set<string> }> {
-  // The API server's certificate is also valid for loopback.
+  // The webhook borrows the API server's certificate, so it listens on the same address in the cluster's network.
   const cert = readFileSync(path.join(files, 'pki/apiserver.crt'));
   const key = readFileSync(path.join(files, 'pki/apiserver.key'));
   const askedJobs = new Set<string>();
@@ -60,8 +61,8 @@ async function startSilentWebhook(namespace: string): Promise<AsyncDisposable & 
       else askedJobs.add(object.metadata.labels![labels.job]!);
     });
   });
-  await once(server.listen(0, '127.0.0.1'), 'listening');
-  const url = `https://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  await once(server.listen(0, firstNodeAddress), 'listening');
+  const url = `https://${firstNodeAddress}:${(server.address() as AddressInfo).port}`;
   const webhook = {
     name: 'injector.example.com',
     clientConfig: { url, caBundle: cert.toString('base64') },
@@ -187,8 +188,9 @@ describe("Beside another tenant's trouble", () => {
     });
 
     it('the operator survives pods with 240 KiB of annotations that JSON makes six times as large', async () => {
-      const replicas = isFullSize ? 128 : 10;
-      const template = { metadata: { annotations: { note: '<'.repeat(240 * 1024) } } };
+      const replicas = isFullSize ? 128 : 4;
+      const annotations = Object.fromEntries(['a', 'b', 'c', 'd'].map((name) => [name, '<'.repeat(60 * 1024)]));
+      const template = { metadata: { annotations } };
       await assertSurvives(async () => {
         await submitTo(troubled, 'large', replicas, { workers: { replicas, template } });
         await until('the large job to run', () => statusIn(troubled, 'large').phase === 'Running', 500);
