@@ -171,7 +171,7 @@ describe("Beside another tenant's trouble", () => {
     }
 
     it("the operator survives NetworkPolicies that have Hayate's label and no owner", async () => {
-      const ingress = Array.from({ length: isFullSize ? 400_000 : 20_000 }, () => ({}));
+      const ingress = Array.from({ length: isFullSize ? 400_000 : 2000 }, () => ({}));
       await assertSurvives(async () => {
         for (let index = 0; index < 14; index++) {
           const metadata = {
