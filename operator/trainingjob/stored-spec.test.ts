@@ -29,8 +29,8 @@ describe('a job with a large spec', () => {
 describe('a field that both the template and the defaults set', () => {
   const fields = new Set(['metadata', 'spec', 'labels', 'annotations', '__proto__', ...podFields, ...containerFields]);
   const values = [1, 'text', [null], { env: 1, volumes: 1, requests: 1 }];
-  const places: Record<string, (fields: object) => object> = {
-    template: (template) => template,
+  const places: Record<string, (fields: object) => Record<string, unknown>> = {
+    template: (template) => ({ ...template }),
     metadata: (metadata) => ({ metadata }),
     pod: (spec) => ({ spec }),
     container: (container) => ({ spec: { containers: [{ name: 'worker', ...container }] } }),
