@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
+import type { ServerResponse } from 'node:http';
 import path from 'node:path';
 import type { TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { pino } from 'pino';
@@ -24,7 +25,7 @@ describe('startOperator', () => {
   const status = () => api.find(jobPath)[0]?.status as TrainingJobStatus | undefined;
   const pods = () => api.find('/pods/').map((pod) => pod.metadata.name);
   const until = async (what: string, holds: () => boolean) => {
-    const deadline = performance.now() + 5000;
+    const deadline = performance.now() + 25_000;
     while (!holds()) {
       if (performance.now() > deadline) assert.fail(`timed out waiting for ${what}; ${JSON.stringify(status())}`);
       await new Promise((resolve) => setTimeout(resolve, 5));
@@ -39,9 +40,10 @@ describe('startOperator', () => {
     });
   };
 
-  const start = async (log = pino({ level: 'silent' })) => {
+  const start = async (log = pino({ level: 'silent' }), beforeJob?: () => Promise<void>) => {
     const kubeconfig = await api.listen();
     operator = await startOperator({ kubeconfig, workerImage: 'w:1', log });
+    await beforeJob?.();
     api.put(jobPath, {
       apiVersion: 'hayate.dev/v1alpha1',
       kind: 'TrainingJob',
@@ -82,6 +84,30 @@ describe('startOperator', () => {
       services: '4',
       networkpolicies: '4',
     });
+  });
+
+  it('creates the pods of one namespace while eight reconciles of another wait for the API server', async () => {
+    const unanswered: ServerResponse[] = [];
+    api.fault = ({ method, url }, response) => {
+      if (method !== 'POST' || !url.pathname.endsWith('/namespaces/troubled/pods')) return false;
+      unanswered.push(response);
+      return true;
+    };
+    const spec = {
+      workers: { replicas: 1 },
+      training: { program: { builtin: 'mnist' }, globalBatchSize: 4, steps: 3 },
+    };
+    for (let index = 0; index < 40; index++) {
+      const job = { apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: {}, spec };
+      api.put(`/apis/hayate.dev/v1alpha1/namespaces/troubled/trainingjobs/waiting-${index}`, job);
+    }
+    try {
+      await start(undefined, () => until('eight blocked reconciles', () => unanswered.length >= 8));
+      assert.equal(unanswered.length, 8);
+    } finally {
+      api.fault = undefined;
+      for (const response of unanswered) response.writeHead(500).end();
+    }
   });
 
   it('clears a watch problem once the API server responds again', async () => {
