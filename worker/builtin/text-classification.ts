@@ -73,7 +73,8 @@ const data = textData<Parameters>({
     const doubts = options.name.startsWith('training') ? doubtsAbout(classes, labels, parameters) : [];
     const moved = [...renamed].filter(([label]) => corpus.classLists.flat().includes(label));
     if (moved.length > 0) {
-      const [from, to] = [moved.map(([label]) => label), moved.map(([, name]) => name)];
+      const from = moved.map(([label]) => label);
+      const to = moved.map(([, name]) => name);
       doubts.push(`the classes ${textOf(from)} are read as ${textOf(to)}, by their order; check the order of classes`);
     }
     const isReordered = (list: readonly string[]) => list.some((label, at) => nameOf(label) !== names[at]);
