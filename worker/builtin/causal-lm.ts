@@ -124,6 +124,7 @@ async function validationDocuments(parameters: Parameters): Promise<Document[]> 
       let example: Document | { kind: 'untrained' };
       try {
         detected ??= detectFormat(value, { format, columns });
+        if (detected === undefined) continue;
         example = exampleOf(new Cells(value, { columns, isCsv }), detected, { hasChats }) as typeof example;
       } catch {
         continue; // The dataset counts and reports it.

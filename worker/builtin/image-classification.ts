@@ -1,6 +1,7 @@
-import { existsSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { existsSync, statSync } from 'node:fs';
+import { dirname, isAbsolute, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
+import { configVariable } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
 import { splitHashOf } from '../data/content-split.ts';
 import { describeClasses } from '../data/dataset-info.ts';
@@ -8,9 +9,9 @@ import { describeImages, findDeepGrayImage, type ImageFolder, imageFolder } from
 import { subdirectories } from '../data/image/listing.ts';
 import { refuseSplitsAsClasses, splitNamedIn } from '../data/named-splits.ts';
 import { nameOf, registerInput } from '../data/opened-inputs.ts';
-import { addSummary, sharedAcrossThreads } from '../data/scope.ts';
-import { listOfFiles } from '../data/shards/files.ts';
-import { ProgramError, textOf } from '../errors/program-error.ts';
+import { addSummary, dataScope, sharedAcrossThreads } from '../data/scope.ts';
+import { isRemote, listOfFiles } from '../data/shards/files.ts';
+import { adviceOnPath, ProgramError, textOf } from '../errors/program-error.ts';
 import { formatInteger, quoted } from '../format.ts';
 import { pretrainedLabels } from '../models/hugging-face/build-model.ts';
 import { modelError } from '../models/hugging-face/config.ts';
@@ -28,7 +29,13 @@ import {
   validationSchedule,
 } from './fine-tuning.ts';
 
+const neededFolder = 'a folder with one subdirectory per class';
+const otherSources = 'save the images of a Parquet file, a URL or a dataset on the Hub in such a folder first';
+const folderParameter = z.string(`must be the path of ${neededFolder}; ${otherSources}`);
+
 const schema = fineTuningParameters.extend({
+  data: folderParameter,
+  validationData: folderParameter.optional(),
   classes: classesParameter,
   augment: z.boolean().default(true),
 });
@@ -38,7 +45,7 @@ type Parameters = z.output<typeof schema>;
 export default defineTraining({
   parameters: schema.superRefine(checkCombinations),
   model: async (tf, parameters) => {
-    const labels = (await classesOf(parameters)) ?? subdirectories(parameters.data);
+    const labels = await labelsOf(parameters);
     return (await openImageModel(parameters)).build(tf, { labels, ...buildOptions(parameters) });
   },
   loss: 'sparseSoftmaxCrossEntropy',
@@ -60,12 +67,37 @@ async function openImageModel(parameters: Parameters) {
   throw modelError(parameters.model, `image-classification needs a model of type vit or resnet, not ${type}`);
 }
 
+/** Returns the model's classes. A dry run assumes two classes if the folder may exist only on the cluster. */
+async function labelsOf(parameters: Parameters): Promise<string[]> {
+  const { data, classes } = parameters;
+  const isDryRun = !(configVariable in dataScope().host.env);
+  if (isDryRun && isAbsolute(data) && !existsSync(data)) return classes ?? ['LABEL_0', 'LABEL_1'];
+  return (await classesOf(parameters)) ?? subdirectories(data);
+}
+
+/** Throws ProgramError if `path` is a URL or a file, or does not exist. */
+function requireFolder(path: string): void {
+  const refusal = (problem: string) => `${path} ${problem}, but ${neededFolder} is needed; ${otherSources}`;
+  if (isRemote(path)) throw new ProgramError('badData', refusal('is a URL'));
+  try {
+    if (statSync(path).isDirectory()) return;
+  } catch (cause) {
+    const { code, syscall } = cause as NodeJS.ErrnoException;
+    // Other errors are reported when the folder is listed.
+    if (code !== 'ENOENT') return;
+    // `hayate validate` tolerates an error with a `syscall` and shows its message, as the folder may be on the cluster.
+    throw Object.assign(new ProgramError('readFailed', refusal('does not exist') + adviceOnPath(cause)), { syscall });
+  }
+  throw new ProgramError('badData', refusal('is a file'));
+}
+
 /**
  * Returns the class names in label order, or undefined to use the subdirectory names. If the subdirectories match the
  * pretrained model's classes, the model's class order is kept, so that the model's classification head can be reused.
  */
 async function classesOf(parameters: Parameters): Promise<string[] | undefined> {
   if (parameters.classes !== undefined) return parameters.classes;
+  requireFolder(parameters.data);
   const found = subdirectories(parameters.data);
   checkClassFolders(parameters.data, found);
   const known = pretrainedLabels((await openImageModel(parameters)).config);
@@ -92,7 +124,10 @@ async function dataset(split: Split, parameters: Parameters): Promise<IndexedDat
   const { augment, data, validationData } = parameters;
   const classes = await classesOf(parameters);
   const transforms = (await openImageModel(parameters)).imageTransforms({ augment: augment && split === 'training' });
-  const open = (folder: string) => imageFolder(folder, { transforms, ...(classes && { classes }) });
+  const open = (folder: string) => {
+    requireFolder(folder);
+    return imageFolder(folder, { transforms, ...(classes && { classes }) });
+  };
   if (split === 'validation' && validationData !== undefined) {
     const images = open(validationData);
     await summarize(split, validationData, images, Array(images.numSamples).keys(), true);

@@ -195,9 +195,15 @@ describe('fine-tuning methods', function () {
       await assert.rejects(open('dpo', 'llama3', pairs, { attentionDropout: 0.1 }), /attentionDropout.*must be 0/);
     });
 
-    it('names a row whose answers are equal', async () => {
-      const { dataset } = await open('dpo', 'llama3', [...pairs, { prompt: 'a', chosen: 'b', rejected: 'b' }]);
-      await assert.rejects(dataset, /line 3.*column chosen is missing, or equals the column rejected/);
+    it('names a row that lacks an answer or a prompt', async () => {
+      for (const [answers, absent] of [
+        [{}, 'chosen'],
+        [{ chosen: null, rejected: null }, 'chosen'],
+        [{ chosen: 'b', rejected: null }, 'rejected'],
+      ] as const) {
+        const { dataset } = await open('dpo', 'llama3', [...pairs, { prompt: 'a', ...answers }]);
+        await assert.rejects(dataset, new RegExp(`line 3.*column ${absent} is missing.*maxSkippedSamples`));
+      }
       const unnamed = await open('dpo', 'llama3', [...pairs, { question: 'a', chosen: 'b', rejected: 'c' }]);
       await assert.rejects(unnamed.dataset, /line 3.*has no prompt/);
     });
@@ -336,7 +342,7 @@ describe('fine-tuning methods', function () {
       const rows = ['x', 'y', 'z'].map((label) => ({ text: 'a', label }));
       const dataset = async (more: object) => await (await open('text-classification', 'bert', rows, more)).dataset();
       await assert.rejects(dataset({ classes: ['x', 'y'] }), /line 3.*column label is .z., and not/);
-      await assert.rejects(dataset({ labelColumn: 'class' }), /line 1.*column class has no class/);
+      await assert.rejects(dataset({ labelColumn: 'class' }), /line 1.*needs text and class; .*labelColumn/);
       await assert.rejects(dataset({ labelColumn: 'text' }), /column text .* has only .*a.*; set labelColumn/);
     });
   });

@@ -235,6 +235,8 @@ describe('the sources of a built-in program', function () {
     cpSync(dataFixture('snappy.parquet'), server.path(`datasets/a/b/resolve/${sha}/en/test/0000.parquet`));
     const { lines } = await open({ data: { path: 'a/b', subset: 'en', split: 'test' }, validationSplit: 0 });
     assert.match(lines[0]!, /24 rows \(text\).*not used: "id", "tokens", "image"$/);
+    await assert.rejects(open({ data: { path: 'a/b', split: 'test' } }), /: en \(test, train\), fr \(test\); choose/);
+    await assert.rejects(open({ data: { path: 'a/b', subset: 'fr' } }), /: fr \(test\), en \(test, train\); choose/);
   });
 
   it('give one error for each mistake', async () => {

@@ -5,6 +5,7 @@ import { standardColumns, type textFormats } from '../data/text/documents.ts';
 import { textExtensions } from '../data/text/rows.ts';
 import { ProgramError } from '../errors/program-error.ts';
 import { formatInteger, formatPercent } from '../format.ts';
+import { parquetRevision } from '../io/hub/dataset.ts';
 import type { IndexedDataset } from '../program/define.ts';
 
 const hubName = /^\w[\w.-]*\/\w[\w.-]*$/;
@@ -49,7 +50,7 @@ export function sourceParameters<Format extends z.ZodType<Source['format']>>(for
  * @throws ProgramError if `path` looks like `owner/name`, but is not a local folder and has no subset or split
  */
 export function locationOf({ path, subset, split }: Source): string {
-  const onHub = `hf://datasets/${path}@refs/convert/parquet/${subset ?? 'default'}/${split ?? 'train'}/*.parquet`;
+  const onHub = `hf://datasets/${path}@${parquetRevision}/${subset ?? 'default'}/${split ?? 'train'}/*.parquet`;
   if ((subset ?? split) !== undefined) return onHub;
   if (!hubName.test(path) || textExtensions.test(path) || existsSync(path)) return path;
   const advice = `for the dataset on the Hub, write { path: ${path}, split: train } or ${onHub}`;

@@ -10,7 +10,7 @@ import { packedShape, type SampleOptions, type SampleShape } from '../data/text/
 import { openCorpus } from '../data/text/text-dataset.ts';
 import { mayReturnNanWithMask } from '../engine/attention-choice.ts';
 import { DataUnavailableError } from '../errors/data-unavailable.ts';
-import { causalModelTypes } from '../models/hugging-face/config.ts';
+import { causalModelTypes, contextLengthOf } from '../models/hugging-face/config.ts';
 import type { IndexedDataset } from '../program/define.ts';
 import { fineTuningParameters, openModel, type Split, splitData } from './fine-tuning.ts';
 import { locationOf, mixture, type Source, sourceParameters } from './sources.ts';
@@ -227,5 +227,5 @@ const everything = { sequenceLength: Infinity, includes: () => true };
 
 async function withinContext(length: number, parameters: Parameters): Promise<number> {
   const { config } = await openModel(parameters);
-  return Math.min(length, Number(config['max_position_embeddings'] ?? config['n_positions']));
+  return Math.min(length, contextLengthOf(config) ?? Infinity);
 }

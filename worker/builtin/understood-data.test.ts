@@ -9,6 +9,8 @@ import { createScope, withScope } from '../data/scope.ts';
 import { DataServer } from '../data/testing/data-server.ts';
 import { sourceOf } from '../data/text/tokenizer.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
+import { captureTraining } from '../graph/capture.ts';
+import { unavailableReason } from '../inspect/check-inputs.ts';
 import { fromPretrained } from '../models/hugging-face/from-pretrained.ts';
 import { fixture, start } from '../models/hugging-face/testing/fine-tune.ts';
 import type { IndexedDataset } from '../program/define.ts';
@@ -114,6 +116,19 @@ describe('what the built-in programs understand of their data', function () {
         ['good', 'bad'],
       ]);
       assert.match(warnings, /'neg', 'pos' \] are read as \[ 'bad', 'good' \], by their order/);
+    });
+
+    it('reads names that are numbers as indices into classes, in whatever order the file lists them', async () => {
+      const numbered = join(import.meta.dirname, '../data/testing/fixtures/numbered.parquet');
+      const letters = 'abcdefghijkl'.split('');
+      const fromOne = letters.map((_, at) => String(at + 1));
+      // The file's rows had the labels 0 to 11, in this order.
+      for (const classes of [letters, fromOne, [...letters, 'm']]) {
+        const { labels, warnings } = await classify(numbered, { classes, validationData: withLabels(0, 10, 2) });
+        assert.deepEqual([await labels(), warnings], [[classes.slice(0, 12), [0, 10, 2].map((at) => classes[at])], '']);
+      }
+      const numbers = letters.map((_, at) => String(at));
+      assert.deepEqual((await (await classify(numbered, { classes: numbers.toReversed() })).labels())[0], numbers);
     });
 
     it("keeps the base model's head, which an evaluation needs, once classes lists the model's names", async () => {
@@ -292,6 +307,24 @@ describe('what the built-in programs understand of their data', function () {
       const labelled = folderOf('c', 'part1', 'part2');
       server.write('c/metadata.csv', 'file_name,label');
       await assert.rejects(classify(labelled), /has a metadata.csv/);
+    });
+
+    it('says that it needs a folder, and can be validated without one that is on the cluster', async () => {
+      const needed = /a folder with one subdirectory per class/;
+      const folder = folderOf('a', 'cat', 'dog');
+      const file = server.write('a.parquet', '');
+      for (const wrong of [file, server.path('absent'), 'owner/beans', 'hf://datasets/a/b/*', { path: 'a/b' }])
+        for (const more of [{}, { classes: ['cat', 'dog'] }]) {
+          await assert.rejects(classify(folder, { ...more, data: wrong }), needed);
+          await assert.rejects(classify(folder, { ...more, validationData: wrong }), needed);
+        }
+      const reasonOf = (data: string) => unavailableReason(async () => void (await classify(data)));
+      assert.match((await reasonOf(server.path('absent')))!, needed);
+      await assert.rejects(reasonOf(file), /is a file/);
+      const program = await loadBuiltin('image-classification');
+      const parameters = parseParameters(program, { model: modelWith('vit'), data: server.path('absent') });
+      const { graph } = await captureTraining({ program, parameters, batchSize: 2, seed: 1 });
+      assert.ok(graph.variables.length > 0);
     });
 
     it('accepts all images once the advice of a refusal is followed', async () => {

@@ -23,7 +23,10 @@ export class SampleError extends ProgramError {
 /** A sample with more JSON values than this counts as corrupt. Parsing this many objects would take 256 MiB. */
 export const maxSampleValues = 4_000_000;
 
-export type SkippedSample = Pick<SampleError, 'file' | 'position' | 'message'>;
+export interface SkippedSample extends Pick<SampleError, 'file' | 'position' | 'message'> {
+  /** Whether `message` has advice of its own, which replaces the advice to skip more samples. */
+  hasAdvice?: boolean | undefined;
+}
 
 /** Counts the distinct corrupt samples of one rank, so a sample that fails in every epoch counts once. */
 export class SkipBudget {
@@ -37,12 +40,12 @@ export class SkipBudget {
   }
 
   /** Logs a sample that the caller skips. Throws {@link ProgramError} if too many samples have been skipped. */
-  readonly skip = ({ file, position, message }: SkippedSample): void => {
+  readonly skip = ({ file, position, message, hasAdvice }: SkippedSample): void => {
     const key = `${file}\0${position}`;
     if (this.#skipped.has(key)) return;
     if (this.#skipped.size >= this.#maxSamples) {
       const advice = `repair or remove it, or raise the program's maxSkippedSamples, which is ${this.#maxSamples}`;
-      throw new ProgramError('badData', `${message}; ${advice}`);
+      throw new ProgramError('badData', hasAdvice ? message : `${message}; ${advice}`);
     }
     this.#skipped.add(key);
     this.#warn(`skipped ${this.#skipped.size} of at most ${this.#maxSamples} samples: ${message}`);

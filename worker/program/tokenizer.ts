@@ -9,6 +9,13 @@ export interface Tokenizer {
   stopTokenIds?: readonly number[];
   /** The Jinja source of the chat template. Set by `fromPretrained` if the model has a template. */
   chatTemplate?: string;
+  /**
+   * The markers that ended an answer in the option `chatTemplate`, but that the tokenizer lacks. `replacement` is the
+   * EOS token if that has replaced the marker in the template. Set by `fromPretrained`.
+   */
+  missingEndMarkers?: readonly { marker: string; replacement?: string }[];
+  /** The longest sequence that the model takes, in tokens. Set by `fromPretrained`. */
+  contextLength?: number;
   /** Variables of the chat template, such as `bos_token`. Set by `fromPretrained`. */
   specialTokens?: Readonly<Record<string, string>>;
   /** Converts text to token ids. By default, adds special tokens such as BOS. Never truncates or pads. */

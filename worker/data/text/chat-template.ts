@@ -48,6 +48,8 @@ interface Generation {
 
 /** How a template formats the assistant's turns. It is detected by rendering short test chats. */
 interface Dialect {
+  /** The text that follows every answer, whether or not the answer is the last message. */
+  afterAnswers: string;
   /** What the template writes after a turn's content, such as `<|im_end|>\n`. */
   terminator: string;
   suffix: string;
@@ -140,13 +142,26 @@ export class ChatTemplate {
 
   /** Returns the ids of the special tokens that end an assistant turn. Throws if a simple chat cannot be rendered. */
   endsOfTurns(): number[] {
+    const ids = this.#allDialects().flatMap(({ endId, callEndId }) => [endId, callEndId]);
+    return ids.filter((id) => id !== undefined);
+  }
+
+  /**
+   * Returns the text that follows every answer, such as `<|im_end|>\n`: one text for plain chats, and one for chats
+   * with tools. Throws if a simple chat cannot be rendered.
+   */
+  textsAfterAnswers(): string[] {
+    return this.#allDialects().map(({ afterAnswers }) => afterAnswers);
+  }
+
+  #allDialects(): Dialect[] {
     const dialects = [this.#selectDialect({})];
     try {
       dialects.push(this.#selectDialect({ tools: [probeTool] }));
     } catch {
       // The template for tools may expect tools of another form. That must not hide the end of a plain chat's turn.
     }
-    return dialects.flatMap(({ endId, callEndId }) => [endId, callEndId]).filter((id) => id !== undefined);
+    return dialects;
   }
 
   /** Lists the chat's template variables and message keys that have no effect on the rendered text. */
@@ -383,6 +398,7 @@ export class ChatTemplate {
       tool_calls: [{ ...call, function: { name: 'f', arguments: values } }],
     });
     return {
+      afterAnswers: afterBoth,
       terminator,
       suffix: afterLastAnswer.slice(terminator.length),
       endId,

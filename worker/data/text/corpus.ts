@@ -36,8 +36,9 @@ import {
 } from './documents.ts';
 import { type EncodedRow, Encoder, type EncodeSettings, firstLabelOf } from './encode.ts';
 import { type EncodeResult, EncoderPool, type EncoderSetup, encodeRows, maxEncoderThreads } from './encoder-pool.ts';
+import { explainColumns, explainMissingColumn } from './missing-columns.ts';
 import { type CorpusIndex, sequenceKinds } from './packing.ts';
-import { type Row, readRows } from './rows.ts';
+import { type Row, type RowOptions, readRows } from './rows.ts';
 import {
   cachedFolder,
   entryFiles,
@@ -86,7 +87,7 @@ export interface CorpusRequest {
 }
 
 /** Increase this number whenever a change may turn the same rows and settings into other tokens, labels or hashes. */
-export const encodingVersion = 9;
+export const encodingVersion = 10;
 
 /** Datasets below this size are not cached, because tokenizing them takes less time than starting a thread. */
 const minCachedBytes = 256 << 10;
@@ -316,9 +317,9 @@ async function tokenize(
 ): Promise<Description> {
   const scope = dataScope();
   const skipped: SkippedSample[] = [];
-  const skip = ({ file, position, message }: SkippedSample) => {
-    scope.skip({ file, position, message });
-    skipped.push({ file, position, message });
+  const skip = ({ file, position, message, hasAdvice }: SkippedSample) => {
+    scope.skip({ file, position, message, hasAdvice });
+    skipped.push({ file, position, message, hasAdvice });
   };
   // Report an unreadable row only after the rows before it are tokenized, so that errors appear in file order.
   const unreadable: SkippedSample[] = [];
@@ -326,7 +327,7 @@ async function tokenize(
     unreadable.push(row);
     if (unreadable.length > rowsPerRequest) unreadable.splice(0).forEach(skip);
   };
-  type Queued = Row & { after: SkippedSample[] };
+  type Queued = Row & { after: SkippedSample[]; firstOfFile: Row };
   const pending: { rows: Queued[]; format: TextFormat; ofFile: RowFormat; result: Promise<EncodeResult> }[] = [];
   let format: TextFormat | undefined;
   let hasChats: boolean | undefined;
@@ -361,10 +362,12 @@ async function tokenize(
       if ('problem' in response) throw new ProgramError('badData', response.problem);
       const index: number[] = [];
       const encoded = response.rows.flatMap((each, at) => {
-        const { after, file, position, value } = rows[at]!;
+        const row = rows[at]!;
+        const { after, file, position, value, firstOfFile } = row;
         after.forEach(skip);
         if (typeof each === 'string') {
-          skip(new SampleError(file, position, each));
+          const missing = explainMissingColumn(value, firstOfFile.value, { ...ofFile, format: ofRows });
+          skip(missing === undefined ? new SampleError(file, position, each) : withAdvice(row, missing));
           return [];
         }
         const label = ofRows === 'classification' ? labelOf(new Cells(value, ofFile), ofFile.labels!) : undefined;
@@ -385,16 +388,15 @@ async function tokenize(
 
   let batchBytes = 0;
   let rowsLeft = columns.maxRows ?? Infinity;
-  const { sampleBy = 'line' } = columns;
-  const rowOptions = { columns: columnsOf(columns), sampleBy, labelColumn: labelColumnOf(columns), skip: skipLater };
   const classLists = new Map<string, string[]>();
-  const mapped = Object.entries(columns.columns ?? {}).filter((each): each is [string, string] => Boolean(each[1]));
+  const mapped = mappedColumnsOf(columns);
   const unseen = new Set(mapped);
   let firstRow: Row | undefined;
   const readFiles = async () => {
     for (const file of files) {
-      let isFirst = true;
-      for await (const row of readRows(file, rowOptions)) {
+      let firstOfFile: Row | undefined;
+      for await (const row of readRows(file, rowOptionsOf(columns, skipLater))) {
+        const isFirst = firstOfFile === undefined;
         firstRow ??= row;
         if (isFirst && row.classNames)
           classLists.set(JSON.stringify(row.classNames), row.classNames.map(normalizedLabel));
@@ -402,7 +404,8 @@ async function tokenize(
         // such as `system`, which may first appear in a later row.
         for (const column of mapped) {
           if (Object.hasOwn(Object(row.value), column[1])) unseen.delete(column);
-          else if (isFirst && !optionalColumns.includes(column[0])) throw missingColumn(column, row);
+          else if (isFirst && !optionalColumns.includes(column[0]))
+            throw missingColumn(column, file.name, namesOf(row));
         }
         let detected = format;
         try {
@@ -412,16 +415,20 @@ async function tokenize(
           skipLater(new SampleError(row.file, row.position, error));
           continue;
         }
+        if (detected === undefined) {
+          skipLater(withAdvice(row, `the row ${explainColumns(new Cells(row.value, columns).names, columns)}`));
+          continue;
+        }
         // Each file starts a new batch, because the rows of a batch share their file's format.
         if (isFirst || batch.length >= rowsPerRequest || batchBytes >= minCachedBytes) {
           await flush(maxPending - 1);
-          format = detected!;
+          format = detected;
           formats.add(format);
           batchBytes = 0;
         }
-        isFirst = false;
+        firstOfFile ??= row;
         batchBytes += row.bytes;
-        batch.push({ ...row, after: unreadable.splice(0) });
+        batch.push({ ...row, after: unreadable.splice(0), firstOfFile });
         if (--rowsLeft === 0) return;
       }
     }
@@ -429,8 +436,10 @@ async function tokenize(
   await readFiles();
   await flush(0);
   unreadable.forEach(skip);
+  const advised = skipped.find(({ hasAdvice }) => hasAdvice);
+  if (numRows === 0 && advised !== undefined) throw new ProgramError('badData', advised.message);
   if (format === undefined) throw emptyDataset(files);
-  if (unseen.size > 0) throw missingColumn([...unseen][0]!, firstRow!);
+  if (unseen.size > 0) throw missingColumn([...unseen][0]!, firstRow!.file, namesOf(firstRow!));
   checksum = crc32([...labels.keys()].join(), checksum);
   return {
     formats: [...formats],
@@ -445,6 +454,23 @@ async function tokenize(
   };
 }
 
+const rowOptionsOf = (columns: RowFormat, skip: RowOptions['skip']): RowOptions => ({
+  columns: columnsOf(columns),
+  sampleBy: columns.sampleBy ?? 'line',
+  labelColumn: labelColumnOf(columns),
+  noColumnsError: (file, present) => {
+    const absent = mappedColumnsOf(columns).find(([, name]) => !present.includes(name));
+    if (absent !== undefined) return missingColumn(absent, file, present);
+    return new ProgramError('badData', `${file} ${explainColumns(present, columns)}`);
+  },
+  skip,
+});
+
+function withAdvice({ file, position }: Row, explanation: string): SkippedSample {
+  const { message } = new SampleError(file, position, explanation);
+  return { file, position, message, hasAdvice: true };
+}
+
 /** Adapts `columns` to a row's file. A label that the file itself names is never corrupt. */
 function formatOfFile({ isCsv, classNames }: Row, columns: RowFormat): RowFormat {
   const { labels } = columns;
@@ -456,7 +482,7 @@ const mayBeChat = (format: TextFormat) => format === 'prompt-completion' || form
 /** Whether any prompt-completion or preference row is a chat. If so, all rows get the chat template. */
 async function findChat(files: readonly DataFile[], columns: RowFormat): Promise<boolean> {
   // Ignore corrupt rows here. They are reported later, when they are tokenized.
-  const options = { columns: columnsOf(columns), sampleBy: 'line', skip: () => {} } as const;
+  const options = rowOptionsOf(columns, () => {});
   let rowsLeft = columns.maxRows ?? Infinity;
   for (const file of files) {
     let format: TextFormat | undefined;
@@ -464,6 +490,7 @@ async function findChat(files: readonly DataFile[], columns: RowFormat): Promise
       if (rowsLeft-- === 0) return false;
       try {
         format ??= detectFormat(value, columns);
+        if (format === undefined) continue;
         const example = mayBeChat(format)
           ? exampleOf(new Cells(value, { ...columns, isCsv }), format, columns)
           : undefined;
@@ -495,8 +522,14 @@ function indexEntries({ sequences, rejected }: EncodedRow, row: number, format: 
   return sequences.flatMap((tokens, at) => [tokens.length, firstLabelOf(tokens), row, kindAt(at), ...hash]);
 }
 
-function missingColumn([standard, name]: [string, string], { file, value }: Row): ProgramError {
-  const advice = isObject(value) ? `set it to one of ${textOf(Object.keys(value))}` : 'remove it, as the file has none';
+/** The pairs of a standard column and the name that the option `columns` gives it. */
+const mappedColumnsOf = ({ columns = {} }: RowFormat) =>
+  Object.entries(columns).filter((each): each is [string, string] => Boolean(each[1]));
+
+const namesOf = ({ value }: Row) => (isObject(value) ? Object.keys(value) : []);
+
+function missingColumn([standard, name]: [string, string], file: string, present: readonly string[]): ProgramError {
+  const advice = present.length > 0 ? `set it to one of ${textOf(present)}` : 'remove it, as the file has none';
   return new ProgramError('badData', `columns.${standard} is ${name}, but ${file} has no such column; ${advice}`);
 }
 

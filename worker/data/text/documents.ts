@@ -47,7 +47,7 @@ export type Example =
   | Document
   | { kind: 'preference'; chosen: Document; rejected: Document }
   | { kind: 'classified'; text: string }
-  | { kind: 'untrained'; column: string };
+  | { kind: 'untrained'; remark: string };
 
 /** The columns that may be missing from some rows of a file. */
 export const optionalColumns = ['system', 'tools', 'chat_template_kwargs', 'input', 'history'];
@@ -74,6 +74,16 @@ export function columnsOf({ format, column, promptColumn, labels, columns = {} }
 
 /** The name that the column of the classes has in the file. */
 export const labelColumnOf = ({ labels, columns }: RowFormat) => labels && (columns?.[labels.column] ?? labels.column);
+
+/** The error of a row that lacks a needed column. A column with a null cell does not count as missing. */
+export class MissingColumnError extends Error {
+  /** The name by which {@link Cells} knows the column. */
+  readonly column: string;
+  constructor(column: string, message: string) {
+    super(message);
+    this.column = column;
+  }
+}
 
 /** Gives access to a row's cells by the names in {@link standardColumns}, and records which columns were read. */
 export class Cells {
@@ -139,7 +149,11 @@ export class Cells {
   }
 
   error(column: string, problem: string): Error {
-    return new Error(`column ${this.#nameOf(column) ?? column} ${problem} in ${textOf(this.#row)}`);
+    return this.errorAbout(column, `column ${this.#nameOf(column) ?? column} ${problem} in ${textOf(this.#row)}`);
+  }
+
+  errorAbout(column: string, message: string): Error {
+    return this.exists(column) ? new Error(message) : new MissingColumnError(column, message);
   }
 
   get names(): string[] {
@@ -151,8 +165,12 @@ export class Cells {
   }
 }
 
-/** Detects a row's format from its columns. Throws if no format matches, or if the row is a DPO preference pair. */
-export function detectFormat(row: unknown, options: RowFormat): TextFormat {
+/**
+ * Detects a row's format from its columns.
+ * @returns undefined if the row lacks the columns of every format
+ * @throws ProgramError if the row is a DPO preference pair, and Error if the row is invalid
+ */
+export function detectFormat(row: unknown, options: RowFormat): TextFormat | undefined {
   const { format, column, promptColumn } = options;
   if (format !== undefined) return format;
   if (promptColumn !== undefined) return 'prompt-completion';
@@ -169,10 +187,9 @@ export function detectFormat(row: unknown, options: RowFormat): TextFormat {
   if (found !== undefined) return found;
   if (cells.has('chosen') && cells.has('rejected'))
     throw new ProgramError('badData', 'the rows are preference pairs; use the program dpo');
-  const expected = 'messages, prompt and completion, instruction and output, or text';
-  // Suggest the `columns` option only if the caller supports it. Built-in programs do, but `textDataset` does not.
-  const advice = 'columns' in options ? '; to use other names, set data: { path, columns: { prompt: NAME, … } }' : '';
-  throw new Error(`the row has the columns ${textOf(cells.names)}, but needs ${expected}${advice}`);
+  if (cells.exists('prompt') && cells.exists('completion')) throw cells.error('completion', 'is null');
+  if (cells.exists('instruction') && cells.exists('output')) throw cells.error('output', 'is null');
+  return undefined;
 }
 
 /** Converts a row to a training example. Throws if the row does not match `format`. */
@@ -188,7 +205,7 @@ export function exampleOf(cells: Cells, format: TextFormat, options: RowFormat):
   const flags = isPreference ? [...trainingFlags, 'label'] : trainingFlags;
   const given = flags.filter((name) => flagOf(cells.peek(name)) !== undefined);
   const [excluding] = given.filter((name) => flagOf(cells.get(name)) === false);
-  if (excluding !== undefined) return { kind: 'untrained', column: excluding };
+  if (excluding !== undefined) return { kind: 'untrained', remark: `excluded by the column ${excluding}` };
   switch (format) {
     case 'messages':
       return chatOf(cells, [], turnsOf(cells, column ?? messagesColumn(cells)));
@@ -225,11 +242,14 @@ export function splitTextOf(example: Exclude<Example, { kind: 'untrained' }>): s
 /** The remark on a row whose prompt or answer may have been meant as a chat. The job warns of such rows. */
 export const messagesAsText = 'with a string that looks like messages';
 
+/** The remark on a preference pair that prefers neither answer. Most popular datasets have a few such pairs. */
+export const equalAnswers = 'left out, because chosen equals rejected';
+
 /** Describes a row that may not mean what Hayate takes it for, such as a CSV row whose answer is missing. */
 export function remarkOn(example: Example): string | undefined {
   switch (example.kind) {
     case 'untrained':
-      return `excluded by the column ${example.column}`;
+      return example.remark;
     case 'classified':
       return example.text === '' ? 'with an empty text' : undefined;
     case 'preference':
@@ -312,8 +332,10 @@ export function labelOf(cells: Cells, { column, allowed }: NonNullable<RowFormat
  * both messages. Otherwise the prompt is the common prefix of the two answers.
  */
 function preferenceOf(cells: Cells, hasChats: boolean): Example {
+  const absent = ['chosen', 'rejected'].find((name) => !cells.has(name));
+  if (absent !== undefined) throw cells.error(absent, 'is missing');
   if (isDeepStrictEqual(cells.peek('chosen'), cells.peek('rejected')))
-    throw cells.error('chosen', 'is missing, or equals the column rejected');
+    return { kind: 'untrained', remark: equalAnswers };
   const pair = (of: (column: string) => Document) =>
     ({ kind: 'preference', chosen: of('chosen'), rejected: of('rejected') }) as const;
   if (cells.isChat('chosen') && !cells.isChat('prompt')) {
@@ -328,10 +350,11 @@ function preferenceOf(cells: Cells, hasChats: boolean): Example {
   const after = (prompt: Turn[]) => pair((name) => chatOf(cells, prompt, turnsOf(cells, name, 'assistant')));
   if (cells.has(messagesColumn(cells))) return after(turnsOf(cells, messagesColumn(cells)));
   if (cells.has('instruction')) return after(alpacaPrompt(cells));
-  if (hasChats) throw new Error('the row has no prompt, which it needs because other rows are chats');
+  if (hasChats) throw cells.errorAbout('prompt', 'the row has no prompt, which it needs because other rows are chats');
   const [chosen, rejected] = ['chosen', 'rejected'].map((name) => (cells.isChat(name) ? '' : cells.text(name)));
   const prompt = chosen!.slice(0, commonLength(chosen!, rejected!)).replace(/[ \ud800-\udbff]$/, '');
-  if (prompt === '') throw new Error('the row has no prompt: it lacks that column, and the answers do not begin alike');
+  if (prompt === '')
+    throw cells.errorAbout('prompt', 'the row has no prompt: it lacks that column, and the answers do not begin alike');
   return pair((name) => ({ kind: 'completion', prompt, text: cells.text(name).slice(prompt.length) }));
 }
 

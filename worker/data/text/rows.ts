@@ -30,6 +30,8 @@ export interface RowOptions {
   columns: readonly string[];
   sampleBy: 'line' | 'document';
   labelColumn?: string | undefined;
+  /** Creates the error of a Parquet file that has none of `columns`. Default: an error without advice. */
+  noColumnsError?: (file: string, present: readonly string[]) => ProgramError;
   /** Called for a corrupt row, and only if no other row is lost with it. */
   skip: (error: SampleError) => void;
 }
@@ -116,7 +118,8 @@ function jsonRowOf(text: string): unknown {
   return value instanceof Map ? Object.fromEntries(value) : value;
 }
 
-async function* parquetRows(file: DataFile, { columns, labelColumn = '', skip }: RowOptions): AsyncGenerator<Row> {
+async function* parquetRows(file: DataFile, options: RowOptions): AsyncGenerator<Row> {
+  const { columns, labelColumn = '', noColumnsError, skip } = options;
   const { readFooter, rowGroups } = await import('../shards/row-groups.ts');
   const footer = await readFooter(file).catch((error: unknown) => {
     throw error instanceof SampleError ? unskippable(file.name, error.position, error.cause) : error;
@@ -127,6 +130,7 @@ async function* parquetRows(file: DataFile, { columns, labelColumn = '', skip }:
   const present = footer.allColumns;
   const schema = (await import('hyparquet')).parquetSchema(footer.metadata);
   const selected = columns.filter((column) => present.includes(column));
+  if (selected.length === 0 && noColumnsError !== undefined) throw noColumnsError(file.name, present);
   // Add the columns that are not read to each row, with the value undefined. The data summary can then list these
   // columns as unused.
   const unread = Object.fromEntries(present.map((column) => [column, undefined]));

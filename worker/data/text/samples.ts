@@ -6,7 +6,7 @@ import { describeClasses } from '../dataset-info.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
 import { listOfFiles } from '../shards/files.ts';
 import { type Corpus, readTokens } from './corpus.ts';
-import { messagesAsText } from './documents.ts';
+import { equalAnswers, messagesAsText } from './documents.ts';
 import { labelBit } from './encode.ts';
 import {
   chooseMaxDocuments,
@@ -244,11 +244,14 @@ function report(
   const isSplit = kept + cut + dropped + unlabelled > numRows - untrained;
   const units = isSplit ? count(kept + cut + dropped, 'sequence') : rows;
   const isTooShort = longest > sequenceLength && corpus.formats.join() !== 'text' && cut + dropped > 0;
-  const advice = `a sequenceLength of ${longest} would keep all, and it is ${sequenceLength}`;
+  const advice = adviceOnLength(longest, options);
+  // A pair with equal answers has no split hash, and so is never held out.
+  const equalPairs = isHeldOut ? 0 : (corpus.remarks[equalAnswers] ?? 0);
   const corrupt = corpus.skipped.length > 0 && count(corpus.skipped.length, 'corrupt row');
   if (numSamples === 0) {
     let reason = isTooShort ? `no trainable token of its ${rows} fits; ${advice}` : 'no row has two tokens';
     if (untrained === numRows) reason = 'all its rows are marked as not trained; remove the marks or the source';
+    if (equalPairs === numRows) reason = 'chosen equals rejected in all its rows; correct columns, or the data';
     if (numRows === 0) reason = 'all its rows are held out; add rows, or set validationSplit to 0';
     if (corpus.numRows === 0) reason = `it has only ${corrupt}; repair it. The first: ${corpus.skipped[0]?.message}`;
     throw new ProgramError('badData', `the dataset is empty: nothing is left of ${name}, because ${reason}`);
@@ -256,7 +259,7 @@ function report(
   const split = isSplit ? ` in ${units}, as the chat template writes earlier turns differently` : '';
   const fates = [
     `${formatInteger(kept)} kept, ${formatInteger(cut)} cut, ${formatInteger(dropped + unlabelled)} dropped`,
-    untrained > 0 && `${formatInteger(untrained)} marked as not trained`,
+    untrained > equalPairs && `${formatInteger(untrained - equalPairs)} marked as not trained`,
     corrupt && `besides ${corrupt}`,
   ];
   const padding = formatPercent(1 - positions / (numSamples * sequenceLength));
@@ -288,6 +291,15 @@ function report(
     warning: warnings.length > 0 ? `${name}: ${warnings.join('; ')}` : undefined,
     sample: isHeldOut ? undefined : marked(first(), tokenizer),
   });
+}
+
+/** Suggests the length that would keep all rows whole, unless the model would refuse that length. */
+function adviceOnLength(longest: number, { sequenceLength, tokenizer }: SampleOptions): string {
+  const { contextLength = Infinity } = tokenizer;
+  if (longest <= contextLength) return `a sequenceLength of ${longest} would keep all, and it is ${sequenceLength}`;
+  const lengths = `the longest has ${longest} tokens, sequenceLength is ${sequenceLength}`;
+  const advice = 'to keep all, shorten the rows, or use a model with a longer context';
+  return `${lengths}, and the model takes at most ${contextLength}; ${advice}`;
 }
 
 const maxShownCharacters = 400;

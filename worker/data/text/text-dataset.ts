@@ -1,4 +1,5 @@
 import { ProgramError, textOf } from '../../errors/program-error.ts';
+import { quoted } from '../../format.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { nameOf, registerInput } from '../opened-inputs.ts';
 import { rejectUnknownOptions } from '../samples.ts';
@@ -93,6 +94,18 @@ function checkChoice(option: string, value: unknown, choices: readonly unknown[]
     throw new ProgramError('badOption', `${option} must be one of ${choices.join(', ')}, not ${textOf(value)}`);
 }
 
+function summarizeEndMarkers({ missingEndMarkers = [] }: Tokenizer): void {
+  for (const { marker, replacement } of missingEndMarkers) {
+    const problem = `chatTemplate ends an answer with ${quoted(marker)}, which the tokenizer lacks`;
+    if (replacement !== undefined) {
+      addSummary(`${problem}, so ${quoted(replacement)} replaces it in the template, also in the export`);
+      continue;
+    }
+    const advice = "write the model's EOS token in its place in the template, or list it in addedTokens";
+    addSummary(problem, `${problem}, so the model learns to write it as text; ${advice}`);
+  }
+}
+
 const isLocation = (value: unknown) => typeof value === 'string' || value instanceof URL;
 
 /** Tokenizes the files at most once per rank. The returned `name` describes the files, for use in error messages. */
@@ -107,6 +120,7 @@ export async function openCorpus(
     const message = `the tokenizer's setting ${name} is ignored${exported ? ', and changed in the export' : ''}`;
     addSummary(message, `${message}: ${instead}`);
   }
+  if (chatTemplate === undefined) summarizeEndMarkers(tokenizer);
   const eosId = eosToken === undefined ? tokenizer.eosTokenId : tokenizer.tokenToId(eosToken);
   const settings = {
     ...(eosId !== undefined && { eosTokenId: eosId }),

@@ -46,10 +46,28 @@ export function datasetResolver(env: Env, pin: PinRevision, warn: Warn) {
     const { commit, names } = await listings.get(key)!;
     const found = names.includes(path) ? [path] : names.filter((name) => posix.matchesGlob(name, path)).sort();
     if (found.length > 0) return found.map((name) => `hf://datasets/${repository}@${commit}/${name}`);
-    const examples = names.filter((name) => !/^\.|\.md$/.test(name)).slice(0, 3);
-    throw new ProgramError(
-      'readFailed',
-      `no data files match ${location}; the dataset has ${examples.join(', ') || 'none'}`,
-    );
+    const files = names.filter((name) => !/^\.|\.md$/.test(name));
+    const contents = revision === parquetRevision ? listSplits(files, path) : files.slice(0, 3).join(', ');
+    throw new ProgramError('readFailed', `no data files match ${location}; the dataset has ${contents || 'none'}`);
   };
+}
+
+/** The revision in which the Hub keeps its Parquet copy of a dataset, as `SUBSET/SPLIT/0000.parquet`. */
+export const parquetRevision = 'refs/convert/parquet';
+const maxListedSubsets = 20;
+
+/** Lists the subsets of a Parquet copy with their splits. The subset of `requestedPath` comes first, if it exists. */
+function listSplits(files: readonly string[], requestedPath: string): string {
+  const subsetOf = (path: string) => path.split('/')[0]!;
+  const folders = new Set(files.map((file) => posix.dirname(file)).filter((folder) => folder.includes('/')));
+  const foldersBySubset = Map.groupBy([...folders].sort(), subsetOf);
+  const isRequested = (subset: string) => subset === subsetOf(requestedPath);
+  const subsets = [...foldersBySubset.keys()].sort((a, b) => Number(isRequested(b)) - Number(isRequested(a)));
+  if (subsets.length === 0) return '';
+  const listed = subsets.slice(0, maxListedSubsets).map((subset) => {
+    const splits = foldersBySubset.get(subset)!.map((folder) => posix.basename(folder));
+    return `${subset} (${splits.join(', ')})`;
+  });
+  const others = subsets.length > listed.length ? ` and ${subsets.length - listed.length} more` : '';
+  return `these subsets, with their splits in parentheses: ${listed.join(', ')}${others}; choose a subset and a split`;
 }

@@ -122,6 +122,12 @@ export function unsupportedValues(file: string, json: Json, error: z.ZodError | 
   });
 }
 
+/** The longest sequence that a text model takes, in tokens. Undefined if the config states no limit. */
+export function contextLengthOf(settings: Json): number | undefined {
+  const length = settings['max_position_embeddings'] ?? settings['n_positions'];
+  return typeof length === 'number' ? length : undefined;
+}
+
 export function modelError(name: string, ...problems: string[]): ProgramError {
   return new ProgramError('badWeights', `${name}: ${problems.join('; ')}`);
 }

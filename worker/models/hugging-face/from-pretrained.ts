@@ -38,7 +38,8 @@ export interface PretrainedOptions {
   config?: Json | undefined;
   /**
    * Replaces the chat template, for training and in the exported model. The value is the path or URL of a `.jinja`
-   * file, or another model to take the template from. Default: none.
+   * file, or another model to take the template from. If the template ends an answer with a marker that the tokenizer
+   * lacks, such as `<|im_end|>`, EOS replaces that marker. Default: none.
    */
   chatTemplate?: string | undefined;
   /**

@@ -8,7 +8,8 @@ import { parseBoundedJson } from '../../io/json.ts';
 import { readConfined } from '../../io/local-files.ts';
 import { templateFolder } from '../../program/pretrained.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
-import { type Json, modelError, type ParsedConfig, parseJson } from './config.ts';
+import { contextLengthOf, type Json, modelError, type ParsedConfig, parseJson } from './config.ts';
+import { replaceEndMarkers } from './end-markers.ts';
 import { openModelFiles, storeFiles } from './model-source.ts';
 import { maxBytesOf } from './repository.ts';
 
@@ -88,9 +89,11 @@ export async function pretrainedTokenizer(paths: Paths, model: ParsedConfig): Pr
   const eosTokenId = eosToken === undefined ? [settings.eos_token_id].flat()[0] : tokenizer.tokenToId(eosToken);
   const chatTemplate = templateOf(paths, { ...readJson(name, paths, processorTemplateFile), ...config });
   const stops = [eosTokenId, readJson(name, paths, generationFile)['eos_token_id'] ?? settings.eos_token_id].flat();
+  const contextLength = contextLengthOf(settings);
   return {
     ...tokenizer,
     vocabSize: needed,
+    ...(contextLength !== undefined && { contextLength }),
     stopTokenIds: [...new Set(stops.filter((id) => typeof id === 'number'))],
     ...(typeof eosTokenId === 'number' && { eosTokenId }),
     ...(chatTemplate !== undefined && { chatTemplate }),
@@ -98,16 +101,18 @@ export async function pretrainedTokenizer(paths: Paths, model: ParsedConfig): Pr
 }
 
 /**
- * Returns the updated tokenizer, and the files that an export must change to match it. If `given` is set, it replaces
- * the tokenizer's chat template. A base model's generation config often lacks the end-of-text or end-of-turn token, so
- * the exported generation config lists both tokens.
+ * Returns the updated tokenizer, and the files that an export must change to match it. If `requested` is set, it
+ * replaces the tokenizer's chat template, after {@link replaceEndMarkers}. A base model's generation config often lacks
+ * the end-of-text or end-of-turn token, so the exported generation config lists both tokens.
  */
 export function withChatTemplate(
   { name, json }: ParsedConfig,
   paths: Paths,
   own: Tokenizer,
-  given: string | undefined,
+  requested: string | undefined,
 ) {
+  const adapted = requested === undefined ? undefined : replaceEndMarkers(requested, own);
+  const given = adapted?.chatTemplate;
   const chatTemplate = given ?? own.chatTemplate;
   const stopTokenIds = [...new Set([...(own.stopTokenIds ?? []), ...endsOfTurns(own, chatTemplate)])];
   const published = [readJson(name, paths, generationFile), paths.has(generationFile) ? {} : json];
@@ -129,7 +134,7 @@ export function withChatTemplate(
       }),
     ...(!isStopping && { [generationFile]: changed(generationFile, { eos_token_id: stopTokenIds }) }),
   };
-  return { tokenizer: { ...own, ...(chatTemplate !== undefined && { chatTemplate }), stopTokenIds }, changedFiles };
+  return { tokenizer: { ...own, ...adapted, stopTokenIds }, changedFiles };
 }
 
 function endsOfTurns(tokenizer: Tokenizer, chatTemplate: string | undefined): number[] {

@@ -1,0 +1,166 @@
+import type { Corpus } from '../data/text/corpus.ts';
+import { classNamed, normalizedLabel } from '../data/text/documents.ts';
+import { ProgramError, textOf } from '../errors/program-error.ts';
+import type { Labels } from './text.ts';
+
+/** The label of unlabelled rows in GLUE, SNLI and IMDB. In other datasets, -1 can be a real class. */
+export const noLabel = '-1';
+
+export const indicesOf = (classes: readonly string[]) => classes.map((_, index) => String(index));
+export const areIndices = (labels: readonly string[]) => indicesOf(labels).every((index) => labels.includes(index));
+export const withoutNoLabel = (labels: readonly string[]) => labels.filter((label) => label !== noLabel);
+export const isNumber = (label: string) => /^-?\d*\.?\d+(e[-+]?\d+)?$/i.test(label);
+
+export interface LabelRequest {
+  /** The model's classes, in the order of its outputs. */
+  classes: readonly string[];
+  /** Whether `classes` is the user's parameter, as opposed to a list that was derived from the data. */
+  areClassesGiven: boolean;
+  /** The data source whose labels are mapped. */
+  source: Pick<Corpus, 'labels' | 'classLists'>;
+  /** The labels of all sources, as they are written in the files. */
+  written: Labels;
+  /** The name of the source in messages, such as `training data`. */
+  name: string;
+  labelColumn: string;
+  /** Whether `maxRows` cuts any source of the training data. */
+  isCut: boolean;
+}
+
+export interface LabelMapping {
+  /** For each of the source's labels, its index in `classes`, or -1 if its rows are dropped. */
+  classOf: number[];
+  /** What had to be assumed. The job warns of each entry. */
+  doubts: string[];
+}
+
+type ClassList = readonly string[];
+
+/**
+ * Maps the labels of one data source to classes. A Parquet file may list the names of its classes in its metadata, and
+ * its labels are then these names. The first rule that applies to a label decides:
+ *
+ * 1. If a file's list holds only indices into the given `classes`, and some of them are not names in `classes`, the
+ *    file's labels are these indices. `class_encode_column` of `datasets` writes such a list: `0, 1, 10, 11, 2, …`.
+ * 2. A label that names a class, even in another case, gets that class's name.
+ * 3. If a file's list is as long as the given `classes`, each other name in the list gets the name of the class at the
+ *    same position. See {@link renamedClasses}. A list with a name that still matches no class is refused.
+ * 4. If all labels are now names of classes, each label is the class of its name. Otherwise all labels are indices into
+ *    `classes`. The training data decides this for all sources. But if `classes` is given and has no number, each
+ *    source decides for itself, because a name cannot then be mistaken for an index.
+ * 5. The label -1 drops its rows, if a file lists the classes or if every class has another label. Otherwise -1 might
+ *    stand for the missing class.
+ * 6. Any other label is refused.
+ *
+ * @throws ProgramError if a list or a label is refused
+ */
+export function mapLabels(request: LabelRequest): LabelMapping {
+  const { classes, areClassesGiven, source, written } = request;
+  const names = classes.map(normalizedLabel);
+  const indices = indicesOf(classes);
+
+  const isNumbered = (list: ClassList) =>
+    areClassesGiven && list.every((label) => indices.includes(label)) && !list.every((label) => names.includes(label));
+  const numbered = new Set(source.classLists.filter(isNumbered).flat());
+  const namedLists = written.lists.filter((list) => !isNumbered(list));
+  const ownNamedLists = source.classLists.filter((list) => !isNumbered(list));
+
+  const renamed = areClassesGiven ? renamedClasses(namedLists, names) : new Map<string, string>();
+  const nameOf = (label: string) => classNamed(label, names) ?? renamed.get(label) ?? label;
+  const isListed = (label: string) => label === noLabel || names.includes(nameOf(label));
+  const unlisted = ownNamedLists.find((list) => !list.every(isListed));
+  if (areClassesGiven && unlisted !== undefined) {
+    const problem = `a file of the ${request.name} names its classes ${textOf(unlisted)}, but classes has other names`;
+    throw new ProgramError('badData', `${problem}; list these names in classes, or rename them in the file`);
+  }
+
+  const found = written.found.map(nameOf);
+  const decidesForItself = areClassesGiven && !names.some(isNumber);
+  const deciding = decidesForItself ? source.labels.filter((label) => !numbered.has(label)).map(nameOf) : found;
+  const usesNames = withoutNoLabel(deciding).every((label) => names.includes(label));
+  const values = usesNames ? names : indices;
+  const hasAllClasses = source.classLists.length > 0 || withoutNoLabel(found).length >= classes.length;
+  const classOf = source.labels.map((writtenLabel) => {
+    if (numbered.has(writtenLabel)) return Number(writtenLabel);
+    const label = nameOf(writtenLabel);
+    if (values.includes(label)) return values.indexOf(label);
+    if (label === noLabel && hasAllClasses) return -1;
+    const problem = `column ${request.labelColumn} of the ${request.name} has ${textOf(label)}, and not ${textOf(values)}`;
+    throw new ProgramError('badData', `${problem}; correct it, or list all classes in classes`);
+  });
+
+  // All sources have the same classes, so warn of the classes only with the training data.
+  const labels = { found, declared: written.declared.map(nameOf), lists: written.lists };
+  const doubts = request.name.startsWith('training') ? doubtsAboutClasses(request, labels, numbered.size > 0) : [];
+  const moved = [...renamed].filter(([label]) => ownNamedLists.flat().includes(label));
+  if (moved.length > 0) {
+    const from = moved.map(([label]) => label);
+    const to = moved.map(([, name]) => name);
+    doubts.push(`the classes ${textOf(from)} are read as ${textOf(to)}, by their order; check the order of classes`);
+  }
+  const reordered = namedLists.find((list) => list.some((label, at) => nameOf(label) !== names[at]));
+  if (!usesNames && reordered !== undefined) {
+    const problem = 'the labels are indices into classes, but a Parquet file has these classes in another order';
+    doubts.push(`${problem}; if the labels count as in that file, set classes to ${textOf(reordered)}`);
+  }
+  return { classOf, doubts };
+}
+
+/**
+ * Maps the names in the files' metadata that are not among `classes` to the classes at the same positions. A list is
+ * renamed only if it is as long as `classes`, and if none of its names is known at another position.
+ */
+function renamedClasses(lists: readonly ClassList[], classes: readonly string[]): Map<string, string> {
+  const renamed = new Map<string, string>();
+  for (const list of lists) {
+    const known = list.map((name) => classNamed(name, classes) ?? renamed.get(name));
+    const isAligned = known.every((name, at) => name === undefined || name === classes[at]);
+    if (list.length !== classes.length || !isAligned) continue;
+    for (const [at, name] of list.entries()) if (known[at] === undefined) renamed.set(name, classes[at]!);
+  }
+  return renamed;
+}
+
+/**
+ * Describes what Hayate had to assume about the classes.
+ * @param listsIndices whether a file of the source lists its classes as indices
+ */
+function doubtsAboutClasses(
+  { classes, areClassesGiven, isCut }: LabelRequest,
+  { found, declared, lists }: Labels,
+  listsIndices: boolean,
+): string[] {
+  const names = classes.map(normalizedLabel);
+  const labelled = withoutNoLabel(found);
+  const usesIndices = !labelled.every((label) => names.includes(label));
+  const firstClass = `0 is ${textOf(classes[0])}`;
+  const doubts: string[] = [];
+  const hasRows = (at: number) => found.includes(names[at]!) || (usesIndices && found.includes(String(at)));
+  const absent = classes.filter((_, at) => !hasRows(at));
+  if (absent.length > 0 && isCut)
+    doubts.push(`the rows within maxRows lack the classes ${textOf(absent)}; remove maxRows, or shuffle the file`);
+  if (areClassesGiven) {
+    const mayCountFromOne = usesIndices && !listsIndices && labelled.every(isNumber) && !labelled.includes('0');
+    if (mayCountFromOne) doubts.push(`the labels are indices into classes, where ${firstClass}, but no row has 0`);
+    return doubts;
+  }
+  if (usesIndices) {
+    const assumption = `the labels have no names, so those of the base model are assumed: ${firstClass}, 1 is ${textOf(classes[1])}`;
+    doubts.push(
+      `${assumption}${classes.length > 2 ? ', and so on' : ''}; set classes to the names in the order of your labels`,
+    );
+  }
+  if (declared.length === 0 && names.includes(noLabel) && areIndices(labelled))
+    doubts.push('-1 is trained as a class; set classes, without it if it means no label');
+  const undeclared = declared.length > 0 ? labelled.filter((label) => !declared.includes(label)) : [];
+  const partial = [...new Set(lists.flat())].filter((name) => !lists.every((list) => list.includes(name)));
+  partial.push(...undeclared);
+  if (partial.length > 0)
+    doubts.push(`only some of the files name the classes ${textOf(partial)}; correct the files, or set classes`);
+  const alike = Map.groupBy(names, (name) => name.toLowerCase())
+    .values()
+    .find(({ length }) => length > 1);
+  if (declared.length === 0 && alike !== undefined)
+    doubts.push(`${textOf(alike)} are trained as different classes; correct the labels, or set classes`);
+  return doubts;
+}
