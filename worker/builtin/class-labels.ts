@@ -42,6 +42,8 @@ type ClassList = readonly string[];
  *
  * 1. If a file's list holds only indices into the given `classes`, and some of them are not names in `classes`, the
  *    file's labels are these indices. `class_encode_column` of `datasets` writes such a list: `0, 1, 10, 11, 2, …`.
+ *    The exception is a list with a name that rule 3 gives to a class, such as `1, 2` beside another file's `1, 2, 3`.
+ *    A name must mean the same class in both files.
  * 2. A label that names a class, even in another case, gets that class's name.
  * 3. If a file's list is as long as the given `classes`, each other name in the list gets the name of the class at the
  *    same position. See {@link renamedClasses}. A list with a name that still matches no class is refused.
@@ -59,8 +61,11 @@ export function mapLabels(request: LabelRequest): LabelMapping {
   const names = classes.map(normalizedLabel);
   const indices = indicesOf(classes);
 
-  const isNumbered = (list: ClassList) =>
+  const hasIndices = (list: ClassList) =>
     areClassesGiven && list.every((label) => indices.includes(label)) && !list.every((label) => names.includes(label));
+  const otherLists = written.lists.filter((list) => !hasIndices(list));
+  const renamedByOthers = renamedClasses(otherLists, names);
+  const isNumbered = (list: ClassList) => hasIndices(list) && !list.some((label) => renamedByOthers.has(label));
   const numbered = new Set(source.classLists.filter(isNumbered).flat());
   const namedLists = written.lists.filter((list) => !isNumbered(list));
   const ownNamedLists = source.classLists.filter((list) => !isNumbered(list));

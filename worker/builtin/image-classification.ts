@@ -11,7 +11,7 @@ import { refuseSplitsAsClasses, splitNamedIn } from '../data/named-splits.ts';
 import { nameOf, registerInput } from '../data/opened-inputs.ts';
 import { addSummary, dataScope, sharedAcrossThreads } from '../data/scope.ts';
 import { isRemote, listOfFiles } from '../data/shards/files.ts';
-import { adviceOnPath, ProgramError, textOf } from '../errors/program-error.ts';
+import { ProgramError, textOf } from '../errors/program-error.ts';
 import { formatInteger, quoted } from '../format.ts';
 import { pretrainedLabels } from '../models/hugging-face/build-model.ts';
 import { modelError } from '../models/hugging-face/config.ts';
@@ -30,7 +30,7 @@ import {
 } from './fine-tuning.ts';
 
 const neededFolder = 'a folder with one subdirectory per class';
-const otherSources = 'save the images of a Parquet file, a URL or a dataset on the Hub in such a folder first';
+const otherSources = 'Hayate reads no images from Parquet files, URLs or the Hub, so save such images in a folder';
 const folderParameter = z.string(`must be the path of ${neededFolder}; ${otherSources}`);
 
 const schema = fineTuningParameters.extend({
@@ -77,18 +77,20 @@ async function labelsOf(parameters: Parameters): Promise<string[]> {
 
 /** Throws ProgramError if `path` is a URL or a file, or does not exist. */
 function requireFolder(path: string): void {
-  const refusal = (problem: string) => `${path} ${problem}, but ${neededFolder} is needed; ${otherSources}`;
-  if (isRemote(path)) throw new ProgramError('badData', refusal('is a URL'));
+  const refusal = (problem: string) => `${path} ${problem}, but ${neededFolder} is needed`;
+  if (isRemote(path)) throw new ProgramError('badData', `${refusal('is a URL')}; ${otherSources}`);
   try {
     if (statSync(path).isDirectory()) return;
   } catch (cause) {
     const { code, syscall } = cause as NodeJS.ErrnoException;
     // Other errors are reported when the folder is listed.
     if (code !== 'ENOENT') return;
+    // A relative path may be the name of a dataset on the Hub.
+    const advice = isAbsolute(path) ? '' : `; ${otherSources}; for a folder beside the manifest, write ./${path}`;
     // `hayate validate` tolerates an error with a `syscall` and shows its message, as the folder may be on the cluster.
-    throw Object.assign(new ProgramError('readFailed', refusal('does not exist') + adviceOnPath(cause)), { syscall });
+    throw Object.assign(new ProgramError('readFailed', refusal('does not exist') + advice), { syscall });
   }
-  throw new ProgramError('badData', refusal('is a file'));
+  throw new ProgramError('badData', `${refusal('is a file')}; ${otherSources}`);
 }
 
 /**

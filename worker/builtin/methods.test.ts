@@ -342,7 +342,7 @@ describe('fine-tuning methods', function () {
       const rows = ['x', 'y', 'z'].map((label) => ({ text: 'a', label }));
       const dataset = async (more: object) => await (await open('text-classification', 'bert', rows, more)).dataset();
       await assert.rejects(dataset({ classes: ['x', 'y'] }), /line 3.*column label is .z., and not/);
-      await assert.rejects(dataset({ labelColumn: 'class' }), /line 1.*needs text and class; .*labelColumn/);
+      await assert.rejects(dataset({ labelColumn: 'class' }), /line 1.*but no column "class"; .*labelColumn/);
       await assert.rejects(dataset({ labelColumn: 'text' }), /column text .* has only .*a.*; set labelColumn/);
     });
   });

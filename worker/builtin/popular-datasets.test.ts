@@ -24,6 +24,11 @@ const templateEndingWith = (end: string) =>
   `{% for m in messages %}{{ m.role }}:{{ m.content }}${end}{% endfor %}{{ 'assistant:' if add_generation_prompt }}`;
 const user = { role: 'user', content: 'Q' };
 const assistant = (content: string) => ({ role: 'assistant', content });
+const pair = (chosen: string, rejected: string) => ({ prompt: 'Q', chosen, rejected });
+const asChats = (chosen: string, rejected: string) => ({
+  chosen: [user, assistant(chosen)],
+  rejected: [user, assistant(rejected)],
+});
 
 describe('the layouts of popular datasets', function () {
   this.timeout(120_000);
@@ -32,7 +37,7 @@ describe('the layouts of popular datasets', function () {
   before(async () => (server = await DataServer.start()));
   after(() => server.close());
 
-  const write = (...rows: object[]) =>
+  const write = (...rows: unknown[]) =>
     server.write(`${fileCount++}.jsonl`, rows.map((row) => JSON.stringify(row)).join('\n'));
 
   /** Writes a model whose weight file has no tensors. */
@@ -109,12 +114,6 @@ describe('the layouts of popular datasets', function () {
   });
 
   describe('with equal answers in a pair', () => {
-    const pair = (chosen: string, rejected: string) => ({ prompt: 'Q', chosen, rejected });
-    const asChats = (chosen: string, rejected: string) => ({
-      chosen: [user, assistant(chosen)],
-      rejected: [user, assistant(rejected)],
-    });
-
     it('give the samples of the other pairs, and a count', async () => {
       for (const rowOf of [pair, asChats]) {
         const others = [rowOf('A', 'B'), rowOf('C', '')];
@@ -123,7 +122,7 @@ describe('the layouts of popular datasets', function () {
         const all = await open('dpo', { data: write(rowOf('A', 'A'), ...others, rowOf('', '')) });
         const without = await open('dpo', { data: write(...others) });
         assert.deepEqual(await samplesOf(all.dataset), await samplesOf(without.dataset));
-        assert.match(all.summary, /4 rows \(preference\): 2 kept, 0 cut, 0 dropped;.* 2 rows left out, because chosen/);
+        assert.match(all.summary, /4 rows \(preference\): 2 kept, 0 cut, 0 dropped, 2 left out because chosen/);
       }
     });
 
@@ -174,13 +173,19 @@ describe('the layouts of popular datasets', function () {
       const cases: [BuiltinName, rows: object[]][] = [
         ['causal-lm', [good, { prompt: 'Q', other: 'A' }]],
         ['causal-lm', [{ prompt: 'Q', completion: null }, good]],
-        ['dpo', [implicit, { chosen: 'A', rejected: 'B' }]],
+        ['dpo', [implicit, { chosen: 'A', rejected: 'B', id: 2 }]],
+        ['dpo', [asChats('A', 'B'), { chosen: [assistant('A')], rejected: [assistant('B')], id: 'b' }]],
       ];
       for (const [name, rows] of cases) {
         const data = write(...rows);
         await assert.rejects(open(name, { data }), /raise the program's maxSkippedSamples/);
         assert.match((await open(name, { data, maxSkippedSamples: 1 })).summary, /1 kept.* besides 1 corrupt row/);
       }
+    });
+
+    it('may be skipped after a first row that has no columns at all', async () => {
+      const data = write(null, { prompt: 'Q', chosen: 'A' }, { chosen: 'A', rejected: 'B' }, pair('A', 'B'));
+      assert.match((await open('dpo', { data, maxSkippedSamples: 3 })).summary, /1 kept.* besides 3 corrupt rows/);
     });
 
     it('get the options of textDataset, which has no columns', async () => {

@@ -243,7 +243,7 @@ export function splitTextOf(example: Exclude<Example, { kind: 'untrained' }>): s
 export const messagesAsText = 'with a string that looks like messages';
 
 /** The remark on a preference pair that prefers neither answer. Most popular datasets have a few such pairs. */
-export const equalAnswers = 'left out, because chosen equals rejected';
+export const equalAnswers = 'left out because chosen equals rejected';
 
 /** Describes a row that may not mean what Hayate takes it for, such as a CSV row whose answer is missing. */
 export function remarkOn(example: Example): string | undefined {

@@ -1,3 +1,4 @@
+import { isObject } from '@hayate/crds/object-meta.ts';
 import { quoted } from '../../format.ts';
 import { Cells, exampleOf, MissingColumnError, type RowFormat, type TextFormat } from './documents.ts';
 
@@ -9,64 +10,60 @@ import { Cells, exampleOf, MissingColumnError, type RowFormat, type TextFormat }
 const maxListedColumns = 40;
 
 /**
- * Lists the columns of a row or a file, and says which columns are needed and which setting names them. The result
- * continues a sentence that begins with "the row" or with a file's name.
+ * Lists the columns of a row or a file, and says which setting names the needed columns. The result continues a
+ * sentence that begins with "the row" or with a file's name.
+ * @param missing the needed column that `names` lacks. Default: `names` has none of the needed columns.
  */
-export function explainColumns(names: readonly string[], options: RowFormat): string {
+export function explainColumns(names: readonly string[], options: RowFormat, missing?: string): string {
   const listed = names.slice(0, maxListedColumns).map((name) => quoted(name.slice(0, 48)));
   if (names.length > listed.length) listed.push('…');
-  return `has the columns ${listed.join(', ')}, but needs ${neededColumns(options)}; ${adviceOnColumns(options)}`;
+  const lack = missing === undefined ? 'not those that the job needs' : `no column ${quoted(missing)}`;
+  const problem = names.length === 0 ? 'has no columns' : `has the columns ${listed.join(', ')}, but ${lack}`;
+  return `${problem}; ${adviceOnColumns(options)}`;
 }
+
+type FileFormat = RowFormat & { format: TextFormat };
 
 /**
  * Explains why `row` is invalid, if the reason is a column that the first row of its file lacks too.
- * @param options must have the format of the file
  * @returns undefined if the row is invalid for another reason
  */
-export function explainMissingColumn(
-  row: unknown,
-  firstRow: unknown,
-  options: RowFormat & { format: TextFormat },
-): string | undefined {
-  let cells: Cells | undefined;
-  try {
-    cells = new Cells(row, options);
-    exampleOf(cells, options.format, options);
-    return undefined;
-  } catch (error) {
-    if (!(error instanceof MissingColumnError) || new Cells(firstRow, options).exists(error.column)) return undefined;
-    // Preference pairs may have their prompt within their answers. If such a file has no column that could hold the
-    // prompts, no setting helps, and a later pair without a prompt is merely corrupt.
-    const canSettingHelp = row === firstRow || cells!.unused.length > 0;
-    return canSettingHelp ? `the row ${explainColumns(cells!.names, options)}` : undefined;
-  }
+export function explainMissingColumn(row: unknown, firstRow: unknown, options: FileFormat): string | undefined {
+  const missing = missingColumnOf(row, options);
+  if (missing === undefined) return undefined;
+  const cells = new Cells(row, options);
+  const explanation = `the row ${explainColumns(cells.names, options, missing)}`;
+  if (missingColumnOf(firstRow, options) === missing) return explanation;
+
+  // A preference pair needs no prompt if its answers begin alike, and two texts may do so by chance, with "The". So
+  // the first row can be valid although the prompts are in another column. A Parquet column that is not read is
+  // undefined, and may hold text too.
+  const lacksPromptToo = missing === 'prompt' && isObject(firstRow) && !new Cells(firstRow, options).exists('prompt');
+  const answers = [cells.get('chosen'), cells.get('rejected')];
+  const mayHoldPrompt = (name: string) => ['string', 'undefined'].includes(typeof cells.peek(name));
+  const mayHavePromptColumn = answers.every((answer) => typeof answer === 'string') && cells.unused.some(mayHoldPrompt);
+  if (!lacksPromptToo || !mayHavePromptColumn) return undefined;
+  return `${explanation}; if the prompts are within the answers, repair this row, whose answers do not begin alike`;
 }
 
-function neededColumns({ format, column, promptColumn, labels }: RowFormat): string {
-  switch (format) {
-    case 'messages':
-      return column ?? 'messages';
-    case 'alpaca':
-      return 'instruction and output';
-    case 'prompt-completion':
-      return `${promptColumn ?? 'prompt'} and ${column ?? 'completion'}`;
-    case 'text':
-      return column ?? 'text';
-    case 'preference':
-      return 'chosen, rejected, and a prompt unless both answers begin with it';
-    case 'classification':
-      return `${column} and ${labels!.column}`;
-    case undefined: {
-      const given = [promptColumn ?? [], column ?? []].flat();
-      return given.join(' and ') || 'instruction and output, messages, prompt and completion, or text';
-    }
+/** Returns the column that `row` lacks, if that is why the row is invalid. */
+function missingColumnOf(row: unknown, options: FileFormat): string | undefined {
+  try {
+    exampleOf(new Cells(row, options), options.format, options);
+    return undefined;
+  } catch (error) {
+    return error instanceof MissingColumnError ? error.column : undefined;
   }
 }
 
 /** A chat comes first, because `prompt` and `completion` would train an Instruct model without its chat template. */
 function adviceOnColumns(options: RowFormat): string {
   // Built-in programs have the option `columns`, but `textDataset` does not.
-  if (!('columns' in options)) return 'rename the columns, or set the options column and promptColumn';
+  if (!('columns' in options)) {
+    if (options.format === 'alpaca') return 'name the columns instruction and output';
+    const standard = 'instruction and output, messages, prompt and completion, or text';
+    return `name the columns ${standard}; or set the options column and promptColumn`;
+  }
   const set = (columns: string) => `set data: { path, columns: { ${columns} } }`;
   const forChat = `${set('instruction: NAME, input: NAME, output: NAME')}, where input is optional`;
   switch (options.format) {

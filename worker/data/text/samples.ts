@@ -260,16 +260,18 @@ function report(
   const fates = [
     `${formatInteger(kept)} kept, ${formatInteger(cut)} cut, ${formatInteger(dropped + unlabelled)} dropped`,
     untrained > equalPairs && `${formatInteger(untrained - equalPairs)} marked as not trained`,
+    equalPairs > 0 && `${formatInteger(equalPairs)} ${equalAnswers}`,
     corrupt && `besides ${corrupt}`,
   ];
   const padding = formatPercent(1 - positions / (numSamples * sequenceLength));
   const unused = isHeldOut ? [] : corpus.unused.map((each) => quoted(each.slice(0, 48)));
+  const remarks = Object.entries(isHeldOut ? {} : corpus.remarks).filter(([remark]) => remark !== equalAnswers);
   const parts = [
     `${name}: ${rows} (${corpus.formats.join(', ')})${split}: ${fates.filter(Boolean).join(', ')}`,
     options.files && !isHeldOut && `read from ${listOfFiles(options.files)}`,
     `${count(numSamples, 'sample')} of ${formatInteger(sequenceLength)} tokens, ${padding} padding`,
     note,
-    ...Object.entries(isHeldOut ? {} : corpus.remarks).map(([remark, number]) => `${count(number, 'row')} ${remark}`),
+    ...remarks.map(([remark, number]) => `${count(number, 'row')} ${remark}`),
     trainedRows > 0 && `${count(trainedRows, 'row')} also in the training data`,
     trainedPrompts > 0 && `${count(trainedPrompts, 'pair')} with a prompt that is also in the training data`,
     unused.length > 0 && `not used: ${unused.join(', ')}`,

@@ -114,7 +114,7 @@ describe('Text datasets', () => {
       ['a.json', '[{"text":"A"},\n{"text":"B"}', /not closed/],
       ['a.json', '[{"text":"A"}]\n[{"text":"B"}]', /follows the end/],
       ['a.csv', 'text\nA\nB,C\n', /a\.csv.*line 3/],
-      ['a.csv', 'question\nA\n', /line 2.*question.*but needs instruction and output, messages/],
+      ['a.csv', 'question\nA\n', /line 2.*question.*name the columns instruction and output, messages/],
     ] as const)
       await assert.rejects(textDataset(server.write(name, content), options), error);
   });
