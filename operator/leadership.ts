@@ -48,9 +48,12 @@ export class Leadership {
     return this.#state;
   }
 
-  /** How much longer this process may send writes to the API server before its leadership expires. */
-  mayWriteForMs(): number {
-    return this.#election?.leadsForMs() ?? Number.POSITIVE_INFINITY;
+  /**
+   * Whether this process may send a write to the API server now. This method reads the clock, so its result is right
+   * even if the process was paused and {@link lost} has not resolved yet.
+   */
+  mayWrite(): boolean {
+    return this.#election === undefined || this.#election.leadsForMs() > 0;
   }
 
   /** True for a namespace that another operator manages. */

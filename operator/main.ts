@@ -32,12 +32,18 @@ export interface OperatorOptions extends ControllerSettings {
 
 /** The timeout of a lease request. It is short enough for two requests to fit within the lease's renew deadline. */
 const leaseTimeoutMs = 4000;
+/**
+ * How long a shutdown waits for the writes that are in flight. A write can wait 30 s for an admission webhook, which
+ * would delay the failover, and use up the pod's grace period before the lease is released.
+ */
+const shutdownTimeoutMs = 10_000;
 /** Limits the controller's API requests. Lease renewals use a separate client, so this limit never delays them. */
 const rateLimit: RateLimit = { requestsPerSecond: 200, burst: 200 };
 
 /**
  * Starts the operator. Resolves once this replica is the leader and its caches have synced. `close` waits for running
- * reconciles. Worker pods keep running after `close`, and the next operator recovers all state from the API server.
+ * reconciles, and aborts their writes after 10 s. Worker pods keep running after `close`, and the next operator
+ * recovers all state from the API server.
  */
 export async function startOperator(options: OperatorOptions): Promise<{ close(): Promise<void> }> {
   const { kubeconfig, namespace, lease, metricsPort, log } = options;
@@ -54,7 +60,7 @@ export async function startOperator(options: OperatorOptions): Promise<{ close()
   const leaseClient = new KubeClient({ ...requests, requestTimeoutMs: leaseTimeoutMs });
   const leadership = new Leadership({ client: leaseClient, namespace, lease, clock, random, log, problems });
   const rateLimiter = new RateLimiter(rateLimit, clock);
-  const client = new KubeClient({ ...requests, rateLimiter, mayWriteForMs: () => leadership.mayWriteForMs() });
+  const client = new KubeClient({ ...requests, rateLimiter, mayWrite: () => leadership.mayWrite() });
   const isForeign = (name: string) => leadership.isForeign(name);
   const controller = jobController({ ...options, client, isForeign, clock, random, metrics, problems });
   metrics.watchLeadership(() => leadership.state === 'leader');
@@ -73,14 +79,19 @@ export async function startOperator(options: OperatorOptions): Promise<{ close()
         });
   if (health !== undefined) metrics.watchProcess();
   if (await leadership.acquire(signal)) {
-    void leadership.lost().then(() => options.onLost?.());
+    void leadership.lost().then(() => {
+      client.stopWrites();
+      options.onLost?.();
+    });
     signal.addEventListener('abort', () => void controller.close(), { once: true });
     await controller.start();
     if (!signal.aborted) log.info({ namespace: namespace ?? '(all)' }, 'the operator is running');
   }
   return {
     async close() {
+      const cancelAbort = clock.after(shutdownTimeoutMs, () => client.stopWrites());
       await controller.close();
+      cancelAbort();
       await leadership.release();
       health?.close();
       health?.closeAllConnections();

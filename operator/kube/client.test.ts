@@ -1,4 +1,7 @@
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import type { ServerResponse } from 'node:http';
+import { setImmediate } from 'node:timers/promises';
 import { KubeClient } from './client.ts';
 import { systemClock } from './clock.ts';
 import { ApiError, isAlreadyExists, isConflict, isNotFound } from './errors.ts';
@@ -44,12 +47,12 @@ describe('KubeClient', () => {
   it('does not send a throttled write if the lease expired while it waited', async () => {
     const clock = new ManualClock();
     const rateLimiter = new RateLimiter({ requestsPerSecond: 1, burst: 1 }, clock);
-    let leaseMs = 30_000;
-    client = new KubeClient({ kubeconfig, clock, random: () => 0.5, rateLimiter, mayWriteForMs: () => leaseMs });
+    let isLeader = true;
+    client = new KubeClient({ kubeconfig, clock, random: () => 0.5, rateLimiter, mayWrite: () => isLeader });
     await client.create(things, thing);
     const throttled = client.create(things, thing);
     assert.deepEqual(clock.waitingMs, [1000]);
-    leaseMs = 0;
+    isLeader = false;
     clock.advance(1000);
     await assert.rejects(throttled, { reason: 'NotLeading' });
     assert.equal(api.requests.length, 1);
@@ -151,17 +154,48 @@ describe('KubeClient', () => {
 
   it('blocks writes but not reads while it is not the leader', async () => {
     await client.create(things, thing);
-    let leftMs = 0;
-    const guarded = new KubeClient({ kubeconfig, clock: fastClock, random: () => 0.5, mayWriteForMs: () => leftMs });
+    let isLeader = false;
+    const guarded = new KubeClient({ kubeconfig, clock: fastClock, random: () => 0.5, mayWrite: () => isLeader });
     await assert.rejects(guarded.mergePatch(things, 'n', 'a', {}), { reason: 'NotLeading' });
     assert.equal((await guarded.get(things, 'n', 'a')).metadata.name, 'a');
-    leftMs = 5000;
+    isLeader = true;
     await guarded.mergePatch(things, 'n', 'a', {});
     assert.deepEqual(
       api.requests.map((request) => request.split(' ')[0]),
       ['POST', 'GET', 'PATCH'],
     );
     await guarded.close();
+  });
+
+  it('aborts a write in flight when writes are stopped, and sends only reads afterwards', async () => {
+    await client.create(things, thing);
+    const arrived = Promise.withResolvers<ServerResponse>();
+    api.fault = ({ method }, response) => {
+      if (method === 'PATCH') arrived.resolve(response);
+      return method === 'PATCH';
+    };
+    const inFlight = client.mergePatch(things, 'n', 'a', {});
+    const disconnected = once(await arrived.promise, 'close');
+    client.stopWrites();
+    await assert.rejects(inFlight, { reason: 'NotLeading' });
+    await disconnected;
+    await assert.rejects(client.delete(things, 'n', 'a', { uid: 'u' }), { reason: 'NotLeading' });
+    await client.get(things, 'n', 'a');
+    assert.deepEqual(
+      api.requests.map((request) => request.split(' ')[0]),
+      ['POST', 'PATCH', 'GET'],
+    );
+  });
+
+  it('ends the wait for a retry when writes are stopped', async () => {
+    const clock = new ManualClock();
+    client = new KubeClient({ kubeconfig, clock, random: () => 0.5 });
+    failing(1, 429);
+    const deletion = client.delete(things, 'n', 'a', { uid: 'u' });
+    while (clock.waitingMs.length === 0) await setImmediate();
+    client.stopWrites();
+    await assert.rejects(deletion, { reason: 'NotLeading' });
+    assert.equal(api.requests.length, 1);
   });
 
   it('reports an unreachable server', async () => {

@@ -53,16 +53,19 @@ export interface ClientOptions {
   /** Called for every request with its HTTP status, or 0 if there was no response. */
   onRequest?: (method: string, code: number) => void;
   /**
-   * Returns how much longer this operator replica is certain to remain the leader. Once the result is 0, the client
-   * refuses to send writes. If this option is omitted, writes are always allowed.
+   * Returns whether this operator replica is certain to be the leader. The client asks right before it sends a write.
+   * If this option is omitted, writes are allowed until {@link KubeClient.stopWrites}.
    */
-  mayWriteForMs?: (() => number) | undefined;
+  mayWrite?: (() => boolean) | undefined;
+  /** The timeout of one attempt of a request. By default, a read has 30 s and a write 35 s. */
   requestTimeoutMs?: number;
   /** Throttles every request and retry. Lists, watches and log requests are exempt. Unlimited by default. */
   rateLimiter?: RateLimiter;
 }
 
-const defaultTimeoutMs = 30_000;
+const readTimeoutMs = 30_000;
+/** A write must outlast an admission webhook, for which the API server may wait 30 s. */
+const writeTimeoutMs = 35_000;
 const credentialsTtlMs = 30_000;
 const maxIdempotentAttempts = 3;
 const applyPatch = 'application/apply-patch+yaml';
@@ -75,6 +78,7 @@ export class KubeClient {
   readonly #config: KubeConfig;
   readonly #server: string;
   readonly #options: ClientOptions;
+  readonly #writes = new AbortController();
   #agent: Agent | undefined;
   #tlsFingerprint = '';
   #headers: Record<string, string> = {};
@@ -170,9 +174,9 @@ export class KubeClient {
 
   async podLog(namespace: string, name: string, container: string, tailLines: number): Promise<string> {
     const query = { container, tailLines: String(tailLines) };
-    const signal = AbortSignal.timeout(defaultTimeoutMs);
+    const signal = AbortSignal.timeout(readTimeoutMs);
     const path = pathOf(podResource, namespace, name, 'log');
-    const response = await this.#send('GET', path, { query, signal, bodyTimeoutMs: defaultTimeoutMs });
+    const response = await this.#send('GET', path, { query, signal, bodyTimeoutMs: readTimeoutMs });
     return response.body.text();
   }
 
@@ -188,7 +192,7 @@ export class KubeClient {
   ): AsyncGenerator<string> {
     const path = pathOf(podResource, namespace, name, 'log');
     const query = { ...options, follow: 'true', timestamps: 'true' };
-    const { body } = await this.#send('GET', path, { query, signal, bodyTimeoutMs: defaultTimeoutMs });
+    const { body } = await this.#send('GET', path, { query, signal, bodyTimeoutMs: readTimeoutMs });
     let rest = '';
     for await (const chunk of body.setEncoding('utf8') as AsyncIterable<string>) {
       const lines = (rest + chunk).split('\n');
@@ -235,6 +239,11 @@ export class KubeClient {
     }
   }
 
+  /** Aborts the writes that are in flight, and refuses all later writes. Reads continue to work. */
+  stopWrites(): void {
+    this.#writes.abort();
+  }
+
   async close(): Promise<void> {
     await this.#agent?.destroy();
   }
@@ -252,36 +261,34 @@ export class KubeClient {
   ): Promise<unknown> {
     const isIdempotent = method === 'GET' || method === 'DELETE' || content.contentType === applyPatch;
     const tries = isIdempotent ? maxIdempotentAttempts : 1;
-    const { requestTimeoutMs = defaultTimeoutMs } = this.#options;
+    const { requestTimeoutMs = defaultTimeoutMsOf(method) } = this.#options;
     const { isThrottled = true } = content;
+    const signals = [content.signal, method === 'GET' ? undefined : this.#writes.signal];
+    const canceled = AbortSignal.any(signals.filter((signal) => signal !== undefined));
     for (let attempt = 1; ; attempt++) {
       // Wait for the rate limiter first and check leadership afterwards, because the lease may expire during the wait.
-      if (isThrottled) await this.#options.rateLimiter?.wait(content.signal);
+      if (isThrottled) await this.#options.rateLimiter?.wait(canceled);
+      this.#assertAllowed(method, path);
       try {
-        const timeout = AbortSignal.timeout(Math.min(requestTimeoutMs, this.#allowedMs(method, path)));
-        const signal = content.signal === undefined ? timeout : AbortSignal.any([content.signal, timeout]);
+        const signal = AbortSignal.any([canceled, AbortSignal.timeout(requestTimeoutMs)]);
         const response = await this.#send(method, path, { ...content, signal, bodyTimeoutMs: requestTimeoutMs });
         return await response.body.json();
       } catch (cause) {
+        this.#assertAllowed(method, path);
         const error = asApiError(cause, `${method} ${path}`);
         const delayMs = error.retryAfterMs ?? 100 * 2 ** attempt * (0.5 + this.#options.random());
         const shouldRetry = attempt < tries && isTransient(error) && delayMs <= requestTimeoutMs;
-        if (!shouldRetry || content.signal?.aborted) throw error;
-        await sleep(this.#options.clock, delayMs, content.signal);
+        if (!shouldRetry || canceled.aborted) throw error;
+        await sleep(this.#options.clock, delayMs, canceled);
       }
     }
   }
 
-  /**
-   * Returns how long a request may take. Reads have no limit here. A write must finish while this process is still the
-   * leader, so this method throws if no time is left for the write.
-   */
-  #allowedMs(method: Method, path: string): number {
-    const { mayWriteForMs } = this.#options;
-    if (method === 'GET' || mayWriteForMs === undefined) return Number.POSITIVE_INFINITY;
-    const leftMs = Math.floor(mayWriteForMs());
-    if (leftMs > 0) return leftMs;
-    throw new ApiError(0, 'NotLeading', `${method} ${path}: not sent, since this replica may no longer be the leader`);
+  /** Throws for a write if this process may no longer write. Reads are always allowed. */
+  #assertAllowed(method: Method, path: string): void {
+    const { mayWrite = () => true } = this.#options;
+    if (method === 'GET' || (mayWrite() && !this.#writes.signal.aborted)) return;
+    throw new ApiError(0, 'NotLeading', `${method} ${path}: this replica may no longer be the leader`);
   }
 
   async #send(
@@ -308,7 +315,7 @@ export class KubeClient {
         },
         body: options.body === undefined ? null : JSON.stringify(options.body),
         signal: options.signal,
-        headersTimeout: defaultTimeoutMs,
+        headersTimeout: defaultTimeoutMsOf(method),
         bodyTimeout: options.bodyTimeoutMs,
       });
       this.#options.onRequest?.(method, response.statusCode);
@@ -354,6 +361,10 @@ export class KubeClient {
     }
     return { agent: this.#agent, headers: this.#headers };
   }
+}
+
+function defaultTimeoutMsOf(method: Method): number {
+  return method === 'GET' ? readTimeoutMs : writeTimeoutMs;
 }
 
 function isTransient(error: ApiError): boolean {

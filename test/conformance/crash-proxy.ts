@@ -7,6 +7,10 @@ import type { AddressInfo } from 'node:net';
  * server applied it but before the client gets the response. Events and access reviews do not count as writes.
  */
 export class CrashProxy {
+  /** Selects the requests that are neither forwarded nor answered. */
+  stalls: (method: string, url: URL) => boolean = () => false;
+  /** The paths of the stalled requests whose clients still wait. */
+  readonly stalledPaths = new Set<string>();
   readonly #target: URL;
   readonly #crashAt: number;
   readonly #when: 'before' | 'after';
@@ -56,6 +60,11 @@ export class CrashProxy {
   #forward(incoming: IncomingMessage, outgoing: ServerResponse): void {
     const url = new URL(incoming.url ?? '', this.#target);
     this.#onRequest(incoming.method ?? '', url);
+    if (this.stalls(incoming.method ?? '', url)) {
+      this.stalledPaths.add(url.pathname);
+      outgoing.on('close', () => this.stalledPaths.delete(url.pathname));
+      return;
+    }
     const isWrite = incoming.method !== 'GET' && !/\/(events|selfsubjectaccessreviews)(\/|$)/.test(url.pathname);
     if (isWrite && !this.#broken) this.#writes += 1;
     const isFatal = isWrite && this.#writes === this.#crashAt && !this.#broken;

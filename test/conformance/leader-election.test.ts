@@ -97,6 +97,31 @@ describe('operators that share a lease', () => {
     }
   });
 
+  it('abort a write that is in flight when the lease runs out, and send no write afterwards', async () => {
+    const isLease = (url: URL) => url.pathname.endsWith('/leases/hayate-operator');
+    const writes: string[] = [];
+    const proxy = new CrashProxy(rig.api.url, Number.POSITIVE_INFINITY, 'before', (method, url) => {
+      if (method !== 'GET' && !isLease(url)) writes.push(url.pathname);
+    });
+    const isCreatingPod = () => [...proxy.stalledPaths].some((path) => path.endsWith('/pods'));
+    try {
+      const leader = new Replica('a', 'hayate-operator', undefined, fastClock, kubeconfig(await proxy.listen()));
+      await leader.until('the operator is running');
+      proxy.stalls = (method, url) => method === 'POST' && url.pathname.endsWith('/pods');
+      await rig.apply(manifest('vgg'));
+      await rig.until('the creation of a pod', isCreatingPod);
+      const writeCount = writes.length;
+      proxy.stalls = (_method, url) => isLease(url);
+      await rig.until('the abort of the creation', () => !isCreatingPod());
+      assert.ok(leader.isLost);
+      await rig.edit('vgg', { suspend: true });
+      await leader.until('vgg/status: this replica may no longer be the leader');
+      assert.deepEqual(writes.slice(writeCount), []);
+    } finally {
+      proxy.close();
+    }
+  });
+
   it('let the first of two conflicting releases run, and log the conflict', async () => {
     const first = new Replica('a');
     await first.until('the operator is running');

@@ -138,7 +138,7 @@ async function restart(count: number): Promise<void> {
 }
 
 // A batch Job has no PodGroup either.
-const operator = await spawnOperator('none');
+const operator = await spawnOperator('none', { electsLeader: false });
 await nodes.start(Math.ceil(Math.max(settings.workers, 2 * settings.jobs, settings.idleJobs) / gpusPerNode) + 1);
 nodes.pods.onChange(({ kind }) => {
   if (kind === 'add') Object.assign(created, { pods: created.pods + 1, lastMs: performance.now() });

@@ -31,11 +31,20 @@ export async function untilReady(url: string): Promise<void> {
   await until(url, async () => (await fetch(`${url}/readyz`).catch(() => undefined))?.ok === true);
 }
 
-/** Installs the chart without replicas, and runs the operator as a local process with the chart's service account. */
-export async function spawnOperator(gangScheduler: GangSchedulerName): Promise<ChildProcess> {
+/**
+ * Installs the chart without replicas, and runs the operator as a local process with the chart's service account. Like
+ * the chart's operator, the process uses leader election, unless `electsLeader` is false.
+ */
+export async function spawnOperator(
+  gangScheduler: GangSchedulerName,
+  { electsLeader = true } = {},
+): Promise<ChildProcess> {
   await install('--create-namespace', `--set=operator.replicas=0,gangScheduler=${gangScheduler}`);
   const command = await operatorCommand(operatorNamespace);
-  return launch([...command, `--gang-scheduler=${gangScheduler}`, '--worker-image=worker', '--log-level=error']);
+  const args = [...command, `--gang-scheduler=${gangScheduler}`, '--worker-image=worker', '--log-level=error'];
+  return launchSuccessor(
+    electsLeader ? [...args, '--leader-election', `--lease-namespace=${operatorNamespace}`] : args,
+  );
 }
 
 /** Like {@link spawnOperator}, but installs a release with `scope: namespace`, and uses its Deployment's arguments. */
@@ -67,7 +76,20 @@ async function operatorCommand(namespace: string): Promise<string[]> {
 /** Kills the operator, and starts it again. */
 export async function respawn(operator: ChildProcess): Promise<ChildProcess> {
   await stop(operator);
-  return launch(operator.spawnargs.slice(1));
+  return launchSuccessor(operator.spawnargs.slice(1));
+}
+
+/** Starts the cluster-wide operator after any earlier one has exited, and waits until it reconciles jobs. */
+async function launchSuccessor(args: string[]): Promise<ChildProcess> {
+  if (!args.includes('--leader-election')) return launch(args);
+  // The lease of a killed operator would delay its successor by 15 s.
+  await kubectl('delete', 'lease/hayate-operator', `--namespace=${operatorNamespace}`, '--ignore-not-found');
+  const operator = await launch(args);
+  // A replica is also ready on standby, before it has synced its caches.
+  const metrics = async () => (await fetch(`${operatorUrl}/metrics`)).text();
+  await until('the operator to lead', async () => /^hayate_leader 1$/m.test(await metrics()));
+  await untilReady(operatorUrl);
+  return operator;
 }
 
 async function launch(args: string[], url = operatorUrl): Promise<ChildProcess> {

@@ -11,8 +11,10 @@ import { resource } from '@hayate/crds/trainingjob.ts';
 import { labels } from '@hayate/crds/worker-config.ts';
 import { networkPolicyResource, type Pod, podResource } from '@hayate/operator/kube/core.ts';
 import { isNotFound } from '@hayate/operator/kube/errors.ts';
+import { type Lease, leaseResource } from '@hayate/operator/kube/leader/lease.ts';
+import { conditionOf } from '@hayate/operator/trainingjob/conditions.ts';
 import { managedBy } from '@hayate/operator/trainingjob/desired/labels.ts';
-import { apply, client, install, kubectl } from '../kubernetes.ts';
+import { apply, client, install, kubectl, operatorNamespace } from '../kubernetes.ts';
 import { firstNodeAddress } from '../nodes/site.ts';
 import { files, gpuJob, respawn, spawnOperator, spawnRelease, stop, until } from './control-plane.ts';
 import { jobs, nodes } from './fixture.ts';
@@ -22,6 +24,8 @@ const troubled = 'troubled';
 const teams = ['team-a', 'team-b'] as const;
 /** The chart's memory limit. */
 const limitMiB = 512;
+/** The chart leaves the grace period of the operator's pod at the default of Kubernetes. */
+const gracePeriodSeconds = 30;
 
 const statusIn = (namespace: string, job = 'healthy') => jobs.store.get(`${namespace}/${job}`)?.status ?? {};
 const podsIn = (namespace: string) => nodes.pods.store.list().filter((pod) => pod.metadata.namespace === namespace);
@@ -50,7 +54,10 @@ interface Review {
 }
 
 /** Starts a pod webhook that answers only dry runs. `askedJobs` has the names of the jobs whose pods it has seen. */
-async function startSilentWebhook(namespace: string): Promise<AsyncDisposable & { askedJobs: Set<string> }> {
+async function startSilentWebhook(
+  namespace: string,
+  policy: { failurePolicy: 'Fail' | 'Ignore'; timeoutSeconds: number },
+): Promise<AsyncDisposable & { askedJobs: Set<string> }> {
   // The webhook borrows the API server's certificate, so it listens on the same address in the cluster's network.
   const cert = readFileSync(path.join(files, 'pki/apiserver.crt'));
   const key = readFileSync(path.join(files, 'pki/apiserver.key'));
@@ -70,13 +77,14 @@ async function startSilentWebhook(namespace: string): Promise<AsyncDisposable & 
     namespaceSelector: { matchLabels: { 'kubernetes.io/metadata.name': namespace } },
     admissionReviewVersions: ['v1'],
     sideEffects: 'None',
-    timeoutSeconds: 30,
+    ...policy,
   };
   const kind = 'MutatingWebhookConfiguration';
+  const name = `silent-${namespace}`;
   await apply({
     apiVersion: 'admissionregistration.k8s.io/v1',
     kind,
-    metadata: { name: 'silent' },
+    metadata: { name },
     webhooks: [webhook],
   });
   const probe: Pod = { metadata: { name: 'probe', namespace }, spec: { containers: [{ name: 'a', image: 'a' }] } };
@@ -87,7 +95,7 @@ async function startSilentWebhook(namespace: string): Promise<AsyncDisposable & 
   return {
     askedJobs,
     async [Symbol.asyncDispose]() {
-      await kubectl('delete', kind, 'silent');
+      await kubectl('delete', kind, name);
       server.close();
       server.closeAllConnections();
     },
@@ -146,7 +154,7 @@ describe("Beside another tenant's trouble", () => {
   it('a worker is replaced while 40 jobs wait for a silent webhook', async () => {
     operators.push(await spawnOperator('none'));
     await startHealthyJob('default');
-    await using webhook = await startSilentWebhook(troubled);
+    await using webhook = await startSilentWebhook(troubled, { failurePolicy: 'Fail', timeoutSeconds: 30 });
     const waiting = Array.from({ length: 40 }, (_, index) => `waiting-${index}`);
     await Promise.all(waiting.map((name) => submitTo(troubled, name, 1)));
     await until('eight blocked reconciles', () => webhook.askedJobs.size >= 8);
@@ -155,10 +163,42 @@ describe("Beside another tenant's trouble", () => {
     assert.ok(webhook.askedJobs.size < waiting.length, 'the recovery waited for all jobs of the other namespace');
   });
 
+  // One test has both webhooks, so that their timeouts pass at the same time.
+  it('a job starts and recovers if a silent webhook fails open, and names one that fails closed', async () => {
+    operators.push(await spawnOperator('none'));
+    // A webhook's timeout is 10 s by default, and at most 30 s.
+    await using open = await startSilentWebhook('default', { failurePolicy: 'Ignore', timeoutSeconds: 10 });
+    await using _closed = await startSilentWebhook(troubled, { failurePolicy: 'Fail', timeoutSeconds: 30 });
+    await submitTo(troubled, 'refused', 1);
+    await startHealthyJob('default');
+    assert.ok(open.askedJobs.delete('healthy'));
+    await recover('default');
+    assert.ok(open.askedJobs.has('healthy'));
+    const running = () => conditionOf(statusIn(troubled, 'refused'), 'Running');
+    await until('the refusal', () => running()?.reason === 'Rejected');
+    assert.match(running()!.message, /failed calling webhook "injector.example.com"/);
+  });
+
+  it('an operator that is stopped beside a silent webhook aborts its write, and releases its lease', async () => {
+    const operator = await spawnOperator('none');
+    operators.push(operator);
+    await using webhook = await startSilentWebhook(troubled, { failurePolicy: 'Ignore', timeoutSeconds: 30 });
+    await submitTo(troubled, 'waiting', 1);
+    await until('the creation of a pod', () => webhook.askedJobs.has('waiting'));
+    operator.kill('SIGTERM');
+    await until('the exit of the operator', () => operator.exitCode !== null, gracePeriodSeconds);
+    assert.equal(operator.exitCode, 0);
+    const lease = await client.get<Lease>(leaseResource, operatorNamespace, 'hayate-operator');
+    assert.equal(lease.spec?.holderIdentity, '');
+    // If the operator had waited for the webhook's timeout, the API server would have created the pod.
+    assert.deepEqual((await client.list(podResource, { namespace: troubled })).items, []);
+  });
+
   describe('with large objects', () => {
     /** The operator receives the objects first as watch events, and after a restart as pages of a list. */
     async function assertSurvives(createObjects: () => Promise<void>): Promise<void> {
-      const first = await spawnOperator('none');
+      // On a busy machine, parsing these objects could delay the renewal of a lease past its deadline.
+      const first = await spawnOperator('none', { electsLeader: false });
       operators.push(first);
       await startHealthyJob('default');
       await createObjects();
