@@ -77,6 +77,8 @@ groups:
           description: "Its peak of {{ $value | humanize1024 }}B exceeds the memory plan, so the job may run out of memory."
 
       - alert: HayateNoLeader
+        # With several operators, copy this rule for each, and add {namespace="NAMESPACE"} to both uses of the metric.
+        # The chart adds this selector for its own release.
         expr: max by (namespace) (hayate_leader) == 0 or absent(hayate_leader)
         for: 2m
         labels:

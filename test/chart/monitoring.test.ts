@@ -1,9 +1,17 @@
 import assert from 'node:assert/strict';
-import { cpSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { spawnSync } from 'node:child_process';
+import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { labelsOf } from '@hayate/operator/trainingjob/desired/labels.ts';
+import { parse } from 'yaml';
+import { skipTest } from '../../worker/engine/testing/skip.ts';
+import { findPrometheus, prometheusMissing } from './dashboards/prometheus.ts';
 import { chart, describeChart, findObject, type Rendered, render } from './helm.ts';
+
+interface Alerts {
+  groups: { rules: { alert: string; expr: string }[] }[];
+}
 
 describeChart('chart monitoring', () => {
   const kinds = ['PodMonitor', 'PrometheusRule', 'ServiceMonitor'];
@@ -40,6 +48,50 @@ describeChart('chart monitoring', () => {
       assert.match(annotations['runbook']!, /Meaning[^]*Mitigation/);
       assert.equal(annotations['runbook_url'], undefined);
     }
+  });
+
+  const alertsOf = (namespace: string) => {
+    const objects = render({ 'monitoring.create': 'always', scope: 'namespace' }, ['--namespace', namespace]);
+    return findObject('PrometheusRule', 'hayate', objects)['spec'] as Alerts;
+  };
+
+  it('fires HayateNoLeader only for the namespace whose operator is gone or has no leader', function () {
+    const promtool = findPrometheus('promtool') ?? skipTest(this, prometheusMissing);
+    const leaderSeries = { leading: '1x30', gone: '1x4 stale', standby: '0x30' };
+    const namespaces = Object.keys(leaderSeries);
+    const test = {
+      interval: '1m',
+      input_series: Object.entries(leaderSeries).map(([namespace, values]) => ({
+        series: `hayate_leader{namespace="${namespace}"}`,
+        values,
+      })),
+    };
+    const directory = mkdtempSync(path.join(tmpdir(), 'hayate-alerts-'));
+    try {
+      // Each release is evaluated alone, because the same alert from two releases would look like one alert.
+      for (const namespace of namespaces) {
+        const labels = `{alertname="HayateNoLeader",namespace="${namespace}"}`;
+        const firing = {
+          expr: 'count by (alertname, namespace) (ALERTS{alertstate="firing"})',
+          eval_time: '30m',
+          exp_samples: namespace === 'leading' ? [] : [{ labels, value: 1 }],
+        };
+        const suite = { rule_files: ['rules.json'], tests: [{ ...test, promql_expr_test: [firing] }] };
+        writeFileSync(path.join(directory, 'rules.json'), JSON.stringify(alertsOf(namespace)));
+        writeFileSync(path.join(directory, 'test.json'), JSON.stringify(suite));
+        const run = spawnSync(promtool, ['test', 'rules', 'test.json'], { cwd: directory, encoding: 'utf8' });
+        assert.equal(run.status, 0, `${namespace}: ${run.stdout}${run.stderr}`);
+      }
+    } finally {
+      rmSync(directory, { recursive: true });
+    }
+  });
+
+  it('takes the expressions of the other alerts from alerts.yaml as they are', () => {
+    const expressionsOf = ({ groups }: Alerts) =>
+      groups.flatMap(({ rules }) => rules.filter(({ alert }) => alert !== 'HayateNoLeader').map(({ expr }) => expr));
+    const plain = parse(readFileSync(path.join(chart, 'alerts.yaml'), 'utf8')) as Alerts;
+    assert.deepEqual(expressionsOf(alertsOf('here')), expressionsOf(plain));
   });
 
   it('finds the workers of all jobs', () => {

@@ -101,7 +101,7 @@ HayateMemoryAbovePlan: |-
     budget, and not only for its plan.
 HayateNoLeader: |-
   **Meaning.** The operator has no leader, or Prometheus cannot reach it. Running jobs continue, but no job starts or
-  restarts.
+  restarts. If the alert has the label `namespace`, use that namespace in these commands:
 
   ```
   kubectl -n hayate-system get pods,lease

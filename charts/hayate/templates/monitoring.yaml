@@ -72,6 +72,10 @@ spec:
   {{- $sections := .Files.Get "generated/runbook.yaml" | fromYaml }}
   {{- range $alerts.groups }}
   {{- range .rules }}
+  {{- /* Without a selector, the leader of any other release in the same Prometheus would hide a missing operator. */}}
+  {{- if eq .alert "HayateNoLeader" }}
+  {{- $_ := set . "expr" (replace "hayate_leader" (printf "hayate_leader{namespace=%q}" $.Release.Namespace) .expr) }}
+  {{- end }}
   {{- if $.Values.monitoring.runbookUrl }}
   {{- $_ := set .annotations "runbook_url" (printf "%s#%s" $.Values.monitoring.runbookUrl (lower .alert)) }}
   {{- else }}
