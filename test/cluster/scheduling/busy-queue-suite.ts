@@ -270,14 +270,26 @@ const outages = 'succeeds, or loses its pods with its deletion, if its export en
 
 const uninstalls = "loses its pods and its Workload to the guide's commands for Kueue, unlike a job outside the queue";
 
-async function followUninstallGuide(): Promise<void> {
+/** Runs the guide's commands for one namespace, and then its commands for the whole cluster. */
+async function followUninstallGuide(namespace: string): Promise<void> {
   const livePods = () => nodes.pods.store.list().filter(({ metadata }) => metadata.deletionTimestamp === undefined);
   const isQueued = ({ metadata }: Pod) => metadata.annotations?.['kueue.x-k8s.io/workload'] !== undefined;
   const outside = livePods().filter((pod) => !isQueued(pod) && pod.status?.phase === 'Running');
   assert.ok(outside.length > 0 && livePods().some(isQueued));
   const guide = readFileSync('docs/guides/install.md', 'utf8');
-  for (const [, command] of guide.matchAll(/^kubectl (delete (?:pods|workloads).*)$/gm))
-    await kubectl(...command!.split(' '), '--wait=false');
+  const commands = guide.match(/(?<=^kubectl )delete (?:pods|workloads).*$/gm) ?? [];
+  const runCommandsWith = async (scope: string) => {
+    for (const command of commands.filter((each) => each.includes(scope)))
+      await kubectl(...command.replace('team-a', namespace).split(' '), '--wait=false');
+  };
+  const queued = () => [...workloads.store.list(), ...livePods().filter(isQueued)].map(({ metadata }) => metadata);
+  const isInNamespace = (metadata: Pod['metadata']) => metadata.namespace === namespace;
+  const others = queued().filter((metadata) => !isInNamespace(metadata));
+  assert.ok(others.length > 0 && queued().some(isInNamespace));
+  await runCommandsWith('--namespace team-a');
+  await until("the release of one namespace's quota", () => !queued().some(isInNamespace));
+  assert.ok(others.every(({ uid }) => queued().some((metadata) => metadata.uid === uid)));
+  await runCommandsWith('--all-namespaces');
   await until('the release of all quota', () => workloads.store.list().length === 0 && !livePods().some(isQueued));
   const left = new Set(livePods().map(({ metadata }) => metadata.uid));
   assert.ok(outside.every(({ metadata }) => left.has(metadata.uid)));
@@ -361,7 +373,7 @@ describe('a job in a busy queue', function () {
 
     await stop(operator);
     nodes.stopped.clear();
-    await attempt(uninstalls, unattended, followUninstallGuide);
+    await attempt(uninstalls, unattended, () => followUninstallGuide(unattended.name));
     await kubectl('delete', 'trainingjobs', '--all', '--all-namespaces', '--wait=false');
     await kubectl('delete', 'pods', '--all', '--all-namespaces', '--force', '--wait=false');
     await kubectl('delete', 'nodes', '--selector=pool!=fake', '--wait=false');
