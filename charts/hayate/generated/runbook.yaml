@@ -112,4 +112,6 @@ HayateNoLeader: |-
 
   - If no pod exists, describe the ReplicaSet. An exceeded quota is a common cause.
   - If pods crash or are not ready, read their logs. `helm upgrade` restores missing RBAC permissions.
+  - If the logs say that requests time out although the API server is up, look for a silent admission webhook that
+    matches Leases.
   - If pods are ready and the Lease has a holder, Prometheus is not scraping the operator.
