@@ -33,10 +33,14 @@ import { managedBy } from './trainingjob/desired/labels.ts';
 import { jobResource } from './trainingjob/execute.ts';
 import { lossOfNode, pressures } from './trainingjob/failure/lost-nodes.ts';
 import { type GangSchedulerName, podGroupSchedulers } from './trainingjob/gang/pod-groups.ts';
-import { shortageIndex, waitsToGrow } from './trainingjob/gang/waiting-jobs.ts';
+import { shortageIndex } from './trainingjob/gang/waiting-jobs.ts';
 import type { StoredJob } from './trainingjob/observe.ts';
 import { claimKeyOf } from './trainingjob/placement/volumes.ts';
-import { requeueJobsThatMayYield, wakeWaitingJobs } from './trainingjob/placement/wake-ups.ts';
+import {
+  requeueJobsThatMayYield,
+  requeueJobsWaitingToGrow,
+  wakeWaitingJobs,
+} from './trainingjob/placement/wake-ups.ts';
 import { ReportReader } from './trainingjob/status/progress.ts';
 
 export interface ControllerSettings extends Omit<PlanSettings, 'gangs' | 'kueue'> {
@@ -149,7 +153,7 @@ export function jobController(options: ControllerOptions): Controller {
   pods.onChange(addOwner);
   services.onChange(addOwner);
   policies.onChange(addOwner);
-  wakeWaitingJobs(jobs, pods, runner.queue);
+  wakeWaitingJobs(jobs, pods, runner.queue, clock);
   jobs.onChange((change) => {
     for (const key of affectedByDependency(change, jobs.store)) runner.queue.add(key);
   });
@@ -191,9 +195,6 @@ function schedulingApis(options: ControllerOptions, jobs: Reflector<StoredJob>, 
     if (owner !== undefined) requeue(owner);
     else if (change?.kind !== 'update') for (const job of jobs.store.list()) requeue(keyOf(job));
   };
-  const requeueJobsWaitingToGrow = () => {
-    for (const job of jobs.store.list()) if (waitsToGrow(job)) requeue(keyOf(job));
-  };
   const watch = <T extends KubeObject>(
     resource: Resource,
     scope: Partial<ReflectorOptions<T>> = {},
@@ -213,7 +214,7 @@ function schedulingApis(options: ControllerOptions, jobs: Reflector<StoredJob>, 
     workloads: watch(kueueResources.workloads, owned),
     localQueues: watch<LocalQueue>(kueueResources.localQueues, namespaced, (change) => {
       onChange(change);
-      requeueJobsWaitingToGrow();
+      requeueJobsWaitingToGrow(jobs, { add: requeue });
     }),
     flavors: watch(kueueResources.flavors),
     workloadPriorityClasses: watch(kueueResources.workloadPriorityClasses),
@@ -234,7 +235,7 @@ function schedulingApis(options: ControllerOptions, jobs: Reflector<StoredJob>, 
       !isDeepStrictEqual(change.before.status?.conditions, change.object.status?.conditions);
     if (isLost || isReadinessNew) onChange();
     else requeueJobsThatMayYield(jobs, { add: requeue });
-    requeueJobsWaitingToGrow();
+    requeueJobsWaitingToGrow(jobs, { add: requeue });
   });
   const volumes = watch<PersistentVolume>(
     persistentVolumeResource,

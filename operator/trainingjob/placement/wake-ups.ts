@@ -1,10 +1,12 @@
+import type { Clock } from '../../kube/clock.ts';
 import type { Pod } from '../../kube/core.ts';
 import { keyOf } from '../../kube/object.ts';
 import type { KeyedQueue } from '../../kube/queue.ts';
 import type { Reflector } from '../../kube/reflector.ts';
 import { isResizing, isTrue, statusOf } from '../conditions.ts';
-import { hasPods, isBackingOff, isOlder, shortageIndex, waitingJobs } from '../gang/waiting-jobs.ts';
+import { hasPods, isBackingOff, isOlder, shortageIndex, waitingJobs, waitsToGrow } from '../gang/waiting-jobs.ts';
 import type { StoredJob } from '../observe.ts';
+import { isGrowingInQueue } from '../other-jobs.ts';
 import { isActive } from './membership.ts';
 
 /**
@@ -20,7 +22,12 @@ const maxQuotaWakeUps = 8;
  * or stops waiting. Such events do not change a waiting job's own objects, so the job would otherwise not be
  * reconciled.
  */
-export function wakeWaitingJobs(jobs: Reflector<StoredJob>, pods: Reflector<Pod>, queue: KeyedQueue): void {
+export function wakeWaitingJobs(
+  jobs: Reflector<StoredJob>,
+  pods: Reflector<Pod>,
+  queue: KeyedQueue,
+  clock: Pick<Clock, 'nowMs'>,
+): void {
   const retryQuota = (namespace: string | undefined) => {
     const waiting = waitingJobs(jobs.store, 'Quota', namespace).filter((job) => !isBackingOff(job));
     const oldest = waiting.sort((a, b) => (isOlder(a, b) ? -1 : 1)).slice(0, maxQuotaWakeUps);
@@ -42,9 +49,20 @@ export function wakeWaitingJobs(jobs: Reflector<StoredJob>, pods: Reflector<Pod>
     if (change.kind !== 'update' || isResizing(statusOf(change.before)) || !isResizing(statusOf(change.object))) return;
     for (const job of jobs.store.list()) if (isTrue(statusOf(job), 'ReducedSize')) queue.add(keyOf(job));
   });
+  // Jobs in Kueue grow one at a time, so the next job may grow once a growing job trains again or is deleted.
+  jobs.onChange((change) => {
+    const nowMs = clock.nowMs();
+    const wasGrowing = isGrowingInQueue(change.kind === 'update' ? change.before : change.object, nowMs);
+    const isGrowing = change.kind !== 'delete' && isGrowingInQueue(change.object, nowMs);
+    if (wasGrowing && !isGrowing) requeueJobsWaitingToGrow(jobs, queue);
+  });
   pods.onChange(({ kind, object: pod }) => {
     if (kind === 'delete' || !isActive(pod)) retryQuota(pod.metadata.namespace);
   });
+}
+
+export function requeueJobsWaitingToGrow(jobs: Reflector<StoredJob>, queue: Pick<KeyedQueue, 'add'>): void {
+  for (const job of jobs.store.list()) if (waitsToGrow(job)) queue.add(keyOf(job));
 }
 
 /** Requeues the waiting jobs that have pods, since they may now have to release their pods for another job. */
