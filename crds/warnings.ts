@@ -17,6 +17,7 @@ export const warningConditions = {
   ValidationOverlap: 'WorkerWarning',
   SplitAdjusted: 'WorkerWarning',
   DataWarning: 'WorkerWarning',
+  FrozenEndToken: 'WorkerWarning',
   AttentionFallback: 'WorkerWarning',
   LowHostMemory: 'WorkerWarning',
   LowDiskSpace: 'WorkerWarning',

@@ -47,6 +47,8 @@ export async function validate(
           ...(sample === undefined ? [] : [`a sample, with its trained tokens in ⟦ ⟧: ${sample}`]),
         );
       const warnings = [...data.flatMap(({ warning }) => warning ?? []), ...(result?.warnings ?? [])];
+      const hasStandInModel = note !== undefined;
+      if (result?.endTokenWarning !== undefined && !hasStandInModel) warnings.push(result.endTokenWarning);
       if (result !== undefined) warnings.push(...(await reducedSizeWarnings(job, configuration, signal)));
       warnings.push(...clusterWarnings(job));
       if (tried?.ok === false && lacking !== undefined) warnings.push(`without it: ${tried.problem}`);

@@ -183,6 +183,15 @@ describe('the built-in fine-tuning programs', function () {
     assert.throws(() => parseParameters(program, given), hints);
   });
 
+  it('give the valid forms of targetModules', async () => {
+    const program = await loadBuiltin('causal-lm');
+    const parse = (targetModules: unknown) =>
+      parseParameters(program, { model: 'a/b', data: '/a', lora: { targetModules } });
+    const forms = /lora\.targetModules: must be all-linear, or a list of modules such as \[q_proj, v_proj\]/;
+    for (const invalid of ['all', 'q_proj', [], [1], true]) assert.throws(() => parse(invalid), forms);
+    for (const valid of ['all-linear', ['q_proj', 'v_proj']]) parse(valid);
+  });
+
   it('clip the gradients to maxGradNorm, unless it is 0', async () => {
     const program = await loadBuiltin('causal-lm');
     const clipping = (maxGradNorm?: number) =>

@@ -12,6 +12,7 @@ import { defaultStorage } from '../io/storage/open-storage.ts';
 import { trainedModel, writeModel } from '../models/export/write-model.ts';
 import { fromPretrained } from '../models/hugging-face/from-pretrained.ts';
 import { fixture, start } from '../models/hugging-face/testing/fine-tune.ts';
+import { HubServer } from '../models/hugging-face/testing/hub-server.ts';
 import type { IndexedDataset } from '../program/define.ts';
 import { type BuiltinName, loadBuiltin } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';
@@ -135,6 +136,7 @@ describe('the layouts of popular datasets', function () {
   describe('with a missing column', () => {
     const orca = (chosen: string, rejected: string) => ({ question: 'Q', chosen, rejected });
     const sql = { answer: 'A', question: 'Q', context: 'C' };
+    const mrpc = { sentence1: 'Q', sentence2: 'A', label: 1 };
     const errorOf = (opening: Promise<unknown>) => opening.then(() => assert.fail('the data is accepted'), String);
 
     it('get the columns and the setting, however many samples may be skipped', async () => {
@@ -149,6 +151,7 @@ describe('the layouts of popular datasets', function () {
         ['dpo', { data: write({ chosen: 'A', rejected: 'B' }) }, '"chosen", "rejected"', /columns: /],
         ['dpo', { data: write({ prompt: 'Q', good: 'A', bad: 'B' }) }, '"prompt", "good"', /chosen: NAME/],
         ['text-classification', { data: write({ sentence: 'Q', label: 0 }) }, '"sentence"', /textColumn/],
+        ['text-classification', { data: write(mrpc) }, '"sentence1"', /textColumn.*one text per row, and not pairs/],
         ['text-classification', { data: write({ text: 'Q', category: 'a' }) }, '"text", "category"', /labelColumn/],
         ['text-classification', { data: parquet }, '"id", "messages"', /textColumn.*labelColumn/],
       ];
@@ -260,6 +263,23 @@ describe('the layouts of popular datasets', function () {
         const followed = await train(source, { ...more, addedTokens: ['<end>'] });
         assert.deepEqual([followed.trained, followed.warnings], ['user:Q<end>assistant:⟦A<end>⟧', '']);
       }
+    });
+
+    it('get both forms of chatTemplate if it has neither', async () => {
+      const source = templateEndingWith('<|im_end|>');
+      const forms = /^chatTemplate must be a \.jinja file, or a model that has a template, .*, but /;
+      const hub = new HubServer(server.directory);
+      const { env } = process;
+      process.env = { ...env, HF_ENDPOINT: await hub.listen(), HF_HUB_CACHE: server.path('hub') };
+      try {
+        for (const chatTemplate of ['chatml', server.write('template.txt', source), source])
+          await assert.rejects(train(source, { chatTemplate }), { message: forms });
+      } finally {
+        hub.close();
+        process.env = env;
+      }
+      await assert.rejects(train(source, { chatTemplate: source }), /save that text as a \.jinja file$/);
+      assert.equal((await train(source)).trained, 'user:Q<|im_end|>assistant:⟦A<|im_end|>⟧');
     });
 
     it('replace the marker of the template for tools too', async () => {

@@ -4,7 +4,7 @@ import { includesHash, sortedHashes } from '../data/content-split.ts';
 import { checksumOf, nameOf, registerInput } from '../data/opened-inputs.ts';
 import { SkipBudget } from '../data/sample-error.ts';
 import { dataScope, sharedAcrossThreads, withScope } from '../data/scope.ts';
-import type { Corpus } from '../data/text/corpus.ts';
+import { type Corpus, usesChatTemplate } from '../data/text/corpus.ts';
 import { planPairs } from '../data/text/packing.ts';
 import { packedShape, type SampleOptions, type SampleShape } from '../data/text/samples.ts';
 import { openCorpus } from '../data/text/text-dataset.ts';
@@ -81,10 +81,11 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
     const key = data.map(({ corpus }) => [corpus.checksum, corpus.numRows]);
     const corpora = data.map(({ corpus }) => corpus);
     // The tokens of pairs also differ in the rejected answer, so compare only their prompts.
-    const chats = corpora.filter(mayHaveSystemMessages).map((corpus) => ({
+    const chats = corpora.filter(usesChatTemplate).map((corpus) => ({
       splitHashes: corpus.splitHashes,
       fullHashes: hasPairs(corpus) ? corpus.promptHashes : corpus.rowHashes,
     }));
+    dataScope().usesChatTemplate = chats.length > 0;
     const hashes = () => corpora.map(({ splitHashes }) => splitHashes);
     const { splitOf, isInData } = splitData(parameters, 'row', key, hashes, chats);
     // Pairs are split by prompt and chosen answer, so the pairs of one prompt can be in both splits.
@@ -208,8 +209,6 @@ function commonShape(
 }
 
 const tokensOf = ({ ends }: Corpus) => ends.at(-1) ?? 0;
-const mayHaveSystemMessages = ({ formats, hasChats }: Corpus) =>
-  hasChats || formats.includes('messages') || formats.includes('alpaca');
 const hasPairs = ({ formats }: Corpus) => formats[0] === 'preference';
 
 /** The length of the longest sequence or preference pair, rounded up to suit tensor cores and cuDNN. */

@@ -39,6 +39,7 @@ export interface DataFingerprint {
   /** Summaries of the text datasets. They are shown to the user, and are not part of the comparison. */
   summaries: readonly DataSummary[];
   split?: ContentSplit | undefined;
+  trainsOnChats?: boolean;
 }
 
 export const unknownSamples: SampleDigests = { inputs: '', targets: '' };

@@ -65,6 +65,8 @@ interface Randomness {
 export class ProgramData implements DataSource {
   readonly example: Example | undefined;
   readonly samples: number | undefined;
+  /** Whether the training data has chats. Chats in the validation data do not count. */
+  readonly trainsOnChats: boolean;
   readonly #program: TrainingProgram;
   readonly #context: Context;
   readonly #dataset: Dataset;
@@ -97,6 +99,7 @@ export class ProgramData implements DataSource {
     this.#info = { ...(classes && { classes }), ...(metadata && { metadata }) };
     this.example = example && { ...example, ...exampleOf(example, this.#info) };
     this.samples = datasetSize(data);
+    this.trainsOnChats = scope.usesChatTemplate === true;
     this.#opened = example && rest && { first: example, rest };
   }
 
@@ -174,6 +177,7 @@ export class ProgramData implements DataSource {
         ...(isStream && isPadded && { paddingProblem: paddedStream }),
         summaries: this.summaries,
         split: this.#scope.split,
+        trainsOnChats: this.trainsOnChats,
       };
     });
   }

@@ -43,6 +43,8 @@ export interface DataScope {
   summaries: Map<string, DataSummary>;
   /** How a built-in program has divided its data into training and validation. */
   split?: ContentSplit;
+  /** Whether a dataset has chats that are rendered with the pretrained model's chat template. */
+  usesChatTemplate?: boolean;
   shared: Map<string, unknown>;
   /** Class names, indexed by label. They come from the first dataset that defines classes. */
   classes?: readonly string[] | undefined;

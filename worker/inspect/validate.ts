@@ -1,4 +1,5 @@
 import { dirname } from 'node:path';
+import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
 import { describePadding } from '@hayate/crds/world-size.ts';
 import { type CompiledTraining, planTraining } from '../compile/build.ts';
 import { warmupWarnings } from '../compile/optimizer/learning-rate.ts';
@@ -21,6 +22,8 @@ import { earlierModelRequestOf } from './prediction.ts';
 
 export interface Validation extends InputCheck {
   warnings: readonly string[];
+  /** This warning is separate, because it does not apply if another model stands in for the job's model. */
+  endTokenWarning: string | undefined;
 }
 
 /**
@@ -65,7 +68,9 @@ async function validateOn({ engine, settings }: WorkersEngine, run: DryRun): Pro
     ...(inputs.nonFinite === undefined ? [] : [inputs.nonFinite]),
     ...planned.ignoredSettings,
   ];
-  return { ...inputs, warnings };
+  const trainsOnChats = data?.trainsOnChats === true && !onlyEvaluates(run.job.spec);
+  const endTokenWarning = trainsOnChats ? planned.model.pretrained?.endTokenWarning : undefined;
+  return { ...inputs, warnings, endTokenWarning };
 }
 
 function paddingWarnings(

@@ -200,6 +200,10 @@ export interface PretrainedInfo {
    * the adapter's file. Checkpoints keep these tensors as frozen weights, so the export does not read that file.
    */
   carried?: readonly { name: string; shape: readonly number[] }[] | undefined;
+  /** Whether an export stops at other tokens than the base model, for example at the end of a chat's turn. */
+  hasOwnStopTokens?: boolean;
+  /** Set if LoRA freezes a token that the model may have to learn to end its answers. Show it only for chats. */
+  endTokenWarning?: string | undefined;
   /** Tokenizer and preprocessor files by name, gzipped and in base64. */
   files: Readonly<Record<string, string>>;
 }

@@ -147,6 +147,14 @@ export class ChatTemplate {
   }
 
   /**
+   * Returns the id of the token that ends an answer without tool calls. That token is EOS if the template writes none.
+   * Throws if a simple chat cannot be rendered.
+   */
+  endOfAnswers(): number | undefined {
+    return this.#selectDialect({}).endId ?? this.#tokens.eosTokenId;
+  }
+
+  /**
    * Returns the text that follows every answer, such as `<|im_end|>\n`: one text for plain chats, and one for chats
    * with tools. Throws if a simple chat cannot be rendered.
    */

@@ -477,6 +477,10 @@ function formatOfFile({ isCsv, classNames }: Row, columns: RowFormat): RowFormat
   return { ...columns, isCsv, ...(labels && classNames && { labels: { ...labels, allowed: undefined } }) };
 }
 
+/** Whether any row of a corpus is rendered with the chat template. */
+export const usesChatTemplate = ({ formats, hasChats }: Corpus) =>
+  hasChats || formats.includes('messages') || formats.includes('alpaca');
+
 const mayBeChat = (format: TextFormat) => format === 'prompt-completion' || format === 'preference';
 
 /** Whether any prompt-completion or preference row is a chat. If so, all rows get the chat template. */

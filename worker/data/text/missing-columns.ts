@@ -79,8 +79,10 @@ function adviceOnColumns(options: RowFormat): string {
       const chat = set('instruction: NAME, chosen: NAME, rejected: NAME');
       return `for a chat, ${chat}; for plain text or a list of messages, write prompt in place of instruction`;
     }
-    case 'classification':
-      return 'set textColumn to the column of the texts, and labelColumn to the column of the classes';
+    case 'classification': {
+      const advice = 'set textColumn to the column of the texts, and labelColumn to the column of the classes';
+      return `${advice}; Hayate classifies one text per row, and not pairs of sentences`;
+    }
     case undefined: {
       const forText = 'for plain text, set columns: { prompt: NAME, completion: NAME } or { text: NAME }';
       return `for a chat, ${forChat}, or columns: { messages: NAME } for a list of messages; ${forText}`;

@@ -3,9 +3,9 @@ import { quoted } from '../../format.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { nameOf, registerInput } from '../opened-inputs.ts';
 import { rejectUnknownOptions } from '../samples.ts';
-import { addSummary, sharedAcrossThreads } from '../scope.ts';
+import { addSummary, dataScope, sharedAcrossThreads } from '../scope.ts';
 import { type DataFiles, type FileOptions, openFiles, optionsFor } from '../shards/files.ts';
-import { type Corpus, loadCorpus } from './corpus.ts';
+import { type Corpus, loadCorpus, usesChatTemplate } from './corpus.ts';
 import { type DocumentOptions, type RowFormat, textFormats } from './documents.ts';
 import { textExtensions } from './rows.ts';
 import { concatenatedSamples, packedSamples, paddedSamples } from './samples.ts';
@@ -79,6 +79,7 @@ export async function textDataset<Options extends TextDatasetOptions>(
   checkChoice('sampleBy', options.sampleBy, ['line', 'document']);
   checkChoice('format', options.format, textFormats);
   const { corpus, tokenizer, name } = await openCorpus(dataFiles, corpusOptions);
+  if (options.chatTemplate === undefined && usesChatTemplate(corpus)) dataScope().usesChatTemplate = true;
   const isText = corpus.formats.join() === 'text';
   const packing = givenPacking ?? isText;
   if (packing === true && !isText)

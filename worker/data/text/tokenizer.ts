@@ -80,6 +80,8 @@ export interface TokenizerSource {
   /** The content of tokenizer.json. */
   text: string;
   config: TokenizerConfig | undefined;
+  /** The text of each of the tokenizer's added tokens, special or not, by id. */
+  added: ReadonlyMap<number, string>;
   /** The text of each special token, by id. Omits tokens that ordinary text can produce, such as the unknown token. */
   specials: ReadonlyMap<number, string>;
   /** Matches just before special tokens. Splitting a text at these positions does not change its tokens. */
@@ -154,6 +156,7 @@ export async function parseTokenizer(
   const library = await import('@huggingface/tokenizers');
   let tokenizer: HuggingFaceTokenizer;
   let vocabulary: Map<string, number>;
+  const added = new Map<number, string>();
   const specials = new Map<number, string>();
   const markers: string[] = [];
   let specialTokens: Record<string, string> | undefined;
@@ -172,6 +175,7 @@ export async function parseTokenizer(
     vocabulary = tokenizer.get_vocab(true);
     const { unk_token, unk_id } = json.model;
     for (const { id, content, special, normalized, lstrip, single_word } of json.added_tokens) {
+      added.set(id, content);
       if (special && !normalized && content !== unk_token && id !== unk_id) specials.set(id, content);
       const isDelimited = /^(<[^<>]+>|\[[^[\]]+\])$/.test(content);
       if (specials.has(id) && isDelimited && !lstrip && !single_word) markers.push(content);
@@ -196,7 +200,7 @@ export async function parseTokenizer(
     return tokenizer.encode(input, { add_special_tokens: addSpecialTokens }).ids.filter((id) => id !== undefined);
   };
   const boundary = new RegExp(`(?=${anyOf(markers) || '$'})`);
-  sources.set(encode, { text, config, specials, boundary, truncatesLeft, ignored });
+  sources.set(encode, { text, config, added, specials, boundary, truncatesLeft, ignored });
   return {
     location: name,
     vocabSize: 1 + vocabulary.values().reduce((max, id) => Math.max(max, id), -1),

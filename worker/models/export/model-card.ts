@@ -90,12 +90,14 @@ export function modelCard(pretrained: PretrainedInfo, history: History | undefin
   );
   const kind = isAdapter ? 'A LoRA adapter for' : 'A fine-tuned version of';
   const origin = base ?? recipe['base model'] ?? 'a randomly initialized model';
+  const needsGenerationConfig = pretrained.hasOwnStopTokens && 'generation_config.json' in pretrained.files;
   const sections = [
     ['---', ...frontMatter, '---'].join('\n'),
     `# ${history?.job ?? 'Model'}`,
     `${kind} ${origin}, trained with Hayate${durationText(history)}.`,
     ...(isAdapter ? [baseConfigNote] : []),
     ...(isAdapter && isClassifier(pretrained) ? [classNamesNote] : []),
+    ...(isAdapter && needsGenerationConfig ? [stopTokensNote] : []),
     ...resultSection(history),
     '## Data and settings',
     table(['setting', 'value'], Object.entries(recipe)),
@@ -110,6 +112,12 @@ const baseConfigNote =
 const classNamesNote =
   "**Do not pass this adapter to `pipeline` by its name.** The pipeline would give the base model's class names to " +
   "this model's predictions. Load the base model with base_config.json, or use the result of `hayate export --merge`.";
+
+const stopTokensNote =
+  '**This adapter stops at other tokens than its base model.** generation_config.json lists them, but PEFT does not ' +
+  'read that file. After loading the base model, set ' +
+  '`base.generation_config = GenerationConfig.from_pretrained(FOLDER)`, where FOLDER is this adapter. Otherwise the ' +
+  'model may go on writing after its answer.';
 
 export const isClassifier = ({ config }: PretrainedInfo): boolean =>
   String(config['architectures']).endsWith('Classification');

@@ -16,6 +16,7 @@ import { probability, size } from './architectures/architecture.ts';
 import { isWithin, type LoraConfig, LoraTargets, loraConfig, targetsParameter } from './architectures/lora-targets.ts';
 import { Modules } from './architectures/modules.ts';
 import { isCausal, type Json, modelError, type ParsedConfig, parseConfig } from './config.ts';
+import { frozenEndTokenWarning, type NewEndToken } from './frozen-end-token.ts';
 import { type ModelTensors, withOrigins } from './match-tensors.ts';
 import { textBackbone } from './multimodal.ts';
 import { isOfExperts, isOfRouter } from './state-dict.ts';
@@ -84,11 +85,13 @@ export function fromConfig(config: Json): ModelBuilder {
   return { build: (tf, options) => buildModel(tf, parsed, { source: undefined, files: {} }, options) };
 }
 
-export interface ModelOrigin extends Pick<PretrainedInfo, 'source' | 'weightsBytes' | 'growsEmbeddings' | 'files'> {
+export interface ModelOrigin
+  extends Pick<PretrainedInfo, 'source' | 'weightsBytes' | 'growsEmbeddings' | 'hasOwnStopTokens' | 'files'> {
   /** The tokens whose embeddings are trained: added tokens, and tokens that a loaded adapter has trained. */
   trainableTokens?: TrainableTokens;
   /** Whether added tokens have enlarged the embedding and the output head. */
   tokensNeedRows?: boolean;
+  newEndToken?: NewEndToken | undefined;
   /** The tensors in the model's weight files. Undefined if the files were not inspected. */
   tensors?: ModelTensors | undefined;
 }
@@ -97,7 +100,7 @@ export interface ModelOrigin extends Pick<PretrainedInfo, 'source' | 'weightsByt
 export function buildModel(
   tf: Tf,
   config: ParsedConfig,
-  { trainableTokens = { embedding: [], head: [] }, tokensNeedRows, tensors, ...origin }: ModelOrigin,
+  { trainableTokens = { embedding: [], head: [] }, tokensNeedRows, newEndToken, tensors, ...origin }: ModelOrigin,
   given: BuildOptions = {},
 ): LayersModel {
   const { name, architecture, multimodal, settings } = config;
@@ -180,6 +183,10 @@ export function buildModel(
   const initial = adapter && (lora ?? mergedLora);
   const adapterModules = initial && modulesOf(initial);
   let info: PretrainedInfo = { ...described, adapterModules, adapterConfig: lora && adapterConfigOf(described, lora) };
+  if (lora !== undefined && newEndToken !== undefined) {
+    const head = { lora, trainedTokenIds: trainableTokens.head, canTrainRows: !architecture.hasNormalizedEmbedding };
+    info = { ...info, endTokenWarning: frozenEndTokenWarning(newEndToken, head) };
+  }
   if (tensors !== undefined) info = withOrigins(info, shapes, tensors);
   else if (origin.source === undefined) info = withNewWeights(info);
   for (const layer of model.layers) pretrainedLayers.set(layer, info);

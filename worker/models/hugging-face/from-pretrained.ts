@@ -2,6 +2,7 @@ import { isUtf8 } from 'node:buffer';
 import { fileURLToPath } from 'node:url';
 import { gzipSync } from 'node:zlib';
 import { isObject } from '@hayate/crds/object-meta.ts';
+import { jobIn } from '../../checkpoint/earlier-model.ts';
 import { rejectUnknownOptions } from '../../data/samples.ts';
 import { ProgramError } from '../../errors/program-error.ts';
 import { readConfined } from '../../io/local-files.ts';
@@ -13,6 +14,7 @@ import { type AdapterConfig, parseAdapterConfig } from './adapter-config.ts';
 import { parseAdapterKey, textBackboneOf, vocabularyOf } from './adapter-weights.ts';
 import { buildModel, type ModelBuilder } from './build-model.ts';
 import { type Json, modelError, type ParsedConfig, parseConfig, parseJson } from './config.ts';
+import { findNewEndToken } from './frozen-end-token.ts';
 import { exportedProcessor, imageTransforms } from './image-processor.ts';
 import { openModelFiles } from './model-source.ts';
 import { textConfig } from './multimodal.ts';
@@ -23,6 +25,7 @@ import {
   loadChatTemplate,
   type Paths,
   pretrainedTokenizer,
+  statedStopTokenIds,
   withAddedTokens,
   withChatTemplate,
 } from './tokenizer-files.ts';
@@ -107,7 +110,7 @@ export async function fromPretrained(model: string | URL, options: PretrainedOpt
 }
 
 async function open(name: string, options: PretrainedOptions): Promise<PretrainedModel> {
-  const { base, source, adapter, json, paths: published } = await openFiles(name, options.revision);
+  const { base, source, adapter, json, paths: published, baseStopTokenIds } = await openFiles(name, options.revision);
   const throwMissing = (file: string): never => {
     throw base.unavailable ?? modelError(name, `it has no ${file}; create one with save_pretrained of transformers`);
   };
@@ -131,6 +134,13 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
   if (tokensNeedRows) refuseAdaptedTables(name, adapterTensors ?? []);
   const own = hasTokenizer ? await pretrainedTokenizer(paths, config) : undefined;
   const { tokenizer, changedFiles } = (own && withChatTemplate(config, paths, own, template)) ?? {};
+  // The model of an earlier job is not checked, because `hayate validate` has only that job's base model in its place.
+  const mayBeBaseModel = tokenizer !== undefined && jobIn(name) === undefined;
+  const stopTokenIds = statedStopTokenIds(name, paths, config.settings);
+  const newEndToken = mayBeBaseModel ? findNewEndToken(tokenizer, stopTokenIds, addedTokens) : undefined;
+  const changedStopTokens = new Set(tokenizer?.stopTokenIds ?? stopTokenIds).symmetricDifference(
+    new Set(baseStopTokenIds),
+  );
 
   const read = (file: string) => readConfined(paths.get(file) ?? throwMissing(file), maxBytesOf(file));
   const readProcessor = () => parseJson(name, processorFile, read(processorFile));
@@ -154,6 +164,8 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
     ...((adapterStatesSize || isResizedByUser || tokensNeedRows) && { growsEmbeddings: true }),
     trainableTokens,
     tokensNeedRows,
+    newEndToken,
+    ...(changedStopTokens.size > 0 && { hasOwnStopTokens: true }),
     tensors: isListed ? { base: listed.tensors, adapter: adapterTensors } : undefined,
   };
   let files: Record<string, string> | undefined;
@@ -259,6 +271,8 @@ interface ModelFiles {
   json: Json | undefined;
   /** The paths of the files that are copied into an exported model. */
   paths: Paths;
+  /** The tokens at which the model with the full weights stops, whatever an adapter's files say. */
+  baseStopTokenIds: readonly number[];
 }
 
 async function openFiles(name: string, revision: string | undefined): Promise<ModelFiles> {
@@ -283,6 +297,7 @@ async function openFiles(name: string, revision: string | undefined): Promise<Mo
     adapter: { ...adapter, repository, hasBaseConfig: trainedWith !== undefined },
     json: trainedWith ?? base.json,
     paths: new Map([...[...base.paths].filter(([file]) => !isReplaced(file)), ...ownPaths]),
+    baseStopTokenIds: base.baseStopTokenIds,
   };
 }
 
@@ -298,7 +313,9 @@ async function openBase(adapter: string, { name, revision }: AdapterConfig['base
 
 async function wholeModelFiles(name: string, base: Repository): Promise<ModelFiles> {
   const json = await readJson(name, base, 'config.json');
-  return { base, source: base.source, json, paths: await fetchAll(base, copiedFilesAmong(base.names)) };
+  const paths = await fetchAll(base, copiedFilesAmong(base.names));
+  const baseStopTokenIds = statedStopTokenIds(name, paths, textConfig(json ?? {}));
+  return { base, source: base.source, json, paths, baseStopTokenIds };
 }
 
 /** Fetches the `wanted` files that exist, and returns their paths. */

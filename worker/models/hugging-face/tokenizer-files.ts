@@ -3,6 +3,8 @@ import { openFile } from '../../data/shards/files.ts';
 import { ChatTemplate, withToolTemplate } from '../../data/text/chat-template.ts';
 import { maxTokenizerValues, openTokenizer, sourceOf } from '../../data/text/tokenizer.ts';
 import { configured, type TokenizerConfig, type TokenizerJson } from '../../data/text/tokenizer-config.ts';
+import { ProgramError } from '../../errors/program-error.ts';
+import { quoted } from '../../format.ts';
 import { readAtMost } from '../../io/http.ts';
 import { parseBoundedJson } from '../../io/json.ts';
 import { readConfined } from '../../io/local-files.ts';
@@ -68,6 +70,12 @@ export async function withAddedTokens(
   return { paths: new Map([...paths, ...(await storeFiles(changed))]), ids };
 }
 
+/** Returns the `eos_token_id` of a model's generation config, or else of its config. */
+export function statedStopTokenIds(model: string, paths: Paths, config: Json): number[] {
+  const stated = readJson(model, paths, generationFile)['eos_token_id'] ?? config['eos_token_id'];
+  return [stated].flat().filter((id) => typeof id === 'number');
+}
+
 /** Loads tokenizer.json with the settings of the files beside it, like `AutoTokenizer` of transformers. */
 export async function pretrainedTokenizer(paths: Paths, model: ParsedConfig): Promise<Tokenizer> {
   const { name, settings } = model;
@@ -88,7 +96,7 @@ export async function pretrainedTokenizer(paths: Paths, model: ParsedConfig): Pr
   const eosToken = tokenizer.specialTokens?.['eos_token'];
   const eosTokenId = eosToken === undefined ? [settings.eos_token_id].flat()[0] : tokenizer.tokenToId(eosToken);
   const chatTemplate = templateOf(paths, { ...readJson(name, paths, processorTemplateFile), ...config });
-  const stops = [eosTokenId, readJson(name, paths, generationFile)['eos_token_id'] ?? settings.eos_token_id].flat();
+  const stops = [eosTokenId, ...statedStopTokenIds(name, paths, settings)];
   const contextLength = contextLengthOf(settings);
   return {
     ...tokenizer,
@@ -215,11 +223,20 @@ function templateOf(paths: Paths, config: Json): string | undefined {
 /**
  * Reads a chat template, like `chat_template_path` of TRL.
  * @param location the path or URL of a `.jinja` file, or a model whose template is used
+ * @throws ProgramError if `location` is neither
  */
 export async function loadChatTemplate(location: string): Promise<string> {
   if (/\.(jinja2?|j2)($|\?)/.test(location))
     return String(await readAtMost(openFile(location).stream(), maxBytesOf(templateFile)));
-  const repository = await openModelFiles(location);
+  const repository = await openModelFiles(location).catch((cause: unknown) => {
+    if (!(cause instanceof ProgramError) || cause.code !== 'badWeights') throw cause;
+    const forms = 'chatTemplate must be a .jinja file, or a model that has a template, such as owner/name on the Hub';
+    const isJinjaSource = /\{[{%]/.test(location);
+    const problem = isJinjaSource
+      ? 'it is the text of a template; save that text as a .jinja file'
+      : `${quoted(location)} does not end in .jinja, and cannot be opened as a model: ${cause.message}`;
+    throw new ProgramError('badWeights', `${forms}, but ${problem}`, { cause });
+  });
   const names = [templateFile, ...chosenTemplates.map(fileOfTemplate), configFile].filter((file) =>
     repository.names.includes(file),
   );

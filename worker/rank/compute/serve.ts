@@ -228,6 +228,10 @@ class Compute {
       .flatMap(({ warning }) => (warning === split?.warning ? [] : (warning ?? [])))
       .join('; ');
     if (dataProblems !== '') this.#post({ kind: 'warning', reason: 'DataWarning', message: dataProblems });
+    const endTokenWarning = compiled.model.pretrained?.endTokenWarning;
+    const trainsOnChats = fingerprint?.trainsOnChats === true && !onlyEvaluates(config);
+    if (config.rank === 0 && trainsOnChats && endTokenWarning !== undefined)
+      this.#post({ kind: 'warning', reason: 'FrozenEndToken', message: endTokenWarning });
     const hostProblem = config.rank === 0 ? hostMemoryProblem(compiled, config.pod) : undefined;
     if (hostProblem !== undefined) this.#post({ kind: 'warning', reason: 'LowHostMemory', message: hostProblem });
     const [warmup] = warmupWarnings(compiled.optimizer.learningRate, this.#built.steps);

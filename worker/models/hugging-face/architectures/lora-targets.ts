@@ -4,6 +4,8 @@ import { z } from 'zod';
 import type { InitialAdapter } from '../../../program/pretrained.ts';
 import { textBackbone } from '../multimodal.ts';
 
+const targetForms = 'must be all-linear, or a list of modules such as [q_proj, v_proj]';
+
 export const loraConfig = z.strictObject({
   /** PEFT's `r`. Default: 8. */
   rank: z.int().min(1).optional(),
@@ -17,7 +19,7 @@ export const loraConfig = z.strictObject({
    * The linear modules, embeddings and experts to adapt, by name or by a suffix such as `q_proj`. `all-linear` includes
    * the experts, but not their router. Default: the query and value projections.
    */
-  targetModules: z.union([z.literal('all-linear'), z.array(z.string()).min(1)]).optional(),
+  targetModules: z.union([z.literal('all-linear'), z.array(z.string()).min(1, targetForms)], targetForms).optional(),
   /** Modules that are trained in full, such as `embed_tokens` and `lm_head` for new tokens. Default: none. */
   modulesToSave: z.array(z.string()).optional(),
 });
@@ -113,6 +115,7 @@ export class LoraTargets {
   readonly options: LoraSize & { dropout: number };
   /** The settings as PEFT's config states them. With rsLoRA, `options.alpha` is `alpha` times √rank. */
   readonly stated: LoraSize & { isRankStabilized: boolean };
+  readonly modulesToSave: readonly string[];
   /** Whether the adapter treats the output head like the tied embedding, as with PEFT's `ensure_weight_tying`. */
   tiesHead = false;
   /** The output head, if it is adapted only because it is tied to an adapted embedding. */
@@ -122,7 +125,6 @@ export class LoraTargets {
   readonly #hasDefaultTargets: boolean;
   readonly #stacks = new Map<string, boolean>();
   readonly #routers = { modules: [] as string[], parameters: [] as string[] };
-  readonly #modulesToSave: readonly string[];
   readonly #modules = new Map<string, { kind: ModuleKind; treatment: Treatment }>();
   readonly #refusals = new Set<string>();
 
@@ -135,11 +137,11 @@ export class LoraTargets {
     const isRankStabilized = isInitial ? config.isRankStabilized : config.useRslora === true;
     this.stated = { rank, alpha, isRankStabilized };
     this.options = { rank, alpha: isRankStabilized ? alpha * Math.sqrt(rank) : alpha, dropout };
-    this.#modulesToSave = modulesToSave;
+    this.modulesToSave = modulesToSave;
   }
 
   isToBeSaved(module: string): boolean {
-    return this.#modulesToSave.some((suffix) => endsWith(nameIn(this.#adapter, module), suffix));
+    return this.modulesToSave.some((suffix) => endsWith(nameIn(this.#adapter, module), suffix));
   }
 
   /** Decides and records what LoRA does with a module. Call it for each module that has weights. */
@@ -323,7 +325,7 @@ export class LoraTargets {
       ...required
         .filter((target) => !isMatched(target))
         .map((target) => `the LoRA target ${target} matches no module; the model has ${namesExcept('other')}`),
-      ...this.#modulesToSave
+      ...this.modulesToSave
         .filter((suffix) => !this.modulesThatAre('saved').some((module) => endsWith(module, suffix)))
         .map((suffix) => `modulesToSave has ${suffix}, but only these can be saved: ${namesExcept(...cannotBeSaved)}`),
       ...this.#refusals,

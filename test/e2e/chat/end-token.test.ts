@@ -1,0 +1,260 @@
+import assert from 'node:assert/strict';
+import { execFile } from 'node:child_process';
+import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import path from 'node:path';
+import { promisify } from 'node:util';
+import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
+import { parse } from 'yaml';
+import { withToolTemplate } from '../../../worker/data/text/chat-template.ts';
+import { openEngine } from '../../../worker/engine/open.ts';
+import { validateJob } from '../../../worker/inspect/validate.ts';
+import { defaultStorage } from '../../../worker/io/storage/open-storage.ts';
+import { trainedModel, writeModel } from '../../../worker/models/export/write-model.ts';
+import { fixture, start } from '../../../worker/models/hugging-face/testing/fine-tune.ts';
+import { transformersPython } from '../../../worker/models/hugging-face/testing/python.ts';
+import { loadBuiltin } from '../../../worker/program/load.ts';
+import { parseParameters } from '../../../worker/program/parameters.ts';
+
+const root = path.resolve(import.meta.dirname, '../../..');
+const eosId = 0;
+const endId = 27;
+/** These replace the last letters of the fixtures' vocabulary. As in Qwen3, `<think>` is added but not special. */
+const markers = [
+  { id: eosId, content: '<eos>', special: true },
+  { id: endId, content: '<end>', special: true },
+  { id: 28, content: '<start>', special: true },
+  { id: 29, content: '<think>', special: false },
+  { id: 30, content: '<call>', special: true },
+  { id: 31, content: 'content', special: false },
+];
+
+const templateEndingWith = (end: string) =>
+  `{# <think> #}{% for m in messages %}<start>{{ m.role[0] }}{{ m.content }}${end}{% endfor %}` +
+  '{% if add_generation_prompt %}<start>a{% endif %}';
+const template = templateEndingWith('<end>');
+const line = 'addedTokens: ["<end>", "<start>", "<think>"]';
+
+let directory: string;
+let fileCount = 0;
+const newPath = (suffix = '') => path.join(directory, `${fileCount++}${suffix}`);
+
+function write(suffix: string, content: string): string {
+  const file = newPath(suffix);
+  writeFileSync(file, content);
+  return file;
+}
+const jinja = (source: string) => write('.jinja', source);
+const rows = (row: object) => write('.jsonl', JSON.stringify(row));
+const chats = () => rows({ instruction: 'q', output: 'b' });
+
+/** Copies a random model whose config lists only `<eos>`, and gives it a tokenizer with the markers, and `files`. */
+function baseModel(name: string, files: Record<string, string | object> = {}): string {
+  const folder = newPath();
+  cpSync(fixture(name), folder, { recursive: true });
+  const json = JSON.parse(readFileSync(fixture('llama3/tokenizer.json'), 'utf8'));
+  const letters = Object.entries<number>(json.model.vocab).filter(([, id]) => id < endId);
+  const vocab = Object.fromEntries([...letters, ...markers.map(({ id, content }) => [content, id])]);
+  const flags = { single_word: false, lstrip: false, rstrip: false, normalized: false };
+  const added_tokens = markers.map((marker) => ({ ...marker, ...flags }));
+  const all = {
+    'tokenizer.json': { ...json, added_tokens, model: { ...json.model, vocab } },
+    'tokenizer_config.json': { tokenizer_class: 'TokenizersBackend', eos_token: '<eos>' },
+    'chat_template.jinja': template,
+    ...files,
+  };
+  for (const [file, content] of Object.entries(all))
+    writeFileSync(path.join(folder, file), typeof content === 'string' ? content : JSON.stringify(content));
+  return folder;
+}
+
+function parametersWith(changes: object) {
+  const { model = baseModel('llama3'), data = chats(), ...others } = changes as Record<string, unknown>;
+  return { model, data, validationData: data, lora: {}, ...others };
+}
+
+const specOf = (changes: object, { steps = 1, builtin = 'causal-lm' } = {}) => ({
+  workers: { replicas: 1 },
+  training: { program: { builtin }, parameters: parametersWith(changes), globalBatchSize: 1, steps },
+});
+
+async function warningOf(...job: Parameters<typeof specOf>): Promise<string | undefined> {
+  const spec = trainingJobSpec.parse(JSON.parse(JSON.stringify(specOf(...job))));
+  const request = { job: { name: 'job', namespace: 'default', spec }, cwd: directory, volume: directory };
+  return (await validateJob({ ...request, env: process.env, onRunning() {}, onActivity() {} })).endTokenWarning;
+}
+
+/** Parses the setting at the end of a warning into parameters. */
+function adviceOf(warning: string | undefined): object {
+  const advice = parse(/set (\S+: \[.*\])$/.exec(warning ?? '')?.[1] ?? assert.fail(`no advice in ${warning}`));
+  return 'lora.modulesToSave' in advice ? { lora: { modulesToSave: advice['lora.modulesToSave'] } } : advice;
+}
+
+/** Exports the initial weights of a job. */
+async function exported(changes: object, options = {}): Promise<string> {
+  const program = await loadBuiltin('causal-lm');
+  const parameters = parseParameters(program, parametersWith(changes));
+  const { training, state } = await start(program, await openEngine('wasm'), parameters);
+  const folder = newPath();
+  await writeModel(folder, trainedModel(training.model, state), ['huggingface'], defaultStorage, options);
+  return folder;
+}
+
+describe('an end token that is new to the model', function () {
+  this.timeout(600_000);
+  before(() => (directory = mkdtempSync(path.join(tmpdir(), 'hayate-end-token-'))));
+  after(() => rmSync(directory, { recursive: true }));
+
+  for (const [head, name] of Object.entries({ tied: 'qwen3', untied: 'llama3' })) {
+    it(`gives a warning for a given template and a frozen ${head} head, until the advice is followed`, async () => {
+      const model = baseModel(name, { 'chat_template.jinja': templateEndingWith('<eos>') });
+      const job = { model, chatTemplate: jinja(template) };
+      const warning = await warningOf(job);
+      assert.match(warning!, /^a base model may not learn to stop.*"<end>".*for an Instruct model, ignore/);
+      assert.ok(warning!.endsWith(`set ${line}`), warning);
+      assert.equal(await warningOf({ ...job, ...adviceOf(warning) }), undefined);
+    });
+
+    it(`gives a warning for the model's own template and a frozen ${head} head, whatever its EOS is`, async () => {
+      const tokenizerConfig = { tokenizer_class: 'TokenizersBackend', eos_token: '<end>' };
+      const model = baseModel(name, { 'tokenizer_config.json': tokenizerConfig });
+      const warning = await warningOf({ model });
+      assert.ok(warning?.endsWith(`set ${line}`), warning);
+      assert.equal(await warningOf({ model, ...adviceOf(warning) }), undefined);
+    });
+
+    it(`gives no warning if LoRA trains the ${head} head, but does if LoRA trains only the embedding`, async () => {
+      const model = baseModel(name);
+      for (const setting of ['targetModules', 'modulesToSave']) {
+        assert.equal(await warningOf({ model, lora: { [setting]: ['lm_head'] } }), undefined);
+        const job = { model, lora: { [setting]: ['embed_tokens'] } };
+        assert.equal(await warningOf({ ...job, ...adviceOf(await warningOf(job)) }), undefined);
+      }
+    });
+  }
+
+  it("gives advice that keeps the job's added tokens, and that each architecture accepts", async () => {
+    const added = await warningOf({ addedTokens: ['<yes>', '<start>'] });
+    assert.deepEqual(adviceOf(added), { addedTokens: ['<yes>', '<start>', '<end>', '<think>'] });
+    const refusing = await warningOf({ model: baseModel('muse_glimmer'), lora: { modulesToSave: ['norm'] } });
+    assert.deepEqual(adviceOf(refusing), { lora: { modulesToSave: ['norm', 'embed_tokens', 'lm_head'] } });
+    for (const name of ['muse_glimmer', 'gemma4', 'gpt2', 'qwen3_moe']) {
+      const model = baseModel(name);
+      assert.equal(await warningOf({ model, ...adviceOf(await warningOf({ model })) }), undefined);
+    }
+  });
+
+  it('gives a warning for pairs of chats, for chats beside plain text, and for an EOS that is appended', async () => {
+    const pairs = rows({ instruction: 'q', chosen: 'b', rejected: 'c' });
+    assert.ok(await warningOf({ data: pairs }, { builtin: 'dpo' }));
+    assert.ok(await warningOf({ data: [rows({ text: 'abc' }), chats()] }));
+    const tokenizerConfig = { tokenizer_class: 'TokenizersBackend', eos_token: '<end>' };
+    const model = baseModel('llama3', { 'tokenizer_config.json': tokenizerConfig });
+    assert.ok(await warningOf({ model, chatTemplate: jinja(templateEndingWith('')) }));
+    assert.equal(await warningOf({ model, chatTemplate: jinja(templateEndingWith('<lacking>')) }), undefined);
+  });
+
+  it('goes by the generation config, and by the config only if there is none', async () => {
+    const stoppingAt = (eos_token_id: unknown) => baseModel('llama3', { 'generation_config.json': { eos_token_id } });
+    const config = { eos_token_id: endId };
+    assert.equal(await warningOf({ model: stoppingAt([eosId, endId]) }), undefined);
+    assert.equal(await warningOf({ config }), undefined);
+    assert.ok(await warningOf({ model: stoppingAt(eosId), config }));
+  });
+
+  it('gives no warning for full fine-tuning, plain text, an evaluation or the end of a tool call', async () => {
+    assert.equal(await warningOf({ lora: undefined }), undefined);
+    for (const row of [{ text: 'abc' }, { prompt: 'q', completion: 'b' }])
+      assert.equal(await warningOf({ data: rows(row), validationData: chats() }), undefined);
+    assert.equal(await warningOf({}, { steps: 0 }), undefined);
+    const forTools = withToolTemplate(templateEndingWith('<eos>'), templateEndingWith('<call>'));
+    assert.equal(await warningOf({ chatTemplate: jinja(forTools) }), undefined);
+  });
+
+  it('gives a warning for a loaded adapter only if that adapter freezes the row too', async () => {
+    const adapterOfPeft = async (changes: object) => {
+      const folder = await exported(changes);
+      rmSync(path.join(folder, 'generation_config.json'));
+      return folder;
+    };
+    const model = await adapterOfPeft({});
+    assert.equal(await warningOf({ model, ...adviceOf(await warningOf({ model })) }), undefined);
+    for (const changes of [{ addedTokens: ['<end>'] }, { lora: { modulesToSave: ['lm_head'] } }])
+      assert.equal(await warningOf({ model: await adapterOfPeft(changes) }), undefined);
+  });
+
+  it("is named in the model card of an adapter, also of a later stage's, unless the base model stops there", async () => {
+    const hasNote = (folder: string) =>
+      readFileSync(path.join(folder, 'README.md'), 'utf8').includes('GenerationConfig.from_pretrained');
+    const adapter = await exported({});
+    const instruct = baseModel('llama3', { 'generation_config.json': { eos_token_id: [endId, eosId] } });
+    const others = [
+      await exported({ model: adapter }),
+      await exported({}, { merge: true }),
+      await exported({ model: instruct }),
+    ];
+    assert.deepEqual([adapter, ...others].map(hasNote), [true, true, false, false]);
+  });
+
+  it("stops an unmerged adapter in PEFT, with the guide's line @e2e @slow", async () => {
+    const guide = readFileSync(path.join(root, 'docs/guides/hugging-face.md'), 'utf8');
+    const [, repair] = /`(base\.generation_config = .*?)`/.exec(guide)!;
+    const model = baseModel('qwen3');
+    const adapter = await exported({ model, ...parse(line) });
+    // The bias makes the model write nothing but the end token.
+    const script = `
+import sys, peft, torch, transformers
+from transformers import GenerationConfig
+FOLDER = sys.argv[2]
+for is_repaired in (False, True):
+    base = transformers.AutoModelForCausalLM.from_pretrained(sys.argv[1])
+    if is_repaired: ${repair}
+    model = peft.PeftModel.from_pretrained(base, FOLDER)
+    print(model.generate(torch.tensor([[2]]), max_new_tokens=3, sequence_bias=[[[${endId}], 1e4]])[0, 1:].tolist())`;
+    const { stdout } = await promisify(execFile)(transformersPython(), ['-c', script, model, adapter]);
+    assert.deepEqual(
+      stdout
+        .trim()
+        .split('\n')
+        .map((ids) => JSON.parse(ids)),
+      [[endId, endId, endId], [endId]],
+    );
+  });
+
+  describe('in two stages @e2e', () => {
+    const hayate = (...args: string[]) =>
+      promisify(execFile)(process.execPath, [path.join(root, 'deploy/cli/hayate.js'), ...args], { cwd: directory });
+    const manifest = (name: string, spec: object) =>
+      write(
+        '.yaml',
+        JSON.stringify({ apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name }, spec }),
+      );
+    const stages = (first: object, second: object = {}) => [
+      manifest('first', specOf({ prompts: [], ...first })),
+      manifest('second', { ...specOf({ prompts: [], model: 'job:first', ...second }), dependsOn: [{ name: 'first' }] }),
+    ];
+
+    it('gives a warning for the first stage only, in validate', async () => {
+      const { stdout } = await hayate('validate', ...stages({}));
+      const [first, second] = stdout.split('second is valid');
+      assert.ok(first!.includes(`set ${line}\n`), stdout);
+      assert.match(second!, /stands in for job:first/);
+      assert.doesNotMatch(second!, /may not learn to stop/);
+    });
+
+    it("gives a warning for the first stage only, in the job's status", async () => {
+      // The export of the first stage does not list the end token of the second stage's template.
+      const files = stages({}, { chatTemplate: jinja(templateEndingWith('<call>')) });
+      const { stdout } = await hayate('run', ...files, '--json');
+      const events = stdout
+        .trimEnd()
+        .split('\n')
+        .map((text) => JSON.parse(text));
+      const warned = events.filter(({ event, reason }) => event === 'warning' && reason === 'FrozenEndToken');
+      assert.deepEqual(
+        warned.map(({ job, message }) => [job, message.endsWith(line)]),
+        [['first', true]],
+      );
+    });
+  });
+});

@@ -1,0 +1,86 @@
+import { ChatTemplate } from '../../data/text/chat-template.ts';
+import { sourceOf } from '../../data/text/tokenizer.ts';
+import { quoted } from '../../format.ts';
+import type { Tokenizer } from '../../program/tokenizer.ts';
+import type { LoraTargets } from './architectures/lora-targets.ts';
+
+/*
+ * A base model's tokenizer often has a token such as `<|im_end|>` on which the model was never trained. The token's row
+ * of the output head is then nearly equal to the rows of other unused tokens. LoRA freezes these rows, so the model
+ * cannot learn to prefer the token, and does not stop after its answers.
+ *
+ * No file says which tokens a model was trained on. As a heuristic, a token counts as untrained if the model's
+ * generation config does not list it. The tokenizer's EOS is no evidence, because the base model of Qwen2.5 was
+ * published with `<|im_end|>` there.
+ */
+
+/** A token that ends the answers of a chat, but at which the pretrained model does not stop. */
+export interface NewEndToken {
+  id: number;
+  text: string;
+  /** The value of `addedTokens` that trains this token and the template's other markers, such as Qwen3's `<think>`. */
+  advisedTokens: readonly string[];
+}
+
+/**
+ * Finds the token that ends an answer without tool calls, unless `stopTokenIds` has the token. Returns undefined if the
+ * token is an EOS that has replaced a marker of the template.
+ * @param stopTokenIds the `eos_token_id` of the pretrained model
+ * @param addedTokens the tokens that the job already adds
+ */
+export function findNewEndToken(
+  tokenizer: Tokenizer,
+  stopTokenIds: readonly number[],
+  addedTokens: readonly string[],
+): NewEndToken | undefined {
+  const { chatTemplate, eosTokenId, missingEndMarkers = [], vocabSize } = tokenizer;
+  if (chatTemplate === undefined) return undefined;
+  const id = endOfAnswers(chatTemplate, tokenizer);
+  if (id === undefined || stopTokenIds.includes(id)) return undefined;
+  const isReplacement = id === eosTokenId && missingEndMarkers.some(({ replacement }) => replacement !== undefined);
+  if (isReplacement) return undefined;
+
+  const { added } = sourceOf(tokenizer)!;
+  const text = added.get(id) ?? tokenizer.decode([id]);
+  // A token without a row in the embedding is left out, because listing that token would enlarge the embedding.
+  const markers = [...added]
+    .filter(([markerId, marker]) => markerId < vocabSize && /^<.+>$/.test(marker) && chatTemplate.includes(marker))
+    .map(([, marker]) => marker);
+  return { id, text, advisedTokens: [...new Set([...addedTokens, text, ...markers])] };
+}
+
+function endOfAnswers(chatTemplate: string, tokenizer: Tokenizer): number | undefined {
+  try {
+    return new ChatTemplate(chatTemplate, tokenizer).endOfAnswers();
+  } catch {
+    // Ignore the error here. It is reported later, when the template is applied to a row of the data.
+    return undefined;
+  }
+}
+
+interface OutputHead {
+  /** The targets of a model that has been built. */
+  lora: LoraTargets;
+  /** The tokens whose rows are trained although the rest of the head is frozen. */
+  trainedTokenIds: readonly number[];
+  /** Whether the architecture allows LoRA to train single rows of the embedding. */
+  canTrainRows: boolean;
+}
+
+/** Returns a warning with the setting that trains `token`, if LoRA freezes the token's row of the output head. */
+export function frozenEndTokenWarning(
+  token: NewEndToken,
+  { lora, trainedTokenIds, canTrainRows }: OutputHead,
+): string | undefined {
+  const isFrozen = lora.modulesThatAre('frozen').includes('lm_head') && !trainedTokenIds.includes(token.id);
+  if (!isFrozen) return undefined;
+  const modules = new Set([...lora.modulesToSave, 'embed_tokens', 'lm_head']);
+  const setting = canTrainRows
+    ? `addedTokens: [${token.advisedTokens.map(quoted).join(', ')}]`
+    : `lora.modulesToSave: [${[...modules].join(', ')}]`;
+  return (
+    `a base model may not learn to stop: the answers end with ${quoted(token.text)}, which is not in the model's ` +
+    "eos_token_id, and LoRA freezes that token's row of the output head; for an Instruct model, ignore this warning; " +
+    `for a base model, set ${setting}`
+  );
+}
