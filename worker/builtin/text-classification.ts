@@ -18,7 +18,7 @@ import {
 import { type Labels, textData, textParameters } from './text.ts';
 
 const schema = textParameters.extend({
-  textColumn: z.string().default('text'),
+  textColumn: z.string('must name one column, because Hayate does not classify pairs of sentences').default('text'),
   labelColumn: z.string().default('label'),
   classes: classesParameter,
 });

@@ -87,7 +87,7 @@ async function warningOf(...job: Parameters<typeof specOf>): Promise<string | un
 /** Parses the setting at the end of a warning into parameters. */
 function adviceOf(warning: string | undefined): object {
   const advice = parse(/set (\S+: \[.*\])$/.exec(warning ?? '')?.[1] ?? assert.fail(`no advice in ${warning}`));
-  return 'lora.modulesToSave' in advice ? { lora: { modulesToSave: advice['lora.modulesToSave'] } } : advice;
+  return warning!.includes('under lora, set') ? { lora: advice } : advice;
 }
 
 /** Exports the initial weights of a job. */
@@ -154,7 +154,7 @@ describe('an end token that is new to the model', function () {
     assert.equal(await warningOf({ model, chatTemplate: jinja(templateEndingWith('<lacking>')) }), undefined);
   });
 
-  it('goes by the generation config, and by the config only if there is none', async () => {
+  it('goes by the generation config, and by the config only if that lists no token', async () => {
     const stoppingAt = (eos_token_id: unknown) => baseModel('llama3', { 'generation_config.json': { eos_token_id } });
     const config = { eos_token_id: endId };
     assert.equal(await warningOf({ model: stoppingAt([eosId, endId]) }), undefined);
@@ -183,7 +183,16 @@ describe('an end token that is new to the model', function () {
       assert.equal(await warningOf({ model: await adapterOfPeft(changes) }), undefined);
   });
 
-  it("is named in the model card of an adapter, also of a later stage's, unless the base model stops there", async () => {
+  it('advises to merge a loaded adapter first, if the architecture needs modulesToSave', async () => {
+    const job = { model: baseModel('muse_glimmer') };
+    const [adapter, merged] = [await exported(job), await exported(job, { merge: true })];
+    for (const folder of [adapter, merged]) rmSync(path.join(folder, 'generation_config.json'));
+    const warning = await warningOf({ model: adapter });
+    assert.match(warning!, /merge the adapter, set model to the result/);
+    assert.equal(await warningOf({ model: merged, ...adviceOf(warning) }), undefined);
+  });
+
+  it("is named in the model card of each stage's adapter, unless the base model stops there", async () => {
     const hasNote = (folder: string) =>
       readFileSync(path.join(folder, 'README.md'), 'utf8').includes('GenerationConfig.from_pretrained');
     const adapter = await exported({});
@@ -194,6 +203,16 @@ describe('an end token that is new to the model', function () {
       await exported({ model: instruct }),
     ];
     assert.deepEqual([adapter, ...others].map(hasNote), [true, true, false, false]);
+    const withoutStopTokens = baseModel('llama3', { 'generation_config.json': { do_sample: true } });
+    assert.ok(
+      hasNote(
+        await exported({
+          model: withoutStopTokens,
+          data: rows({ text: 'abc' }),
+          chatTemplate: jinja(templateEndingWith('<eos>')),
+        }),
+      ),
+    );
   });
 
   it("stops an unmerged adapter in PEFT, with the guide's line @e2e @slow", async () => {

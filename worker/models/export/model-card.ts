@@ -115,9 +115,9 @@ const classNamesNote =
 
 const stopTokensNote =
   '**This adapter stops at other tokens than its base model.** generation_config.json lists them, but PEFT does not ' +
-  'read that file. After loading the base model, set ' +
-  '`base.generation_config = GenerationConfig.from_pretrained(FOLDER)`, where FOLDER is this adapter. Otherwise the ' +
-  'model may go on writing after its answer.';
+  'read that file. After loading the base model, import `GenerationConfig` from `transformers`, and set ' +
+  '`base.generation_config = GenerationConfig.from_pretrained(FOLDER)`, where FOLDER holds this adapter. Otherwise ' +
+  'the model may go on writing after its answer.';
 
 export const isClassifier = ({ config }: PretrainedInfo): boolean =>
   String(config['architectures']).endsWith('Classification');

@@ -184,7 +184,12 @@ export function buildModel(
   const adapterModules = initial && modulesOf(initial);
   let info: PretrainedInfo = { ...described, adapterModules, adapterConfig: lora && adapterConfigOf(described, lora) };
   if (lora !== undefined && newEndToken !== undefined) {
-    const head = { lora, trainedTokenIds: trainableTokens.head, canTrainRows: !architecture.hasNormalizedEmbedding };
+    const head = {
+      lora,
+      trainedTokenIds: trainableTokens.head,
+      canTrainRows: !architecture.hasNormalizedEmbedding,
+      continuesAdapter: adapter !== undefined,
+    };
     info = { ...info, endTokenWarning: frozenEndTokenWarning(newEndToken, head) };
   }
   if (tensors !== undefined) info = withOrigins(info, shapes, tensors);

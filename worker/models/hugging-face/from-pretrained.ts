@@ -314,7 +314,9 @@ async function openBase(adapter: string, { name, revision }: AdapterConfig['base
 async function wholeModelFiles(name: string, base: Repository): Promise<ModelFiles> {
   const json = await readJson(name, base, 'config.json');
   const paths = await fetchAll(base, copiedFilesAmong(base.names));
-  const baseStopTokenIds = statedStopTokenIds(name, paths, textConfig(json ?? {}));
+  // If a model has a generation config, transformers generates without the stop tokens of config.json.
+  const config = paths.has('generation_config.json') ? {} : textConfig(json ?? {});
+  const baseStopTokenIds = statedStopTokenIds(name, paths, config);
   return { base, source: base.source, json, paths, baseStopTokenIds };
 }
 

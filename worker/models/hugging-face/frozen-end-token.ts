@@ -65,22 +65,24 @@ interface OutputHead {
   trainedTokenIds: readonly number[];
   /** Whether the architecture allows LoRA to train single rows of the embedding. */
   canTrainRows: boolean;
+  continuesAdapter: boolean;
 }
 
 /** Returns a warning with the setting that trains `token`, if LoRA freezes the token's row of the output head. */
-export function frozenEndTokenWarning(
-  token: NewEndToken,
-  { lora, trainedTokenIds, canTrainRows }: OutputHead,
-): string | undefined {
-  const isFrozen = lora.modulesThatAre('frozen').includes('lm_head') && !trainedTokenIds.includes(token.id);
+export function frozenEndTokenWarning(token: NewEndToken, head: OutputHead): string | undefined {
+  const isFrozen = head.lora.modulesThatAre('frozen').includes('lm_head') && !head.trainedTokenIds.includes(token.id);
   if (!isFrozen) return undefined;
-  const modules = new Set([...lora.modulesToSave, 'embed_tokens', 'lm_head']);
-  const setting = canTrainRows
-    ? `addedTokens: [${token.advisedTokens.map(quoted).join(', ')}]`
-    : `lora.modulesToSave: [${[...modules].join(', ')}]`;
   return (
     `a base model may not learn to stop: the answers end with ${quoted(token.text)}, which is not in the model's ` +
     "eos_token_id, and LoRA freezes that token's row of the output head; for an Instruct model, ignore this warning; " +
-    `for a base model, set ${setting}`
+    `for a base model, ${adviceOn(token, head)}`
   );
+}
+
+function adviceOn({ advisedTokens }: NewEndToken, { lora, canTrainRows, continuesAdapter }: OutputHead): string {
+  if (canTrainRows) return `set addedTokens: [${advisedTokens.map(quoted).join(', ')}]`;
+  const modules = new Set([...lora.modulesToSave, 'embed_tokens', 'lm_head']);
+  const advice = `under lora, set modulesToSave: [${[...modules].join(', ')}]`;
+  // An adapter that is continued cannot get further modules.
+  return continuesAdapter ? `merge the adapter, set model to the result, and ${advice}` : advice;
 }
