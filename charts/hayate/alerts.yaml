@@ -27,6 +27,21 @@ groups:
           summary: "Training job {{ $labels.namespace }}/{{ $labels.job_name }} has stalled."
           description: "All workers are running, but no step or micro-batch has completed for {{ $value | humanizeDuration }}."
 
+      - alert: HayateJobCannotRestart
+        # The last condition counts the minutes in Restarting or Starting. The current phase would not do, because an
+        # unschedulable job in Kueue alternates between Restarting and Queued.
+        expr: |
+          max by (namespace, job_name) (hayate_job_waiting_seconds) > 1800
+            and on (namespace, job_name) hayate_job_step > 0
+            and on (namespace, job_name) sum_over_time(
+              (max by (namespace, job_name) (hayate_job_phase{phase=~"Restarting|Starting"}))[1h:1m]
+            ) >= 25
+        labels:
+          severity: warning
+        annotations:
+          summary: "Training job {{ $labels.namespace }}/{{ $labels.job_name }} cannot restart."
+          description: "It has trained before, and has now been waiting for {{ $value | humanizeDuration }}."
+
       - alert: HayateCheckpointOverdue
         expr: |
           (

@@ -24,6 +24,25 @@ HayateJobStalled: |-
   kubectl -n NAMESPACE wait --for=condition=Suspended tj/NAME
   kubectl -n NAMESPACE patch tj NAME --type merge -p '{"spec":{"suspend":false}}'
   ```
+HayateJobCannotRestart: |-
+  **Meaning.** The job has trained before, but has now been waiting for more than 30 minutes. It has spent at least 25 of
+  the last 60 minutes in the phase `Restarting` or `Starting`. Usually a node, quota, a volume or the image is missing. A
+  job that has never trained, a suspended job, and a job that waits only in `Queued` do not raise this alert.
+
+  **Mitigation.** Ask the job what it waits for, and look up the remedy for the value
+  of `WAITING`. The job continues by itself when the cause is gone.
+
+  ```
+  kubectl -n NAMESPACE get tj NAME -o wide
+  kubectl -n NAMESPACE describe tj NAME
+  ```
+
+  In Kueue, a job whose pods are unschedulable alternates between `Restarting` and `Queued`. If you find the job in
+  `Queued`, look in its events for the reason why its last attempt ended.
+
+  A long wait for Volcano or for a ResourceQuota also raises the alert, because such a job is not in the phase `Queued`.
+  So does a restart in which the workers need more than 30 minutes to download, load and compile. If you expect such a
+  wait, silence the alert for the job.
 HayateCheckpointOverdue: |-
   **Meaning.** The job cannot save its progress. Either S3 does not answer, or a checkpoint has failed or is late. By
   default, a checkpoint is late if writing it takes more than 30 s plus 0.6 s for each million parameters. For a billion

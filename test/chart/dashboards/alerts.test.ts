@@ -45,6 +45,16 @@ const stalled = {
   [`hayate_micro_batches_total{${bad},rank="0"}`]: '1000x60',
 };
 
+/** The job `bad` has not trained for an hour or longer. `phases` has the series of each phase that the job was in. */
+const waitingIn = (phases: Record<string, string>): Hour => ({
+  [`hayate_job_phase{${bad},phase="Running"}`]: '0x60',
+  [`hayate_job_step{${bad}}`]: '1000x60',
+  [`hayate_job_waiting_seconds{${bad}}`]: '0+60x60',
+  ...Object.fromEntries(
+    Object.entries(phases).map(([phase, values]) => [`hayate_job_phase{${bad},phase="${phase}"}`, values]),
+  ),
+});
+
 /** Scenario for the job `bad` → the only alert that must fire. No alert may fire for the job `good`. */
 const causes: Record<string, { series: Hour; fires?: string }> = {
   'nothing is wrong': { series: {} },
@@ -76,6 +86,41 @@ const causes: Record<string, { series: Hour; fires?: string }> = {
   },
   'it has completed all steps and is running validation': {
     series: { ...stalled, [`hayate_job_step{${bad}}`]: '9000x60' },
+  },
+  'it has been restarting for 31 minutes': {
+    series: { ...waitingIn({ Restarting: '0x28 1x31' }), [`hayate_job_waiting_seconds{${bad}}`]: '0x28 0+60x31' },
+    fires: 'HayateJobCannotRestart',
+  },
+  'it has been restarting for 30 minutes': {
+    series: { ...waitingIn({ Restarting: '0x29 1x30' }), [`hayate_job_waiting_seconds{${bad}}`]: '0x29 0+60x30' },
+  },
+  'it is unschedulable, and alternates between Restarting and Queued': {
+    series: waitingIn({ Restarting: '1x14 0x14 1x14 0x15', Queued: '0x14 1x14 0x14 1x15' }),
+    fires: 'HayateJobCannotRestart',
+  },
+  'it has been Starting and Restarting for 25 minutes in total': {
+    series: waitingIn({ Queued: '1x35 0x24', Starting: '0x35 1x14 0x9', Restarting: '0x50 1x9' }),
+    fires: 'HayateJobCannotRestart',
+  },
+  'it cannot restart, and the operator has had two leaders': {
+    series: {
+      ...waitingIn({}),
+      [`hayate_job_phase{${bad},phase="Restarting",pod="a"}`]: '_x30 1x14 stale',
+      [`hayate_job_phase{${bad},phase="Restarting",pod="b"}`]: '_x45 1x15',
+    },
+    fires: 'HayateJobCannotRestart',
+  },
+  'it cannot start, and has never trained': {
+    series: { ...waitingIn({ Starting: '1x60' }), [`hayate_job_step{${bad}}`]: '0x60' },
+  },
+  'it could not restart, and is now suspended': {
+    series: {
+      ...waitingIn({ Restarting: '1x55 0x4', Suspended: '0x55 1x4' }),
+      [`hayate_job_waiting_seconds{${bad}}`]: '0+60x55 0x4',
+    },
+  },
+  'it has waited in Queued, and has been starting for 24 minutes': {
+    series: waitingIn({ Queued: '1x36 0x23', Starting: '0x36 1x23' }),
   },
   'a checkpoint has been overdue for five minutes': {
     series: { [`hayate_job_checkpoint_overdue{${bad}}`]: '0x55 1x5' },
