@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import type { Pod } from '../kube/core.ts';
 import { ApiError } from '../kube/errors.ts';
 import { afterRejection } from './rejection.ts';
 import { rescheduleDelayMs } from './startup.ts';
@@ -243,17 +244,87 @@ describe('afterRejection', () => {
 
   it('fails the job if its pods are still invalid after limits.startupSeconds', () => {
     const cluster = clusterBeforePods();
-    const first = after(cluster, invalid);
-    assert.match(first.status.conditions?.find((c) => c.type === 'Running')?.message ?? '', /Invalid value: "a b"/);
-    assert.equal(first.status.phase, 'Starting');
-    assert.equal(first.requeueAfterMs, 30 * second);
+    cluster.admitPod = () => invalid;
+    cluster.reconcileOnce();
+    assert.match(messageOf(cluster, 'Running') ?? '', /Invalid value: "a b"/);
+    assert.equal(cluster.status.phase, 'Starting');
+    assert.equal(cluster.requested.requeueAfterMs, 30 * second);
     cluster.nowMs += 30 * second;
-    const last = after(cluster, invalid);
-    assert.equal(last.status.phase, 'Failed');
+    cluster.reconcileOnce();
+    assert.equal(cluster.status.phase, 'Failed');
     assert.deepEqual(
-      last.status.failures?.map((failure) => [failure.class, failure.pod, failure.reason]),
+      cluster.status.failures?.map((failure) => [failure.class, failure.pod, failure.reason]),
       [['podRejected', 'vgg-w1-a1', 'Invalid']],
     );
+  });
+
+  describe('with the default limits.startupSeconds of 900', () => {
+    const overQuota = new ApiError(403, 'Forbidden', 'pods "vgg-w0-a1" is forbidden: exceeded quota: team');
+    const webhookDown = new ApiError(500, 'InternalError', 'failed calling webhook "policy.example.com"');
+    const denied = new ApiError(403, 'Forbidden', 'admission webhook "policy.example.com" denied the request');
+    const denySecondPod = ({ metadata }: Pod) => (metadata.name.includes('-w1-') ? denied : undefined);
+
+    /** Reconciles once a second, and schedules each new pod a second after its creation. */
+    function elapse(cluster: SimulatedCluster, seconds: number, admitPod: SimulatedCluster['admitPod']): void {
+      cluster.admitPod = admitPod;
+      for (let elapsedSeconds = 0; elapsedSeconds < seconds; elapsedSeconds++) {
+        cluster.reconcile();
+        cluster.nowMs += second;
+        for (const name of cluster.podNames) if (cluster.pod(name).status === undefined) cluster.schedule(name);
+      }
+    }
+
+    function clusterAfterLongWait(refusal = overQuota): SimulatedCluster {
+      const cluster = new SimulatedCluster();
+      elapse(cluster, 1, () => refusal);
+      cluster.nowMs += 1000 * second;
+      elapse(cluster, 1, () => refusal);
+      return cluster;
+    }
+
+    /** Asserts that the job fails exactly `seconds` from now, and in its first attempt. */
+    function assertFailsAfter(cluster: SimulatedCluster, seconds: number, admitPod: SimulatedCluster['admitPod']) {
+      elapse(cluster, seconds, admitPod);
+      assert.equal(cluster.status.phase, 'Starting');
+      cluster.reconcileOnce();
+      assert.deepEqual([cluster.condition('Failed'), cluster.status.attempt], ['True PodRejected', 1]);
+    }
+
+    it('starts a job that is denied once after a long wait for quota or for a webhook', () => {
+      for (const refusal of [overQuota, webhookDown]) {
+        const cluster = clusterAfterLongWait(refusal);
+        elapse(cluster, 1, () => denied);
+        assert.equal(cluster.condition('Running'), 'False Rejected');
+        assert.equal(cluster.requested.requeueAfterMs, 30 * second);
+        elapse(cluster, 1, () => undefined);
+        for (const name of cluster.podNames) cluster.run(name);
+        cluster.reconcile();
+        assert.deepEqual([cluster.status.phase, cluster.status.attempt], ['Running', 1]);
+      }
+    });
+
+    it('fails a job after 900 s if one of its pods is denied from the start', () => {
+      assertFailsAfter(new SimulatedCluster(), 900, denySecondPod);
+    });
+
+    it('fails a job after 450 s of denials that follow a long wait, even if some of its pods are created', () => {
+      assertFailsAfter(clusterAfterLongWait(), 450, () => denied);
+      assertFailsAfter(clusterAfterLongWait(), 450, denySecondPod);
+    });
+
+    it('counts the 450 s again after a temporary refusal, and after a restart of the operator', () => {
+      const interruptions: ((cluster: SimulatedCluster) => void)[] = [
+        (cluster) => elapse(cluster, 1, () => overQuota),
+        (cluster) => elapse(cluster, 1, () => webhookDown),
+        (cluster) => cluster.restartOperator(),
+      ];
+      for (const interrupt of interruptions) {
+        const cluster = clusterAfterLongWait();
+        elapse(cluster, 400, () => denied);
+        interrupt(cluster);
+        assertFailsAfter(cluster, 450, () => denied);
+      }
+    });
   });
 
   it('lists all template problems if the API server cannot decode the pod', () => {

@@ -9,8 +9,8 @@ import { firstRankOf } from './restart.ts';
 import { endAttempt, releaseNodes } from './status/end-attempt.ts';
 import { completeStatus } from './status/status.ts';
 
-/** Retry interval of a job that exceeds a quota. The job must poll, because no event signals that quota is free. */
-const quotaRetryMs = 30_000;
+/** Retry interval of a job whose pods are refused. The job must poll, because no event signals the refusal's end. */
+const refusalRetryMs = 30_000;
 
 /** Retry interval during an API server outage. The work queue's own backoff could delay a retry by 5 minutes. */
 const outageRetryMs = 10_000;
@@ -23,7 +23,8 @@ const transientMs = 5000;
  *
  * - For a quota error or a transient error, such as an unreachable webhook, the job gives up its pods and its Kueue
  *   admission.
- * - For any other error, the job fails.
+ * - For any other error, the job fails, once such errors have also lasted for half of `limits.startupSeconds` without a
+ *   break. One denial after a long wait for quota therefore does not fail the job.
  *
  * A rejected deletion never fails a job.
  */
@@ -44,17 +45,22 @@ export function afterRejection(observed: Observed, planned: Plan, rejection: Api
     events: [...plan.events, warning(reason, message)],
     wait: { for: isQuota ? 'Quota' : 'APIServer', message },
   };
-  const retrying = isQuota ? withRequeue(waits, quotaRetryMs) : waits;
+  const retrying = isQuota ? withRequeue(waits, refusalRetryMs) : waits;
   const isTemporary = isQuota || isOutage;
   const holdsResources = observed.pods.length > 0 || isTrue(status, 'Admitted');
   if (pods.length === 0 || status.attemptStartTime === undefined || (isTemporary && !holdsResources)) return retrying;
   const { startupSeconds } = job.spec.limits;
   const leftMs = observed.timeLeft('refusal', startupSeconds * 1000, Date.parse(status.attemptStartTime));
-  if (leftMs > 0) return withRequeue(retrying, leftMs);
   if (isTemporary) {
+    if (leftMs > 0) return withRequeue(retrying, leftMs);
     const late = `attempt ${status.attempt}: after ${startupSeconds} s (limits.startupSeconds) pods are still refused`;
     return releaseNodes(observed, job, `${late} (${message})`, 'PodsRefused');
   }
+  // A reconcile that does not reach this line resets the timer. The timer must be shorter than `startupSeconds`.
+  // Otherwise `checkStartup` would end the attempt of a partly refused job first, and the job would restart forever.
+  const denialLeftMs = observed.timeLeft('denial', (startupSeconds * 1000) / 2);
+  const failsInMs = Math.max(leftMs, denialLeftMs);
+  if (failsInMs > 0) return withRequeue(retrying, Math.min(failsInMs, refusalRetryMs));
   const pod = pods.find((each) => namesPod(rejection.message, each)) ?? pods[0];
   return endAttempt(observed, job, {
     class: 'podRejected',
