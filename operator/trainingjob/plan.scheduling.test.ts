@@ -307,6 +307,14 @@ describe('afterRejection', () => {
       assertFailsAfter(new SimulatedCluster(), 900, denySecondPod);
     });
 
+    it("fails that job too if its other pod is scheduled in the attempt's first second", () => {
+      const cluster = new SimulatedCluster();
+      cluster.admitPod = denySecondPod;
+      cluster.reconcile();
+      cluster.schedule('vgg-w0-a1');
+      assertFailsAfter(cluster, 900, denySecondPod);
+    });
+
     it('fails a job after 450 s of denials that follow a long wait, even if some of its pods are created', () => {
       assertFailsAfter(clusterAfterLongWait(), 450, () => denied);
       assertFailsAfter(clusterAfterLongWait(), 450, denySecondPod);

@@ -56,7 +56,7 @@ export function afterRejection(observed: Observed, planned: Plan, rejection: Api
     const late = `attempt ${status.attempt}: after ${startupSeconds} s (limits.startupSeconds) pods are still refused`;
     return releaseNodes(observed, job, `${late} (${message})`, 'PodsRefused');
   }
-  // A reconcile that does not reach this line resets the timer. The timer must be shorter than `startupSeconds`.
+  // A reconcile without a denial resets this timer. The timer must be shorter than `startupSeconds`.
   // Otherwise `checkStartup` would end the attempt of a partly refused job first, and the job would restart forever.
   const denialLeftMs = observed.timeLeft('denial', (startupSeconds * 1000) / 2);
   const failsInMs = Math.max(leftMs, denialLeftMs);

@@ -74,7 +74,12 @@ export function checkStartup(observed: Observed, job: Job, members: readonly Mem
     ({ kind: 'waiting', wait, condition, leftMs: Math.min(leftMs, recheckMs) }) as const;
 
   if (times.length < size) {
-    const leftMs = times.length === 0 ? Infinity : observed.timeLeft('scheduling', seconds * 1000, Math.min(...times));
+    // If a pod is refused, `afterRejection` must end the attempt first, or a partly refused job would restart forever.
+    // Timestamps have whole seconds, so both deadlines are often equal without the extra second. A recovery gets no
+    // extra second, so a refused replacement first restarts the whole job.
+    const extraMs = members.length < size && recovery === undefined ? 1000 : 0;
+    const timeoutMs = seconds * 1000 + extraMs;
+    const leftMs = times.length === 0 ? Infinity : observed.timeLeft('scheduling', timeoutMs, Math.min(...times));
     const unplaced = obstacle?.for === 'Pod' ? undefined : obstacle;
     if (leftMs > 0) return waiting(unplaced ?? waitForScheduler(attempt), leftMs);
     const cause = observed.status.waiting?.message;
