@@ -30,8 +30,8 @@ export interface OperatorOptions extends ControllerSettings {
   signal?: AbortSignal;
 }
 
-/** The timeout of a lease request. It is short enough for two requests to fit within the lease's renew deadline. */
-const leaseTimeoutMs = 4000;
+/** The timeout of a lease request. As in client-go, it is half of the renew deadline, so that two writes fit. */
+const leaseTimeoutMs = 5000;
 /**
  * How long a shutdown waits for the writes that are in flight. A write can wait 30 s for an admission webhook, which
  * would delay the failover, and use up the pod's grace period before the lease is released.

@@ -1,9 +1,10 @@
 import assert from 'node:assert/strict';
+import { setImmediate } from 'node:timers/promises';
 import type { StructuralSchema } from '@hayate/crds/schema/apiextensions.ts';
 import { trainingJobCrd } from '@hayate/crds/schema/crd.ts';
 import { ApiError } from './kube/errors.ts';
 import type { KubeObject } from './kube/object.ts';
-import { preflightProblems } from './preflight.ts';
+import { describeApiError, preflightProblems } from './preflight.ts';
 
 const schema = trainingJobCrd().spec.versions[0]!.schema.openAPIV3Schema;
 
@@ -23,6 +24,7 @@ const clusterWith = (served: StructuralSchema | undefined, denied: string[] = []
   },
 });
 const scope = { namespace: undefined, leaseNamespace: 'system' };
+const timeoutOf = (request: string) => new ApiError(0, 'Timeout', `${request}: request timed out`);
 
 describe('preflightProblems', () => {
   it('finds nothing if the CRD and RBAC are up to date', async () => {
@@ -44,5 +46,32 @@ describe('preflightProblems', () => {
       ...scope,
     });
     assert.match(message ?? '', /may not create pods, patch leases in system; give .* the roles of the Helm chart/);
+  });
+
+  it('suspects a webhook only if the API server has answered a read', async () => {
+    const write = () => Promise.reject(timeoutOf('POST /apis/authorization.k8s.io/v1/selfsubjectaccessreviews'));
+    const read = () => setImmediate().then(() => Promise.reject(timeoutOf('GET /openapi/v3')));
+    const client = { ...clusterWith(schema), create: write };
+    assert.match((await preflightProblems({ client, ...scope })).join(), /admission webhook/);
+    assert.match((await preflightProblems({ client: { ...client, read }, ...scope })).join(), /is unreachable/);
+  });
+});
+
+describe('describeApiError', () => {
+  const leases = '/apis/coordination.k8s.io/v1/namespaces/system/leases';
+
+  it('names a webhook as a possible cause if a write times out', () => {
+    for (const request of [`POST ${leases}`, `PATCH ${leases}/hayate-operator`]) {
+      const message = describeApiError(timeoutOf(request));
+      assert.match(message, /leases.*admission webhook/);
+      assert.doesNotMatch(message, /unreachable/);
+    }
+  });
+
+  it('says that the API server is unreachable if a read times out, or a write finds no server', () => {
+    const refused = new ApiError(0, 'Unreachable', `PATCH ${leases}/hayate-operator: connect ECONNREFUSED`);
+    for (const error of [timeoutOf(`GET ${leases}/hayate-operator`), timeoutOf('WATCH /api/v1/pods'), refused]) {
+      assert.match(describeApiError(error), /^the API server is unreachable/);
+    }
   });
 });

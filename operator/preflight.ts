@@ -21,7 +21,8 @@ const howToInstall =
 /** Checks the CRD and RBAC permissions. Returns an actionable message for each problem. */
 export async function preflightProblems(options: PreflightOptions): Promise<string[]> {
   try {
-    return (await Promise.all([crdProblem(options), permissionProblem(options)])).flat();
+    // The access reviews are writes, so they come after a read. See `describeApiError`.
+    return [...(await crdProblem(options)), ...(await permissionProblem(options))];
   } catch (error) {
     return [describeApiError(error)];
   }
@@ -35,6 +36,10 @@ export function describeApiError(error: unknown): string {
   }
   if (error.code === 401) return `the API server does not accept the operator's credentials; renew them: ${message}`;
   if (error.code === 403) return `${message}; give the operator's service account the roles of the Helm chart`;
+  // The operator reads before it writes a Lease or an access review. If only the write times out, the server is up.
+  if (error.code === 0 && error.reason === 'Timeout' && /^(POST|PATCH) /.test(message)) {
+    return `${message}, although the API server answers reads; retrying. An admission webhook that does not answer may be the cause`;
+  }
   if (error.code === 0) {
     // Strip the method and path, so that all failed requests have the same message, which is then logged only once.
     return `the API server is unreachable; retrying: ${message.replace(/^[A-Z]+ \S+: /, '')}`;

@@ -29,8 +29,8 @@ HayateJobCannotRestart: |-
   the last 60 minutes in the phase `Restarting` or `Starting`. Usually a node, quota, a volume or the image is missing. A
   job that has never trained, a suspended job, and a job that waits only in `Queued` do not raise this alert.
 
-  **Mitigation.** Ask the job what it waits for, and look up the remedy for the value
-  of `WAITING`. The job continues by itself when the cause is gone.
+  **Mitigation.** Ask the job what it waits for, and look up the value of `WAITING` in
+  the runbook's table of waits. The job continues by itself when the cause is gone.
 
   ```
   kubectl -n NAMESPACE get tj NAME -o wide
@@ -131,6 +131,6 @@ HayateNoLeader: |-
 
   - If no pod exists, describe the ReplicaSet. An exceeded quota is a common cause.
   - If pods crash or are not ready, read their logs. `helm upgrade` restores missing RBAC permissions.
-  - If the logs say that requests time out although the API server is up, look for a silent admission webhook that
-    matches Leases.
+  - If the logs say that a request timed out although the API server answers reads, look for a silent admission webhook
+    that matches Leases.
   - If pods are ready and the Lease has a holder, Prometheus is not scraping the operator.

@@ -27,6 +27,10 @@ export interface LeaderElectionOptions {
 const durationSeconds = 15;
 /** A leader that fails to renew for this long steps down, well before the lease expires. */
 const renewDeadlineMs = 10_000;
+/**
+ * The time from the start of one try to the start of the next. A pause after each try would lose the lease beside a
+ * slow admission webhook, because two writes of 4 s and a pause of 2 s use up the renew deadline.
+ */
 const renewIntervalMs = 2000;
 /** How often a standby replica reads the lease. After a graceful shutdown, failover takes at most about this long. */
 const pollIntervalMs = 500;
@@ -67,8 +71,9 @@ export class LeaderElection {
   async acquire(signal: AbortSignal): Promise<boolean> {
     const { clock, random } = this.#options;
     while (!signal.aborted && !this.#hasSteppedDown) {
+      const tryStartMs = clock.monotonicMs();
       if ((await this.#tryAcquireOrRenew()) === 'leader' && !this.#hasSteppedDown) {
-        this.#renewing = this.#renew();
+        this.#renewing = this.#renew(tryStartMs);
         return true;
       }
       await sleep(clock, pollIntervalMs * (0.75 + random() / 2), signal);
@@ -91,11 +96,15 @@ export class LeaderElection {
       .catch((error: unknown) => this.#options.onError(error));
   }
 
-  async #renew(): Promise<void> {
+  /** @param acquireStartMs the time on the monotonic clock at which the try that acquired the lease began */
+  async #renew(acquireStartMs: number): Promise<void> {
     const { clock } = this.#options;
+    let tryStartMs = acquireStartMs;
     while (this.leadsForMs() > 0) {
-      await sleep(clock, Math.min(renewIntervalMs, this.leadsForMs()), this.#stop.signal);
+      const pauseMs = Math.max(0, tryStartMs + renewIntervalMs - clock.monotonicMs());
+      await sleep(clock, Math.min(pauseMs, this.leadsForMs()), this.#stop.signal);
       if (this.#stop.signal.aborted) return;
+      tryStartMs = clock.monotonicMs();
       const tooLate = new AbortController();
       const deadline = sleep(clock, this.leadsForMs(), tooLate.signal).then(() => 'timedOut' as const);
       const outcome = await Promise.race([this.#tryAcquireOrRenew(), deadline]);

@@ -94,7 +94,9 @@ async function launchSuccessor(args: string[]): Promise<ChildProcess> {
 
 async function launch(args: string[], url = operatorUrl): Promise<ChildProcess> {
   const operator = spawn(process.execPath, args, { stdio: 'inherit' });
-  process.once('exit', () => operator.kill());
+  const kill = () => operator.kill();
+  process.once('exit', kill);
+  operator.once('exit', () => process.off('exit', kill));
   await untilReady(url);
   return operator;
 }

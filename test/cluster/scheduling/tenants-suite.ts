@@ -7,11 +7,13 @@ import { createServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import path from 'node:path';
 import { json } from 'node:stream/consumers';
+import { setTimeout } from 'node:timers/promises';
 import { resource } from '@hayate/crds/trainingjob.ts';
 import { labels } from '@hayate/crds/worker-config.ts';
 import { networkPolicyResource, type Pod, podResource } from '@hayate/operator/kube/core.ts';
 import { isNotFound } from '@hayate/operator/kube/errors.ts';
 import { type Lease, leaseResource } from '@hayate/operator/kube/leader/lease.ts';
+import type { KubeObject } from '@hayate/operator/kube/object.ts';
 import { conditionOf } from '@hayate/operator/trainingjob/conditions.ts';
 import { managedBy } from '@hayate/operator/trainingjob/desired/labels.ts';
 import { apply, client, install, kubectl, operatorNamespace } from '../kubernetes.ts';
@@ -50,22 +52,36 @@ async function recover(namespace: string): Promise<number> {
 }
 
 interface Review {
-  request: { uid: string; dryRun: boolean; object: Pod };
+  request: { uid: string; dryRun: boolean; object: KubeObject };
 }
 
-/** Starts a pod webhook that answers only dry runs. `askedJobs` has the names of the jobs whose pods it has seen. */
+interface SilentWebhook {
+  failurePolicy: 'Fail' | 'Ignore';
+  timeoutSeconds: number;
+  /** Default: `Mutating`. */
+  type?: 'Mutating' | 'Validating';
+  /** Default: the creation of pods. */
+  rules?: object[];
+}
+
+const podCreations = [{ apiGroups: [''], apiVersions: ['v1'], operations: ['CREATE'], resources: ['pods'] }];
+const allWrites = [{ apiGroups: ['*'], apiVersions: ['*'], operations: ['CREATE', 'UPDATE'], resources: ['*'] }];
+
+/** Starts a webhook that answers only dry runs. `askedJobs` has the names of the jobs whose objects it has seen. */
 async function startSilentWebhook(
-  namespace: string,
-  policy: { failurePolicy: 'Fail' | 'Ignore'; timeoutSeconds: number },
+  namespaces: readonly [string, ...string[]],
+  { type = 'Mutating', rules = podCreations, ...policy }: SilentWebhook,
 ): Promise<AsyncDisposable & { askedJobs: Set<string> }> {
+  const [namespace] = namespaces;
   // The webhook borrows the API server's certificate, so it listens on the same address in the cluster's network.
   const cert = readFileSync(path.join(files, 'pki/apiserver.crt'));
   const key = readFileSync(path.join(files, 'pki/apiserver.key'));
   const askedJobs = new Set<string>();
   const server = createServer({ cert, key }, (request, response) => {
-    void (json(request) as Promise<Review>).then(({ request: { uid, dryRun, object }, ...type }) => {
-      if (dryRun) response.end(JSON.stringify({ ...type, response: { uid, allowed: false } }));
-      else askedJobs.add(object.metadata.labels![labels.job]!);
+    void (json(request) as Promise<Review>).then(({ request: { uid, dryRun, object }, ...envelope }) => {
+      const job = object.metadata.labels?.[labels.job];
+      if (dryRun) response.end(JSON.stringify({ ...envelope, response: { uid, allowed: false } }));
+      else if (job !== undefined) askedJobs.add(job);
     });
   });
   await once(server.listen(0, firstNodeAddress), 'listening');
@@ -73,13 +89,15 @@ async function startSilentWebhook(
   const webhook = {
     name: 'injector.example.com',
     clientConfig: { url, caBundle: cert.toString('base64') },
-    rules: [{ apiGroups: [''], apiVersions: ['v1'], operations: ['CREATE'], resources: ['pods'] }],
-    namespaceSelector: { matchLabels: { 'kubernetes.io/metadata.name': namespace } },
+    rules,
+    namespaceSelector: {
+      matchExpressions: [{ key: 'kubernetes.io/metadata.name', operator: 'In', values: namespaces }],
+    },
     admissionReviewVersions: ['v1'],
     sideEffects: 'None',
     ...policy,
   };
-  const kind = 'MutatingWebhookConfiguration';
+  const kind = `${type}WebhookConfiguration`;
   const name = `silent-${namespace}`;
   await apply({
     apiVersion: 'admissionregistration.k8s.io/v1',
@@ -154,7 +172,7 @@ describe("Beside another tenant's trouble", () => {
   it('a worker is replaced while 40 jobs wait for a silent webhook', async () => {
     operators.push(await spawnOperator('none'));
     await startHealthyJob('default');
-    await using webhook = await startSilentWebhook(troubled, { failurePolicy: 'Fail', timeoutSeconds: 30 });
+    await using webhook = await startSilentWebhook([troubled], { failurePolicy: 'Fail', timeoutSeconds: 30 });
     const waiting = Array.from({ length: 40 }, (_, index) => `waiting-${index}`);
     await Promise.all(waiting.map((name) => submitTo(troubled, name, 1)));
     await until('eight blocked reconciles', () => webhook.askedJobs.size >= 8);
@@ -167,8 +185,8 @@ describe("Beside another tenant's trouble", () => {
   it('a job starts and recovers if a silent webhook fails open, and names one that fails closed', async () => {
     operators.push(await spawnOperator('none'));
     // A webhook's timeout is 10 s by default, and at most 30 s.
-    await using open = await startSilentWebhook('default', { failurePolicy: 'Ignore', timeoutSeconds: 10 });
-    await using _closed = await startSilentWebhook(troubled, { failurePolicy: 'Fail', timeoutSeconds: 30 });
+    await using open = await startSilentWebhook(['default'], { failurePolicy: 'Ignore', timeoutSeconds: 10 });
+    await using _closed = await startSilentWebhook([troubled], { failurePolicy: 'Fail', timeoutSeconds: 30 });
     await submitTo(troubled, 'refused', 1);
     await startHealthyJob('default');
     assert.ok(open.askedJobs.delete('healthy'));
@@ -182,7 +200,7 @@ describe("Beside another tenant's trouble", () => {
   it('an operator that is stopped beside a silent webhook aborts its write, and releases its lease', async () => {
     const operator = await spawnOperator('none');
     operators.push(operator);
-    await using webhook = await startSilentWebhook(troubled, { failurePolicy: 'Ignore', timeoutSeconds: 30 });
+    await using webhook = await startSilentWebhook([troubled], { failurePolicy: 'Ignore', timeoutSeconds: 30 });
     await submitTo(troubled, 'waiting', 1);
     await until('the creation of a pod', () => webhook.askedJobs.has('waiting'));
     operator.kill('SIGTERM');
@@ -192,6 +210,28 @@ describe("Beside another tenant's trouble", () => {
     assert.equal(lease.spec?.holderIdentity, '');
     // If the operator had waited for the webhook's timeout, the API server would have created the pod.
     assert.deepEqual((await client.list(podResource, { namespace: troubled })).items, []);
+  });
+
+  it('an operator becomes the leader, stays it and replaces a worker beside a silent policy engine', async () => {
+    const first = await spawnOperator('none');
+    operators.push(first);
+    await startHealthyJob('default');
+    await stop(first);
+    // These are the webhooks of Gatekeeper's chart. Together they delay each write by 4 s. The validating webhook comes
+    // first, because the mutating webhook would deny the dry run that shows when the other has taken effect.
+    const matched = ['default', operatorNamespace] as const;
+    const policy = { failurePolicy: 'Ignore', rules: allWrites } as const;
+    await using _validating = await startSilentWebhook(matched, { ...policy, type: 'Validating', timeoutSeconds: 3 });
+    await using _mutating = await startSilentWebhook(matched, { ...policy, type: 'Mutating', timeoutSeconds: 1 });
+    const operator = await respawn(first);
+    operators.push(operator);
+    const [recoverySeconds] = await Promise.all([recover('default'), setTimeout(isFullSize ? 60_000 : 0)]);
+    console.log(`      replaced after ${recoverySeconds.toFixed(1)} s`);
+    // An operator exits when it loses its lease.
+    assert.equal(operator.exitCode, null);
+    const { spec } = await client.get<Lease>(leaseResource, operatorNamespace, 'hayate-operator');
+    const heldMs = Date.parse(spec!.renewTime!) - Date.parse(spec!.acquireTime!);
+    assert.ok(heldMs > (isFullSize ? 60_000 : 10_000), `the lease was renewed for only ${heldMs} ms`);
   });
 
   describe('with large objects', () => {
