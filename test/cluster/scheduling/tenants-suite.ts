@@ -16,7 +16,8 @@ import { type Lease, leaseResource } from '@hayate/operator/kube/leader/lease.ts
 import type { KubeObject } from '@hayate/operator/kube/object.ts';
 import { conditionOf } from '@hayate/operator/trainingjob/conditions.ts';
 import { managedBy } from '@hayate/operator/trainingjob/desired/labels.ts';
-import { apply, client, install, kubectl, operatorNamespace } from '../kubernetes.ts';
+import { chart } from '../../chart/helm.ts';
+import { apply, client, install, kubectl, operatorNamespace, run } from '../kubernetes.ts';
 import { firstNodeAddress } from '../nodes/site.ts';
 import { files, gpuJob, respawn, spawnOperator, spawnRelease, stop, until } from './control-plane.ts';
 import { jobs, nodes } from './fixture.ts';
@@ -292,5 +293,25 @@ describe("Beside another tenant's trouble", () => {
     const outside = requests.filter(({ objectRef }) => objectRef?.namespace !== own);
     const outsideResources = new Set(outside.map(({ objectRef }) => objectRef?.resource));
     assert.deepEqual([...outsideResources], ['selfsubjectaccessreviews']);
+  });
+
+  it("the install guide's command for a quota on limits.cpu works after a failed installation", async () => {
+    const namespace = 'limited';
+    const quota = { metadata: { name: 'cpu', namespace }, spec: { hard: { 'limits.cpu': 3 } } };
+    await apply(
+      { apiVersion: 'v1', kind: 'Namespace', metadata: { name: namespace } },
+      { apiVersion: 'v1', kind: 'ResourceQuota', ...quota },
+    );
+    await kubectl('wait', 'resourcequota/cpu', `--namespace=${namespace}`, '--for=jsonpath={.status.used}');
+    const guide = readFileSync('docs/guides/install.md', 'utf8');
+    const [refused, advised] = guide.match(/^helm .* --set scope=namespace .*$/gm)!;
+    // A control plane has no registry, so the commands take the chart from the repository.
+    const follow = (command: string, timeout: string) => {
+      const local = command.replace('oci://$REGISTRY/charts/hayate', `${chart} --set images.registry=localhost`);
+      return run('sh', ['-c', `${local.replace('team-a', namespace)} --timeout ${timeout}`]);
+    };
+    await assert.rejects(follow(refused, '3s'), /not ready/);
+    await follow(advised!, '5m');
+    await run('helm', ['uninstall', 'hayate', `--namespace=${namespace}`]);
   });
 });
