@@ -42,6 +42,22 @@ describe('lowerComputation', () => {
     assert.equal(fences(20) - fences(10), 10);
   });
 
+  it('keeps the terms of a matrix-vector product in float32, which XLA would round to bfloat16 on a GPU', () => {
+    const typeOfProduct = (rows: number, columns: number) => {
+      const shapes = [
+        [rows, 4],
+        [4, columns],
+        [rows, columns],
+      ];
+      const values = shapes.map((shape) => ({ shape, type: 'bf16' as const }));
+      const calls = [{ kernel: 'BatchMatMul', inputs: { a: 0, b: 1 }, attrs: {}, outputs: [2] }];
+      const computation = { values, parameters: [0, 1], calls, results: [2], updates: [] };
+      const { text } = lowerComputation(computation, { platform: 'cuda', precision: 'bfloat16', computeCapability: 9 });
+      return /dot_general.*-> \(?tensor<\d+x\d+x(\w+)>/.exec(text)?.[1];
+    };
+    assert.deepEqual([typeOfProduct(1, 3), typeOfProduct(3, 1), typeOfProduct(2, 3)], ['f32', 'f32', 'bf16']);
+  });
+
   it('gives equal text for equal layers', () => {
     assert.deepEqual(lowerComputation(accumulation('first'), target), lowerComputation(accumulation('second'), target));
   });

@@ -121,7 +121,12 @@ export function einsum(
     }),
     precision_config: precisionConfig(precision),
   };
-  const product = a.builder.op('dot_general', operands, { shape, type }, attributes);
+  // A matrix-vector product gets a float32 result first. On GPUs, XLA computes such a product as an elementwise
+  // multiplication and a sum, and would round each term of the sum to bfloat16 if the result had that type.
+  const isVector = (x: Tensor, term: string[]) =>
+    term.every((letter, axis) => shared.includes(letter) || sizeOf(x, axis) === 1);
+  const productType = isVector(a, left) || isVector(b, right) ? 'f32' : type;
+  const product = convert(a.builder.op('dot_general', operands, { shape, type: productType }, attributes), type);
   return produced.join() === output.join() ? product : transpose(product, axesIn(produced, output));
 }
 
