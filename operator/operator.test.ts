@@ -74,7 +74,9 @@ describe('startOperator', () => {
   it('lists the objects that tenants can write in small pages', async () => {
     const limits = new Map<string, string | null>();
     api.fault = ({ method, url }) => {
-      if (method === 'GET') limits.set(url.pathname.split('/').at(-1)!, url.searchParams.get('limit'));
+      // A reconcile may also get a single object, whose name has the job's name in it.
+      const name = url.pathname.split('/').at(-1)!;
+      if (method === 'GET' && !name.startsWith('vgg')) limits.set(name, url.searchParams.get('limit'));
       return false;
     };
     await start();

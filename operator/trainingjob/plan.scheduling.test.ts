@@ -315,6 +315,17 @@ describe('afterRejection', () => {
       assertFailsAfter(cluster, 900, denySecondPod);
     });
 
+    it('releases the nodes of that job, and does not fail it, if its second pod only lacks quota', () => {
+      const cluster = new SimulatedCluster();
+      const refuseSecondPod = (pod: Pod) => denySecondPod(pod) && overQuota;
+      cluster.admitPod = refuseSecondPod;
+      cluster.reconcile();
+      cluster.schedule('vgg-w0-a1');
+      elapse(cluster, 900, refuseSecondPod);
+      cluster.reconcileOnce();
+      assert.deepEqual([cluster.status.phase, cluster.condition('Running')], ['Restarting', 'False PodsRefused']);
+    });
+
     it('fails a job after 450 s of denials that follow a long wait, even if some of its pods are created', () => {
       assertFailsAfter(clusterAfterLongWait(), 450, () => denied);
       assertFailsAfter(clusterAfterLongWait(), 450, denySecondPod);
