@@ -27,7 +27,8 @@ HayateJobStalled: |-
 HayateJobCannotRestart: |-
   **Meaning.** The job has trained before, but has now been waiting for more than 30 minutes. It has spent at least 25 of
   the last 60 minutes in the phase `Restarting` or `Starting`. Usually a node, quota, a volume or the image is missing. A
-  job that has never trained, a suspended job, and a job that waits only in `Queued` do not raise this alert.
+  job that has never trained, a suspended job, and a job that waits in `Queued` and then starts normally do not raise this
+  alert.
 
   **Mitigation.** Ask the job what it waits for, and look up the value of `WAITING` in
   the runbook's table of waits. The job continues by itself when the cause is gone.
@@ -41,7 +42,7 @@ HayateJobCannotRestart: |-
   `Queued`, look in its events for the reason why its last attempt ended.
 
   A long wait for Volcano or for a ResourceQuota also raises the alert, because such a job is not in the phase `Queued`.
-  So does a restart in which the workers need more than 30 minutes to download, load and compile. If you expect such a
+  So can a restart in which the workers need more than 25 minutes to download, load and compile. If you expect such a
   wait, silence the alert for the job.
 HayateCheckpointOverdue: |-
   **Meaning.** The job cannot save its progress. Either S3 does not answer, or a checkpoint has failed or is late. By
@@ -132,5 +133,5 @@ HayateNoLeader: |-
   - If no pod exists, describe the ReplicaSet. An exceeded quota is a common cause.
   - If pods crash or are not ready, read their logs. `helm upgrade` restores missing RBAC permissions.
   - If the logs say that a request timed out although the API server answers reads, look for a silent admission webhook
-    that matches Leases.
+    that matches Leases or access reviews.
   - If pods are ready and the Lease has a holder, Prometheus is not scraping the operator.
