@@ -19,7 +19,7 @@ import { parseParameters } from '../../../worker/program/parameters.ts';
 const root = path.resolve(import.meta.dirname, '../../..');
 const eosId = 0;
 const endId = 27;
-/** These replace the last letters of the fixtures' vocabulary. As in Qwen3, `<think>` is added but not special. */
+/** Added tokens that replace the end of the fixtures' vocabulary. As in Qwen3, `<think>` is not special. */
 const markers = [
   { id: eosId, content: '<eos>', special: true },
   { id: endId, content: '<end>', special: true },

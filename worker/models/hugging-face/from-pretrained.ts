@@ -138,9 +138,8 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
   const mayBeBaseModel = tokenizer !== undefined && jobIn(name) === undefined;
   const stopTokenIds = statedStopTokenIds(name, paths, config.settings);
   const newEndToken = mayBeBaseModel ? findNewEndToken(tokenizer, stopTokenIds, addedTokens) : undefined;
-  const changedStopTokens = new Set(tokenizer?.stopTokenIds ?? stopTokenIds).symmetricDifference(
-    new Set(baseStopTokenIds),
-  );
+  const exportedStopTokenIds = new Set(tokenizer?.stopTokenIds ?? stopTokenIds);
+  const hasOwnStopTokens = exportedStopTokenIds.symmetricDifference(new Set(baseStopTokenIds)).size > 0;
 
   const read = (file: string) => readConfined(paths.get(file) ?? throwMissing(file), maxBytesOf(file));
   const readProcessor = () => parseJson(name, processorFile, read(processorFile));
@@ -165,7 +164,7 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
     trainableTokens,
     tokensNeedRows,
     newEndToken,
-    ...(changedStopTokens.size > 0 && { hasOwnStopTokens: true }),
+    ...(hasOwnStopTokens && { hasOwnStopTokens }),
     tensors: isListed ? { base: listed.tensors, adapter: adapterTensors } : undefined,
   };
   let files: Record<string, string> | undefined;
