@@ -14,6 +14,11 @@ import { formatBytes } from '../../worker/format.ts';
 import { devicelessTarget } from '../../worker/inspect/predict.ts';
 import { type BuildOptions, fromConfig } from '../../worker/models/hugging-face/build-model.ts';
 import { builtInModelTypes } from '../../worker/models/hugging-face/testing/fine-tune.ts';
+import {
+  type OutputHeadName,
+  programWithHead,
+  tinyLlama,
+} from '../../worker/models/hugging-face/testing/output-heads.ts';
 import { defineTraining } from '../../worker/program/define.ts';
 import { withCudaPlugin } from './cuda-plugin.ts';
 import { assertFitsItsPool, largeJobs, planExample } from './examples.ts';
@@ -213,6 +218,21 @@ describe('compiling for a GPU without one @e2e @linux', function () {
           });
         }
   }
+
+  for (const head of ['trained rows of a tied head', 'LoRA with dropout on an untied lm_head'] as const)
+    it(`needs about the memory of a frozen head, with and without a chunked loss: ${head}`, async () => {
+      const target = devicelessTarget(settings, gpuModels.find(({ name }) => name === 'h100')!, withPlugin);
+      const config = { ...tinyLlama, vocab_size: 151_936, hidden_size: 128, head_dim: 64 };
+      const bytesOf = async (name: OutputHeadName, lossChunks: number) => {
+        const { validation: _, ...program } = programWithHead(name, config, 8192);
+        const request = { program, parameters: {}, batchSize: 1, seed: 0, recycling: true, lossChunks };
+        return peakBytes(await planTraining(request, target));
+      };
+      for (const lossChunks of [1, 4]) {
+        const ratio = (await bytesOf(head, lossChunks)) / (await bytesOf('a frozen head', lossChunks));
+        assert.ok(ratio < 1.15, `${ratio} times the memory with ${lossChunks} chunks`);
+      }
+    });
 
   for (const [title, job] of Object.entries(largeJobs))
     it(`fits ${title} on H100 @long`, async () => {

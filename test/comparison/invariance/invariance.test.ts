@@ -240,6 +240,18 @@ describe('splitting the global batch over ranks, micro-batches and validation ba
       assertClose(sharded.metrics, whole.metrics);
     });
 
+    for (const head of ['trained rows of a tied head', 'LoRA on a tied lm_head'] as const) {
+      it(`chunks the loss of two ranks, with ${head}`, async () => {
+        const job: Job = { program: { head }, samples: 6, updates: 3 };
+        const step = { ...shardings.Full.step, lossChunks: 4 };
+        const sharded = await train({ ...job, worldSize: 2, engine: 'xla', step });
+        const whole = await train(job);
+        assert.ok(sharded.shardedWeights.includes('model.embed_tokens/embeddings'));
+        for (const key of ['losses', 'weights', 'metrics'] as const) assertClose(sharded[key], whole[key]);
+        assert.deepEqual(sharded.warnings, []);
+      });
+    }
+
     it('gathers weights in bfloat16', async () => {
       const job: Job = { program: 'languageModel', samples: 12, updates: 2 };
       const sharded = await train({ ...job, ...shardings.Full, engine: 'xla', precision: 'bfloat16' });

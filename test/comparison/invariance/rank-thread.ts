@@ -13,6 +13,11 @@ import { EmulatedAllReduce } from '../../../worker/engine/testing/emulated-all-r
 import { openTestEngine } from '../../../worker/engine/testing/test-engines.ts';
 import { splitWarnings } from '../../../worker/inspect/validate.ts';
 import type { MetricSum } from '../../../worker/membership/generated/control.ts';
+import {
+  type OutputHeadName,
+  programWithHead,
+  tinyLlama,
+} from '../../../worker/models/hugging-face/testing/output-heads.ts';
 import type { TrainingProgram } from '../../../worker/program/define.ts';
 import { DeviceReducer, HostReducer } from '../../../worker/step/gradient-reducer.ts';
 import { runTraining } from '../../../worker/step/run.ts';
@@ -24,7 +29,13 @@ import { languageModel, quantizedModel, shardedProgram } from './sharded-program
 // Runs the training loop of one rank for each job that it receives. The ranks all-reduce over a BroadcastChannel.
 
 export interface Job {
-  program: ProgramSpec | keyof typeof cases | 'languageModel' | 'quantizedModel' | Parameters<typeof shardedProgram>;
+  program:
+    | ProgramSpec
+    | keyof typeof cases
+    | 'languageModel'
+    | 'quantizedModel'
+    | { head: OutputHeadName }
+    | Parameters<typeof shardedProgram>;
   /** Samples per step. */
   samples: number;
   updates: number;
@@ -141,6 +152,7 @@ function programOf({ program, validationEverySteps: everySteps }: Job): Training
   if (program === 'languageModel') return languageModel;
   if (program === 'quantizedModel') return quantizedModel;
   if (typeof program === 'string') return cases[program];
+  if ('head' in program) return programWithHead(program.head, tinyLlama, 7);
   if (!Array.isArray(program)) return randomProgram(program);
   const data = () => [{ x: new Float32Array(13 * 24), y: new Float32Array(24) }];
   return { ...shardedProgram(...program), ...(everySteps !== undefined && { validation: { data, everySteps } }) };

@@ -1,7 +1,7 @@
 import { mapInputs, unaryKernels } from '../../engine/kernel-call.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import { dependentsOf, type Graph, inputsOf, type Node, type Value, type ValueId } from '../../graph/graph.ts';
-import { isContraction } from '../../graph/kernel-kinds.ts';
+import { headMatMuls } from '../../graph/partition.ts';
 import { GraphEditor } from './graph-editor.ts';
 
 /**
@@ -17,8 +17,8 @@ const elementwise = new Set([
 ]);
 
 /**
- * A model's output head, plus the nodes that read its logits. A tensor that is derived from the logits and has the same
- * size, such as their softmax, also counts as logits.
+ * The matmuls of a model's output head, plus the nodes that read their logits. A tensor that is derived from the logits
+ * and has the same size, such as their softmax, also counts as logits.
  */
 interface Head {
   rows: number;
@@ -69,17 +69,18 @@ const rowsOf = (shape: readonly number[]) => elementsOf(shape.slice(0, -1));
 function findHead(graph: Graph): Head | undefined {
   const shapeOf = (id: unknown) => (graph.values[id as ValueId] as Value).shape;
   const isMatrix = (id: unknown) => elementsOf(shapeOf(id).slice(0, -2)) === 1;
-  const head = graph.nodes.findLast((node) => node.role === 'forward' && isContraction(node) && !node.isLoss);
-  if (head === undefined || !isMatMul(head) || head.attrs['transposeA'] || !isMatrix(head.inputs['b']))
-    return undefined;
-  const rows = rowsOf(shapeOf(outputOf(head)));
-  const classes = shapeOf(outputOf(head)).at(-1);
-  const logits = new Set<unknown>(head.outputs);
+  const matMuls = headMatMuls(graph);
+  if (matMuls.length === 0) return undefined;
+  const logitsShape = shapeOf(outputOf(matMuls[0]!));
+  const rows = rowsOf(logitsShape);
+  const classes = logitsShape.at(-1);
+  const logits = new Set<unknown>();
 
   const combinationOf = (node: Node): Combination | undefined => {
     const { kernel, inputs, attrs } = node;
     const shape = shapeOf(outputOf(node));
     if (kernel === 'SoftmaxCrossEntropy') return 'mean';
+    if (matMuls.includes(node)) return logits.has(inputs['b']) ? undefined : 'logits';
     if (isMatMul(node)) {
       if (!isMatrix(inputs['b'])) return undefined;
       if (!attrs['transposeA']) return logits.has(inputs['b']) ? undefined : 'concat';
@@ -97,9 +98,9 @@ function findHead(graph: Graph): Head | undefined {
     return isRowWise && rowsOf(shape) === rows && shape.at(-1) === classes ? 'logits' : undefined;
   };
 
-  const nodes = new Map<Node, Combination>([[head, 'logits']]);
+  const nodes = new Map<Node, Combination>();
   for (const node of graph.nodes) {
-    if (!inputsOf(node).some((id) => logits.has(id))) continue;
+    if (!matMuls.includes(node) && !inputsOf(node).some((id) => logits.has(id))) continue;
     const combination = combinationOf(node);
     if (combination === undefined) return undefined;
     nodes.set(node, combination);
@@ -165,8 +166,8 @@ function chunkSignature(node: Node, combination: Combination, whole: readonly nu
 }
 
 /**
- * Maps the first Slice node of each chunk to the results of the previous chunk. The Slice must wait for those results,
- * because the compiler would otherwise merge or interleave the chunks.
+ * Maps each Slice node that feeds a matmul of the output head to the results of the previous chunk. The Slice must wait
+ * for those results, because the compiler would otherwise merge or interleave the chunks.
  */
 export function chunkBarriers({ nodes }: Graph): Map<Node, ValueId[]> {
   const chunks = [
@@ -176,11 +177,14 @@ export function chunkBarriers({ nodes }: Graph): Map<Node, ValueId[]> {
     ).values(),
   ];
   return new Map(
-    chunks.slice(1).map((next, at) => {
+    chunks.slice(1).flatMap((next, at) => {
       const previous = chunks[at] as Node[];
       const consumed = new Set(previous.flatMap(inputsOf));
       const results = previous.map(outputOf).filter((id) => !consumed.has(id));
-      return [next.find(({ kernel }) => kernel === 'Slice') as Node, results];
+      const matMuls = next.filter((node) => isMatMul(node) && node.role === 'forward' && !node.isLoss);
+      const operands = new Set(matMuls.flatMap(inputsOf));
+      const slices = next.filter((node) => node.kernel === 'Slice' && operands.has(outputOf(node)));
+      return slices.map((slice) => [slice, results]);
     }),
   );
 }

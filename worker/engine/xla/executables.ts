@@ -200,9 +200,16 @@ const portableCpuOptions: XlaOptions = {
 function cpuOptionsOf({ isReplicated, calls }: Computation): XlaOptions {
   if (isReplicated) return portableCpuOptions;
   const hasExperts = calls.some(({ kernel }) => kernel.startsWith('GroupedLinear'));
-  // Disable XLA's fusion emitters for MoE layers. These layers use row gathers, which run three times slower with the
-  // fusion emitters.
-  return hasExperts ? { ...cpuOptions, xla_cpu_use_fusion_emitters: false } : cpuOptions;
+  const hasLossChunks = calls.some(({ kernel }) => kernel === 'Barrier');
+  return {
+    ...cpuOptions,
+    // Disable XLA's fusion emitters for MoE layers. These layers use row gathers, which run three times slower with the
+    // fusion emitters.
+    ...(hasExperts && { xla_cpu_use_fusion_emitters: false }),
+    // Schedule a chunked loss for low memory. XLA's default scheduler for CPUs interleaves the chunks despite their
+    // barriers, so the chunks would save nothing.
+    ...(hasLossChunks && { xla_cpu_enable_concurrency_optimized_scheduler: false }),
+  };
 }
 
 function gpuOptions(deterministic: boolean, loopIterations: number): XlaOptions {

@@ -1,7 +1,7 @@
 import * as tf from '@tensorflow/tfjs-core';
 import { LayersModel, type LayerVariable, layers, type Shape, SymbolicTensor } from '@tensorflow/tfjs-layers';
 import { ConfiguredLayer, type LayerOptions } from './configured-layer.ts';
-import { TrainableTokensEmbedding, withTokenLogits } from './trainable-tokens.ts';
+import { logitsWithTokenRows, TrainableTokensEmbedding } from './trainable-tokens.ts';
 
 export interface TiedOutputHeadOptions<Embedding = layers.Layer> extends LayerOptions {
   /** The `tf.layers.embedding` whose weights are shared. It must be upstream of this output head in the model. */
@@ -41,9 +41,11 @@ export class TiedOutputHead extends ConfiguredLayer<TiedOutputHeadOptions<{ name
   protected forward([x]: [tf.Tensor]): tf.Tensor {
     const { embedding } = this;
     const flat = tf.reshape(x, [-1, x.shape.at(-1) as number]);
-    let logits = tf.matMul(flat, this.table.read(), false, true);
-    if (embedding instanceof TrainableTokensEmbedding)
-      logits = withTokenLogits(logits, flat, embedding.rows.read(), embedding.tokenIds);
+    const table = this.table.read();
+    const logits =
+      embedding instanceof TrainableTokensEmbedding
+        ? logitsWithTokenRows(flat, { table, vocabAxis: 0 }, embedding.rows.read(), embedding.tokenIds)
+        : tf.matMul(flat, table, false, true);
     return tf.reshape(this.bias ? tf.add(logits, this.bias.read()) : logits, [...x.shape.slice(0, -1), -1]);
   }
 

@@ -20,12 +20,23 @@ function selection(ids: tf.Tensor, tokenIds: readonly number[]): tf.Tensor {
   return tf.cast(tf.equal(tf.reshape(ids, [-1, 1]), tokens), 'float32');
 }
 
-/** Replaces the logits of the tokens in `tokenIds` with `x · rowsᵀ`. `logits` is `[positions, vocabSize]`. */
-export function withTokenLogits(logits: tf.Tensor, x: tf.Tensor, rows: tf.Tensor, tokenIds: readonly number[]) {
-  const isToken = selection(tf.range(0, logits.shape[1]!, 1, 'int32'), tokenIds);
-  const isFrozen = tf.sub(1, tf.sum(isToken, 1));
-  const trained = tf.matMul(tf.matMul(x, rows, false, true), isToken, false, true);
-  return tf.add(tf.mul(logits, isFrozen), trained);
+/**
+ * Computes the logits `[positions, vocabSize]` of `x` `[positions, features]`, as if `rows` replaced the tokens' rows
+ * of the frozen `table`. As in LoRA, the difference is added to the frozen logits. Masking the frozen logits instead
+ * would take further copies of the logits and of their gradient.
+ * @param vocabAxis the axis of `table` that has one entry per token
+ */
+export function logitsWithTokenRows(
+  x: tf.Tensor,
+  { table, vocabAxis }: { table: tf.Tensor; vocabAxis: 0 | 1 },
+  rows: tf.Tensor,
+  tokenIds: readonly number[],
+): tf.Tensor {
+  const gathered = tf.gather(table, tf.tensor1d([...tokenIds], 'int32'), vocabAxis);
+  const frozenRows = vocabAxis === 0 ? gathered : tf.transpose(gathered);
+  const changes = tf.matMul(x, tf.sub(rows, frozenRows), false, true);
+  const isToken = selection(tf.range(0, table.shape[vocabAxis]!, 1, 'int32'), tokenIds);
+  return tf.add(tf.matMul(x, table, false, vocabAxis === 0), tf.matMul(changes, isToken, false, true));
 }
 
 export type TrainableTokensEmbeddingOptions = TrainableTokensOptions & Record<'inputDim' | 'outputDim', number>;
@@ -79,7 +90,12 @@ export class TrainableTokensHead extends ConfiguredLayer<TrainableTokensHeadOpti
 
   protected forward([x]: [tf.Tensor]): tf.Tensor {
     const flat = tf.reshape(x, [-1, x.shape.at(-1)!]);
-    const logits = withTokenLogits(tf.matMul(flat, this.kernel.read()), flat, this.rows.read(), this.options.tokenIds);
+    const logits = logitsWithTokenRows(
+      flat,
+      { table: this.kernel.read(), vocabAxis: 1 },
+      this.rows.read(),
+      this.options.tokenIds,
+    );
     return tf.reshape(logits, [...x.shape.slice(0, -1), -1]);
   }
 }
