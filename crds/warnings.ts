@@ -17,6 +17,8 @@ export const warningConditions = {
   ValidationOverlap: 'WorkerWarning',
   SplitAdjusted: 'WorkerWarning',
   DataWarning: 'WorkerWarning',
+  FewSteps: 'WorkerWarning',
+  ChatTemplateUnused: 'WorkerWarning',
   FrozenEndToken: 'WorkerWarning',
   AttentionFallback: 'WorkerWarning',
   LowHostMemory: 'WorkerWarning',

@@ -47,8 +47,10 @@ export async function validate(
           ...(sample === undefined ? [] : [`a sample, with its trained tokens in ⟦ ⟧: ${sample}`]),
         );
       const warnings = [...data.flatMap(({ warning }) => warning ?? []), ...(result?.warnings ?? [])];
+      // A stand-in model lacks the stop tokens that the earlier stage adds, so only the job can check the end token.
       const hasStandInModel = note !== undefined;
-      if (result?.endTokenWarning !== undefined && !hasStandInModel) warnings.push(result.endTokenWarning);
+      for (const { reason, message } of result?.learningWarnings ?? [])
+        if (reason !== 'FrozenEndToken' || !hasStandInModel) warnings.push(message);
       if (result !== undefined) warnings.push(...(await reducedSizeWarnings(job, configuration, signal)));
       warnings.push(...clusterWarnings(job));
       if (tried?.ok === false && lacking !== undefined) warnings.push(`without it: ${tried.problem}`);

@@ -27,19 +27,22 @@ const schema = textParameters.extend({
   format: z.enum(textFormats).optional(),
   chatTemplate: z.string().optional(),
   assistantOnlyLoss: z.boolean().default(true),
-  packing: z.boolean().default(true),
+  packing: z.boolean().optional(),
   prompts: z.array(z.string().min(1)).max(16).optional(),
   maxNewTokens: z.int().min(1).default(24),
 });
 type Parameters = z.output<typeof schema>;
+
+const isPacked = ({ packing = true }: Parameters) => packing;
 
 const text = textData<Parameters>({
   corpusOptions: async (parameters) => {
     const { format, assistantOnlyLoss } = parameters;
     return { tokenizer: await openChatTokenizer(parameters), format, assistantOnlyLoss };
   },
-  isPacked: ({ packing }) => packing,
-  samples: (corpus, options, { packing }) => (packing ? packedSamples : paddedSamples)(corpus, options),
+  isPacked,
+  packsByDefault: ({ packing }) => packing === undefined,
+  samples: (corpus, options, parameters) => (isPacked(parameters) ? packedSamples : paddedSamples)(corpus, options),
 });
 
 /** Fine-tunes a language model on text, on the completions of prompts, or on chats. */
@@ -51,7 +54,7 @@ export default defineTraining({
       error: 'completions need validation; set validationSplit to 1, which holds out one row, or remove prompts',
     }),
   model: async (tf, parameters) =>
-    build(tf, parameters, { ...(await text.describe(parameters)).shape, packed: parameters.packing }),
+    build(tf, parameters, { ...(await text.describe(parameters)).shape, packed: isPacked(parameters) }),
   loss: 'sparseSoftmaxCrossEntropy',
   optimizer,
   data: async (context) => {

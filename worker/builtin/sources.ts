@@ -1,4 +1,6 @@
 import { existsSync } from 'node:fs';
+import { isObject } from '@hayate/crds/object-meta.ts';
+import { Redactor } from '@hayate/crds/redact.ts';
 import { z } from 'zod';
 import { dataScope, maxSources } from '../data/scope.ts';
 import { standardColumns, type textFormats } from '../data/text/documents.ts';
@@ -55,6 +57,20 @@ export function locationOf({ path, subset, split }: Source): string {
   if (!hubName.test(path) || textExtensions.test(path) || existsSync(path)) return path;
   const advice = `for the dataset on the Hub, write { path: ${path}, split: train } or ${onHub}`;
   throw new ProgramError('readFailed', `there is no folder ${path}; ${advice}, and for a folder its absolute path`);
+}
+
+/** Writes a source as a line of YAML, for advice that users paste into a manifest. Secrets in a URL are redacted. */
+export function describeSource(described: Source): string {
+  return flowYaml(new Redactor(dataScope().host.env).value(described));
+}
+
+/** Matches the strings that YAML reads as strings without quotes. */
+const plainScalar = /^(?!(y|n|yes|no|on|off|true|false|null)$)[a-z_/][\w./-]*$/i;
+
+function flowYaml(value: unknown): string {
+  if (!isObject(value)) return typeof value === 'string' && plainScalar.test(value) ? value : JSON.stringify(value);
+  const entries = Object.entries(value).map(([key, each]) => `${key}: ${flowYaml(each)}`);
+  return `{ ${entries.join(', ')} }`;
 }
 
 /** The maximum number of samples per epoch. It bounds memory, because shuffling takes four bytes per sample. */

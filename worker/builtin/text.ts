@@ -3,8 +3,9 @@ import { z } from 'zod';
 import { includesHash, sortedHashes } from '../data/content-split.ts';
 import { checksumOf, nameOf, registerInput } from '../data/opened-inputs.ts';
 import { SkipBudget } from '../data/sample-error.ts';
-import { dataScope, sharedAcrossThreads, withScope } from '../data/scope.ts';
+import { dataScope, sharedAcrossThreads, type TrainingText, withScope } from '../data/scope.ts';
 import { type Corpus, usesChatTemplate } from '../data/text/corpus.ts';
+import type { TextFormat } from '../data/text/documents.ts';
 import { planPairs } from '../data/text/packing.ts';
 import { packedShape, type SampleOptions, type SampleShape } from '../data/text/samples.ts';
 import { openCorpus } from '../data/text/text-dataset.ts';
@@ -12,8 +13,9 @@ import { mayReturnNanWithMask } from '../engine/attention-choice.ts';
 import { DataUnavailableError } from '../errors/data-unavailable.ts';
 import { causalModelTypes, contextLengthOf } from '../models/hugging-face/config.ts';
 import type { IndexedDataset } from '../program/define.ts';
+import type { Tokenizer } from '../program/tokenizer.ts';
 import { fineTuningParameters, openModel, type Split, splitData } from './fine-tuning.ts';
-import { locationOf, mixture, type Source, sourceParameters } from './sources.ts';
+import { describeSource, locationOf, mixture, type Source, sourceParameters } from './sources.ts';
 
 export const textParameters = fineTuningParameters.extend({
   ...sourceParameters(z.never('is only for causal-lm')),
@@ -42,6 +44,8 @@ export interface Labels {
 interface TextTask<P> {
   corpusOptions: (parameters: P) => Promise<globalThis.Parameters<typeof openCorpus>[1]>;
   isPacked: (parameters: P) => boolean;
+  /** Whether the rows are packed although the user has not asked for packing. Default: false. */
+  packsByDefault?: (parameters: P) => boolean;
   /** A further limit of the default `sequenceLength`. */
   maxLength?: (parameters: P) => Promise<number>;
   samples: (
@@ -73,7 +77,7 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
         const { format = common.format, columns, maxRows, weight } = source;
         const opened = await openCorpus(locationOf(source), { ...common, format, columns, maxRows });
         const name = (source.subset ?? source.split) ? source.path : nameOf(source.path);
-        return { ...opened, source, weight, suffix: sources.length > 1 ? ` ${at + 1} (${name})` : '' };
+        return { ...opened, source, format, weight, suffix: sources.length > 1 ? ` ${at + 1} (${name})` : '' };
       });
     const data = await openAll(parameters.data);
     const validationData = await openAll(parameters.validationData ?? []);
@@ -85,9 +89,13 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
       splitHashes: corpus.splitHashes,
       fullHashes: hasPairs(corpus) ? corpus.promptHashes : corpus.rowHashes,
     }));
-    dataScope().usesChatTemplate = chats.length > 0;
     const hashes = () => corpora.map(({ splitHashes }) => splitHashes);
     const { splitOf, isInData } = splitData(parameters, 'row', key, hashes, chats);
+    dataScope().text = {
+      hasChats: chats.length > 0,
+      unpackedSamples: task.packsByDefault?.(parameters) ? countTrainingRows(data, splitOf) : undefined,
+      plainSources: plainSourcesAmong(data),
+    };
     // Pairs are split by prompt and chosen answer, so the pairs of one prompt can be in both splits.
     const promptsInTraining = sharedAcrossThreads(JSON.stringify(['trained prompts', key]), () =>
       sortedHashes(
@@ -185,6 +193,46 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
     describe,
     training: async ({ parameters }: { parameters: P }) => await (await open(parameters)).samples('training'),
     validation: async ({ parameters }: { parameters: P }) => await (await open(parameters)).samples('validation'),
+  };
+}
+
+interface OpenedSource {
+  source: Source;
+  /** The format that the user or the program has set. Undefined if the format was detected. */
+  format: TextFormat | undefined;
+  corpus: Corpus;
+  tokenizer: Tokenizer;
+}
+
+/** Returns undefined if a source has plain text or a weight, because its samples then do not follow from its rows. */
+function countTrainingRows(data: readonly OpenedSource[], splitOf: (hash: number) => Split): number | undefined {
+  if (data.some(({ corpus, source }) => corpus.formats.includes('text') || source.weight !== undefined))
+    return undefined;
+  const isTrained = (hash: number) => !Number.isNaN(hash) && splitOf(hash) === 'training';
+  return data.reduce((count, { corpus }) => count + corpus.splitHashes.filter(isTrained).length, 0);
+}
+
+function plainSourcesAmong(data: readonly OpenedSource[]): NonNullable<TrainingText['plainSources']> {
+  return data.flatMap(({ source, format, corpus, tokenizer }, at) => {
+    const isMeantAsText = format === 'prompt-completion' || tokenizer.chatTemplate === undefined;
+    if (!corpus.hasPlainPrompts || isMeantAsText) return [];
+    const columns = columnsOfChats(source.columns ?? {}, corpus);
+    return { number: data.length > 1 ? at + 1 : undefined, asChats: describeSource({ ...source, columns }) };
+  });
+}
+
+/** The columns that would become a part of a chat's prompt, although plain text does not use them. */
+const otherPromptColumns = ['prompt', 'input', 'history', 'messages', 'conversations'];
+
+/** Maps the columns of a plain prompt and its answers to the columns that make a chat of the same texts. */
+function columnsOfChats(columns: NonNullable<Source['columns']>, corpus: Corpus): Source['columns'] {
+  const { prompt = 'prompt', completion = 'completion', ...others } = columns;
+  const ignored = otherPromptColumns.filter((name) => corpus.unused.includes(name));
+  return {
+    ...others,
+    instruction: prompt,
+    ...(!hasPairs(corpus) && { output: completion }),
+    ...Object.fromEntries(ignored.map((name) => [name, null])),
   };
 }
 

@@ -5,7 +5,7 @@ import { batchesOf } from './batch.ts';
 import type { ContentSplit } from './content-split.ts';
 import { checksumOf, digestOf, spread } from './opened-inputs.ts';
 import { gather, isMapStyle, peekSample } from './samples.ts';
-import type { DataSummary } from './scope.ts';
+import type { DataSummary, TrainingText } from './scope.ts';
 import { ShardedDataset } from './shards/sharded-dataset.ts';
 
 /** Digests of a fixed set of samples. A digest is empty if the samples are unreadable or differ between two reads. */
@@ -39,7 +39,7 @@ export interface DataFingerprint {
   /** Summaries of the text datasets. They are shown to the user, and are not part of the comparison. */
   summaries: readonly DataSummary[];
   split?: ContentSplit | undefined;
-  trainsOnChats?: boolean;
+  text?: TrainingText;
 }
 
 export const unknownSamples: SampleDigests = { inputs: '', targets: '' };

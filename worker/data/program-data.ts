@@ -25,7 +25,7 @@ import {
   sequentialIndices,
   shuffledIndices,
 } from './samples.ts';
-import { createScope, type DataScope, type DataSummary, maxSources, withScope } from './scope.ts';
+import { createScope, type DataScope, type DataSummary, maxSources, type TrainingText, withScope } from './scope.ts';
 import { type ShardedBatch, ShardedDataset } from './shards/sharded-dataset.ts';
 import { type Context, type DataShard, type DataSource, dataContextOf, type StepRange } from './source.ts';
 
@@ -65,8 +65,8 @@ interface Randomness {
 export class ProgramData implements DataSource {
   readonly example: Example | undefined;
   readonly samples: number | undefined;
-  /** Whether the training data has chats. Chats in the validation data do not count. */
-  readonly trainsOnChats: boolean;
+  /** Describes only the training data, because the validation data is opened later. */
+  readonly text: TrainingText;
   readonly #program: TrainingProgram;
   readonly #context: Context;
   readonly #dataset: Dataset;
@@ -99,7 +99,7 @@ export class ProgramData implements DataSource {
     this.#info = { ...(classes && { classes }), ...(metadata && { metadata }) };
     this.example = example && { ...example, ...exampleOf(example, this.#info) };
     this.samples = datasetSize(data);
-    this.trainsOnChats = scope.usesChatTemplate === true;
+    this.text = scope.text ?? {};
     this.#opened = example && rest && { first: example, rest };
   }
 
@@ -177,7 +177,7 @@ export class ProgramData implements DataSource {
         ...(isStream && isPadded && { paddingProblem: paddedStream }),
         summaries: this.summaries,
         split: this.#scope.split,
-        trainsOnChats: this.trainsOnChats,
+        text: this.text,
       };
     });
   }

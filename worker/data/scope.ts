@@ -14,6 +14,20 @@ export interface DataSummary {
   sample: string | undefined;
 }
 
+/** The facts about a job's text that decide whether the job warns that it may learn little. */
+export interface TrainingText {
+  /** Whether a dataset has chats that are rendered with the pretrained model's chat template. */
+  hasChats?: boolean;
+  /** The number of training rows. Set only if a built-in program packs the rows of unweighted sources by default. */
+  unpackedSamples?: number | undefined;
+  /**
+   * The sources whose prompts a built-in program trains as plain text, although the tokenizer has a chat template.
+   * `number` counts from 1, and is undefined for the only source. `asChats` is the source in YAML, with the columns
+   * that make its rows chats.
+   */
+  plainSources?: readonly { number: number | undefined; asChats: string }[];
+}
+
 /** The maximum number of data sources in the `data` parameter of a built-in program. */
 export const maxSources = 32;
 
@@ -43,8 +57,8 @@ export interface DataScope {
   summaries: Map<string, DataSummary>;
   /** How a built-in program has divided its data into training and validation. */
   split?: ContentSplit;
-  /** Whether a dataset has chats that are rendered with the pretrained model's chat template. */
-  usesChatTemplate?: boolean;
+  /** Describes the text datasets that have been opened so far. */
+  text?: TrainingText;
   shared: Map<string, unknown>;
   /** Class names, indexed by label. They come from the first dataset that defines classes. */
   classes?: readonly string[] | undefined;

@@ -1,10 +1,11 @@
 import { dirname } from 'node:path';
-import { onlyEvaluates } from '@hayate/crds/worker-config.ts';
+import type { Warning } from '@hayate/crds/warnings.ts';
 import { describePadding } from '@hayate/crds/world-size.ts';
 import { type CompiledTraining, planTraining } from '../compile/build.ts';
 import { warmupWarnings } from '../compile/optimizer/learning-rate.ts';
 import { estimatedTarget, memoryOptionsOf, targetOf } from '../compile/plan-target.ts';
 import { totalSteps } from '../data/epochs.ts';
+import { learningWarnings } from '../data/learning-warnings.ts';
 import { comparesSamples, hasNonlinearAggregate } from '../graph/batch-dependence.ts';
 import { programDirectory } from '../program/directory.ts';
 import { checkInputs, type InputCheck } from './check-inputs.ts';
@@ -22,8 +23,8 @@ import { earlierModelRequestOf } from './prediction.ts';
 
 export interface Validation extends InputCheck {
   warnings: readonly string[];
-  /** This warning is separate, because it does not apply if another model stands in for the job's model. */
-  endTokenWarning: string | undefined;
+  /** These warnings keep their reasons, because one of them does not apply if another model stands in for the job's. */
+  learningWarnings: readonly Warning[];
 }
 
 /**
@@ -68,9 +69,9 @@ async function validateOn({ engine, settings }: WorkersEngine, run: DryRun): Pro
     ...(inputs.nonFinite === undefined ? [] : [inputs.nonFinite]),
     ...planned.ignoredSettings,
   ];
-  const trainsOnChats = data?.trainsOnChats === true && !onlyEvaluates(run.job.spec);
-  const endTokenWarning = trainsOnChats ? planned.model.pretrained?.endTokenWarning : undefined;
-  return { ...inputs, warnings, endTokenWarning };
+  const { frozenEndToken } = planned.model.pretrained ?? {};
+  const reviewed = { training, samples: data?.samples, text: data?.text ?? {}, frozenEndToken };
+  return { ...inputs, warnings, learningWarnings: learningWarnings(reviewed) };
 }
 
 function paddingWarnings(

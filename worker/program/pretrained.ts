@@ -202,10 +202,16 @@ export interface PretrainedInfo {
   carried?: readonly { name: string; shape: readonly number[] }[] | undefined;
   /** Whether an export stops at other tokens than the base model, for example at the end of a chat's turn. */
   hasOwnStopTokens?: boolean;
-  /** Set if LoRA freezes a token that the model may have to learn to end its answers. Show it only for chats. */
-  endTokenWarning?: string | undefined;
+  frozenEndToken?: FrozenEndToken | undefined;
   /** Tokenizer and preprocessor files by name, gzipped and in base64. */
   files: Readonly<Record<string, string>>;
+}
+
+/** A token that the model may have to learn to end the answers of a chat, but whose row LoRA freezes. */
+export interface FrozenEndToken {
+  text: string;
+  /** Says which setting trains the token's row. */
+  advice: string;
 }
 
 /** Returns the program's `initialWeights`, or else the name of its Hugging Face model. May throw ProgramError. */

@@ -11,7 +11,12 @@ import { openEngine } from '../../../worker/engine/open.ts';
 import { validateJob } from '../../../worker/inspect/validate.ts';
 import { defaultStorage } from '../../../worker/io/storage/open-storage.ts';
 import { trainedModel, writeModel } from '../../../worker/models/export/write-model.ts';
-import { fixture, start } from '../../../worker/models/hugging-face/testing/fine-tune.ts';
+import {
+  fixture,
+  readSafetensors,
+  relativeError,
+  start,
+} from '../../../worker/models/hugging-face/testing/fine-tune.ts';
 import { transformersPython } from '../../../worker/models/hugging-face/testing/python.ts';
 import { loadBuiltin } from '../../../worker/program/load.ts';
 import { parseParameters } from '../../../worker/program/parameters.ts';
@@ -81,7 +86,8 @@ const specOf = (changes: object, { steps = 1, builtin = 'causal-lm' } = {}) => (
 async function warningOf(...job: Parameters<typeof specOf>): Promise<string | undefined> {
   const spec = trainingJobSpec.parse(JSON.parse(JSON.stringify(specOf(...job))));
   const request = { job: { name: 'job', namespace: 'default', spec }, cwd: directory, volume: directory };
-  return (await validateJob({ ...request, env: process.env, onRunning() {}, onActivity() {} })).endTokenWarning;
+  const { learningWarnings } = await validateJob({ ...request, env: process.env, onRunning() {}, onActivity() {} });
+  return learningWarnings.find(({ reason }) => reason === 'FrozenEndToken')?.message;
 }
 
 /** Parses the setting at the end of a warning into parameters. */
@@ -110,7 +116,8 @@ describe('an end token that is new to the model', function () {
       const model = baseModel(name, { 'chat_template.jinja': templateEndingWith('<eos>') });
       const job = { model, chatTemplate: jinja(template) };
       const warning = await warningOf(job);
-      assert.match(warning!, /^a base model may not learn to stop.*"<end>".*for an Instruct model, ignore/);
+      assert.match(warning!, /^a base model may not learn to stop.*"<end>".*already trained for chat, ignore/);
+      assert.match(warning!, /start a new job.*ModelChanged/);
       assert.ok(warning!.endsWith(`set ${line}`), warning);
       assert.equal(await warningOf({ ...job, ...adviceOf(warning) }), undefined);
     });
@@ -146,7 +153,8 @@ describe('an end token that is new to the model', function () {
 
   it('gives a warning for pairs of chats, for chats beside plain text, and for an EOS that is appended', async () => {
     const pairs = rows({ instruction: 'q', chosen: 'b', rejected: 'c' });
-    assert.ok(await warningOf({ data: pairs }, { builtin: 'dpo' }));
+    const ofPairs = await warningOf({ data: pairs }, { builtin: 'dpo' });
+    assert.match(ofPairs!, /train a causal-lm stage first.*both answers of a pair.*set addedTokens/);
     assert.ok(await warningOf({ data: [rows({ text: 'abc' }), chats()] }));
     const tokenizerConfig = { tokenizer_class: 'TokenizersBackend', eos_token: '<end>' };
     const model = baseModel('llama3', { 'tokenizer_config.json': tokenizerConfig });
@@ -217,7 +225,7 @@ describe('an end token that is new to the model', function () {
 
   it("stops an unmerged adapter in PEFT, with the guide's line @e2e @slow", async () => {
     const guide = readFileSync(path.join(root, 'docs/guides/hugging-face.md'), 'utf8');
-    const [, repair] = /`(base\.generation_config = .*?)`/.exec(guide)!;
+    const [, repair] = /`(model\.get_base_model\(\)\.generation_config = .*?)`/.exec(guide)!;
     const model = baseModel('qwen3');
     const adapter = await exported({ model, ...parse(line) });
     // The bias makes the model write nothing but the end token.
@@ -225,18 +233,23 @@ describe('an end token that is new to the model', function () {
 import sys, peft, torch, transformers
 from transformers import GenerationConfig
 FOLDER = sys.argv[2]
-for is_repaired in (False, True):
-    base = transformers.AutoModelForCausalLM.from_pretrained(sys.argv[1])
-    if is_repaired: ${repair}
-    model = peft.PeftModel.from_pretrained(base, FOLDER)
-    print(model.generate(torch.tensor([[2]]), max_new_tokens=3, sequence_bias=[[[${endId}], 1e4]])[0, 1:].tolist())`;
+def generate(**options):
+    ids = model.generate(torch.tensor([[2]]), max_new_tokens=3, sequence_bias=[[[${endId}], 1e4]], **options)
+    print(ids[0, 1:].tolist())
+base = transformers.AutoModelForCausalLM.from_pretrained(sys.argv[1])
+for model in (peft.PeftModel.from_pretrained(base, FOLDER), peft.AutoPeftModelForCausalLM.from_pretrained(FOLDER)):
+    generate()
+    ${repair}
+    generate()
+    generate(eos_token_id=transformers.AutoTokenizer.from_pretrained(FOLDER).eos_token_id)`;
     const { stdout } = await promisify(execFile)(transformersPython(), ['-c', script, model, adapter]);
+    const endless = [endId, endId, endId];
     assert.deepEqual(
       stdout
         .trim()
         .split('\n')
         .map((ids) => JSON.parse(ids)),
-      [[endId, endId, endId], [endId]],
+      [endless, [endId], endless, endless, [endId], endless],
     );
   });
 
@@ -261,19 +274,59 @@ for is_repaired in (False, True):
       assert.doesNotMatch(second!, /may not learn to stop/);
     });
 
-    it("gives a warning for the first stage only, in the job's status", async () => {
-      // The export of the first stage does not list the end token of the second stage's template.
-      const files = stages({}, { chatTemplate: jinja(templateEndingWith('<call>')) });
+    /** Runs jobs, and returns the name and the warning of each job that warns of its end token. */
+    async function run(...files: string[]): Promise<[job: string, warning: string][]> {
       const { stdout } = await hayate('run', ...files, '--json');
       const events = stdout
         .trimEnd()
         .split('\n')
         .map((text) => JSON.parse(text));
       const warned = events.filter(({ event, reason }) => event === 'warning' && reason === 'FrozenEndToken');
+      return warned.map(({ job, message }) => [job, message]);
+    }
+
+    it("gives a warning for each stage whose end token is new, in the job's status", async () => {
+      // The export of the first stage lists the end token of the second stage, but not that of the third.
+      const switching = specOf({ prompts: [], model: 'job:second', chatTemplate: jinja(templateEndingWith('<call>')) });
+      const third = manifest('third', { ...switching, dependsOn: [{ name: 'second' }] });
       assert.deepEqual(
-        warned.map(({ job, message }) => [job, message.endsWith(line)]),
-        [['first', true]],
+        (await run(...stages({}), third)).map(([job, warning]) => [job, adviceOf(warning)]),
+        [
+          ['first', parse(line)],
+          ['third', { addedTokens: ['<call>', '<start>', '<think>'] }],
+        ],
       );
+    });
+
+    it('gives advice that trains the end token in a stage after plain text', async () => {
+      const model = baseModel('qwen3');
+      rmSync(path.join(model, 'chat_template.jinja'));
+      const onChats = { chatTemplate: jinja(template), learningRate: 0.1 };
+      const warned = await run(...stages({ model, data: rows({ text: 'abc' }) }, onChats));
+      assert.deepEqual(
+        warned.map(([job]) => job),
+        ['second'],
+      );
+      const advised = specOf({ prompts: [], model: 'job:first', ...onChats, ...adviceOf(warned[0]![1]) });
+      assert.deepEqual(await run(manifest('advised', advised)), []);
+
+      const rowOf = async (folder: string, file: string, key: RegExp, row: number) => {
+        const tensors = Object.entries(await readSafetensors(path.join(folder, file)));
+        const [, { shape, data }] = tensors.find(([name]) => key.test(name))!;
+        return data.subarray(row * shape[1]!, (row + 1) * shape[1]!);
+      };
+      const exportOf = async (...options: string[]) => {
+        const parent = newPath();
+        await hayate('export', 'advised', '--output', parent, ...options);
+        return path.join(parent, 'advised');
+      };
+      const adapter = await exportOf();
+      const merged = await exportOf('--merge', '--dtype', 'float32');
+      const { trainable_token_indices } = JSON.parse(readFileSync(path.join(adapter, 'adapter_config.json'), 'utf8'));
+      const [tokenIds] = Object.values<number[]>(trainable_token_indices);
+      const trained = await rowOf(adapter, 'adapter_model.safetensors', /tokens_delta/, tokenIds!.indexOf(endId));
+      assert.ok(relativeError(trained, await rowOf(model, 'model.safetensors', /embed_tokens/, endId)) > 0.01);
+      assert.deepEqual(await rowOf(merged, 'model.safetensors', /embed_tokens/, endId), trained);
     });
   });
 });

@@ -52,6 +52,8 @@ import { sourceOf } from './tokenizer.ts';
 interface Description {
   formats: TextFormat[];
   hasChats: boolean;
+  /** Whether a row has a prompt column that is trained as plain text, without the chat template. */
+  hasPlainPrompts: boolean;
   /** The number of rows, not counting corrupt rows. */
   numRows: number;
   /** The names of the columns and keys that are in the rows but do not affect the tokens. */
@@ -331,6 +333,7 @@ async function tokenize(
   const pending: { rows: Queued[]; format: TextFormat; ofFile: RowFormat; result: Promise<EncodeResult> }[] = [];
   let format: TextFormat | undefined;
   let hasChats: boolean | undefined;
+  let hasPlainPrompts = false;
   let batch: Queued[] = [];
   let checksum = 0;
   let done = 0;
@@ -374,6 +377,7 @@ async function tokenize(
         // Hash the class name instead of the class index, because a class's index differs between datasets.
         const hash = hashOf(each, label);
         if (label !== undefined) each.sequences[0]![each.sequences[0]!.length - 1]! += labelIndexOf(label);
+        hasPlainPrompts ||= mayBeChat(ofRows) && !hasChats && new Cells(value, ofFile).has('prompt');
         for (const name of each.unused) if (unused.size < maxUnusedNames) unused.add(name);
         if (each.remark !== undefined) remarks[each.remark] = (remarks[each.remark] ?? 0) + 1;
         index.push(...indexEntries(each, numRows++, ofRows, hash));
@@ -444,6 +448,7 @@ async function tokenize(
   return {
     formats: [...formats],
     hasChats: hasChats === true,
+    hasPlainPrompts,
     numRows,
     unused: [...unused],
     remarks,

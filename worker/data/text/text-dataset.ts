@@ -79,7 +79,7 @@ export async function textDataset<Options extends TextDatasetOptions>(
   checkChoice('sampleBy', options.sampleBy, ['line', 'document']);
   checkChoice('format', options.format, textFormats);
   const { corpus, tokenizer, name } = await openCorpus(dataFiles, corpusOptions);
-  if (options.chatTemplate === undefined && usesChatTemplate(corpus)) dataScope().usesChatTemplate = true;
+  if (options.chatTemplate === undefined && usesChatTemplate(corpus)) dataScope().text = { hasChats: true };
   const isText = corpus.formats.join() === 'text';
   const packing = givenPacking ?? isText;
   if (packing === true && !isText)

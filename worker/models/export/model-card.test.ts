@@ -74,6 +74,13 @@ describe('a model card', () => {
     );
   });
 
+  it("names the stop tokens of a language model's adapter, but not of a classifier's", () => {
+    const stopping = { ...pretrained, hasOwnStopTokens: true, files: { 'generation_config.json': '' } };
+    const classifier = { ...stopping, config: { architectures: ['BertForSequenceClassification'] } };
+    assert.match(modelCard(stopping, history), /stops at other tokens/);
+    assert.doesNotMatch(modelCard(classifier, history), /stops at other tokens/);
+  });
+
   it('has no secret and no location', () => {
     const source = { name: '/private/base', adapter: { name: 's3://private/sft' } as AdapterSource };
     const card = modelCard({ ...pretrained, source }, history);

@@ -97,7 +97,7 @@ export function modelCard(pretrained: PretrainedInfo, history: History | undefin
     `${kind} ${origin}, trained with Hayate${durationText(history)}.`,
     ...(isAdapter ? [baseConfigNote] : []),
     ...(isAdapter && isClassifier(pretrained) ? [classNamesNote] : []),
-    ...(isAdapter && needsGenerationConfig ? [stopTokensNote] : []),
+    ...(isAdapter && needsGenerationConfig && !isClassifier(pretrained) ? [stopTokensNote] : []),
     ...resultSection(history),
     '## Data and settings',
     table(['setting', 'value'], Object.entries(recipe)),
@@ -115,9 +115,11 @@ const classNamesNote =
 
 const stopTokensNote =
   '**This adapter stops at other tokens than its base model.** generation_config.json lists them, but PEFT does not ' +
-  'read that file. After loading the base model, import `GenerationConfig` from `transformers`, and set ' +
-  '`base.generation_config = GenerationConfig.from_pretrained(FOLDER)`, where FOLDER holds this adapter. Otherwise ' +
-  'the model may go on writing after its answer.';
+  'read that file. After loading `model` with `PeftModel` or `AutoPeftModelForCausalLM`, import `GenerationConfig` ' +
+  'from `transformers`, and set `model.get_base_model().generation_config = GenerationConfig.from_pretrained(FOLDER)`, ' +
+  'where FOLDER holds this adapter. Otherwise the model may go on writing after its answer. Do not pass ' +
+  '`eos_token_id=tokenizer.eos_token_id` to `generate`, because that argument overrides these stop tokens, so that the ' +
+  'model does not stop.';
 
 export const isClassifier = ({ config }: PretrainedInfo): boolean =>
   String(config['architectures']).endsWith('Classification');

@@ -16,7 +16,7 @@ import { probability, size } from './architectures/architecture.ts';
 import { isWithin, type LoraConfig, LoraTargets, loraConfig, targetsParameter } from './architectures/lora-targets.ts';
 import { Modules } from './architectures/modules.ts';
 import { isCausal, type Json, modelError, type ParsedConfig, parseConfig } from './config.ts';
-import { frozenEndTokenWarning, type NewEndToken } from './frozen-end-token.ts';
+import { describeIfFrozen, type NewEndToken } from './frozen-end-token.ts';
 import { type ModelTensors, withOrigins } from './match-tensors.ts';
 import { textBackbone } from './multimodal.ts';
 import { isOfExperts, isOfRouter } from './state-dict.ts';
@@ -190,7 +190,7 @@ export function buildModel(
       canTrainRows: !architecture.hasNormalizedEmbedding,
       continuesAdapter: adapter !== undefined,
     };
-    info = { ...info, endTokenWarning: frozenEndTokenWarning(newEndToken, head) };
+    info = { ...info, frozenEndToken: describeIfFrozen(newEndToken, head) };
   }
   if (tensors !== undefined) info = withOrigins(info, shapes, tensors);
   else if (origin.source === undefined) info = withNewWeights(info);

@@ -2,7 +2,6 @@ import { isUtf8 } from 'node:buffer';
 import { fileURLToPath } from 'node:url';
 import { gzipSync } from 'node:zlib';
 import { isObject } from '@hayate/crds/object-meta.ts';
-import { jobIn } from '../../checkpoint/earlier-model.ts';
 import { rejectUnknownOptions } from '../../data/samples.ts';
 import { ProgramError } from '../../errors/program-error.ts';
 import { readConfined } from '../../io/local-files.ts';
@@ -134,10 +133,8 @@ async function open(name: string, options: PretrainedOptions): Promise<Pretraine
   if (tokensNeedRows) refuseAdaptedTables(name, adapterTensors ?? []);
   const own = hasTokenizer ? await pretrainedTokenizer(paths, config) : undefined;
   const { tokenizer, changedFiles } = (own && withChatTemplate(config, paths, own, template)) ?? {};
-  // The model of an earlier job is not checked, because `hayate validate` has only that job's base model in its place.
-  const mayBeBaseModel = tokenizer !== undefined && jobIn(name) === undefined;
   const stopTokenIds = statedStopTokenIds(name, paths, config.settings);
-  const newEndToken = mayBeBaseModel ? findNewEndToken(tokenizer, stopTokenIds, addedTokens) : undefined;
+  const newEndToken = tokenizer && findNewEndToken(tokenizer, stopTokenIds, addedTokens);
   const exportedStopTokenIds = new Set(tokenizer?.stopTokenIds ?? stopTokenIds);
   const hasOwnStopTokens = exportedStopTokenIds.symmetricDifference(new Set(baseStopTokenIds)).size > 0;
 

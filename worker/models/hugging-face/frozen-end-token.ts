@@ -1,6 +1,7 @@
 import { ChatTemplate } from '../../data/text/chat-template.ts';
 import { sourceOf } from '../../data/text/tokenizer.ts';
 import { quoted } from '../../format.ts';
+import type { FrozenEndToken } from '../../program/pretrained.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import type { LoraTargets } from './architectures/lora-targets.ts';
 
@@ -68,15 +69,10 @@ interface OutputHead {
   continuesAdapter: boolean;
 }
 
-/** Returns a warning with the setting that trains `token`, if LoRA freezes the token's row of the output head. */
-export function frozenEndTokenWarning(token: NewEndToken, head: OutputHead): string | undefined {
+/** Describes `token` and the setting that trains it, if LoRA freezes the token's row of the output head. */
+export function describeIfFrozen(token: NewEndToken, head: OutputHead): FrozenEndToken | undefined {
   const isFrozen = head.lora.modulesThatAre('frozen').includes('lm_head') && !head.trainedTokenIds.includes(token.id);
-  if (!isFrozen) return undefined;
-  return (
-    `a base model may not learn to stop: the answers end with ${quoted(token.text)}, which is not in the model's ` +
-    "eos_token_id, and LoRA freezes that token's row of the output head; for an Instruct model, ignore this warning; " +
-    `for a base model, ${adviceOn(token, head)}`
-  );
+  return isFrozen ? { text: token.text, advice: adviceOn(token, head) } : undefined;
 }
 
 function adviceOn({ advisedTokens }: NewEndToken, { lora, canTrainRows, continuesAdapter }: OutputHead): string {

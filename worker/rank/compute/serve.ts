@@ -28,6 +28,7 @@ import { memoryOptionsOf, type PoolSizes, targetOf } from '../../compile/plan-ta
 import type { BuildSummary, DeviceHandshake } from '../../compile/summary.ts';
 import { DataThread } from '../../data/data-thread.ts';
 import { totalSteps } from '../../data/epochs.ts';
+import { learningWarnings } from '../../data/learning-warnings.ts';
 import { attentionFallback } from '../../engine/attention-choice.ts';
 import { calibrateDevices, requireRoomForExecutables, warmUpCollectives } from '../../engine/connect-devices.ts';
 import { describeAccount } from '../../engine/device-memory.ts';
@@ -228,10 +229,10 @@ class Compute {
       .flatMap(({ warning }) => (warning === split?.warning ? [] : (warning ?? [])))
       .join('; ');
     if (dataProblems !== '') this.#post({ kind: 'warning', reason: 'DataWarning', message: dataProblems });
-    const endTokenWarning = compiled.model.pretrained?.endTokenWarning;
-    const trainsOnChats = fingerprint?.trainsOnChats === true && !onlyEvaluates(config);
-    if (config.rank === 0 && trainsOnChats && endTokenWarning !== undefined)
-      this.#post({ kind: 'warning', reason: 'FrozenEndToken', message: endTokenWarning });
+    const { frozenEndToken } = compiled.model.pretrained ?? {};
+    const reviewed = { training, samples: compiled.data.samples, text: fingerprint?.text ?? {}, frozenEndToken };
+    if (config.rank === 0)
+      for (const warning of learningWarnings(reviewed)) this.#post({ kind: 'warning', ...warning });
     const hostProblem = config.rank === 0 ? hostMemoryProblem(compiled, config.pod) : undefined;
     if (hostProblem !== undefined) this.#post({ kind: 'warning', reason: 'LowHostMemory', message: hostProblem });
     const [warmup] = warmupWarnings(compiled.optimizer.learningRate, this.#built.steps);

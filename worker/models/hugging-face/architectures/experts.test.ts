@@ -246,6 +246,7 @@ describe('mixtures of experts @integration', function () {
 
     const refusals: [model: string, config: object, BuildOptions, RegExp][] = [
       ['qwen3_moe', {}, { lora: { targetModules: ['gate'] } }, /the LoRA target gate matches no module/],
+      ['qwen3_moe', {}, { lora: { targetModules: ['all'] } }, /matches no module; .* write targetModules: all-linear/],
       ['qwen3_moe', {}, { lora: { targetModules: ['up_proj'] } }, /the experts fuse gate_proj and up_proj/],
       [
         'qwen3_moe',

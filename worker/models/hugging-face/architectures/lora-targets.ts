@@ -321,10 +321,14 @@ export class LoraTargets {
     // If the default targets are used, only one of them has to match a module. The defaults may name layer types that a
     // particular hybrid model does not have.
     const required = this.#hasDefaultTargets && this.#targets.some(isMatched) ? [] : this.#targets;
+    const adviceOn = (target: string) =>
+      /^all([-_]linear)?$/.test(target)
+        ? 'to adapt all linear modules, write targetModules: all-linear, without brackets'
+        : `the model has ${namesExcept('other')}`;
     return [
       ...required
         .filter((target) => !isMatched(target))
-        .map((target) => `the LoRA target ${target} matches no module; the model has ${namesExcept('other')}`),
+        .map((target) => `the LoRA target ${target} matches no module; ${adviceOn(target)}`),
       ...this.modulesToSave
         .filter((suffix) => !this.modulesThatAre('saved').some((module) => endsWith(module, suffix)))
         .map((suffix) => `modulesToSave has ${suffix}, but only these can be saved: ${namesExcept(...cannotBeSaved)}`),

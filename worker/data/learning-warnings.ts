@@ -1,0 +1,70 @@
+import type { Warning } from '@hayate/crds/warnings.ts';
+import { onlyEvaluates, type WorkerConfig } from '@hayate/crds/worker-config.ts';
+import { formatInteger, quoted } from '../format.ts';
+import type { FrozenEndToken } from '../program/pretrained.ts';
+import { totalSteps } from './epochs.ts';
+import type { TrainingText } from './scope.ts';
+
+/*
+ * Some valid jobs give a weaker model than their users expect. The warnings below say why. They are heuristics, so they
+ * refuse nothing and change nothing.
+ */
+
+/** Packing causes a warning only in a job with fewer steps than this. */
+const fewSteps = 100;
+/** Packing causes a warning only if the job would have at least this many times as many steps without packing. */
+const minStepsFactor = 3;
+
+export interface JobToReview {
+  training: Pick<WorkerConfig['training'], 'program' | 'steps' | 'epochs' | 'globalBatchSize'>;
+  /** The number of training samples of all ranks. */
+  samples: number | undefined;
+  text: TrainingText;
+  frozenEndToken: FrozenEndToken | undefined;
+}
+
+/** Returns the reasons why a job may learn little. Both `hayate validate` and rank 0 show them. */
+export function learningWarnings(job: JobToReview): Warning[] {
+  if (onlyEvaluates(job)) return [];
+  return [...packingWarning(job), ...plainPromptsWarning(job), ...endTokenWarning(job)];
+}
+
+function packingWarning({ training, samples, text: { unpackedSamples } }: JobToReview): Warning[] {
+  if (unpackedSamples === undefined || training.steps !== undefined) return [];
+  const steps = totalSteps(training, samples);
+  if (steps >= fewSteps) return [];
+  const unpackedSteps = totalSteps(training, unpackedSamples);
+  if (unpackedSteps < minStepsFactor * steps) return [];
+  const message =
+    `the job has only ${steps} step${steps === 1 ? '' : 's'} and may learn little, because packing puts several rows ` +
+    `into each sample; without packing, the job would have about ${formatInteger(unpackedSteps)} steps; ` +
+    'set packing: false, lower training.globalBatchSize or raise training.epochs; to keep these steps, set packing: true';
+  return [{ reason: 'FewSteps', message }];
+}
+
+function plainPromptsWarning({ training, text: { plainSources = [] } }: JobToReview): Warning[] {
+  if (plainSources.length === 0) return [];
+  const edits = plainSources.map(({ number, asChats }) =>
+    number === undefined ? `set data: ${asChats}` : `write source ${number} of data as ${asChats}`,
+  );
+  const forBaseModel = training.program.builtin === 'dpo' ? '' : ', or set format: prompt-completion';
+  const message =
+    'prompts and answers that are strings are trained as plain text, without the chat template; to train them as ' +
+    `chats, ${edits.join(', and ')}; validationData needs the same columns; ` +
+    `for a base model, ignore this warning${forBaseModel}`;
+  return [{ reason: 'ChatTemplateUnused', message }];
+}
+
+function endTokenWarning({ training, text, frozenEndToken }: JobToReview): Warning[] {
+  if (!text.hasChats || frozenEndToken === undefined) return [];
+  const remedy =
+    training.program.builtin === 'dpo'
+      ? 'train a causal-lm stage first, and start a new dpo job from its result; dpo cannot teach the token, because ' +
+        'both answers of a pair end with it; for that stage'
+      : 'start a new job, because a job that resumes with this change is refused as ModelChanged; for the new job';
+  const message =
+    `a base model may not learn to stop: the answers end with ${quoted(frozenEndToken.text)}, which is not in the ` +
+    "model's eos_token_id, and LoRA freezes that token's row of the output head; for a model that was already " +
+    `trained for chat, ignore this warning; for a base model, ${remedy}, ${frozenEndToken.advice}`;
+  return [{ reason: 'FrozenEndToken', message }];
+}
