@@ -26,9 +26,7 @@ HayateJobStalled: |-
   ```
 HayateJobCannotRestart: |-
   **Meaning.** The job has trained before, but has now been waiting for more than 30 minutes. It has spent at least 25 of
-  the last 60 minutes in the phase `Restarting` or `Starting`. Usually a node, quota, a volume or the image is missing. A
-  job that has never trained, a suspended job, and a job that waits in `Queued` and then starts normally do not raise this
-  alert.
+  the last 60 minutes in the phase `Restarting` or `Starting`. Usually a node, quota, a volume or the image is missing.
 
   **Mitigation.** Ask the job what it waits for, and look up the value of `WAITING` in
   the runbook's table of waits. The job continues by itself when the cause is gone.
@@ -44,6 +42,38 @@ HayateJobCannotRestart: |-
   A long wait for Volcano or for a ResourceQuota also raises the alert, because such a job is not in the phase `Queued`.
   So can a restart in which the workers need more than 25 minutes to download, load and compile. If you expect such a
   wait, silence the alert for the job.
+
+  Only the operator's leader serves the metrics of jobs. The alert therefore resolves while
+  the operator has no leader, although the job still cannot restart.
+
+  **What raises no alert.** A suspended job raises none, and neither do the three cases below. If your team wants an alert
+  for one of them, put its query into a rule of your own.
+
+  A new job has never trained. This includes a later stage, and a job with `checkpoint.resumeFrom`. The query finds such
+  jobs after 30 minutes, including their time in a queue, but not their wait for `spec.dependsOn`:
+
+  ```promql
+  max by (namespace, job_name) (hayate_job_waiting_seconds) > 1800
+    unless on (namespace, job_name) hayate_job_step > 0
+  ```
+
+  A job that has trained stays in `Queued`, or waits there for most of each hour. The query finds the waiting jobs that
+  have spent more than 30 of the last 60 minutes in that phase:
+
+  ```promql
+  sum_over_time((max by (namespace, job_name) (hayate_job_phase{phase="Queued"}))[1h:1m]) > 30
+    and on (namespace, job_name) hayate_job_step > 0
+    and on (namespace, job_name) hayate_job_waiting_seconds > 0
+  ```
+
+  An elastic job has shrunk, and trains on with fewer workers. The query compares a job's workers with its maximum of the
+  last day. It misses a job that started with fewer workers, and also finds a job that you have made smaller yourself:
+
+  ```promql
+  max by (namespace, job_name) (hayate_job_workers)
+    < max by (namespace, job_name) (max_over_time(hayate_job_workers[1d]))
+    and on (namespace, job_name) hayate_job_phase{phase="Running"} == 1
+  ```
 HayateCheckpointOverdue: |-
   **Meaning.** The job cannot save its progress. Either S3 does not answer, or a checkpoint has failed or is late. By
   default, a checkpoint is late if writing it takes more than 30 s plus 0.6 s for each million parameters. For a billion

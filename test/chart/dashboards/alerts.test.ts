@@ -8,10 +8,12 @@ import { skipTest } from '../../../worker/engine/testing/skip.ts';
 import { findPrometheus, prometheusMissing } from './prometheus.ts';
 
 const root = path.resolve(import.meta.dirname, '../../..');
+const runbook = readFileSync(path.join(root, 'docs/guides/runbook.md'), 'utf8');
 const rules = path.join(root, 'charts/hayate/alerts.yaml');
 
 interface Rule {
   alert: string;
+  labels: { severity: string };
   annotations: Record<string, string>;
 }
 const alerts = (parse(readFileSync(rules, 'utf8')) as { groups: { rules: Rule[] }[] }).groups.flatMap((g) => g.rules);
@@ -155,6 +157,52 @@ const causes: Record<string, { series: Hour; fires?: string }> = {
   },
 };
 
+/** The cases for which the runbook has a query instead of an alert, in the order of its queries. */
+const unalerted = ['never trained', 'queued', 'shrunk'] as const;
+const workers = `hayate_job_workers{${bad}}`;
+
+/** Scenario for the job `bad` → the only query of the runbook that must find the job. No alert may fire. */
+const waits: Record<string, { series: Hour; foundBy?: (typeof unalerted)[number] }> = {
+  'it has reported no step': {
+    series: { ...waitingIn({ Starting: '1x60' }), [`hayate_job_step{${bad}}`]: '_x60' },
+    foundBy: 'never trained',
+  },
+  'it is queued at step 0': {
+    series: { ...waitingIn({ Queued: '1x60' }), [`hayate_job_step{${bad}}`]: '0x60' },
+    foundBy: 'never trained',
+  },
+  'it waits for its dependencies': {
+    series: {
+      ...waitingIn({ Pending: '1x60' }),
+      [`hayate_job_step{${bad}}`]: '_x60',
+      [`hayate_job_waiting_seconds{${bad}}`]: '0x60',
+    },
+  },
+  'it has trained, and stays in Queued': { series: waitingIn({ Queued: '1x60' }), foundBy: 'queued' },
+  'it has trained, and restarts for 15 minutes of the hour': {
+    series: waitingIn({ Queued: '1x45 0x14', Restarting: '0x45 1x14' }),
+    foundBy: 'queued',
+  },
+  'it trains again after a long time in Queued': {
+    series: {
+      ...waitingIn({ Queued: '1x50 0x9', Running: '0x50 1x9' }),
+      [`hayate_job_waiting_seconds{${bad}}`]: '0+60x50 0x9',
+    },
+  },
+  'it has shrunk': { series: { [workers]: '4x20 3x39' }, foundBy: 'shrunk' },
+  'it has shrunk under an earlier leader of the operator': {
+    series: {
+      [`hayate_job_workers{${bad},pod="a"}`]: '4x20 stale',
+      [`hayate_job_workers{${bad},pod="b"}`]: '_x22 3x38',
+    },
+    foundBy: 'shrunk',
+  },
+  'it has grown again': { series: { [workers]: '4x20 3x19 4x19' } },
+  'it has shrunk, and has finished': {
+    series: { [workers]: '4x20 3x39', [`hayate_job_phase{${bad},phase="Running"}`]: '1x50 0x9' },
+  },
+};
+
 describe('alerts @e2e', () => {
   let promtool: string;
   let directory: string;
@@ -166,8 +214,11 @@ describe('alerts @e2e', () => {
   });
   after(() => rmSync(directory, { recursive: true, force: true }));
 
-  /** Evaluates the rules over one hour with promtool. `fires` lists the labels of the alerts expected at the end. */
-  const expect = (series: Hour, fires: readonly string[]) => {
+  /**
+   * Evaluates the rules over one hour with promtool. `fires` lists the labels of the series that `query` must give at
+   * the end. By default, these are the alerts.
+   */
+  const expect = (series: Hour, fires: readonly string[], query = 'ALERTS{alertstate="firing"}') => {
     const file = path.join(directory, 'test.json');
     const test = {
       rule_files: [rules],
@@ -178,7 +229,7 @@ describe('alerts @e2e', () => {
           input_series: Object.entries(series).map(([name, values]) => ({ series: name, values })),
           promql_expr_test: [
             {
-              expr: 'count by (alertname, job_name) (ALERTS{alertstate="firing"})',
+              expr: `count by (alertname, job_name) (${query})`,
               eval_time: '1h',
               exp_samples: fires.map((labels) => ({ labels: `{${labels}}`, value: 1 })),
             },
@@ -209,10 +260,41 @@ describe('alerts @e2e', () => {
     expect({}, ['alertname="HayateNoLeader"']);
   });
 
+  it('resolve HayateJobCannotRestart while the operator has no leader', () => {
+    const untilLeaderIsLost = {
+      [`hayate_job_phase{${bad},phase="Restarting"}`]: '1x55 stale',
+      [`hayate_job_step{${bad}}`]: '1000x55 stale',
+      [`hayate_job_waiting_seconds{${bad}}`]: '0+60x55 stale',
+    };
+    expect(untilLeaderIsLost, ['alertname="HayateNoLeader"']);
+  });
+
+  for (const [wait, { series, foundBy }] of Object.entries(waits)) {
+    it(`stay silent when ${wait}, which ${foundBy ? 'one' : 'no'} query of the runbook finds`, () => {
+      const queries = Array.from(runbook.matchAll(/```promql\n(.*?)```/gs), ([, query]) => query!);
+      assert.equal(queries.length, unalerted.length);
+      const all = { ...healthy(good), ...healthy(bad), ...leader, ...series };
+      expect(all, []);
+      for (const [at, name] of unalerted.entries())
+        expect(all, name === foundBy ? ['job_name="bad"'] : [], queries[at]);
+    });
+  }
+
+  it('have the severities that the monitoring guide gives', () => {
+    const guide = readFileSync(path.join(root, 'docs/guides/monitoring.md'), 'utf8');
+    const listed = Array.from(guide.matchAll(/^\| \[(Hayate\w+)\]\S+ +\| `(\w+)`/gm), ([, alert, level]) => [
+      alert,
+      level,
+    ]);
+    assert.deepEqual(
+      Object.fromEntries(listed),
+      Object.fromEntries(alerts.map(({ alert, labels }) => [alert, labels.severity])),
+    );
+  });
+
   it('are all tested and have a runbook section', () => {
     const tested = new Set(['HayateNoLeader', ...Object.values(causes).flatMap(({ fires }) => fires ?? [])]);
     assert.deepEqual(new Set(alerts.map(({ alert }) => alert)), tested);
-    const runbook = readFileSync(path.join(root, 'docs/guides/runbook.md'), 'utf8');
     for (const { alert } of alerts) {
       assert.ok(runbook.includes(`\n## ${alert}\n`), `docs/guides/runbook.md has no section ${alert}`);
     }

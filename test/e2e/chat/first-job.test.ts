@@ -28,7 +28,7 @@ const jsonl = (rows: readonly object[], suffix = '.jsonl') =>
   write(suffix, rows.map((row) => JSON.stringify(row)).join('\n'));
 
 /** Eleven short questions, and one that is long enough to give the others room in two samples. */
-const questions = [...'bcdefghijkl', 'mn'.repeat(16)];
+const questions = [...'bcdefghijkl'.split(''), 'mn'.repeat(16)];
 const chats = () => jsonl(questions.map((instruction) => ({ instruction, output: 'o' })));
 const strings = () => jsonl(questions.map((prompt) => ({ prompt, completion: 'o' })));
 
@@ -78,7 +78,7 @@ describe('a small first job', function () {
 
     it('counts the rows of all sources, but not those that are held out or marked as not trained', async () => {
       const marked = jsonl([true, false].map((train) => ({ instruction: 'z', output: 'o', train })));
-      const data = [chats(), jsonl([...'pqrstuvw'].map((instruction) => ({ instruction, output: 'o' }))), marked];
+      const data = [chats(), jsonl('pqrstuvw'.split('').map((instruction) => ({ instruction, output: 'o' }))), marked];
       assert.match((await fewSteps({ data, validationSplit: 1 }, { epochs: 1 }))!, /about 20 steps/);
     });
 

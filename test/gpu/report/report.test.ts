@@ -142,7 +142,7 @@ describe('the items of gpu-report', () => {
   });
 
   it('exist for every feature of the status table', () => {
-    const used = Object.values(features).flatMap(({ one, several = [] }) => [...one, ...several]);
+    const used = Object.values(features).flatMap(({ one = [], several = [] }) => [...one, ...several]);
     assert.deepEqual(
       used.filter((name) => named(name) === undefined),
       [],
@@ -185,6 +185,11 @@ describe('the docs of gpu-report', () => {
       '| all-reduce | **failed** with 1.2 | never |',
     );
     assert.equal(row(old, reportOf({ ...later, gpus: [h200, h200], items: passed })), '| all-reduce | 1.2 | 1.2 |');
+  });
+
+  it('say that a feature has run once on one GPU, if it ran outside the reports', () => {
+    const [dpo] = /^\| DPO .*/m.exec(withStatus(page, []))!;
+    assert.equal(dpo, '| DPO | [once](../test/gpu/results/published-weights.txt) | never |');
   });
 
   const figures = [

@@ -5,10 +5,19 @@ import type { Result as FineTuning } from '../../bench/fine-tuning/main.ts';
 import type { Result as Fsdp } from '../../bench/fsdp/measure.ts';
 import type { Result as Nodes } from '../../bench/nodes/measure.ts';
 import type { SuiteResult } from '../../bench/pytorch/suite-table.ts';
-import { hardwareOf, isEvidence, type Report } from './report.ts';
+import { hardwareOf, isEvidence, type Report, resultsDirectory } from './report.ts';
 
-/** By row of the status table: the items that test it on one GPU, and on several. */
-export const features: Readonly<Record<string, { one: readonly string[]; several?: readonly string[] }>> = {
+interface Feature {
+  /** The items that test the feature on one GPU. */
+  one?: readonly string[];
+  /** The items that test the feature on several GPUs. */
+  several?: readonly string[];
+  /** The log in test/gpu/results of a run on one GPU outside the reports. */
+  ranOnceIn?: string;
+}
+
+/** The rows of the status table that have run on a GPU, or that a report tests. */
+export const features: Readonly<Record<string, Feature>> = {
   'training on one rank': { one: ['llama-8b-lora'] },
   'memory budget': { one: ['llama-8b-qlora'] },
   'the prediction of GPU memory': { one: ['device-memory'] },
@@ -19,6 +28,9 @@ export const features: Readonly<Record<string, { one: readonly string[]; several
   'attention of gpt-oss and GLM-4.7-Flash': { one: ['sinks-and-latent'] },
   'LoRA and QLoRA': { one: ['lora'] },
   'sharded QLoRA': { one: ['sharded-qlora'] },
+  "starting from another job's model": { ranOnceIn: 'published-weights.txt' },
+  'fine-tuning published weights': { ranOnceIn: 'published-weights.txt' },
+  DPO: { ranOnceIn: 'published-weights.txt' },
   'mixtures of experts': { one: ['experts'] },
   'training and exporting an 8B model with LoRA': { one: ['chat-8b'], several: ['chat-8b'] },
   'bitwise identical restarts': { one: ['restarts'] },
@@ -32,14 +44,14 @@ const minorOf = (version: string) => version.split('.', 2).join('.');
 const newestFirst = (reports: readonly Report[]) =>
   reports.filter(isEvidence).toSorted((a, b) => b.startedAt.localeCompare(a.startedAt));
 
-/** The newest report decides in which one of the items failed, or all passed. */
-function statusOf(names: readonly string[], reports: readonly Report[]): string {
+/** The newest report decides in which one of the items failed, or all passed. Undefined if no report does. */
+function statusOf(names: readonly string[], reports: readonly Report[]): string | undefined {
   for (const { items, version } of names.length === 0 ? [] : reports) {
     const statuses = names.map((name) => items[name]?.status);
     if (statuses.includes('failed') || statuses.includes('timed out')) return `**failed** with ${minorOf(version)}`;
     if (statuses.every((status) => status === 'passed')) return minorOf(version);
   }
-  return 'never';
+  return undefined;
 }
 
 /** Fills the columns `one GPU` and `several GPUs`, except where they have a dash. */
@@ -52,13 +64,14 @@ export function withStatus(page: string, all: readonly Report[]): string {
     const unlisted = Object.keys(features).filter((name) => !rows.some((row) => row[1] === name));
     if (unlisted.length > 0) throw new Error(`the status table has no row for: ${unlisted.join('; ')}`);
     const lines = rows.map((row) => {
-      const { one = [], several = [] } = features[row[1]!] ?? {};
+      const { one = [], several = [], ranOnceIn } = features[row[1]!] ?? {};
       // An item of both columns uses all GPUs of its host.
       const ofOne = reports.filter(({ gpus }) => gpus.length === 1 || !one.some((name) => several.includes(name)));
       const ofSeveral = reports.filter(({ gpus }) => gpus.length > 1);
+      const outsideReports = ranOnceIn && `[once](../${resultsDirectory}/${ranOnceIn})`;
       const cells: Record<string, string> = {
-        'one GPU': statusOf(one, ofOne),
-        'several GPUs': statusOf(several, ofSeveral),
+        'one GPU': statusOf(one, ofOne) ?? outsideReports ?? 'never',
+        'several GPUs': statusOf(several, ofSeveral) ?? 'never',
       };
       return row
         .map((cell, at) => (cell === '–' ? cell : (cells[header[at]!] ?? cell)))
