@@ -35,10 +35,11 @@ function packingWarning({ training, samples, text: { unpackedSamples } }: JobToR
   if (steps >= fewSteps) return [];
   const unpackedSteps = totalSteps(training, unpackedSamples);
   if (unpackedSteps < minStepsFactor * steps) return [];
+  const smallerBatch = training.globalBatchSize > 1 ? ', lower training.globalBatchSize' : '';
   const message =
     `the job has only ${steps} step${steps === 1 ? '' : 's'} and may learn little, because packing puts several rows ` +
     `into each sample; without packing, the job would have about ${formatInteger(unpackedSteps)} steps; ` +
-    'set packing: false, lower training.globalBatchSize or raise training.epochs; to keep these steps, set packing: true';
+    `set packing: false${smallerBatch} or raise training.epochs; to keep these steps, set packing: true`;
   return [{ reason: 'FewSteps', message }];
 }
 
@@ -49,9 +50,9 @@ function plainPromptsWarning({ training, text: { plainSources = [] } }: JobToRev
   );
   const forBaseModel = training.program.builtin === 'dpo' ? '' : ', or set format: prompt-completion';
   const message =
-    'prompts and answers that are strings are trained as plain text, without the chat template; to train them as ' +
-    `chats, ${edits.join(', and ')}; validationData needs the same columns; ` +
-    `for a base model, ignore this warning${forBaseModel}`;
+    'prompts and answers that are strings are trained as plain text, without the chat template; ' +
+    `for a base model, ignore this warning${forBaseModel}; ` +
+    `to train them as chats, ${edits.join(', and ')}; validationData needs the same columns`;
   return [{ reason: 'ChatTemplateUnused', message }];
 }
 
@@ -59,12 +60,12 @@ function endTokenWarning({ training, text, frozenEndToken }: JobToReview): Warni
   if (!text.hasChats || frozenEndToken === undefined) return [];
   const remedy =
     training.program.builtin === 'dpo'
-      ? 'train a causal-lm stage first, and start a new dpo job from its result; dpo cannot teach the token, because ' +
-        'both answers of a pair end with it; for that stage'
-      : 'start a new job, because a job that resumes with this change is refused as ModelChanged; for the new job';
+      ? 'train a causal-lm stage first (both answers of a pair end with the token, so dpo cannot teach it); for that stage,'
+      : 'start a new job (a resumed job is refused as ModelChanged), and';
+  // Keep this message short. A finished job's status cuts long warnings, and the line to set comes last.
   const message =
-    `a base model may not learn to stop: the answers end with ${quoted(frozenEndToken.text)}, which is not in the ` +
-    "model's eos_token_id, and LoRA freezes that token's row of the output head; for a model that was already " +
-    `trained for chat, ignore this warning; for a base model, ${remedy}, ${frozenEndToken.advice}`;
+    `a base model may not learn to stop: LoRA freezes the end token ${quoted(frozenEndToken.text)}, which is not in ` +
+    "the model's eos_token_id; for a model that was already trained for chat, ignore this warning; " +
+    `otherwise ${remedy} ${frozenEndToken.advice}`;
   return [{ reason: 'FrozenEndToken', message }];
 }

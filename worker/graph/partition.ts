@@ -1,4 +1,3 @@
-import { elementsOf } from '../engine/tensor.ts';
 import { nodeCost } from './cost-model.ts';
 import {
   dependentsOf,
@@ -10,7 +9,7 @@ import {
   type Value,
   type ValueId,
 } from './graph.ts';
-import { isContraction, isFusible } from './kernel-kinds.ts';
+import { isContraction } from './kernel-kinds.ts';
 import { longestRun } from './repeats.ts';
 
 /**
@@ -123,48 +122,18 @@ interface Cut {
   contractions: number;
 }
 
-/**
- * Finds the matmuls of the output head, in the order of the graph. These are the model's last contraction, and every
- * matmul whose result is combined with it element by element. A plain head has one matmul. LoRA on the head adds a
- * second one, and so do trained token rows.
- * @returns no node if the model's last contraction does not multiply rows by one matrix
- */
-export function headMatMuls({ nodes, values }: Graph): Node[] {
-  const shapeOf = (id: unknown) => (values[id as ValueId] as Value).shape;
-  const multipliesRows = ({ kernel, attrs, inputs }: Node) =>
-    kernel.endsWith('MatMul') && !attrs['transposeA'] && elementsOf(shapeOf(inputs['b']).slice(0, -2)) === 1;
-  const ofModel = nodes.filter(({ role, isLoss }) => role === 'forward' && !isLoss);
-  const last = ofModel.findLast(isContraction);
-  if (last === undefined || !multipliesRows(last)) return [];
-  const logitsShape = shapeOf(last.outputs[0]);
-  const isSizeOfLogits = (shape: readonly number[]) =>
-    elementsOf(shape) === elementsOf(logitsShape) && shape.at(-1) === logitsShape.at(-1);
-
-  const terms = dependentsOf(ofModel, [{ value: last.outputs[0]! }]);
-  const matMuls: Node[] = [];
-  for (const node of ofModel.toReversed()) {
-    const output = node.outputs[0]!;
-    if (!terms.has(output) || !isSizeOfLogits(shapeOf(output))) continue;
-    if (multipliesRows(node)) matMuls.unshift(node);
-    else if (isFusible(node)) for (const id of inputsOf(node)) terms.add(id);
-  }
-  return matMuls;
-}
-
 /** Lists where the forward pass may be cut. No cut follows the output head, so the logits stay in one segment. */
 function possibleCuts(graph: Graph, forward: readonly Node[]): Cut[] {
   const activations = dependentsOf(forward, graph.feeds);
   // A value does not count as live if only the loss reads it later. An example is the output of an MoE router.
   const ofModel = forward.filter(({ isLoss }) => !isLoss);
   const lastReader = new Map(ofModel.flatMap((node) => inputsOf(node).map((id) => [rootOf(graph, id), node] as const)));
-  const ofHeadBeforeLast = headMatMuls(graph).slice(0, -1);
   const live = new Set<ValueId>();
   const cuts: Cut[] = [];
   let cost = 0;
   let contractions = 0;
-  for (const node of forward.slice(0, Math.max(0, forward.findLastIndex(isContraction)))) {
-    if (node.chunk !== undefined || ofHeadBeforeLast.includes(node)) break;
-    if (node.id - (cuts.at(-1)?.after.id ?? 0) > maxUncutNodes) break;
+  for (const node of forward.slice(0, startOfHead(graph, forward))) {
+    if (node.chunk !== undefined || node.id - (cuts.at(-1)?.after.id ?? 0) > maxUncutNodes) break;
     cost += nodeCost(graph, node);
     if (isContraction(node)) contractions += 1;
     for (const id of inputsOf(node)) if (lastReader.get(rootOf(graph, id)) === node) live.delete(rootOf(graph, id));
@@ -175,6 +144,23 @@ function possibleCuts(graph: Graph, forward: readonly Node[]): Cut[] {
     cuts.push({ after: node, cost, liveBytes, contractions });
   }
   return cuts;
+}
+
+/**
+ * The index of the output head's first node with logits. That node is usually the last contraction. But if the head has
+ * LoRA matrices or trained token rows, the same layer has already multiplied by its frozen weight.
+ */
+function startOfHead(graph: Graph, forward: readonly Node[]): number {
+  const last = forward.findLast(isContraction);
+  if (last === undefined) return 0;
+  const frozen = new Set(graph.constants.flatMap(({ value, weight }) => (weight === undefined ? [] : value)));
+  const bytesOf = ({ outputs }: Node) => (graph.values[outputs[0]!] as Value).bytes;
+  const givesFrozenLogits = (node: Node) =>
+    node.layer === last.layer &&
+    isContraction(node) &&
+    bytesOf(node) === bytesOf(last) &&
+    inputsOf(node).some((id) => frozen.has(rootOf(graph, id)));
+  return forward.findIndex((node) => node === last || givesFrozenLogits(node));
 }
 
 type Run = Omit<Repeats, 'blocks'>;

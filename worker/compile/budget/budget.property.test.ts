@@ -7,6 +7,7 @@ import { generator } from '../../engine/random.ts';
 import { openTestEngine } from '../../engine/testing/test-engines.ts';
 import type { Tensor } from '../../engine/tf.ts';
 import type { Layer } from '../../graph/layers.ts';
+import { partition } from '../../graph/partition.ts';
 import type { Loss, TrainingProgram } from '../../program/define.ts';
 import { tiedOutputHead } from '../../program/layers.ts';
 import { everything } from '../../step/testing/small-programs.ts';
@@ -254,6 +255,25 @@ describe('memory budget', function () {
       }
     });
   }
+
+  it('keeps the segments and the chunked loss of a model whose output is a sum of residual branches', async () => {
+    const model: TrainingProgram['model'] = (tf) => {
+      const inputs = tf.input({ shape: [length], dtype: 'int32' });
+      const frozen = { inputDim: vocabularySize, outputDim: vocabularySize, trainable: false };
+      let x = tf.layers.embedding(frozen).apply(inputs) as Node;
+      for (let block = 0; block < 4; block++) {
+        const trainable = block === 3;
+        const hidden = tf.layers.dense({ units: hiddenSize, activation: 'tanh', trainable }).apply(x);
+        const branch = tf.layers.dense({ units: vocabularySize, trainable }).apply(hidden) as Node;
+        x = tf.layers.add().apply([x, branch]) as Node;
+      }
+      return tf.model({ inputs, outputs: x });
+    };
+    const program = { ...languageModel('dense'), model };
+    const whole = await train(wasm, program);
+    assert.ok(partition(whole.training.captured, 4).middle >= 2);
+    assertClose(await train(wasm, program, { lossChunks: 3 }), whole);
+  });
 
   it('gives the same results with all techniques on XLA @native @slow', async () => {
     const recomputing = { recomputation: maxRecomputationLevel, forwardSegments: 3 };

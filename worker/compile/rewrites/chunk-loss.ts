@@ -1,7 +1,7 @@
 import { mapInputs, unaryKernels } from '../../engine/kernel-call.ts';
 import { elementsOf } from '../../engine/tensor.ts';
 import { dependentsOf, type Graph, inputsOf, type Node, type Value, type ValueId } from '../../graph/graph.ts';
-import { headMatMuls } from '../../graph/partition.ts';
+import { isContraction } from '../../graph/kernel-kinds.ts';
 import { GraphEditor } from './graph-editor.ts';
 
 /**
@@ -33,7 +33,16 @@ interface Head {
  */
 export function chunkLoss(graph: Graph, chunks: number): Graph | undefined {
   if (chunks === 1) return graph;
-  const head = findHead(graph);
+  const matMuls = headMatMuls(graph);
+  if (matMuls.length === 0) return undefined;
+  const chunked = chunkHead(graph, matMuls, chunks);
+  // The matmuls cannot run chunk by chunk if one needs the combined results of another, as in a residual stream. The
+  // head is then only the last matmul.
+  return chunked ?? (matMuls.length > 1 ? chunkHead(graph, matMuls.slice(-1), chunks) : undefined);
+}
+
+function chunkHead(graph: Graph, matMuls: readonly Node[], chunks: number): Graph | undefined {
+  const head = findHead(graph, matMuls);
   if (head === undefined || head.rows < chunks) return undefined;
   const results = [...head.nodes].filter(([, combination]) => combination !== 'logits');
   const later = dependentsOf(
@@ -65,12 +74,39 @@ export function chunkLoss(graph: Graph, chunks: number): Graph | undefined {
 const outputOf = (node: Node) => node.outputs[0] as ValueId;
 const isMatMul = ({ kernel }: Node) => kernel.endsWith('MatMul');
 const rowsOf = (shape: readonly number[]) => elementsOf(shape.slice(0, -1));
+const isOneMatrix = (shape: readonly number[]) => elementsOf(shape.slice(0, -2)) === 1;
+const isOfModel = ({ role, isLoss }: Node) => role === 'forward' && !isLoss;
 
-function findHead(graph: Graph): Head | undefined {
+/**
+ * Finds the matmuls of the output head, in the order of the graph. These are the model's last contraction, and every
+ * matmul whose result is combined with it element by element. A plain head has one matmul. LoRA on the head adds a
+ * second one, and so do trained token rows.
+ * @returns no node if the model's last contraction does not multiply rows by one matrix
+ */
+function headMatMuls({ nodes, values }: Graph): Node[] {
+  const shapeOf = (id: unknown) => (values[id as ValueId] as Value).shape;
+  const multipliesRows = (node: Node) =>
+    isMatMul(node) && !node.attrs['transposeA'] && isOneMatrix(shapeOf(node.inputs['b']));
+  const ofModel = nodes.filter(isOfModel);
+  const last = ofModel.findLast(isContraction);
+  if (last === undefined || !multipliesRows(last)) return [];
+  const logitsShape = shapeOf(outputOf(last));
+  const isSizeOfLogits = (shape: readonly number[]) =>
+    rowsOf(shape) === rowsOf(logitsShape) && shape.at(-1) === logitsShape.at(-1);
+
+  const terms = dependentsOf(ofModel, [{ value: outputOf(last) }]);
+  const matMuls: Node[] = [];
+  for (const node of ofModel.toReversed()) {
+    if (!terms.has(outputOf(node)) || !isSizeOfLogits(shapeOf(outputOf(node)))) continue;
+    if (multipliesRows(node)) matMuls.unshift(node);
+    else if (node.kernel === 'Reshape' || elementwise.has(node.kernel)) for (const id of inputsOf(node)) terms.add(id);
+  }
+  return matMuls;
+}
+
+function findHead(graph: Graph, matMuls: readonly Node[]): Head | undefined {
   const shapeOf = (id: unknown) => (graph.values[id as ValueId] as Value).shape;
-  const isMatrix = (id: unknown) => elementsOf(shapeOf(id).slice(0, -2)) === 1;
-  const matMuls = headMatMuls(graph);
-  if (matMuls.length === 0) return undefined;
+  const isMatrix = (id: unknown) => isOneMatrix(shapeOf(id));
   const logitsShape = shapeOf(outputOf(matMuls[0]!));
   const rows = rowsOf(logitsShape);
   const classes = logitsShape.at(-1);
@@ -181,7 +217,7 @@ export function chunkBarriers({ nodes }: Graph): Map<Node, ValueId[]> {
       const previous = chunks[at] as Node[];
       const consumed = new Set(previous.flatMap(inputsOf));
       const results = previous.map(outputOf).filter((id) => !consumed.has(id));
-      const matMuls = next.filter((node) => isMatMul(node) && node.role === 'forward' && !node.isLoss);
+      const matMuls = next.filter((node) => isMatMul(node) && isOfModel(node));
       const operands = new Set(matMuls.flatMap(inputsOf));
       const slices = next.filter((node) => node.kernel === 'Slice' && operands.has(outputOf(node)));
       return slices.map((slice) => [slice, results]);

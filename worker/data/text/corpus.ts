@@ -90,6 +90,8 @@ export interface CorpusRequest {
 
 /** Increase this number whenever a change may turn the same rows and settings into other tokens, labels or hashes. */
 export const encodingVersion = 10;
+/** Increase this number whenever {@link Description} gets a field, which older entries of the token cache lack. */
+const descriptionVersion = 2;
 
 /** Datasets below this size are not cached, because tokenizing them takes less time than starting a thread. */
 const minCachedBytes = 256 << 10;
@@ -148,7 +150,7 @@ async function openEntry(request: CorpusRequest, setup: EncoderSetup, bytes: num
   const onRead = () => progress('reading');
   const digestOf = (versions: readonly string[]) =>
     createHash('sha256')
-      .update(JSON.stringify([version, encodingVersion, manifestName, setup, columns, versions]))
+      .update(JSON.stringify([version, encodingVersion, descriptionVersion, manifestName, setup, columns, versions]))
       .digest('hex');
   const localFiles = files.filter(({ name }) => !isRemote(name));
   const versions = new Map(await mapFiles(files, async (file) => [file, await versionOf(file, onRead)] as const));
