@@ -46,10 +46,9 @@ HayateJobCannotRestart: |-
   Only the operator's leader serves the metrics of jobs. The alert therefore resolves while
   the operator has no leader, although the job still cannot restart.
 
-  **What raises no alert.** A suspended job raises none, and neither do the three cases below. If your team wants an alert
-  for one of them, put its query into a rule of your own.
+  **What raises no alert.** A suspended job raises none. In the three cases below, the wait raises no alert either, unless the job fails or restarts often. If your team wants an alert for a case, put its query into a rule of your own.
 
-  A new job has never trained. This includes a later stage, and a job with `checkpoint.resumeFrom`. The query finds such
+  _A new job that has never trained._ This includes a later stage, and a job with `checkpoint.resumeFrom`. The query finds such
   jobs after 30 minutes, including their time in a queue, but not their wait for `spec.dependsOn`:
 
   ```promql
@@ -57,7 +56,7 @@ HayateJobCannotRestart: |-
     unless on (namespace, job_name) hayate_job_step > 0
   ```
 
-  A job that has trained stays in `Queued`, or waits there for most of each hour. The query finds the waiting jobs that
+  _A trained job that stays in `Queued`, or waits there for most of each hour._ The query finds the waiting jobs that
   have spent more than 30 of the last 60 minutes in that phase:
 
   ```promql
@@ -66,8 +65,8 @@ HayateJobCannotRestart: |-
     and on (namespace, job_name) hayate_job_waiting_seconds > 0
   ```
 
-  An elastic job has shrunk, and trains on with fewer workers. The query compares a job's workers with its maximum of the
-  last day. It misses a job that started with fewer workers, and also finds a job that you have made smaller yourself:
+  _An elastic job that has shrunk._ The query compares a job's workers with its maximum of the
+  last day. It therefore finds the job for only one day, unless you lengthen the range `[1d]`. The query misses a job that started with fewer workers, and also finds a job that you have made smaller yourself:
 
   ```promql
   max by (namespace, job_name) (hayate_job_workers)

@@ -173,7 +173,7 @@ const waits: Record<string, { series: Hour; foundBy?: (typeof unalerted)[number]
   },
   'it waits for its dependencies': {
     series: {
-      ...waitingIn({ Pending: '1x60' }),
+      ...waitingIn({ Waiting: '1x60' }),
       [`hayate_job_step{${bad}}`]: '_x60',
       [`hayate_job_waiting_seconds{${bad}}`]: '0x60',
     },
