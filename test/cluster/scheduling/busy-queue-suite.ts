@@ -295,6 +295,12 @@ async function followUninstallGuide(namespace: string): Promise<void> {
   assert.ok(outside.every(({ metadata }) => left.has(metadata.uid)));
 }
 
+/**
+ * These scenarios start all at once, and can overload the API server of a busy machine. An operator that then loses its
+ * lease exits, and no Deployment restarts it here.
+ */
+const withoutElection = { electsLeader: false };
+
 describe('a job in a busy queue', function () {
   // All scenarios run side by side, in one hook.
   this.timeout(1_200_000);
@@ -318,7 +324,7 @@ describe('a job in a busy queue', function () {
 
   before(async () => {
     await installKueue();
-    [operator, kueue] = await Promise.all([spawnOperator('auto'), spawnKueue()]);
+    [operator, kueue] = await Promise.all([spawnOperator('auto', withoutElection), spawnKueue()]);
     workloads.onChange(({ object }) => {
       const job = `${object.metadata.namespace}/${object.metadata.ownerReferences?.[0]?.name}`;
       if (hasQuota(object)) admitted.add(job);
@@ -364,7 +370,7 @@ describe('a job in a busy queue', function () {
       await kubectl('delete', 'trainingjob', 'old', '--namespace', deleted.name);
       await kubectl('delete', 'trainingjob', 'old', '--namespace', orphaned.name, '--cascade=orphan');
       await unattended.until('the exit', () => unattended.worker(0)?.metadata.deletionGracePeriodSeconds !== 600);
-      operator = await spawnOperator('auto');
+      operator = await spawnOperator('auto', withoutElection);
       await Promise.all([unattended, deleted].map((tenant) => tenant.untilRunning('urgent')));
       assert.partialDeepStrictEqual(unattended.status(), { phase: 'Succeeded', attempt: 1 });
       await deleted.until('the removal of all pods', () => unattended.pods().length + deleted.pods().length === 0);
