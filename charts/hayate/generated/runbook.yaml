@@ -46,18 +46,19 @@ HayateJobCannotRestart: |-
   Only the operator's leader serves the metrics of jobs. The alert therefore resolves while
   the operator has no leader, although the job still cannot restart.
 
-  **What raises no alert.** A suspended job raises none. In the three cases below, the wait raises no alert either, unless the job fails or restarts often. If your team wants an alert for a case, put its query into a rule of your own.
+  **What raises no alert.** A suspended job raises none. In the three cases below, the wait raises no alert either, unless
+  the job fails or restarts often. If your team wants an alert for a case, put its query into a rule of your own.
 
-  _A new job that has never trained._ This includes a later stage, and a job with `checkpoint.resumeFrom`. The query finds such
-  jobs after 30 minutes, including their time in a queue, but not their wait for `spec.dependsOn`:
+  _A new job that has never trained._ This includes a later stage, and a job with `checkpoint.resumeFrom`. The query finds
+  such jobs after 30 minutes, including their time in a queue, but not their wait for `spec.dependsOn`:
 
   ```promql
   max by (namespace, job_name) (hayate_job_waiting_seconds) > 1800
     unless on (namespace, job_name) hayate_job_step > 0
   ```
 
-  _A trained job that stays in `Queued`, or waits there for most of each hour._ The query finds the waiting jobs that
-  have spent more than 30 of the last 60 minutes in that phase:
+  _A trained job that stays in `Queued`, or waits there for most of each hour._ The query finds the waiting jobs that have
+  spent more than 30 of the last 60 minutes in that phase:
 
   ```promql
   sum_over_time((max by (namespace, job_name) (hayate_job_phase{phase="Queued"}))[1h:1m]) > 30
@@ -65,8 +66,9 @@ HayateJobCannotRestart: |-
     and on (namespace, job_name) hayate_job_waiting_seconds > 0
   ```
 
-  _An elastic job that has shrunk._ The query compares a job's workers with its maximum of the
-  last day. It therefore finds the job for only one day, unless you lengthen the range `[1d]`. The query misses a job that started with fewer workers, and also finds a job that you have made smaller yourself:
+  _An elastic job that has shrunk._ The query compares a job's workers with its maximum of the last day. It therefore
+  finds the job for only one day, unless you lengthen the range `[1d]`. The query misses a job that started with fewer
+  workers, and also finds a job that you have made smaller yourself:
 
   ```promql
   max by (namespace, job_name) (hayate_job_workers)
