@@ -23,7 +23,7 @@ import { earlierModelRequestOf } from './prediction.ts';
 
 export interface Validation extends InputCheck {
   warnings: readonly string[];
-  /** These warnings keep their reasons, because one of them does not apply if another model stands in for the job's. */
+  /** Each warning has its reason, so that the CLI can omit `FrozenEndToken` if it checks a stand-in model. */
   learningWarnings: readonly Warning[];
 }
 
