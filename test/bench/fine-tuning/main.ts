@@ -2,37 +2,70 @@
 import { execFileSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { parseArgs } from 'node:util';
+import type { Strategy } from '../../../worker/compile/budget/strategy.ts';
 import { formatBytes, formatInteger, formatPercent } from '../../../worker/format.ts';
 import { type BenchDocument, bytesOption, integerOption, machineWith } from '../document.ts';
 import { engineSettings, xlaGpuOptions } from '../engine-options.ts';
-import { flags } from '../pytorch/options.ts';
-import { cases, packedBatch } from './cases.ts';
+import { flags, sidesOption } from '../pytorch/options.ts';
+import { type Case, cases, packedBatch } from './cases.ts';
 
 const options = {
   ...xlaGpuOptions,
   cases: { type: 'string', default: 'llama-1b,llama-8b-lora,qwen3-0.6b,llama-1b-16k,bert' },
-  /** Hayate's budget, which skips PyTorch. Default: 0.8 times the memory of PyTorch's fastest attention. */
+  /** Some of hayate, pytorch and checkpointing, which is PyTorch with activation checkpointing of every layer. */
+  sides: { type: 'string', default: 'hayate,pytorch' },
+  /** Hayate's budget. Default: 0.8 times the memory of PyTorch's fastest variant. */
   'memory-budget': { type: 'string' },
   attentions: { type: 'string', default: 'flex_attention,sdpa' },
+  /** The numbers of micro-batches per step that PyTorch tries, such as 1,2,4. Hayate chooses its own number. */
+  'peer-micro-batches': { type: 'string', default: '1' },
+  /** PyTorch computes the loss with Liger's fused kernel, which needs a GPU and the Python package liger-kernel. */
+  'peer-liger': { type: 'boolean', default: false },
   steps: { type: 'string', default: '10' },
   python: { type: 'string', default: 'python3' },
   json: { type: 'boolean', default: false },
 } as const;
 
-export interface Result {
+type Values = ReturnType<typeof parseArgs<{ options: typeof options }>>['values'];
+
+/** The settings of one run of PyTorch. */
+interface PeerVariant {
+  attention: string;
+  microBatches: number;
+  checkpointing: boolean;
+  liger: boolean;
+}
+
+/** How Hayate has fitted a step into its memory budget. */
+interface Plan {
+  /** Null if the benchmark set no budget. */
+  budgetBytes: number | null;
+  strategy: Strategy;
+  /** The planner's notes, which also give the share of the forward pass that is recomputed. */
+  notes: readonly string[];
+}
+
+interface Figures {
+  /** Mean time of a step. */
+  windowSeconds: number;
+  /** Null on a CPU. */
+  allocatorPeakBytes: number | null;
+  /** Null on a CPU. */
+  allocatorReservedBytes: number | null;
+}
+
+/** PyTorch's results have the fields of their variant, and Hayate's result has a plan. */
+export interface Result extends Figures, Partial<PeerVariant> {
   case: string;
   tokensPerStep: number;
-  /** PyTorch's. Unset for Hayate. */
-  attention?: string;
-  windowSeconds: number;
-  allocatorPeakBytes: number | null;
+  plan?: Plan;
 }
 
 const pathOf = (file: string) => fileURLToPath(new URL(file, import.meta.url));
 
-function resultsOf(program: string, args: readonly string[]): readonly Result[] {
+function resultsOf<T>(program: string, args: readonly string[]): readonly T[] {
   const output = execFileSync(program, args, { encoding: 'utf8', stdio: ['ignore', 'pipe', 'inherit'] });
-  return (JSON.parse(output.trim().split('\n').pop()!) as BenchDocument<Result>).results;
+  return (JSON.parse(output.trim().split('\n').pop()!) as BenchDocument<T>).results;
 }
 
 /** `argv` excludes the benchmark name. */
@@ -40,41 +73,83 @@ export async function run(argv: string[]): Promise<void> {
   const { values } = parseArgs({ args: argv, options });
   const { device, precision, 'memory-budget': budget } = values;
   const common = flags({ device, precision, steps: integerOption('steps', values.steps, 1, 1000) });
+  const givenBudgetBytes = budget === undefined ? undefined : bytesOption('memory-budget', budget);
+  const sides = sidesOption(values.sides);
+  const variants = peerVariants(sides, values);
   const results: Result[] = [];
   for (const name of values.cases.split(',')) {
     const chosen = cases[name];
     if (chosen === undefined) throw new RangeError(`--cases ${name}: expected some of ${Object.keys(cases).join()}`);
     const { documents, padding } = packedBatch(chosen);
-    const tokens = documents.flat().reduce((sum, length) => sum + length, 0);
-    const print = (label: string, { attention, windowSeconds, allocatorPeakBytes: bytes }: Result) => {
-      results.push({
-        case: name,
-        tokensPerStep: tokens,
-        ...(attention && { attention }),
-        windowSeconds,
-        allocatorPeakBytes: bytes,
-      });
-      console.log(
-        `  ${label}: ${formatInteger(Math.round(tokens / windowSeconds))} tokens/s${bytes ? `, ${formatBytes(bytes)}` : ''}`,
-      );
-    };
+    const tokensPerStep = documents.flat().reduce((sum, length) => sum + length, 0);
     console.log(`${name}: ${documents.flat().length} documents per step, ${formatPercent(padding)} padding`);
 
-    const peerArgs = flags({ case: JSON.stringify({ ...chosen, documents }), attentions: values.attentions });
-    const peers = budget ? [] : resultsOf(values.python, [pathOf('../pytorch/fine_tuning.py'), ...common, ...peerArgs]);
-    for (const peer of peers) print(`PyTorch, ${peer.attention}`, peer);
+    const peerArgs = flags({ case: JSON.stringify({ ...chosen, documents }), variants: JSON.stringify(variants) });
+    const peerCommand = [pathOf('../pytorch/fine_tuning.py'), ...common, ...peerArgs];
+    const peers = variants.length === 0 ? [] : resultsOf<PeerVariant & Figures>(values.python, peerCommand);
+    for (const peer of peers) {
+      results.push({ case: name, tokensPerStep, ...peer });
+      console.log(`  PyTorch, ${describeVariant(peer)}: ${describeFigures(peer, tokensPerStep)}`);
+    }
+    if (!sides.includes('hayate')) continue;
+
     const [best] = peers.toSorted((a, b) => a.windowSeconds - b.windowSeconds);
-    const bytes = budget ? bytesOption('memory-budget', budget) : Math.floor(0.8 * (best?.allocatorPeakBytes ?? 0));
-    const [ours] = resultsOf(process.execPath, [
-      pathOf('../main.ts'),
-      ...'train --engine xla --resident-batch --json'.split(' '),
-      ...common,
-      ...flags({ model: pathOf('./program.ts'), batch: chosen.batchSize, parameters: JSON.stringify(chosen) }),
-      ...(bytes > 0 ? flags({ 'memory-budget': bytes }) : []),
-    ]);
-    print(best ? `Hayate (${(best.windowSeconds / ours!.windowSeconds).toFixed(2)}×)` : 'Hayate', ours!);
+    const defaultBudgetBytes = best?.allocatorPeakBytes ? Math.floor(0.8 * best.allocatorPeakBytes) : null;
+    const ours = measureHayate(chosen, givenBudgetBytes ?? defaultBudgetBytes, common);
+    results.push({ case: name, tokensPerStep, ...ours });
+    const speedup = best ? ` (${(best.windowSeconds / ours.windowSeconds).toFixed(2)}×)` : '';
+    console.log(`  Hayate${speedup}: ${describeFigures(ours, tokensPerStep)}`);
+    for (const note of ours.plan.notes) console.log(`    ${note}`);
   }
   if (!values.json) return;
   const machine = await machineWith(engineSettings(values).device);
   console.log(JSON.stringify({ bench: 'fine-tuning', settings: values, machine, results }));
+}
+
+/** Combines each of PyTorch's sides with each attention and each number of micro-batches. */
+function peerVariants(sides: readonly string[], values: Values): PeerVariant[] {
+  const counts = values['peer-micro-batches']
+    .split(',')
+    .map((text) => integerOption('peer-micro-batches', text, 1, 64));
+  const variants: PeerVariant[] = [];
+  for (const side of sides.filter((each) => each !== 'hayate')) {
+    for (const attention of values.attentions.split(',')) {
+      for (const microBatches of counts)
+        variants.push({
+          attention,
+          microBatches,
+          checkpointing: side === 'checkpointing',
+          liger: values['peer-liger'],
+        });
+    }
+  }
+  return variants;
+}
+
+function measureHayate(chosen: Case, budgetBytes: number | null, common: readonly string[]): Figures & { plan: Plan } {
+  const [result] = resultsOf<Figures & Pick<Plan, 'strategy' | 'notes'>>(process.execPath, [
+    pathOf('../main.ts'),
+    ...'train --engine xla --resident-batch --json'.split(' '),
+    ...common,
+    ...flags({ model: pathOf('./program.ts'), batch: chosen.batchSize, parameters: JSON.stringify(chosen) }),
+    ...(budgetBytes === null ? [] : flags({ 'memory-budget': budgetBytes })),
+  ]);
+  const { windowSeconds, allocatorPeakBytes, allocatorReservedBytes, strategy, notes } = result!;
+  return { windowSeconds, allocatorPeakBytes, allocatorReservedBytes, plan: { budgetBytes, strategy, notes } };
+}
+
+function describeVariant({ attention, microBatches, checkpointing, liger }: PeerVariant): string {
+  const parts = [attention];
+  if (microBatches > 1) parts.push(`${microBatches} micro-batches`);
+  if (checkpointing) parts.push('activation checkpointing');
+  if (liger) parts.push('Liger');
+  return parts.join(', ');
+}
+
+function describeFigures(figures: Figures, tokensPerStep: number): string {
+  const { windowSeconds, allocatorPeakBytes, allocatorReservedBytes } = figures;
+  const parts = [`${formatInteger(Math.round(tokensPerStep / windowSeconds))} tokens/s`];
+  if (allocatorPeakBytes) parts.push(`${formatBytes(allocatorPeakBytes)} allocated`);
+  if (allocatorReservedBytes) parts.push(`${formatBytes(allocatorReservedBytes)} reserved`);
+  return parts.join(', ');
 }

@@ -11,7 +11,7 @@ import sys
 
 import torch
 import torch.distributed as dist
-from programs import blocks_of, build_optimizer, loss_function, set_precision
+from programs import blocks_of, build_optimizer, loss_function, set_precision, share_cores
 from quantized_training import power_sgd_state
 from torch import nn
 from torch.distributed.algorithms.ddp_comm_hooks.default_hooks import bf16_compress_hook
@@ -63,7 +63,7 @@ def shard(training, setting, options, device):
     )
     for module in [*blocks_of(network), network]:
         fully_shard(module, mesh=mesh, mp_policy=policy, reshard_after_forward=False)
-    training.optimizer = build_optimizer(options.model, training.parameters, network, device.type == "cuda")
+    training.optimizer = build_optimizer(options.model, training.parameters, network, fused=True)
     set_sync = network.set_requires_all_reduce if is_hybrid else network.set_requires_gradient_sync
 
     @contextlib.contextmanager
@@ -108,7 +108,7 @@ def main():
         torch.cuda.set_device(device)
         os.environ["LOCAL_RANK"] = "0"
     else:
-        torch.set_num_threads(max(1, len(os.sched_getaffinity(0)) // int(os.environ["WORLD_SIZE"])))
+        share_cores(int(os.environ["WORLD_SIZE"]))
     set_precision(options.precision)
     torch._dynamo.config.recompile_limit = 64
     torch._dynamo.config.optimize_ddp = False

@@ -1,11 +1,14 @@
-"""The PyTorch side of `npm run bench -- fine-tuning`: transformers and PEFT, compiled, with each given attention."""
+"""The PyTorch side of `npm run bench -- fine-tuning`: transformers and PEFT, compiled, in each given variant."""
 
 import argparse
+import gc
+import importlib.util
 import json
 
 import torch
 import transformers
 from document import print_document
+from torch.nn import functional
 from train import attempt, measure
 from transformers.integrations.flex_attention import flex_attention_forward
 
@@ -29,9 +32,13 @@ def build_model(case, attention, device, is_mixed):
     return peft.get_peft_model(model, peft.LoraConfig(r=case["loraRank"], **targets))
 
 
+def base_of(model):
+    return model.get_base_model() if hasattr(model, "get_base_model") else model
+
+
 def compile_regions(model):
     """Like torchtitan, compiles each block and the loss. That takes seconds, and the whole model several minutes."""
-    base = model.get_base_model() if hasattr(model, "get_base_model") else model
+    base = base_of(model)
     if base.config.model_type == "bert":
         return model.compile(dynamic=False)
     for module in [*base.model.layers, base.model.norm]:
@@ -55,44 +62,85 @@ def build_batch(case, vocabulary_size, device):
     return {name: tensor.to(device) for name, tensor in batch.items()}
 
 
-def measure_attention(options, attention, device):
+def split_batch(batch, count):
+    """Returns `count` micro-batches of equal size."""
+    chunks = {name: tensor.chunk(count) for name, tensor in batch.items()}
+    return [{name: parts[at] for name, parts in chunks.items()} for at in range(count)]
+
+
+def liger_loss(model, batch, dtype):
+    """Liger's fused output head and cross entropy, which never holds all logits in memory."""
+    from liger_kernel.transformers.fused_linear_cross_entropy import LigerFusedLinearCrossEntropyLoss
+
+    base = base_of(model)
+    inputs = {name: tensor for name, tensor in batch.items() if name != "labels"}
+    hidden = base.model(**inputs).last_hidden_state.flatten(0, 1)
+    next_tokens = functional.pad(batch["labels"][:, 1:], (0, 1), value=-100).flatten()
+    return LigerFusedLinearCrossEntropyLoss()(base.lm_head.weight.to(dtype), hidden.to(dtype), next_tokens)
+
+
+def measure_variant(options, variant, device):
+    # Each variant must compile from scratch. Dynamo remembers the functions that it failed to compile, and would run
+    # them eagerly in the next variant. It also counts the recompilations of all variants toward one limit.
+    torch.compiler.reset()
+    gc.collect()
+    # The same weights and batch make the losses of the variants comparable.
+    torch.manual_seed(0)
     is_mixed = options.precision == "bfloat16"
-    model = build_model(options.case, attention, device, is_mixed).train()
-    batch = build_batch(options.case, model.config.vocab_size, device)
+    dtype = torch.bfloat16 if is_mixed else torch.float32
+    model = build_model(options.case, variant["attention"], device, is_mixed).train()
+    if variant["checkpointing"]:
+        base_of(model).gradient_checkpointing_enable({"use_reentrant": False})
+    micro_batches = split_batch(build_batch(options.case, model.config.vocab_size, device), variant["microBatches"])
     trained = [parameter for parameter in model.parameters() if parameter.requires_grad]
     optimizer = torch.optim.AdamW(trained, lr=1e-5, fused=True)
     compile_regions(model)
 
-    def step():
+    def accumulate(micro_batch):
         with torch.autocast(device.type, torch.bfloat16, enabled=is_mixed):
-            loss = model(**batch).loss
-        loss.backward()
+            loss = liger_loss(model, micro_batch, dtype) if variant["liger"] else model(**micro_batch).loss
+        weighted_loss = loss / len(micro_batches)
+        weighted_loss.backward()
+        return weighted_loss.detach()
+
+    def step():
+        loss = sum(accumulate(micro_batch) for micro_batch in micro_batches)
         torch.nn.utils.clip_grad_norm_(trained, 1.0)
         optimizer.step()
         optimizer.zero_grad()
-        return loss.detach()
+        return loss
 
-    return {"attention": attention} | measure(step, options, device, "compile")
+    return variant | measure(step, options, device, "compile")
+
+
+def check_options(parser, options):
+    if "quantization" in options.case:
+        parser.error("QLoRA is measured only in Hayate; add --sides hayate --memory-budget 12Gi")
+    batch_size = options.case["batchSize"]
+    if any(batch_size % variant["microBatches"] for variant in options.variants):
+        parser.error(f"--peer-micro-batches: each number must divide the case's batch size, which is {batch_size}")
+    if not any(variant["liger"] for variant in options.variants):
+        return
+    if options.case["config"]["model_type"] == "bert":
+        parser.error("--peer-liger is for causal language models; omit it for bert")
+    if importlib.util.find_spec("liger_kernel") is None:
+        parser.error("--peer-liger needs Liger Kernel; run pip install liger-kernel==0.8.7")
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--case", type=json.loads, required=True, help="see fine-tuning/cases.ts")
-    parser.add_argument("--attentions", required=True)
+    parser.add_argument("--variants", type=json.loads, required=True, help="see PeerVariant in fine-tuning/main.ts")
     parser.add_argument("--device", choices=["gpu", "cpu"], required=True)
     parser.add_argument("--precision", required=True)
     parser.add_argument("--steps", type=int, required=True)
     options = parser.parse_args()
-    if "quantization" in options.case:
-        parser.error("QLoRA is measured only in Hayate; add --memory-budget 12Gi")
+    check_options(parser, options)
     options.batch, options.warm_up, options.windows = options.case["batchSize"], 5, 1
     device = torch.device("cuda" if options.device == "gpu" else "cpu")
     torch._dynamo.config.recompile_limit = 64
     transformers.AttentionInterface.register("flex_attention", flex_attention)
-    results = [
-        attempt(attention, lambda: measure_attention(options, attention, device))
-        for attention in options.attentions.split(",")
-    ]
+    results = [attempt(variant, lambda: measure_variant(options, variant, device)) for variant in options.variants]
     print_document("fine-tuning", options.case, device, options.steps, [result for result in results if result])
 
 

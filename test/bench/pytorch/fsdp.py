@@ -11,6 +11,7 @@ import os
 
 import torch
 import torch.distributed as dist
+from programs import share_cores
 from torch import nn
 from torch.distributed.algorithms._checkpoint.checkpoint_wrapper import checkpoint_wrapper
 from torch.distributed.device_mesh import init_device_mesh
@@ -96,7 +97,7 @@ def sharded_llama(options, device, checkpoints):
 def measure(options, device, checkpoints):
     config, is_gpu = options.config, device.type == "cuda"
     model = sharded_llama(options, device, checkpoints)
-    optimizer = torch.optim.AdamW(model.parameters(), lr=1e-4, fused=is_gpu)
+    optimizer = torch.optim.AdamW(model.parameters(), lr=1e-4, fused=True)
     length, half = config["max_position_embeddings"], config["hidden_size"] // config["num_attention_heads"] // 2
     angles = torch.outer(torch.arange(length, device=device), 1e4 ** -(torch.arange(half, device=device) / half))
     cos, sin = angles.cos(), angles.sin()
@@ -138,6 +139,8 @@ def main():
         dist.init_process_group(backend, f"file://{options.store}", rank=rank, world_size=world_size)
     if options.device == "cuda":
         torch.cuda.set_device(0)
+    elif options.communication == "real":
+        share_cores(world_size)
     for side in options.sides.split(","):
         try:
             result = measure(options, device, side == "checkpointing")

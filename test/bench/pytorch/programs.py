@@ -1,5 +1,7 @@
 """The networks, optimizers, losses and batches of Hayate's benchmark programs, under the same parameter names."""
 
+import os
+
 import networks
 import sequence_networks
 import torch
@@ -104,6 +106,11 @@ def random_batch(parameters, batch, device, layout):
 def set_precision(precision):
     torch.backends.cuda.matmul.allow_tf32 = torch.backends.cudnn.allow_tf32 = precision != "float32"
     torch.backends.cudnn.benchmark = True
+
+
+def share_cores(world_size):
+    """Limits a CPU rank to its share of the cores. By default, the threads of all ranks compete for every core."""
+    torch.set_num_threads(max(1, len(os.sched_getaffinity(0)) // world_size))
 
 
 def loss_function(network, device, precision):

@@ -1,4 +1,5 @@
 import { peakBytes as predictPeakBytes } from '../../../worker/compile/budget/peak.ts';
+import type { Strategy } from '../../../worker/compile/budget/strategy.ts';
 import { type BuildRequest, buildTraining } from '../../../worker/compile/build.ts';
 import { memoryOptionsOf, targetOf } from '../../../worker/compile/plan-target.ts';
 import type { EngineSettings } from '../../../worker/engine/engine.ts';
@@ -55,6 +56,7 @@ export interface Measured {
     compilation: Compilation;
     firstStepSeconds: number;
     trainableParameters: number;
+    strategy: Strategy;
     notes: readonly string[];
     losses: readonly number[];
   };
@@ -107,6 +109,7 @@ async function ours(options: TrainOptions, name: 'wasm' | 'xla'): Promise<Measur
   });
   const profile = profiler?.result(training.graph);
   engine.dispose();
+  const { strategy, notes } = training;
   const trained = training.captured.variables.filter(({ kind }) => kind === 'trained');
   const trainableParameters = trained.reduce((sum, { shape }) => sum + elementsOf(shape), 0);
   return {
@@ -117,7 +120,7 @@ async function ours(options: TrainOptions, name: 'wasm' | 'xla'): Promise<Measur
     allocatorReservedBytes,
     ...(profile && { profile }),
     ...(compilation && {
-      xla: { compilation, firstStepSeconds, trainableParameters, notes: training.notes, losses: measured.losses },
+      xla: { compilation, firstStepSeconds, trainableParameters, strategy, notes, losses: measured.losses },
     }),
   };
 }

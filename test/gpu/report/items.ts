@@ -154,7 +154,9 @@ export const items: readonly Item[] = [
     peft,
   ),
   bench('llama-8b-lora', 'fine-tuning --cases llama-8b-lora', 70, '', peft),
-  bench('llama-8b-qlora', 'fine-tuning --cases llama-8b-qlora --memory-budget 12Gi', 16, '', { imports: [] }),
+  bench('llama-8b-qlora', 'fine-tuning --cases llama-8b-qlora --sides hayate --memory-budget 12Gi', 16, '', {
+    imports: [],
+  }),
 ];
 
 /** Matches the full titles of an item's tests. */

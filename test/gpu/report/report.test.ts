@@ -209,6 +209,15 @@ describe('the docs of gpu-report', () => {
     assert.match(text, /\| Hayate \| 250 \| 2.00 GiB \|\n\| FSDP2 \| out of memory \|/);
   });
 
+  it('leave out a withdrawn comparison, but show a new run of the same item', () => {
+    const side = { tokensPerStep: 100, windowSeconds: 0.5, allocatorPeakBytes: 2 ** 30 };
+    const bert = { status: 'passed' as const, figures: [{ ...side, attention: 'sdpa' }, side] };
+    const tableAt = (commit: string) =>
+      withTables('<!-- gpu-report: fine-tuning --><!-- end -->', [reportOf({ commit, items: { bert } })]);
+    assert.doesNotMatch(tableAt('9b847a77'.padEnd(40, '0')), /bert/);
+    assert.match(tableAt('b'.repeat(40)), /\| bert \| 200 tokens\/s, 1.00 GiB \|/);
+  });
+
   for (const mark of [{ isDryRun: true }, { hasUncommittedChanges: true }])
     it(`ignore a report with ${JSON.stringify(mark)}, which is kept out of git`, () => {
       const report = reportOf({ ...mark, items: measured });

@@ -242,10 +242,21 @@ const tables: Readonly<Record<string, Table>> = {
   },
 };
 
+/** The tables leave out these figures, because their comparison was faulty. A newer report of the item is shown. */
+const withdrawn = [
+  // The peer did not reset torch.compile after a failed attempt, so its model was probably compiled only in parts.
+  { item: 'bert', commit: '9b847a77' },
+];
+
+function hasValidFigures({ commit, items }: Report, item: string): boolean {
+  const isWithdrawn = withdrawn.some((each) => each.item === item && commit.startsWith(each.commit));
+  return items[item]?.status === 'passed' && items[item].figures !== undefined && !isWithdrawn;
+}
+
 /** For each kind of hardware, the newest figures of each item. Empty if there are none. */
 function tableOf({ caption, items, header, rows }: Table, reports: readonly Report[]): string {
   const newest = items.flatMap((item) => {
-    const measured = reports.filter((each) => each.items[item]?.status === 'passed' && each.items[item].figures);
+    const measured = reports.filter((each) => hasValidFigures(each, item));
     return [...Map.groupBy(measured, hardwareOf).values()].map(([report]) => ({ item, report: report! }));
   });
   const parts = [...Map.groupBy(newest, ({ report }) => report)].map(([report, group]) => {
