@@ -79,13 +79,16 @@ def sharded_llama(options, device, checkpoints):
         "mesh": init_device_mesh(device.type, (dist.get_world_size(),)),
         "mp_policy": MixedPrecisionPolicy(param_dtype=dtype, reduce_dtype=torch.float32, cast_forward_inputs=False),
     }
+    if device.type == "cpu":
+        # On CPUs, memory is not compared. Hayate then has no budget, and keeps the gathered weights for the whole step.
+        settings["reshard_after_forward"] = False
     for at, block in enumerate(model.blocks):
         wrapped = checkpoint_wrapper(block, preserve_rng_state=False) if checkpoints else block
         model.blocks[at] = torch.compile(wrapped, dynamic=False) if device.type == "cuda" else wrapped
         fully_shard(model.blocks[at], **settings)
     if not options.config["tie_word_embeddings"]:
         fully_shard(model.embedding, **settings)
-        fully_shard([model.norm, model.head], reshard_after_forward=False, **settings)
+        fully_shard([model.norm, model.head], **(settings | {"reshard_after_forward": False}))
     fully_shard(model, **settings)
     model.to_empty(device=device)
     for parameter in model.parameters():
