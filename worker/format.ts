@@ -73,6 +73,15 @@ export function formatValidation(result: {
 
 export const formatInteger = (value: number) => Math.round(value).toLocaleString('en-US');
 
+/** Formats a number with its noun: `1 step`, `2,000 steps`. */
+export const formatCount = (value: number, noun: string) => `${formatInteger(value)} ${noun}${value === 1 ? '' : 's'}`;
+
+/** Formats a number of epochs with at most three significant digits: `1 epoch`, `53.3 epochs`. */
+export function formatEpochs(epochs: number): string {
+  const rounded = epochs.toLocaleString('en-US', { maximumSignificantDigits: 3 });
+  return `${rounded} epoch${rounded === '1' ? '' : 's'}`;
+}
+
 export function formatBitRate(bitsPerSecond: number): string {
   const [unit, prefix] = bitsPerSecond < 1e9 ? [1e6, 'M'] : [1e9, 'G'];
   return `${Number((bitsPerSecond / unit).toPrecision(3))} ${prefix}bit/s`;

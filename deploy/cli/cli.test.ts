@@ -137,7 +137,8 @@ describe('hayate @integration', () => {
 
   it('validates without a cluster and reports every problem in every file', async () => {
     const good = manifest('good', 'steps');
-    assert.deepEqual(await run('validate', good), { status: 0, out: `${good}: good is valid\n`, err: '' });
+    const epochs = 'training data: 10 steps with a batch size of 64 are 0.0758 epochs of 8,448 samples';
+    assert.deepEqual(await run('validate', good), { status: 0, out: `${good}: good is valid\n  ${epochs}\n`, err: '' });
     const bad = manifest('bad', 'steps', { wrokers: {}, training: { program: {}, globalBatchSize: 0, steps: 'many' } });
     const { status, err } = await run('validate', good, bad);
     assert.equal(status, 2);

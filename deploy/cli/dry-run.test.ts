@@ -44,7 +44,10 @@ describe('hayate validate', () => {
       assert.equal(await validate(manifests, terminal, new AbortController().signal), 0);
       return output;
     };
-    assert.match(await outputOf({}), /a is valid; it was checked without Secret s3, which is not in these files\n$/);
+    assert.match(
+      await outputOf({}),
+      /a is valid; it was checked without Secret s3, which is not in these files\n {2}training data: .*\n$/,
+    );
     assert.match(await outputOf({ typo: 1 }), /not checked: it needs Secret s3.*\n {2}warning: without it: .*typo/);
   });
 
@@ -69,10 +72,13 @@ describe('hayate validate', () => {
       assert.equal(await validate(manifests, terminal, new AbortController().signal), 0);
       return output;
     };
-    assert.match(await outputOf('mean'), /valid\n {2}warning: on 3 workers, .* padding fills 1 of the 9 places.*\n$/);
+    assert.match(
+      await outputOf('mean'),
+      /valid\n.* 0\.5 epochs of 16 samples\n {2}warning: on 3 workers, .* padding fills 1 of the 9 places.*\n$/,
+    );
     assert.match(
       await outputOf('sum'),
-      /valid\n {2}warning: the job cannot run on 3 workers, .* no mean over samples.*\n$/,
+      /valid\n.* 0\.5 epochs of 16 samples\n {2}warning: the job cannot run on 3 workers, .* no mean over samples.*\n$/,
     );
   });
 });

@@ -86,7 +86,9 @@ describe('README', () => {
     );
     assert.deepEqual(others, []);
     assert.deepEqual(await validate({ 'queued.yaml': manifest }), {
-      stdout: 'queued.yaml: queued is valid\n',
+      stdout:
+        'queued.yaml: queued is valid\n' +
+        '  training data: 280 steps with a batch size of 256 are 8.48 epochs of 8,448 samples\n',
       stderr: '',
     });
   });

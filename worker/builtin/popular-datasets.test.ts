@@ -69,6 +69,43 @@ describe('the layouts of popular datasets', function () {
     };
   }
 
+  describe('with JSON in a column of text', () => {
+    const pairWith = { prompt: 'Q', chosen: 'A', rejected: 'B' };
+    const layouts = [
+      ['causal-lm', 'output', { instruction: 'Q' }],
+      ['causal-lm', 'completion', { prompt: 'Q' }],
+      ['causal-lm', 'prompt', { completion: 'A' }],
+      ['dpo', 'prompt', pairWith],
+      ['dpo', 'chosen', pairWith],
+      ['dpo', 'rejected', pairWith],
+    ] as const;
+    const values = [{ meters: 9 }, {}, ['a', 'b'], [{ meters: 9 }], { name: 'Ada', role: 'pilot' }, { from: 'Rome' }];
+
+    for (const [program, column, row] of layouts)
+      it(`ask ${program} for a string in ${column}, which is then read as text`, async () => {
+        const openWith = (cell: unknown) => open(program, { data: write({ ...row, [column]: cell }) });
+        for (const value of column === 'prompt' ? values : [...values, []])
+          await assert.rejects(openWith(value), new RegExp(`column ${column} is neither .*as a string of JSON`));
+        const { trained, warnings } = await openWith('{"meters":9}');
+        assert.equal(warnings, '');
+        // The sample of a pair shows only the chosen answer.
+        if (column !== 'rejected') assert.ok(trained.includes('{"meters":9}'), trained);
+      });
+
+    it("name the file's own column", async () => {
+      const data = { path: write({ instruction: 'Q', fields: { meters: 9 } }), columns: { output: 'fields' } };
+      await assert.rejects(open('causal-lm', { data }), /column fields is neither/);
+    });
+
+    it('keep the errors of messages, and accept an empty list as a prompt', async () => {
+      const openWith = (completion: unknown) => open('causal-lm', { data: write({ prompt: [], completion }) });
+      await assert.rejects(openWith({ role: 'bot', content: 'A' }), /unknown role 'bot'/);
+      await assert.rejects(openWith({ from: 'gpt' }), /content of message 1 is missing/);
+      await assert.rejects(openWith([user, { content: 'A' }]), /message 2 has the unknown role/);
+      assert.match((await openWith([user, assistant('A')])).trained, /⟦A/);
+    });
+  });
+
   describe("in the guide's table", () => {
     const chat = 'user:Q<|im_end|>assistant:⟦A<|im_end|>⟧';
     const withInput = 'user:Q\n\nC<|im_end|>assistant:⟦A<|im_end|>⟧';

@@ -61,7 +61,7 @@ export const historySchema = z.object({
   stoppedEarly: z.string().optional(),
   /** Warnings about what changed or was lost when the job resumed. They are shown again after each later restart. */
   warnings: reportedWarnings.optional(),
-  /** A summary of how the rows of each text dataset became samples. */
+  /** A summary of how each dataset's rows became samples, and the epochs of a job with `steps`. */
   data: z.array(z.string()).optional(),
   /** No row with a lower hash has been trained on, by any attempt. See worker/data/content-split.ts. */
   lowestTrainedHash: z.number().optional(),

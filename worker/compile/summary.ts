@@ -69,7 +69,7 @@ export interface BuildSummary {
   optimizer?: Record<string, string>;
   /** Where the initial weights come from. Set on rank 0, and also on all other ranks if the weights are sharded. */
   initialWeights?: string;
-  /** A summary of how the rows of each text dataset became samples. */
+  /** A summary of how each dataset's rows became samples, and the epochs of a job with `steps`. */
   data?: string[];
   monitor?: Monitor;
   /** Whether the job saves its best model. True if the program validates periodically. */

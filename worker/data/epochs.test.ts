@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { totalSteps } from './epochs.ts';
+import { epochsMessages, totalSteps } from './epochs.ts';
 
 describe('totalSteps', () => {
   it('is training.steps, for any dataset', () => {
@@ -20,5 +20,22 @@ describe('totalSteps', () => {
   it('rejects epochs of unknown size, and too many steps', () => {
     assert.throws(() => totalSteps({ epochs: 1, globalBatchSize: 1 }, undefined), /set training.steps instead, or/);
     assert.throws(() => totalSteps({ epochs: 2 ** 30, globalBatchSize: 1 }, 2), /amounts to 2147483648 steps/);
+  });
+});
+
+describe('epochsMessages', () => {
+  it('gives the epochs of a job with steps to three digits', () => {
+    assert.deepEqual(epochsMessages({ steps: 60, globalBatchSize: 8 }, 9), [
+      'training data: 60 steps with a batch size of 8 are 53.3 epochs of 9 samples',
+    ]);
+    assert.deepEqual(epochsMessages({ steps: 1, globalBatchSize: 1 }, 30_000_000), [
+      'training data: 1 step with a batch size of 1 is 0.0000000333 epochs of 30,000,000 samples',
+    ]);
+  });
+
+  it('says nothing if the job sets epochs or only evaluates, or if the size of the dataset is unknown', () => {
+    assert.deepEqual(epochsMessages({ epochs: 2, globalBatchSize: 8 }, 9), []);
+    assert.deepEqual(epochsMessages({ steps: 0, globalBatchSize: 8 }, 9), []);
+    assert.deepEqual(epochsMessages({ steps: 60, globalBatchSize: 8 }, undefined), []);
   });
 });

@@ -1,5 +1,8 @@
 import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { ConfigurationError } from '../errors/program-error.ts';
+import { formatCount, formatEpochs, formatInteger } from '../format.ts';
+
+type Length = Pick<WorkerConfig['training'], 'steps' | 'epochs' | 'globalBatchSize'>;
 
 const maxSteps = 2 ** 31 - 1;
 
@@ -11,7 +14,7 @@ const maxSteps = 2 ** 31 - 1;
  * @throws ConfigurationError if `epochs` is set and the size is unknown, or the count exceeds 32 bits
  */
 export function totalSteps(
-  { steps, epochs = 1, globalBatchSize }: Pick<WorkerConfig['training'], 'steps' | 'epochs' | 'globalBatchSize'>,
+  { steps, epochs = 1, globalBatchSize }: Length,
   datasetSize: number | undefined,
   { step, samples = step * globalBatchSize }: { step: number; samples?: number | undefined } = { step: 0 },
 ): number {
@@ -27,4 +30,20 @@ export function totalSteps(
   const total = step + Math.ceil((allSamples - samples) / globalBatchSize);
   if (total <= maxSteps) return total;
   throw new ConfigurationError([`training.epochs amounts to ${total} steps, more than ${maxSteps}; lower it`]);
+}
+
+/** The epochs that `steps` amount to. Undefined if the job sets `epochs` or only evaluates, or the size is unknown. */
+export function epochsOfSteps({ steps, globalBatchSize }: Length, datasetSize: number | undefined): number | undefined {
+  if (!steps || datasetSize === undefined) return undefined;
+  return (steps * globalBatchSize) / datasetSize;
+}
+
+/** Returns the message about the data that gives {@link epochsOfSteps}, if there are such epochs. */
+export function epochsMessages(training: Length, datasetSize: number | undefined): string[] {
+  const epochs = epochsOfSteps(training, datasetSize);
+  if (epochs === undefined) return [];
+  const { steps, globalBatchSize } = training;
+  const length = `${formatCount(steps!, 'step')} with a batch size of ${formatInteger(globalBatchSize)}`;
+  const verb = steps === 1 ? 'is' : 'are';
+  return [`training data: ${length} ${verb} ${formatEpochs(epochs)} of ${formatCount(datasetSize!, 'sample')}`];
 }

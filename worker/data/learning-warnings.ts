@@ -1,6 +1,6 @@
 import type { Warning } from '@hayate/crds/warnings.ts';
 import { onlyEvaluates, type WorkerConfig } from '@hayate/crds/worker-config.ts';
-import { formatInteger, quoted } from '../format.ts';
+import { formatCount, formatInteger, quoted } from '../format.ts';
 import type { FrozenEndToken } from '../program/pretrained.ts';
 import { totalSteps } from './epochs.ts';
 import type { TrainingText } from './scope.ts';
@@ -16,7 +16,9 @@ const fewSteps = 100;
 const minStepsFactor = 3;
 
 export interface JobToReview {
-  training: Pick<WorkerConfig['training'], 'program' | 'steps' | 'epochs' | 'globalBatchSize'>;
+  training: Pick<WorkerConfig['training'], 'program' | 'steps' | 'epochs' | 'globalBatchSize' | 'microBatchSize'>;
+  /** The number of ranks that the spec asks for, even if an elastic job runs with fewer. */
+  maxWorldSize: number;
   /** The number of training samples of all ranks. */
   samples: number | undefined;
   text: TrainingText;
@@ -29,17 +31,22 @@ export function learningWarnings(job: JobToReview): Warning[] {
   return [...packingWarning(job), ...plainPromptsWarning(job), ...endTokenWarning(job)];
 }
 
-function packingWarning({ training, samples, text: { unpackedSamples } }: JobToReview): Warning[] {
+function packingWarning({ training, maxWorldSize, samples, text: { unpackedSamples } }: JobToReview): Warning[] {
   if (unpackedSamples === undefined || training.steps !== undefined) return [];
   const steps = totalSteps(training, samples);
   if (steps >= fewSteps) return [];
   const unpackedSteps = totalSteps(training, unpackedSamples);
   if (unpackedSteps < minStepsFactor * steps) return [];
-  const smallerBatch = training.globalBatchSize > 1 ? ', lower training.globalBatchSize' : '';
+  // The API refuses a batch that cannot give each rank one micro-batch.
+  const minBatchSize = maxWorldSize * (training.microBatchSize ?? 1);
+  const smallerBatch =
+    training.globalBatchSize > minBatchSize ? `lower training.globalBatchSize as far as ${minBatchSize}, or ` : '';
+  // Keep this message under 400 bytes, because a finished job's status may cut longer warnings.
   const message =
-    `the job has only ${steps} step${steps === 1 ? '' : 's'} and may learn little, because packing puts several rows ` +
-    `into each sample; without packing, the job would have about ${formatInteger(unpackedSteps)} steps; ` +
-    `set packing: false${smallerBatch} or raise training.epochs; to keep these steps, set packing: true`;
+    `the job has only ${formatCount(steps, 'step')} and may learn little, because packing puts several rows into ` +
+    `each sample; for more steps, ${smallerBatch}raise training.epochs; packing: false gives about ` +
+    `${formatInteger(unpackedSteps)} steps, but makes the job longer in proportion to its steps; ` +
+    `to keep the few steps, set packing: true`;
   return [{ reason: 'FewSteps', message }];
 }
 

@@ -5,7 +5,7 @@ import { readAheadBytes } from '../compile/host-memory.ts';
 import { warmupWarnings } from '../compile/optimizer/learning-rate.ts';
 import { estimatedTarget, memoryOptionsOf, oncePerNode, type PlanTarget, targetOf } from '../compile/plan-target.ts';
 import { Planner } from '../compile/planner.ts';
-import { totalSteps } from '../data/epochs.ts';
+import { epochsOfSteps, totalSteps } from '../data/epochs.ts';
 import { xlaSettings } from '../engine/choose-engine.ts';
 import { type Computation, tensorBytes } from '../engine/computation.ts';
 import { type CompileOptions, computationOf, type EngineSettings } from '../engine/engine.ts';
@@ -56,13 +56,13 @@ export async function predict(run: DryRun, options: PlanOptions): Promise<Predic
 async function predictOn({ target, ...device }: Device, run: DryRun, options: PlanOptions): Promise<Prediction> {
   const { name, namespace, spec } = run.job;
   const { training, workers, memory } = spec;
-  const { epochs } = training;
   const job = await loadJob(run);
   const { program, context } = job;
   // Tokenizing is slow, so read the data only if the graph or the number of steps depends on the data.
-  const needsData = needsExample(program.loss) || (epochs ?? program.validation?.everyEpochs) !== undefined;
+  const needsData = needsExample(program.loss) || (training.epochs ?? program.validation?.everyEpochs) !== undefined;
   const data = needsData ? await openData(run, job) : undefined;
   const steps = data === undefined ? training.steps : totalSteps(training, data.samples);
+  const epochs = training.epochs ?? epochsOfSteps(training, data?.samples);
 
   const ofJob = await planRequestOf(run, job, data);
   const budget = memoryOptionsOf(memory, target, ofJob.ranks);

@@ -41,7 +41,7 @@ export interface Prediction {
   /** The samples per rank and pass. */
   microBatchSize: number;
   globalBatchSize: number;
-  /** Set if the job has training.epochs and its data is on this machine. */
+  /** Set if the job trains, and planning has read the data and found its number of samples. */
   duration?: { epochs: number; steps: number };
   /** The number of training steps. Unset if the number depends on data that is not on this machine. */
   steps?: number | undefined;

@@ -4,7 +4,7 @@ import { describePadding } from '@hayate/crds/world-size.ts';
 import { type CompiledTraining, planTraining } from '../compile/build.ts';
 import { warmupWarnings } from '../compile/optimizer/learning-rate.ts';
 import { estimatedTarget, memoryOptionsOf, targetOf } from '../compile/plan-target.ts';
-import { totalSteps } from '../data/epochs.ts';
+import { epochsMessages, totalSteps } from '../data/epochs.ts';
 import { learningWarnings } from '../data/learning-warnings.ts';
 import { comparesSamples, hasNonlinearAggregate } from '../graph/batch-dependence.ts';
 import { programDirectory } from '../program/directory.ts';
@@ -70,8 +70,20 @@ async function validateOn({ engine, settings }: WorkersEngine, run: DryRun): Pro
     ...planned.ignoredSettings,
   ];
   const { frozenEndToken } = planned.model.pretrained ?? {};
-  const reviewed = { training, samples: data?.samples, text: data?.text ?? {}, frozenEndToken };
-  return { ...inputs, warnings, learningWarnings: learningWarnings(reviewed) };
+  const samples = data?.samples;
+  const reviewed = { training, maxWorldSize: job.context.worldSize, samples, text: data?.text ?? {}, frozenEndToken };
+  const epochs = epochsMessages(training, samples).map((message) => ({
+    message,
+    warning: undefined,
+    sample: undefined,
+  }));
+  const summaries = [...(inputs.data ?? []), ...epochs];
+  return {
+    ...inputs,
+    ...(summaries.length > 0 && { data: summaries }),
+    warnings,
+    learningWarnings: learningWarnings(reviewed),
+  };
 }
 
 function paddingWarnings(

@@ -2,7 +2,7 @@ import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { describePadding } from '@hayate/crds/world-size.ts';
 import { describeAccount } from '@hayate/worker/engine/device-memory.ts';
-import { formatBytes, formatPercent, formatSeconds } from '@hayate/worker/format.ts';
+import { formatBytes, formatEpochs, formatPercent, formatSeconds } from '@hayate/worker/format.ts';
 import type { Prediction, Scaling, TradeOff } from '@hayate/worker/inspect/prediction.ts';
 import { count, memoryRequest, table } from '../format.ts';
 import { type MinimumSize, minimumSizeText, podRequestBytes, row, summaryLines } from './summary.ts';
@@ -78,7 +78,7 @@ export function detailLines(prediction: Prediction): string[] {
       'batch',
       `${count(workers, 'worker')}${withRanks}, each ${batchSize} of ${count(globalBatchSize, 'sample')} per step`,
     ),
-    ...(duration ? [row('duration', `${count(duration.epochs, 'epoch')} in ${count(duration.steps, 'step')}`)] : []),
+    ...(duration ? [row('duration', `${formatEpochs(duration.epochs)} in ${count(duration.steps, 'step')}`)] : []),
     row('model', `${count(parameters, 'parameter')} in ${count(layers, 'layer')}${frozen}`),
     row('device', deviceText(prediction)),
     ...prediction.choices.map((choice) => row('', `· ${choice}`)),

@@ -3,6 +3,7 @@ import {
   describeSchedules,
   formatBitRate,
   formatBytes,
+  formatEpochs,
   formatSeconds,
 } from '@hayate/worker/format.ts';
 import type { Forecast, Prediction } from '@hayate/worker/inspect/prediction.ts';
@@ -63,11 +64,12 @@ function verdict(prediction: Prediction, { budgetBytes, podMemoryBytes = Infinit
   return `${name} needs ${shortage}; otherwise it fits on ${machine}${assumption}, in ${memory}`;
 }
 
-function jobText({ steps }: Prediction, { computeSeconds, exposedSeconds }: Forecast): string {
+function jobText({ steps, duration }: Prediction, { computeSeconds, exposedSeconds }: Forecast): string {
   const timeOf = (someSteps: number) => formatRoundedSeconds(someSteps * (computeSeconds + exposedSeconds));
   if (steps === undefined)
     return `about ${timeOf(1000)} per 1,000 steps; their number depends on data that is not here`;
-  return `about ${timeOf(steps)} for ${count(steps, 'step')}, plus startup, validation and checkpoints`;
+  const epochs = duration === undefined ? '' : ` (${formatEpochs(duration.epochs)})`;
+  return `about ${timeOf(steps)} for ${count(steps, 'step')}${epochs}, plus startup, validation and checkpoints`;
 }
 
 function limitText({ limit, bitsPerSecond, isBandwidthAssumed }: Forecast): string {

@@ -1,11 +1,12 @@
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
-import { cpSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
 import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { parse } from 'yaml';
+import { predict } from '../../../worker/inspect/predict.ts';
 import { validateJob } from '../../../worker/inspect/validate.ts';
 import { fixture } from '../../../worker/models/hugging-face/testing/fine-tune.ts';
 
@@ -32,20 +33,50 @@ const questions = [...'bcdefghijkl'.split(''), 'mn'.repeat(16)];
 const chats = () => jsonl(questions.map((instruction) => ({ instruction, output: 'o' })));
 const strings = () => jsonl(questions.map((prompt) => ({ prompt, completion: 'o' })));
 
-function specOf(changes: object, training: object = {}, builtin = 'causal-lm') {
+function specOf(changes: object, training: object = {}, builtin = 'causal-lm', workers: object = { replicas: 1 }) {
   const config = { max_position_embeddings: 64 };
   const parameters = { model: chatModel, config, validationSplit: 0, lora: {}, ...changes };
-  return { workers: { replicas: 1 }, training: { program: { builtin }, parameters, globalBatchSize: 1, ...training } };
+  return { workers, training: { program: { builtin }, parameters, globalBatchSize: 1, ...training } };
 }
 
-async function validate(...job: Parameters<typeof specOf>) {
+function dryRunOf(...job: Parameters<typeof specOf>) {
   const spec = trainingJobSpec.parse(JSON.parse(JSON.stringify(specOf(...job))));
   const request = { job: { name: 'job', namespace: 'default', spec }, cwd: directory, volume: directory };
-  return await validateJob({ ...request, env: process.env, onRunning() {}, onActivity() {} });
+  return { ...request, env: process.env, onRunning() {}, onActivity() {} };
 }
+
+const validate = (...job: Parameters<typeof specOf>) => validateJob(dryRunOf(...job));
 
 async function warningOf(reason: string, ...job: Parameters<typeof specOf>): Promise<string | undefined> {
   return (await validate(...job)).learningWarnings.find((warning) => warning.reason === reason)?.message;
+}
+
+const hayate = (...args: string[]) =>
+  promisify(execFile)(process.execPath, [path.join(root, 'deploy/cli/hayate.js'), ...args], { cwd: directory });
+
+const manifestOf = (name: string, spec: object) =>
+  write('.yaml', JSON.stringify({ apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name }, spec }));
+
+/** Copies the chat model, makes its EOS special, and replaces its last token by a BOS that precedes each text. */
+function modelThatAddsBos(): string {
+  const folder = path.join(directory, `${fileCount++}`);
+  cpSync(chatModel, folder, { recursive: true });
+  const file = path.join(folder, 'tokenizer.json');
+  const tokenizer = JSON.parse(readFileSync(file, 'utf8'));
+  const { '-': bosId, ...vocab } = tokenizer.model.vocab;
+  tokenizer.model.vocab = { ...vocab, '<bos>': bosId };
+  tokenizer.added_tokens = [
+    { id: vocab['<eos>'], content: '<eos>', special: true, normalized: false },
+    // Some published tokenizers normalize their BOS.
+    { id: bosId, content: '<bos>', special: true, normalized: true },
+  ];
+  tokenizer.post_processor = {
+    type: 'TemplateProcessing',
+    single: [{ SpecialToken: { id: '<bos>', type_id: 0 } }, { Sequence: { id: 'A', type_id: 0 } }],
+    special_tokens: { '<bos>': { id: '<bos>', ids: [bosId], tokens: ['<bos>'] } },
+  };
+  writeFileSync(file, JSON.stringify(tokenizer));
+  return folder;
 }
 
 /** Parses the sources that a warning advises. */
@@ -53,27 +84,56 @@ const sourcesIn = (warning = '') => Array.from(warning.matchAll(/\{ path.*?\}[^{
 
 describe('a small first job', function () {
   this.timeout(600_000);
+  const tokenCache = process.env['HAYATE_TOKEN_CACHE'];
   before(() => {
     directory = mkdtempSync(path.join(tmpdir(), 'hayate-first-job-'));
     baseModel = path.join(directory, 'base');
     chatModel = path.join(directory, 'chat');
     for (const folder of [baseModel, chatModel]) cpSync(fixture('llama3'), folder, { recursive: true });
     writeFileSync(path.join(chatModel, 'chat_template.jinja'), template);
+    process.env['HAYATE_TOKEN_CACHE'] = path.join(directory, 'tokens');
   });
-  after(() => rmSync(directory, { recursive: true }));
+  after(() => {
+    if (tokenCache === undefined) delete process.env['HAYATE_TOKEN_CACHE'];
+    else process.env['HAYATE_TOKEN_CACHE'] = tokenCache;
+    rmSync(directory, { recursive: true });
+  });
 
   describe('whose rows are packed', () => {
-    const fewSteps = (changes: object, training: object = { epochs: 2 }) =>
-      warningOf('FewSteps', { data: chats(), ...changes }, training);
+    const fewSteps = (changes: object, training: object = { epochs: 2 }, workers?: object) =>
+      warningOf('FewSteps', { data: chats(), ...changes }, training, undefined, workers);
 
     it('gives both step counts, until the advice is followed', async () => {
       const { data } = await validate({ data: chats() }, { epochs: 2 });
       const samples = Number(/(\d+) samples of/.exec(data![0]!.message)![1]);
-      assert.match((await fewSteps({}))!, new RegExp(`only ${2 * samples} steps.* about 24 steps; set packing: false`));
+      assert.match(
+        (await fewSteps({}))!,
+        new RegExp(`only ${2 * samples} steps.* packing: false gives about 24 steps`),
+      );
       for (const packing of [false, true]) assert.equal(await fewSteps({ packing }), undefined);
       assert.ok(await fewSteps({}, { epochs: 99 / samples }));
       assert.ok(await fewSteps({}, { epochs: 100 / samples, globalBatchSize: 2 }));
       assert.equal(await fewSteps({}, { epochs: 100 / samples }), undefined);
+    });
+
+    it('names the smallest batch that the job accepts first, and the cost of packing: false', async () => {
+      const workers = { replicas: 2, minReplicas: 1, processesPerWorker: 2 };
+      for (const [microBatchSize, smallest] of [
+        [undefined, 4],
+        [2, 8],
+      ] as const) {
+        const withBatch = (globalBatchSize: number) =>
+          fewSteps({}, { epochs: 24, globalBatchSize, microBatchSize }, workers);
+        const warning = (await withBatch(16))!;
+        const remedies = `lower training.globalBatchSize as far as ${smallest}, or raise training.epochs; packing: false`;
+        assert.match(warning, new RegExp(`${remedies} .* longer in proportion to its steps`));
+        assert.ok(Buffer.byteLength(JSON.stringify(warning)) < 400, warning);
+        const followed = (await withBatch(smallest))!;
+        const stepsIn = (text: string) => Number(/only (\d+) steps/.exec(text)![1]);
+        assert.equal(stepsIn(followed), (stepsIn(warning) * 16) / smallest);
+        assert.match(followed, /for more steps, raise training.epochs; /);
+        await assert.rejects(withBatch(smallest - 1), /globalBatchSize must be at least/);
+      }
     });
 
     it('counts the rows of all sources, but not those that are held out or marked as not trained', async () => {
@@ -144,6 +204,45 @@ describe('a small first job', function () {
       assert.equal(await unusedTemplate({ data: jsonl([{ chosen: 'qb', rejected: 'qc' }]) }, 'dpo'), undefined);
     });
 
+    for (const [builtin, answers] of [
+      ['causal-lm', { completion: 'b' }],
+      ['dpo', { chosen: 'b', rejected: 'c' }],
+    ] as const)
+      it(`gives ${builtin} no warning if most prompts of a source have a special token in their own text`, async () => {
+        const model = modelThatAddsBos();
+        const sourceOf = (...prompts: string[]) => jsonl(prompts.map((prompt) => ({ prompt, ...answers })));
+        const warningFor = (data: unknown) => unusedTemplate({ model, data }, builtin);
+        const templated = 'uq<eos>a';
+        assert.equal(await warningFor(sourceOf(templated, 'q', templated)), undefined);
+        assert.equal(await warningFor(sourceOf('<bos>uqa')), undefined);
+        assert.ok(await warningFor(sourceOf(templated, 'q', 'r')));
+        assert.ok(await warningFor(sourceOf('q', templated)));
+        // The tokenizer's BOS and the answer's EOS are special tokens, but are not in the prompt's text.
+        const plain = sourceOf('q');
+        const { data } = await validate({ model, data: plain }, { steps: 1 }, builtin);
+        assert.match(data![0]!.sample!, /^"<bos>q⟦b<eos>⟧/);
+        const renamed = { path: jsonl([{ ask: templated, prompt: 'q', ...answers }]), columns: { prompt: 'ask' } };
+        const advised = sourcesIn(await warningFor([sourceOf(templated, templated), plain, renamed]));
+        assert.deepEqual(
+          advised.map((source) => source.path),
+          [plain],
+        );
+      });
+
+    it('gives the same warning for rows that come from the token cache', async () => {
+      const model = modelThatAddsBos();
+      const other = 'x'.repeat(300_000);
+      for (const [prompt, isWarned] of [
+        ['q', true],
+        ['uq<eos>a', false],
+      ] as const) {
+        const data = jsonl([{ prompt, completion: 'b', other }]);
+        for (const run of ['first', 'cached'])
+          assert.equal((await unusedTemplate({ model, data })) !== undefined, isWarned, `${prompt}, ${run}`);
+      }
+      assert.equal(readdirSync(path.join(directory, 'tokens')).length, 2);
+    });
+
     it('gives no warning without a template, with a format, for an evaluation, or if the rows become chats', async () => {
       const format = 'prompt-completion';
       assert.equal(await unusedTemplate({ data: strings(), model: baseModel }), undefined);
@@ -154,12 +253,47 @@ describe('a small first job', function () {
     });
   });
 
+  describe('that sets steps', () => {
+    const training = { steps: 6, globalBatchSize: 4 };
+    const messagesOf = async (...job: Parameters<typeof specOf>) =>
+      (await validate(...job)).data!.map(({ message }) => message).join('\n');
+
+    it('gives its epochs, which count the packed samples of all sources and ranks', async () => {
+      const unpacked = await messagesOf({ data: [chats(), chats()], packing: false }, training, undefined, {
+        replicas: 2,
+      });
+      assert.match(unpacked, /^training data: 6 steps with a batch size of 4 are 1 epoch of 24 samples$/m);
+      const packed = await messagesOf({ data: chats() }, training);
+      const samples = Number(/(\d+) samples of/.exec(packed)![1]);
+      assert.ok(samples < questions.length, packed);
+      assert.ok(packed.endsWith(` are ${24 / samples} epochs of ${samples} samples`), packed);
+    });
+
+    it('is the only job that is told its epochs', async () => {
+      const parameters = { data: chats(), validationData: chats(), validationSplit: undefined };
+      for (const other of [{ steps: 0 }, { epochs: 2 }])
+        assert.doesNotMatch(await messagesOf(parameters, other), /epoch/);
+      assert.equal((await predict(dryRunOf(parameters, { steps: 0 }), {})).duration, undefined);
+    });
+
+    it('has the same epochs in validate, in plan and in the terminal @e2e', async () => {
+      const parameters = { data: chats(), validationData: chats(), validationSplit: undefined, packing: false };
+      const file = manifestOf('steps', specOf({ ...parameters, prompts: [] }, training, undefined, { replicas: 2 }));
+      const message = 'training data: 6 steps with a batch size of 4 are 2 epochs of 12 samples\n';
+      for (const command of ['validate', 'run']) {
+        const { stdout } = await hayate(command, file);
+        assert.equal(stdout.split(message).length, 2, stdout);
+      }
+      assert.match((await hayate('plan', file)).stdout, /for 6 steps \(2 epochs\)/);
+    });
+  });
+
   it('has the same warnings in validate, in the terminal and in the status @e2e', async () => {
-    const hayate = (...args: string[]) =>
-      promisify(execFile)(process.execPath, [path.join(root, 'deploy/cli/hayate.js'), ...args], { cwd: directory });
-    const spec = specOf({ data: strings() }, { epochs: 1 });
-    const job = { apiVersion: 'hayate.dev/v1alpha1', kind: 'TrainingJob', metadata: { name: 'first' }, spec };
-    const file = write('.yaml', JSON.stringify(job));
+    const elastic = { replicas: 2, minReplicas: 1 };
+    const file = manifestOf(
+      'first',
+      specOf({ data: strings() }, { epochs: 3, globalBatchSize: 3 }, undefined, elastic),
+    );
     const validated = (await hayate('validate', file)).stdout;
     const events = (await hayate('run', file, '--json')).stdout.trimEnd().split('\n');
     const warnings = events.map((text) => JSON.parse(text)).filter(({ event }) => event === 'warning');

@@ -52,7 +52,10 @@ import { sourceOf } from './tokenizer.ts';
 interface Description {
   formats: TextFormat[];
   hasChats: boolean;
-  /** Whether a row has a prompt column that is trained as plain text, without the chat template. */
+  /**
+   * Whether rows have a prompt column that is trained as plain text, without the chat template. False if most of these
+   * prompts have a special token in their own text, because the user has then applied the template already.
+   */
   hasPlainPrompts: boolean;
   /** The number of rows, not counting corrupt rows. */
   numRows: number;
@@ -90,8 +93,8 @@ export interface CorpusRequest {
 
 /** Increase this number whenever a change may turn the same rows and settings into other tokens, labels or hashes. */
 export const encodingVersion = 10;
-/** Increase this number whenever {@link Description} gets a field, which older entries of the token cache lack. */
-const descriptionVersion = 2;
+/** Increase this number whenever a field of {@link Description} is added or redefined, to renew the token cache. */
+const descriptionVersion = 3;
 
 /** Datasets below this size are not cached, because tokenizing them takes less time than starting a thread. */
 const minCachedBytes = 256 << 10;
@@ -314,7 +317,7 @@ function indexOf(
 
 /** Reads, encodes and appends all rows in their order, with at most `maxPending` requests in flight. */
 async function tokenize(
-  { files, columns }: CorpusRequest,
+  { files, columns, tokenizer }: CorpusRequest,
   pool: Pick<EncoderPool, 'encode'>,
   maxPending: number,
   append: (tokens: Uint32Array, rows: Uint32Array) => void,
@@ -335,7 +338,8 @@ async function tokenize(
   const pending: { rows: Queued[]; format: TextFormat; ofFile: RowFormat; result: Promise<EncodeResult> }[] = [];
   let format: TextFormat | undefined;
   let hasChats: boolean | undefined;
-  let hasPlainPrompts = false;
+  const specialPattern = sourceOf(tokenizer)?.specialPattern;
+  const prompts = { plain: 0, templated: 0 };
   let batch: Queued[] = [];
   let checksum = 0;
   let done = 0;
@@ -379,7 +383,8 @@ async function tokenize(
         // Hash the class name instead of the class index, because a class's index differs between datasets.
         const hash = hashOf(each, label);
         if (label !== undefined) each.sequences[0]![each.sequences[0]!.length - 1]! += labelIndexOf(label);
-        hasPlainPrompts ||= mayBeChat(ofRows) && !hasChats && new Cells(value, ofFile).has('prompt');
+        const prompt = mayBeChat(ofRows) && !hasChats ? new Cells(value, ofFile).peek('prompt') : undefined;
+        if (typeof prompt === 'string') prompts[specialPattern?.test(prompt) ? 'templated' : 'plain'] += 1;
         for (const name of each.unused) if (unused.size < maxUnusedNames) unused.add(name);
         if (each.remark !== undefined) remarks[each.remark] = (remarks[each.remark] ?? 0) + 1;
         index.push(...indexEntries(each, numRows++, ofRows, hash));
@@ -450,7 +455,7 @@ async function tokenize(
   return {
     formats: [...formats],
     hasChats: hasChats === true,
-    hasPlainPrompts,
+    hasPlainPrompts: prompts.plain > 0 && prompts.plain >= prompts.templated,
     numRows,
     unused: [...unused],
     remarks,

@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { ProgramError, textOf } from '../../errors/program-error.ts';
-import { flagOf, jsonOf, type Turn, trainingFlags, turnOf } from './messages.ts';
+import { flagOf, isMessage, jsonOf, type Turn, trainingFlags, turnOf } from './messages.ts';
 import { entriesOf, isDict, toJson, unboxed } from './python-values.ts';
 import { maxRowBytes } from './rows.ts';
 
@@ -148,8 +148,9 @@ export class Cells {
     return list;
   }
 
-  error(column: string, problem: string): Error {
-    return this.errorAbout(column, `column ${this.#nameOf(column) ?? column} ${problem} in ${textOf(this.#row)}`);
+  error(column: string, problem: string, advice?: string): Error {
+    const message = `column ${this.#nameOf(column) ?? column} ${problem} in ${textOf(this.#row)}`;
+    return this.errorAbout(column, advice === undefined ? message : `${message}; ${advice}`);
   }
 
   errorAbout(column: string, message: string): Error {
@@ -372,7 +373,12 @@ function turnsOf(cells: Cells, column: string, role?: 'user' | 'assistant'): Tur
   const isText = role !== undefined && !cells.isChat(column);
   const messages = isText ? { role, content: cells.text(column) } : jsonOf(cells.get(column));
   if (typeof messages !== 'object') throw cells.error(column, 'is not a list of messages');
-  return [messages].flat().map((message, at) => turnOf(message, `message ${at + 1}`));
+  const list: unknown[] = [messages].flat();
+  // An empty prompt is valid, because the completion may hold the whole chat.
+  const isEmptyPrompt = role === 'user' && list.length === 0;
+  if (role !== undefined && !isEmptyPrompt && !list.some(isMessage))
+    throw cells.error(column, 'is neither text nor messages with roles', 'write it as a string of JSON');
+  return list.map((message, at) => turnOf(message, `message ${at + 1}`));
 }
 
 function chatOf(cells: Cells, prompt: Turn[], completion: Turn[]): Chat {

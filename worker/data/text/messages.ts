@@ -51,6 +51,15 @@ export function splitReasoning(text: string): { reasoning: string; answer: strin
   return { reasoning: reasoning.trim(), answer: text.slice(block.length) };
 }
 
+/** Whether a value is meant as a message. Other data may have a key `role` or `from` too, so that key is not enough. */
+export function isMessage(given: unknown): boolean {
+  if (!isObject(given)) return false;
+  const speaker = given['role'] ?? given['from'];
+  if (typeof speaker !== 'string') return false;
+  const hasContent = (given['content'] ?? given['value']) !== undefined;
+  return hasContent || roles.includes(speaker) || shareGptRoles.has(speaker);
+}
+
 /**
  * Parses a message in the format of transformers, OpenAI or ShareGPT. Throws if the message is invalid.
  * @param name identifies the message in errors, such as `message 2`

@@ -1,5 +1,5 @@
 import { ProgramError } from '../../errors/program-error.ts';
-import { formatInteger, formatPercent, quoted } from '../../format.ts';
+import { formatCount, formatInteger, formatPercent, quoted } from '../../format.ts';
 import type { IndexedDataset } from '../../program/define.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { describeClasses } from '../dataset-info.ts';
@@ -212,8 +212,6 @@ function reported<Plan extends PackingPlan>(corpus: Corpus, options: SampleOptio
   return planned;
 }
 
-const count = (number: number, noun: string) => `${formatInteger(number)} ${noun}${number === 1 ? '' : 's'}`;
-
 /** Records a summary of the kept, truncated and dropped rows. Throws ProgramError if no row is left. */
 function report(
   corpus: Corpus,
@@ -240,14 +238,14 @@ function report(
     numRows += Number(includes(row));
     untrained += Number(includes(row) && corpus.rows[at] !== row);
   }
-  const rows = count(numRows, 'row');
+  const rows = formatCount(numRows, 'row');
   const isSplit = kept + cut + dropped + unlabelled > numRows - untrained;
-  const units = isSplit ? count(kept + cut + dropped, 'sequence') : rows;
+  const units = isSplit ? formatCount(kept + cut + dropped, 'sequence') : rows;
   const isTooShort = longest > sequenceLength && corpus.formats.join() !== 'text' && cut + dropped > 0;
   const advice = adviceOnLength(longest, options);
   // A pair with equal answers has no split hash, and so is never held out.
   const equalPairs = isHeldOut ? 0 : (corpus.remarks[equalAnswers] ?? 0);
-  const corrupt = corpus.skipped.length > 0 && count(corpus.skipped.length, 'corrupt row');
+  const corrupt = corpus.skipped.length > 0 && formatCount(corpus.skipped.length, 'corrupt row');
   if (numSamples === 0) {
     let reason = isTooShort ? `no trainable token of its ${rows} fits; ${advice}` : 'no row has two tokens';
     if (untrained === numRows) reason = 'all its rows are marked as not trained; remove the marks or the source';
@@ -269,11 +267,11 @@ function report(
   const parts = [
     `${name}: ${rows} (${corpus.formats.join(', ')})${split}: ${fates.filter(Boolean).join(', ')}`,
     options.files && !isHeldOut && `read from ${listOfFiles(options.files)}`,
-    `${count(numSamples, 'sample')} of ${formatInteger(sequenceLength)} tokens, ${padding} padding`,
+    `${formatCount(numSamples, 'sample')} of ${formatInteger(sequenceLength)} tokens, ${padding} padding`,
     note,
-    ...remarks.map(([remark, number]) => `${count(number, 'row')} ${remark}`),
-    trainedRows > 0 && `${count(trainedRows, 'row')} also in the training data`,
-    trainedPrompts > 0 && `${count(trainedPrompts, 'pair')} with a prompt that is also in the training data`,
+    ...remarks.map(([remark, number]) => `${formatCount(number, 'row')} ${remark}`),
+    trainedRows > 0 && `${formatCount(trainedRows, 'row')} also in the training data`,
+    trainedPrompts > 0 && `${formatCount(trainedPrompts, 'pair')} with a prompt that is also in the training data`,
     unused.length > 0 && `not used: ${unused.join(', ')}`,
   ];
   const loss = ([fate, number]: [string, number]) =>
@@ -285,7 +283,7 @@ function report(
     unlabelled > 0 &&
       `${loss(['dropped', unlabelled])}, because -1 means no label; if it is a class, list it in classes`,
     rowsWithMessages &&
-      `a prompt or an answer looks like messages in ${count(rowsWithMessages, 'row')}, but is a string, and so is read as text; if it is a chat, store it as a list`,
+      `a prompt or an answer looks like messages in ${formatCount(rowsWithMessages, 'row')}, but is a string, and so is read as text; if it is a chat, store it as a list`,
     warning,
   ].filter(Boolean);
   dataScope().summaries.set(`${name} ${corpus.checksum}`, {

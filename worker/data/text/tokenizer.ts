@@ -84,6 +84,8 @@ export interface TokenizerSource {
   added: ReadonlyMap<number, string>;
   /** The text of each special token, by id. Omits tokens that ordinary text can produce, such as the unknown token. */
   specials: ReadonlyMap<number, string>;
+  /** Matches any token that is marked as special, except the unknown token, which some plain texts spell out. */
+  specialPattern: RegExp;
   /** Matches just before special tokens. Splitting a text at these positions does not change its tokens. */
   boundary: RegExp;
   /** Whether transformers cuts off the start of a text that is too long, instead of its end. */
@@ -158,6 +160,7 @@ export async function parseTokenizer(
   let vocabulary: Map<string, number>;
   const added = new Map<number, string>();
   const specials = new Map<number, string>();
+  const specialTexts: string[] = [];
   const markers: string[] = [];
   let specialTokens: Record<string, string> | undefined;
   let embeddedWord: RegExp | undefined;
@@ -176,7 +179,9 @@ export async function parseTokenizer(
     const { unk_token, unk_id } = json.model;
     for (const { id, content, special, normalized, lstrip, single_word } of json.added_tokens) {
       added.set(id, content);
-      if (special && !normalized && content !== unk_token && id !== unk_id) specials.set(id, content);
+      const isSpecial = special && content !== unk_token && id !== unk_id;
+      if (isSpecial) specialTexts.push(content);
+      if (isSpecial && !normalized) specials.set(id, content);
       const isDelimited = /^(<[^<>]+>|\[[^[\]]+\])$/.test(content);
       if (specials.has(id) && isDelimited && !lstrip && !single_word) markers.push(content);
     }
@@ -200,7 +205,8 @@ export async function parseTokenizer(
     return tokenizer.encode(input, { add_special_tokens: addSpecialTokens }).ids.filter((id) => id !== undefined);
   };
   const boundary = new RegExp(`(?=${anyOf(markers) || '$'})`);
-  sources.set(encode, { text, config, added, specials, boundary, truncatesLeft, ignored });
+  const specialPattern = new RegExp(anyOf(specialTexts) || '(?!)');
+  sources.set(encode, { text, config, added, specials, specialPattern, boundary, truncatesLeft, ignored });
   return {
     location: name,
     vocabSize: 1 + vocabulary.values().reduce((max, id) => Math.max(max, id), -1),

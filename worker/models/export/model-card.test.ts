@@ -81,6 +81,14 @@ describe('a model card', () => {
     assert.doesNotMatch(modelCard(classifier, history), /stops at other tokens/);
   });
 
+  it('names the version of PEFT that loads trained token rows, only for an adapter that has such rows', () => {
+    const adapterConfig = { ...pretrained.adapterConfig, trainable_token_indices: { embed_tokens: [2] } };
+    const withRows = { ...pretrained, adapterConfig };
+    assert.match(modelCard(withRows, history), /PEFT 0\.15\.0 or newer.*--merge/);
+    assert.doesNotMatch(modelCard(withRows, history, { merge: true }), /PEFT 0/);
+    assert.doesNotMatch(modelCard(pretrained, history), /PEFT 0/);
+  });
+
   it('has no secret and no location', () => {
     const source = { name: '/private/base', adapter: { name: 's3://private/sft' } as AdapterSource };
     const card = modelCard({ ...pretrained, source }, history);

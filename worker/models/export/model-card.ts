@@ -91,11 +91,13 @@ export function modelCard(pretrained: PretrainedInfo, history: History | undefin
   const kind = isAdapter ? 'A LoRA adapter for' : 'A fine-tuned version of';
   const origin = base ?? recipe['base model'] ?? 'a randomly initialized model';
   const needsGenerationConfig = pretrained.hasOwnStopTokens && 'generation_config.json' in pretrained.files;
+  const hasTokenRows = pretrained.adapterConfig?.['trainable_token_indices'] !== undefined;
   const sections = [
     ['---', ...frontMatter, '---'].join('\n'),
     `# ${history?.job ?? 'Model'}`,
     `${kind} ${origin}, trained with Hayate${durationText(history)}.`,
     ...(isAdapter ? [baseConfigNote] : []),
+    ...(isAdapter && hasTokenRows ? [tokenRowsNote] : []),
     ...(isAdapter && isClassifier(pretrained) ? [classNamesNote] : []),
     ...(isAdapter && needsGenerationConfig && !isClassifier(pretrained) ? [stopTokensNote] : []),
     ...resultSection(history),
@@ -108,6 +110,11 @@ export function modelCard(pretrained: PretrainedInfo, history: History | undefin
 const baseConfigNote =
   'base_config.json is the config that the base model had during training. PEFT does not read it. If the job ' +
   'overrode settings or labels, pass that file as `config` when you load the base model.';
+
+const tokenRowsNote =
+  '**This adapter needs PEFT 0.15.0 or newer,** because it has trained token rows (`trainable_token_indices`). Older ' +
+  'versions load the adapter without these rows, and vLLM is reported to refuse such adapters. The result of ' +
+  '`hayate export --merge` has neither problem.';
 
 const classNamesNote =
   "**Do not pass this adapter to `pipeline` by its name.** The pipeline would give the base model's class names to " +

@@ -27,7 +27,7 @@ import { allBuckets } from '../../compile/plan-counts.ts';
 import { memoryOptionsOf, type PoolSizes, targetOf } from '../../compile/plan-target.ts';
 import type { BuildSummary, DeviceHandshake } from '../../compile/summary.ts';
 import { DataThread } from '../../data/data-thread.ts';
-import { totalSteps } from '../../data/epochs.ts';
+import { epochsMessages, totalSteps } from '../../data/epochs.ts';
 import { learningWarnings } from '../../data/learning-warnings.ts';
 import { attentionFallback } from '../../engine/attention-choice.ts';
 import { calibrateDevices, requireRoomForExecutables, warmUpCollectives } from '../../engine/connect-devices.ts';
@@ -230,7 +230,9 @@ class Compute {
       .join('; ');
     if (dataProblems !== '') this.#post({ kind: 'warning', reason: 'DataWarning', message: dataProblems });
     const { frozenEndToken } = compiled.model.pretrained ?? {};
-    const reviewed = { training, samples: compiled.data.samples, text: fingerprint?.text ?? {}, frozenEndToken };
+    const { samples } = compiled.data;
+    const { maxWorldSize = worldSize } = config;
+    const reviewed = { training, maxWorldSize, samples, text: fingerprint?.text ?? {}, frozenEndToken };
     if (config.rank === 0)
       for (const warning of learningWarnings(reviewed)) this.#post({ kind: 'warning', ...warning });
     const hostProblem = config.rank === 0 ? hostMemoryProblem(compiled, config.pod) : undefined;
@@ -245,9 +247,10 @@ class Compute {
     const fallbacks =
       settings.precision === 'bfloat16' ? compiled.notes.filter((note) => note.startsWith(attentionFallback)) : [];
     if (fallbacks.length > 0) this.#post({ kind: 'warning', reason: 'AttentionFallback', message: fallbacks[0]! });
+    const dataMessages = [...summaries.map(({ message }) => message), ...epochsMessages(training, samples)];
     this.#post({
       ...built,
-      ...(summaries.length > 0 && { data: summaries.map(({ message }) => message) }),
+      ...(dataMessages.length > 0 && { data: dataMessages }),
       identity: await identify(config, compiled, fingerprint),
       ...(split && { split }),
       hasCallbacks: loaded.callbacks !== undefined,
