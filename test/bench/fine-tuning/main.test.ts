@@ -24,6 +24,19 @@ describe('bench fine-tuning @native', function () {
     assert.partialDeepStrictEqual(results[0], { case: 'tiny', plan: { budgetBytes: 2 ** 30, strategy } });
   });
 
+  it('refuses a variant of the peer that does not suit a later case, before the first case runs', async () => {
+    await assert.rejects(bench('--cases', 'tiny,llama-1b-16k', '--peer-micro-batches', '2'), {
+      code: 2,
+      stdout: '',
+      stderr: /--peer-micro-batches 2: must divide llama-1b-16k's batch of 1/,
+    });
+  });
+
+  it('fails instead of measuring Hayate alone if every variant of the peer fails @long', async () => {
+    const args = ['--attentions', 'unknown', '--python', transformersPython()];
+    await assert.rejects(bench(...args), { stderr: /every variant of PyTorch failed/ });
+  });
+
   it('trains the peer to the same loss with micro-batches and with activation checkpointing @long', async () => {
     const args = ['--sides', 'pytorch,checkpointing', '--peer-micro-batches', '1,2', '--python', transformersPython()];
     const results = (await bench(...args)) as readonly (Result & { loss: number })[];

@@ -76,10 +76,10 @@ export async function run(argv: string[]): Promise<void> {
   const givenBudgetBytes = budget === undefined ? undefined : bytesOption('memory-budget', budget);
   const sides = sidesOption(values.sides);
   const variants = peerVariants(sides, values);
+  // Check all cases before the first one runs, because a case takes minutes.
+  const chosenCases = values.cases.split(',').map((name) => ({ name, chosen: checkedCase(name, variants, device) }));
   const results: Result[] = [];
-  for (const name of values.cases.split(',')) {
-    const chosen = cases[name];
-    if (chosen === undefined) throw new RangeError(`--cases ${name}: expected some of ${Object.keys(cases).join()}`);
+  for (const { name, chosen } of chosenCases) {
     const { documents, padding } = packedBatch(chosen);
     const tokensPerStep = documents.flat().reduce((sum, length) => sum + length, 0);
     console.log(`${name}: ${documents.flat().length} documents per step, ${formatPercent(padding)} padding`);
@@ -124,6 +124,22 @@ function peerVariants(sides: readonly string[], values: Values): PeerVariant[] {
     }
   }
   return variants;
+}
+
+/** @throws RangeError if the case is unknown, or if PyTorch cannot run it in one of the variants. */
+function checkedCase(name: string, variants: readonly PeerVariant[], device: string): Case {
+  const chosen = cases[name];
+  if (chosen === undefined) throw new RangeError(`--cases ${name}: expected some of ${Object.keys(cases).join()}`);
+  for (const { microBatches, liger } of variants) {
+    if (chosen.quantization !== undefined)
+      throw new RangeError(`${name} is measured only in Hayate; add --sides hayate --memory-budget 12Gi`);
+    if (chosen.batchSize % microBatches !== 0)
+      throw new RangeError(`--peer-micro-batches ${microBatches}: must divide ${name}'s batch of ${chosen.batchSize}`);
+    if (liger && chosen.config['model_type'] === 'bert')
+      throw new RangeError(`--peer-liger is for causal language models; leave ${name} out of --cases`);
+    if (liger && device !== 'gpu') throw new RangeError('--peer-liger needs a GPU; omit it on CPUs');
+  }
+  return chosen;
 }
 
 function measureHayate(chosen: Case, budgetBytes: number | null, common: readonly string[]): Figures & { plan: Plan } {

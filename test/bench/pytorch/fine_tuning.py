@@ -4,10 +4,12 @@ import argparse
 import gc
 import importlib.util
 import json
+import sys
 
 import torch
 import transformers
 from document import print_document
+from torch._dynamo.utils import counters
 from torch.nn import functional
 from train import attempt, measure
 from transformers.integrations.flex_attention import flex_attention_forward
@@ -79,6 +81,18 @@ def liger_loss(model, batch, dtype):
     return LigerFusedLinearCrossEntropyLoss()(base.lm_head.weight.to(dtype), hidden.to(dtype), next_tokens)
 
 
+def finish_compiling(step):
+    """Trains until a step compiles nothing, so that no timed step includes compilation.
+
+    With LoRA on experts, PEFT makes every layer recompile in each step, until Dynamo's limit of recompilations.
+    """
+    while True:
+        graphs_before = counters["stats"]["unique_graphs"]
+        step()
+        if counters["stats"]["unique_graphs"] == graphs_before:
+            return
+
+
 def measure_variant(options, variant, device):
     # Each variant must compile from scratch. Dynamo remembers the functions that it failed to compile, and would run
     # them eagerly in the next variant. It also counts the recompilations of all variants toward one limit.
@@ -110,21 +124,8 @@ def measure_variant(options, variant, device):
         optimizer.zero_grad()
         return loss
 
+    finish_compiling(step)
     return variant | measure(step, options, device, "compile")
-
-
-def check_options(parser, options):
-    if "quantization" in options.case:
-        parser.error("QLoRA is measured only in Hayate; add --sides hayate --memory-budget 12Gi")
-    batch_size = options.case["batchSize"]
-    if any(batch_size % variant["microBatches"] for variant in options.variants):
-        parser.error(f"--peer-micro-batches: each number must divide the case's batch size, which is {batch_size}")
-    if not any(variant["liger"] for variant in options.variants):
-        return
-    if options.case["config"]["model_type"] == "bert":
-        parser.error("--peer-liger is for causal language models; omit it for bert")
-    if importlib.util.find_spec("liger_kernel") is None:
-        parser.error("--peer-liger needs Liger Kernel; run pip install liger-kernel==0.8.7")
 
 
 def main():
@@ -135,13 +136,17 @@ def main():
     parser.add_argument("--precision", required=True)
     parser.add_argument("--steps", type=int, required=True)
     options = parser.parse_args()
-    check_options(parser, options)
+    if any(variant["liger"] for variant in options.variants) and importlib.util.find_spec("liger_kernel") is None:
+        sys.exit("--peer-liger needs Liger Kernel; run pip install liger-kernel==0.8.7")
     options.batch, options.warm_up, options.windows = options.case["batchSize"], 5, 1
     device = torch.device("cuda" if options.device == "gpu" else "cpu")
     torch._dynamo.config.recompile_limit = 64
     transformers.AttentionInterface.register("flex_attention", flex_attention)
-    results = [attempt(variant, lambda: measure_variant(options, variant, device)) for variant in options.variants]
-    print_document("fine-tuning", options.case, device, options.steps, [result for result in results if result])
+    attempts = [attempt(variant, lambda: measure_variant(options, variant, device)) for variant in options.variants]
+    results = [result for result in attempts if result]
+    if not results:
+        sys.exit("every variant of PyTorch failed; see the errors above")
+    print_document("fine-tuning", options.case, device, options.steps, results)
 
 
 if __name__ == "__main__":
