@@ -76,9 +76,10 @@ export const formatInteger = (value: number) => Math.round(value).toLocaleString
 /** Formats a number with its noun: `1 step`, `2,000 steps`. */
 export const formatCount = (value: number, noun: string) => `${formatInteger(value)} ${noun}${value === 1 ? '' : 's'}`;
 
-/** Formats a number of epochs with at most three significant digits: `1 epoch`, `53.3 epochs`. */
+/** Formats epochs with three significant digits, but never drops a whole epoch: `53.3 epochs`, `1,125 epochs`. */
 export function formatEpochs(epochs: number): string {
-  const rounded = epochs.toLocaleString('en-US', { maximumSignificantDigits: 3 });
+  const rounded =
+    epochs >= 100 ? formatInteger(epochs) : epochs.toLocaleString('en-US', { maximumSignificantDigits: 3 });
   return `${rounded} epoch${rounded === '1' ? '' : 's'}`;
 }
 

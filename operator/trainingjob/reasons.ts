@@ -90,7 +90,7 @@ export const conditionReasons = [
   'InObjectStorage',
   'Written',
   'Loaded',
-  'Tokenized',
+  'Prepared',
   'NoStraggler',
   // Warnings of workers
   ...(Object.keys(warningConditions) as WarningReason[]),

@@ -79,7 +79,15 @@ describe('the layouts of popular datasets', function () {
       ['dpo', 'chosen', pairWith],
       ['dpo', 'rejected', pairWith],
     ] as const;
-    const values = [{ meters: 9 }, {}, ['a', 'b'], [{ meters: 9 }], { name: 'Ada', role: 'pilot' }, { from: 'Rome' }];
+    const values = [
+      { meters: 9 },
+      {},
+      ['a', 'b'],
+      [{ meters: 9 }],
+      { name: 'Ada', role: 'pilot' },
+      { from: 'Rome' },
+      { from: 'USD', value: 3 },
+    ];
 
     for (const [program, column, row] of layouts)
       it(`ask ${program} for a string in ${column}, which is then read as text`, async () => {

@@ -33,6 +33,10 @@ describe('epochsMessages', () => {
     ]);
   });
 
+  it('does not round away whole epochs', () => {
+    assert.match(epochsMessages({ steps: 1234, globalBatchSize: 4 }, 1).join(), / 4,936 epochs /);
+  });
+
   it('says nothing if the job sets epochs or only evaluates, or if the size of the dataset is unknown', () => {
     assert.deepEqual(epochsMessages({ epochs: 2, globalBatchSize: 8 }, 9), []);
     assert.deepEqual(epochsMessages({ steps: 0, globalBatchSize: 8 }, 9), []);

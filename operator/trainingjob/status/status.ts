@@ -71,7 +71,7 @@ function weightsCondition({ report }: Observed): DesiredCondition[] {
 
 function dataCondition({ report }: Observed): DesiredCondition[] {
   if (report?.data === undefined) return [];
-  return [{ type: 'DataPrepared', status: true, reason: 'Tokenized', message: report.data.join('. ') }];
+  return [{ type: 'DataPrepared', status: true, reason: 'Prepared', message: report.data.join('. ') }];
 }
 
 /** The CheckpointOverdue condition. A checkpoint that is overdue stays so until one is saved, also across a restart. */

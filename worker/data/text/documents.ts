@@ -377,7 +377,7 @@ function turnsOf(cells: Cells, column: string, role?: 'user' | 'assistant'): Tur
   // An empty prompt is valid, because the completion may hold the whole chat.
   const isEmptyPrompt = role === 'user' && list.length === 0;
   if (role !== undefined && !isEmptyPrompt && !list.some(isMessage))
-    throw cells.error(column, 'is neither text nor messages with roles', 'write it as a string of JSON');
+    throw cells.error(column, 'is neither text nor messages with roles', 'write it as text, such as a string of JSON');
   return list.map((message, at) => turnOf(message, `message ${at + 1}`));
 }
 

@@ -56,7 +56,8 @@ export function isMessage(given: unknown): boolean {
   if (!isObject(given)) return false;
   const speaker = given['role'] ?? given['from'];
   if (typeof speaker !== 'string') return false;
-  const hasContent = (given['content'] ?? given['value']) !== undefined;
+  const content = given['content'] ?? given['value'];
+  const hasContent = typeof content === 'string' || Array.isArray(content);
   return hasContent || roles.includes(speaker) || shareGptRoles.has(speaker);
 }
 
