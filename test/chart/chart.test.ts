@@ -56,6 +56,11 @@ describeChart('the chart', () => {
     assert.deepEqual(names(remaining), ['CustomResourceDefinition trainingjobs.hayate.dev']);
   });
 
+  it('keeps the pod of helm test until the next test, so that Helm 3 can read its logs', () => {
+    const { annotations } = findObject('Pod', 'hayate-test', render()).metadata;
+    assert.equal(annotations?.['helm.sh/hook-delete-policy'], 'before-hook-creation');
+  });
+
   it('passes only valid flags to the operator', () => {
     for (const scope of ['cluster', 'namespace']) {
       const { args } = operatorOf(render({ scope }));

@@ -39,6 +39,8 @@ describe('storage checks at the start of an attempt', () => {
     for (const [code, advice] of [
       ['EROFS', /^unusable: it is read-only: use a writable volume/],
       ['EACCES', /^unusable: user \d+ has no write permission: .*fsGroup/],
+      // NFS usually ignores fsGroup.
+      ['EACCES', /^unusable: .*runAsUser .*the UID of the volume's owner/],
     ] as const) {
       assert.match(await startFailure(failingWith(code), path.join(directory, code)), advice);
     }

@@ -41,11 +41,18 @@ async function installManifest({ helm }: Tools, archive: string): Promise<string
 const root = path.resolve(import.meta.dirname, '../../..');
 const targets = ['operator', 'worker', 'worker-gpu'] as const;
 
+const codeChangeAdvice = `
+The images are tagged with Hayate's version, so helm upgrade does not roll out
+a second release of the same version. After a code change, commit the change
+and run "npm version --no-ignore-scripts patch" before you release. See
+"Roll out a code change" in docs/guides/install.md.`;
+
 const options = new Command('npm run release --')
   .description('Builds and pushes the images and the chart, and writes the npm tarball, install.yaml and checksums.')
   .requiredOption('--registry <prefix>', 'for example registry.example.com/ml')
   .addOption(new Option('--images <names...>', 'the images to release').choices(targets).default([...targets]))
   .option('--output <dir>', 'directory for the files', 'dist')
+  .addHelpText('after', codeChangeAdvice)
   .parse()
   .opts();
 

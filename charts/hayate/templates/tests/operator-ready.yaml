@@ -9,7 +9,8 @@ metadata:
     app.kubernetes.io/component: test
   annotations:
     helm.sh/hook: test
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    {{- /* With hook-succeeded, Helm 3 deletes the pod before `helm test --logs` reads its logs, and then fails. */}}
+    helm.sh/hook-delete-policy: before-hook-creation
 spec:
   restartPolicy: Never
   enableServiceLinks: false
