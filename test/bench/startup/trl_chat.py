@@ -1,7 +1,7 @@
 """README's chat example with TRL's SFTTrainer, for `npm run bench -- startup`. Usage: python trl_chat.py CHATS.jsonl
 
-It does the same work as Hayate's two workers together: 12 steps on two samples of 128 tokens, and before and after them
-a validation on two samples and three greedy completions.
+It does about the same work as Hayate's two workers together: 12 steps on two samples of 128 tokens, where Hayate takes
+11, and before and after them a validation on two samples and three greedy completions.
 """
 
 import json
