@@ -8,7 +8,8 @@ async function check(what, url, headers = {}) {
     if (response.ok) return console.log(`PASS: ${what}`);
     detail = `${response.status} ${(await response.text()).trim()}`;
   } catch (error) {
-    detail = String(error.cause ?? error);
+    // If a host has several addresses, the cause is an AggregateError, whose own message is empty.
+    detail = String(error.cause?.errors ?? error.cause ?? error);
   }
   console.log(`FAIL: ${what}\n    ${url}: ${detail}`);
   process.exitCode = 1;

@@ -40,7 +40,7 @@ describe('storage checks at the start of an attempt', () => {
       ['EROFS', /^unusable: it is read-only: use a writable volume/],
       ['EACCES', /^unusable: user \d+ has no write permission: .*fsGroup/],
       // NFS usually ignores fsGroup.
-      ['EACCES', /^unusable: .*runAsUser .*the UID of the volume's owner/],
+      ['EACCES', /^unusable: .*workers\.template\.spec\.securityContext\.runAsUser to the UID of the volume's owner/],
     ] as const) {
       assert.match(await startFailure(failingWith(code), path.join(directory, code)), advice);
     }

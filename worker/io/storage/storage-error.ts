@@ -62,7 +62,7 @@ function fileSystemAdvice(code: string | undefined, setting: string): string {
       return `it is read-only: use a writable volume, or change ${setting}`;
     case 'EACCES':
     case 'EPERM':
-      return `user ${process.getuid?.()} has no write permission: change the permissions, or in a cluster set securityContext.runAsUser in workers.template to the UID of the volume's owner, or fsGroup to a group that can write there`;
+      return `user ${process.getuid?.()} has no write permission: change the permissions, or in a cluster set workers.template.spec.securityContext.runAsUser to the UID of the volume's owner, or set fsGroup beside it to a group with write permission`;
     case 'ETIMEDOUT':
       return 'check that the volume and its server respond';
     default:
