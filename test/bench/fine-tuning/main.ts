@@ -63,9 +63,9 @@ export interface Result extends Figures, Partial<PeerVariant> {
 
 const pathOf = (file: string) => fileURLToPath(new URL(file, import.meta.url));
 
-function resultsOf<T>(program: string, args: readonly string[]): readonly T[] {
+function resultsOf(program: string, args: readonly string[]): readonly unknown[] {
   const output = execFileSync(program, args, { encoding: 'utf8', stdio: ['ignore', 'pipe', 'inherit'] });
-  return (JSON.parse(output.trim().split('\n').pop()!) as BenchDocument<T>).results;
+  return (JSON.parse(output.trim().split('\n').pop()!) as BenchDocument<unknown>).results;
 }
 
 /** `argv` excludes the benchmark name. */
@@ -86,7 +86,7 @@ export async function run(argv: string[]): Promise<void> {
 
     const peerArgs = flags({ case: JSON.stringify({ ...chosen, documents }), variants: JSON.stringify(variants) });
     const peerCommand = [pathOf('../pytorch/fine_tuning.py'), ...common, ...peerArgs];
-    const peers = variants.length === 0 ? [] : resultsOf<PeerVariant & Figures>(values.python, peerCommand);
+    const peers = variants.length === 0 ? [] : (resultsOf(values.python, peerCommand) as (PeerVariant & Figures)[]);
     for (const peer of peers) {
       results.push({ case: name, tokensPerStep, ...peer });
       console.log(`  PyTorch, ${describeVariant(peer)}: ${describeFigures(peer, tokensPerStep)}`);
@@ -143,14 +143,15 @@ function checkedCase(name: string, variants: readonly PeerVariant[], device: str
 }
 
 function measureHayate(chosen: Case, budgetBytes: number | null, common: readonly string[]): Figures & { plan: Plan } {
-  const [result] = resultsOf<Figures & Pick<Plan, 'strategy' | 'notes'>>(process.execPath, [
+  const [result] = resultsOf(process.execPath, [
     pathOf('../main.ts'),
     ...'train --engine xla --resident-batch --json'.split(' '),
     ...common,
     ...flags({ model: pathOf('./program.ts'), batch: chosen.batchSize, parameters: JSON.stringify(chosen) }),
     ...(budgetBytes === null ? [] : flags({ 'memory-budget': budgetBytes })),
   ]);
-  const { windowSeconds, allocatorPeakBytes, allocatorReservedBytes, strategy, notes } = result!;
+  const { windowSeconds, allocatorPeakBytes, allocatorReservedBytes, strategy, notes } = result as Figures &
+    Pick<Plan, 'strategy' | 'notes'>;
   return { windowSeconds, allocatorPeakBytes, allocatorReservedBytes, plan: { budgetBytes, strategy, notes } };
 }
 
