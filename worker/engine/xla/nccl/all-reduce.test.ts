@@ -259,6 +259,9 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
   for (const betweenPods of isReal ? [] : (['all-gather', 'all-to-all'] as const)) {
     it(`hangs if the ranks launch the two levels in different orders, and not in the same order: ${betweenPods}`, async () => {
       await connectTwoPods(3000);
+      // Start the clock before the collectives that complete. A communicator counts its timeout from the last time that
+      // it saw a collective complete or had none pending, which can precede the launch of the collectives that hang.
+      const startedMs = performance.now();
       await onAll((rank) => rank.call('launchLevels', [1, 0], [0, 1], betweenPods));
       const orders = [
         [0, 1],
@@ -266,7 +269,6 @@ describe(`NCCL all-reduce ${isReal ? 'on a shared GPU @gpu' : 'on the emulated G
         [1, 0],
         [0, 1],
       ];
-      const startedMs = performance.now();
       const outcomes = await onAll(async (rank, at) => {
         const outcome = await rank.call('launchLevels', orders[at]!, [0, 1], betweenPods).then(
           () => 'completed',
