@@ -34,5 +34,8 @@ describe('podResourcesOf', () => {
       resourcesOf({}, { directory: 's3://bucket/training' }),
     ].map(({ hasSharedStorage }) => hasSharedStorage);
     assert.deepEqual(verdicts, [false, false, true, true]);
+    // kubectl apply turns an empty `emptyDir:` into a volume without a source.
+    for (const source of [{}, { emptyDir: null }, { nfs: null }])
+      assert.equal(resourcesOf(mounting, onVolume, source).hasSharedStorage, false);
   });
 });

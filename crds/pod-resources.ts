@@ -21,7 +21,23 @@ interface PodSpec {
     resources?: Partial<Record<'requests' | 'limits', Record<string, unknown>>>;
     volumeMounts?: { name?: string; mountPath: string }[];
   }[];
-  volumes?: { name: string; emptyDir?: object; ephemeral?: object }[];
+  volumes?: Volume[];
+}
+
+interface Volume {
+  name: string;
+  emptyDir?: object;
+  ephemeral?: object;
+}
+
+/** Kubernetes takes a volume without a source for an emptyDir. `kubectl apply` turns an empty `emptyDir:` into one. */
+export function isEmptyDir(volume: Volume): boolean {
+  const { name: _, emptyDir, ...otherSources } = volume;
+  return Boolean(emptyDir) || !Object.values(otherSources).some(Boolean);
+}
+
+export function isDeletedWithPod(volume: Volume): boolean {
+  return isEmptyDir(volume) || Boolean(volume.ephemeral);
 }
 
 function podSpecOf({ workers }: Spec): PodSpec {
@@ -53,5 +69,5 @@ export function mayShareStorage(spec: Spec): boolean {
   // The operator's own volumes are not shared: only rank 0 mounts the checkpoint volume, and /tmp is an emptyDir.
   if (nearest === undefined) return ![volumePath, '/tmp'].some((mountPath) => directory.startsWith(`${mountPath}/`));
   const volume = volumes?.find(({ name }) => name === nearest.name);
-  return volume?.emptyDir === undefined && volume?.ephemeral === undefined;
+  return volume === undefined || !isDeletedWithPod(volume);
 }

@@ -7,6 +7,9 @@ import { withRules } from './cel-rule.ts';
  */
 export const programMount = { volume: 'hayate-program', path: '/app/program', variable: 'HAYATE_PROGRAM' } as const;
 
+/** Advice for a boolean that is given in place of a string. */
+export const quotesAdvice = 'put it in quotes, because YAML reads y, n, yes, no, on and off as booleans';
+
 const itemFields = z.object({
   key: z.string().min(1).max(253).describe('Key of the ConfigMap.'),
   path: z.string().min(1).max(1024).describe('File path relative to the mount point. May contain directories.'),

@@ -34,6 +34,15 @@ const peersOf = (change: Partial<WorkerConfig> | { peers: string }): string[] =>
   return parsed.ok ? parsed.config.peers : parsed.problems;
 };
 
+describe('encodeWorkerConfig', () => {
+  it('leaves the kubelet no dollar sign to expand, and is still JSON', () => {
+    const parameters = { '$(KEY)': ['$', '$$x^2$$', '$(NAME)', '\\$', '\\u0024'] };
+    const text = encodeWorkerConfig({ ...document, training: { ...document.training, parameters } });
+    assert.ok(!text.includes('$'), text);
+    assert.deepEqual(JSON.parse(text).training.parameters, parameters);
+  });
+});
+
 describe('worker peers', () => {
   it('are an address pattern or a list', () => {
     assert.deepEqual(peersOf({ worldSize: 2 }), ['j-w0.j.n.svc:29600', 'j-w1.j.n.svc:29600']);

@@ -72,8 +72,12 @@ type WorkerDocument = z.output<typeof workerConfig>;
 /** The configuration of one process. `rank` is the process's own rank, and `peers[w]` is the address of worker w. */
 export type WorkerConfig = WorkerDocument & { peers: string[] };
 
+/**
+ * Returns JSON without a dollar sign. In the value of an environment variable, the kubelet would replace `$(NAME)` with
+ * another variable, and `$$` with `$`. Unlike the kubelet's own escape, JSON's escape also suits readers of the pod.
+ */
 export function encodeWorkerConfig(config: WorkerDocument): string {
-  return JSON.stringify({ version, ...config });
+  return JSON.stringify({ version, ...config }).replaceAll('$', '\\u0024');
 }
 
 /** Reads only the rank from a worker config. Full validation would be too slow for every pod on every reconcile. */

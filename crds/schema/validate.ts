@@ -3,11 +3,13 @@ import type { JobDefaults } from '../job-defaults.ts';
 import { nearest } from '../nearest.ts';
 import { isObject } from '../object-meta.ts';
 import { templateShape } from '../pod-template.ts';
+import { quotesAdvice } from '../program.ts';
 import { exceededLimit } from '../size-limits.ts';
 import { maxNameLength, rootRules, type TrainingJobSpec, trainingJob } from '../trainingjob.ts';
 import { workers } from '../workers.ts';
 import type { StructuralSchema } from './apiextensions.ts';
-import { fieldSchema, objectMeta, pruneFields, withoutNulls } from './prune.ts';
+import { misleadingNulls, normalized } from './nulls.ts';
+import { fieldSchema, objectMeta, pruneFields } from './prune.ts';
 import { toStructural } from './structural.ts';
 
 /** A validation error. `field` is a path such as `spec.workers.replicas`. `message` names the allowed values. */
@@ -33,7 +35,8 @@ function trainingJobSchema(): StructuralSchema {
 /**
  * Validates a TrainingJob manifest and applies defaults, as the API server would. Reports all problems at once: unknown
  * fields, missing fields, wrong types, invalid values and cross-field violations. Beyond the API server's checks, it
- * checks the size of the spec, and the types of the pod template's fields that the operator reads.
+ * checks the size of the spec, and the types of the pod template's fields that the operator reads. A null in a mapping
+ * counts as an absent field, except for the {@link misleadingNulls}.
  */
 export function validateTrainingJob(raw: unknown): Validated {
   if (!isObject(raw)) {
@@ -54,7 +57,7 @@ export function validateTrainingJob(raw: unknown): Validated {
     return { ok: false, problems: [{ field: 'spec', message }] };
   }
   const unknown: string[] = [];
-  const known = pruneFields(schema, withoutNulls(schema, raw), '', unknown);
+  const known = normalized(pruneFields(schema, raw, '', unknown));
   const metadata = metadataFields.safeParse(known);
   const parsed = trainingJob.safeParse(known);
   const issues = [...(metadata.error?.issues ?? []), ...(parsed.error?.issues ?? [])];
@@ -66,6 +69,7 @@ export function validateTrainingJob(raw: unknown): Validated {
   for (const problem of templateProblems((known as UncheckedJob).spec?.workers?.template, 'spec.workers.template')) {
     if (!problems.some((p) => p.field === problem.field)) problems.push(problem);
   }
+  problems.push(...misleadingNulls(spec?.training).slice(0, maxProblems));
   return parsed.success && problems.length === 0 ? { ok: true, job: parsed.data } : { ok: false, problems };
 }
 
@@ -79,7 +83,7 @@ export function defaultsProblems(defaults: JobDefaults | undefined, spec: Traini
 }
 
 interface UncheckedJob {
-  spec?: { workers?: { replicas?: unknown; template?: unknown } };
+  spec?: { workers?: { replicas?: unknown; template?: unknown }; training?: unknown };
 }
 
 function workerCountOf(spec: UncheckedJob['spec']): number {
@@ -116,7 +120,10 @@ function issueProblem(issue: Issue, raw: unknown): Problem {
 }
 
 function valueProblem(field: string, value: unknown, expected: string): Problem {
-  return { field, message: `${field} is ${value === undefined ? 'missing' : show(value)}; it must be ${expected}.` };
+  const needsQuotes = typeof value === 'boolean' && /^a (non-empty )?string/.test(expected);
+  const advice = needsQuotes ? `; ${quotesAdvice}` : '';
+  const found = value === undefined ? 'missing' : show(value);
+  return { field, message: `${field} is ${found}; it must be ${expected}${advice}.` };
 }
 
 function valueAt(root: unknown, path: readonly PropertyKey[]): unknown {

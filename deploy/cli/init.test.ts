@@ -17,7 +17,7 @@ describe('hayate init', () => {
   afterEach(() => rmSync(terminal.cwd, { recursive: true }));
 
   it('writes a valid manifest for any directory name', () => {
-    for (const project of ['.', '2026 My_Model!', '疾風', 'a'.repeat(100)]) {
+    for (const project of ['.', '2026 My_Model!', '疾風', 'a'.repeat(100), 'no', 'y', 'null']) {
       init(project, terminal);
       const file = path.join(terminal.cwd, project, 'job.yaml');
       assert.deepEqual(readManifests([{ path: file, text: read(file) }], existsSync).problems, []);

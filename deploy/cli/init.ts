@@ -31,7 +31,8 @@ export function init(project: string, terminal: Pick<Terminal, 'write' | 'cwd'>)
 
   const example = (extension: string) =>
     readFileSync(path.join(root, `deploy/examples/custom-program.${extension}`), 'utf8');
-  const manifest = parseDocument(example('yaml'));
+  // kubectl reads names such as `no` and `on` as booleans, as YAML 1.1 does, so they need quotes.
+  const manifest = parseDocument(example('yaml'), { compat: 'yaml-1.1' });
   manifest.setIn(['metadata', 'name'], jobName(path.basename(directory)));
   manifest.setIn(['spec', 'training', 'program', 'module'], './program.ts');
   manifest.deleteIn(['spec', 'checkpoint']); // leaves the location to the cluster's job defaults

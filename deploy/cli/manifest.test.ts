@@ -105,6 +105,60 @@ describe('readManifests', () => {
     assert.equal(read(text).jobs[0]?.object.spec.workers.replicas, 4, lines(text).join('\n'));
   });
 
+  const withParameters = (parameters: string, program = 'builtin: causal-lm') =>
+    good('a', `${program}\n    parameters: ${parameters}`);
+  const parametersOf = (text: string) => {
+    assert.deepEqual(lines(text), []);
+    return read(text).jobs[0]!.object.spec.training.parameters;
+  };
+
+  // test/cluster/suite/manifests.ts compares generated manifests with kubectl itself.
+  it('gives unquoted values the types that kubectl gives them', () => {
+    const text = withParameters('{ a: [no, Yes, y, "n", 10_000, 0400, 0x1F, 1e-4, 12:30, 2026-01-31, !!str 5, ~] }');
+    assert.deepEqual(parametersOf(text), {
+      a: [false, true, true, 'n', 10_000, 256, 31, 0.0001, '12:30', '2026-01-31', '5', null],
+    });
+    assert.match(lines(good('no'))[0]!, /:4: metadata\.name is false; .*put it in quotes/);
+  });
+
+  it('refuses what kubectl would misread or refuse, with a spelling that works', () => {
+    for (const [refused, message, corrected] of [
+      ['{ n: 1 }', /reads the key n as false; write "n"$/, '{ "n": 1 }'],
+      ['{ 010: 1 }', /reads the key 010 as 8; write "010"$/, '{ "010": 1 }'],
+      ['{ a: b?c }', /cannot read b\?c within braces or brackets; write "b\?c"$/, '{ a: "b?c" }'],
+      ['{ a:}', /write a space between the colon and the \}$/, '{ a: }'],
+      ['{ a: 1, <<: { a: 2 } }', /override the key a before it; make << the first key/, '{ <<: { a: 2 }, a: 1 }'],
+      ['{ a: .inf }', /or the string "\.inf"$/, '{ a: ".inf" }'],
+      ['{ a: 9007199254740993 }', /write it as the string "9007199254740993"$/, '{ a: "9007199254740993" }'],
+      ['{ a: "\\/" }', /write the character itself$/, '{ a: "/" }'],
+      ['{ a: "\u2028" }', /write \\u2028 within double quotes$/, '{ a: "\\u2028" }'],
+      ['{ a: &b.c 1 }', /cannot read the anchor &b\.c/, '{ a: &b-c 1 }'],
+    ] as const) {
+      const [line = '', ...others] = lines(withParameters(refused));
+      assert.match(line, /^jobs\/job\.yaml:11:\d+: /, refused);
+      assert.match(line, message);
+      assert.deepEqual([others, lines(withParameters(corrected))], [[], []]);
+    }
+  });
+
+  it('takes a null in a mapping for an absent field, and sorts the keys', () => {
+    const text = `${withParameters('{ z: 1, lora: null, a: [null, { c: , b: 2, a: 3 }] }')}  checkpoint:\n`;
+    assert.equal(JSON.stringify(parametersOf(text)), '{"a":[null,{"a":3,"b":2}],"z":1}');
+    assert.ok(!('checkpoint' in read(text).jobs[0]!.object.spec));
+    assert.equal(parametersOf(withParameters('')), undefined);
+    const ownProgram = withParameters('{ config: { a: null }, data: { columns: { b: null } } }', 'module: /a.ts');
+    assert.deepEqual(parametersOf(ownProgram), { config: {}, data: { columns: {} } });
+  });
+
+  it("refuses a null in a built-in program's columns and config, and gives the spelling that works", () => {
+    const given = `{ data: [a, { columns: { system: null } }], config: { a: "it's", b: { c: null } } }`;
+    const [column, setting = ''] = lines(withParameters(given));
+    assert.match(column!, /:11: spec\.training\.parameters\.data\[1\]\.columns\.system is null, .*write false$/);
+    assert.match(setting, /:11: spec\.training\.parameters\.config\.b\.c is null, but kubectl apply removes nulls/);
+    const { config } = parametersOf(withParameters(`{ ${/config: '.*'$/.exec(setting)![0]} }`));
+    assert.deepEqual(JSON.parse(config as string), { a: "it's", b: { c: null } });
+  });
+
   it('accepts several jobs with the same generateName', () => {
     const text = good('a').replace('name: a', 'generateName: exp-');
     const { jobs, problems } = read(`${text}---\n${text}`);

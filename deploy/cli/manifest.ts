@@ -2,6 +2,7 @@ import { dirname, isAbsolute, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { labelProblems, podSpecProblems, unknownFields } from '@hayate/crds/pod-template.ts';
 import { codeFieldOf } from '@hayate/crds/program.ts';
+import { normalized } from '@hayate/crds/schema/nulls.ts';
 import { validateTrainingJob } from '@hayate/crds/schema/validate.ts';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { sourceKey, sourcesOf } from '@hayate/local/kubelet/inputs/configuration.ts';
@@ -20,7 +21,10 @@ export interface ManifestProblem {
   message: string;
 }
 
-/** A job from a manifest, before defaults are applied. `name` is metadata.name, or generateName followed by `…`. */
+/**
+ * A job from a manifest, without null fields, and before defaults are applied. `name` is metadata.name, or generateName
+ * followed by `…`.
+ */
 export interface Manifest {
   file: string;
   namespace: string;
@@ -116,7 +120,7 @@ function readObject(
   exists: (path: string) => boolean,
 ): Manifest | Configuration | { problems: FieldProblem[] } {
   const kind = (raw as { kind?: unknown }).kind;
-  if (kind === 'ConfigMap' || kind === 'Secret') return readConfiguration(raw as Configuration);
+  if (kind === 'ConfigMap' || kind === 'Secret') return readConfiguration(normalized(raw) as Configuration);
   if (typeof kind === 'string' && kind !== resource.kind) {
     const message = `is ${kind}, but only ${resource.kind}, ConfigMap and Secret can be used here; apply it with kubectl to a cluster of hayate up`;
     return { problems: [{ field: 'kind', message }] };
@@ -182,11 +186,11 @@ const suffixPlaceholder = 'xxxxx';
 
 /** Finds errors that the API server would report for the job or for its future pods. */
 function checkJob(raw: unknown): { object: TrainingJob; name: string } | { problems: FieldProblem[] } {
-  const object = structuredClone(raw) as TrainingJob & { metadata: { generateName?: string } };
+  const object = normalized(raw) as TrainingJob & { metadata: { generateName?: string } };
   const { name, generateName } = object.metadata ?? {};
   const isGenerated = typeof generateName === 'string' && generateName !== '' && (name ?? '') === '';
   const named = isGenerated
-    ? { ...object, metadata: { ...object.metadata, name: generateName + suffixPlaceholder } }
+    ? { ...(raw as object), metadata: { ...object.metadata, name: generateName + suffixPlaceholder } }
     : raw;
   const checked = validateTrainingJob(named);
   const template = object.spec?.workers?.template;

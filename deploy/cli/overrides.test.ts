@@ -7,9 +7,9 @@ const applied = (object: object, ...texts: string[]) =>
 
 describe('--set', () => {
   it('sets YAML values within spec, and creates the objects on their path', () => {
-    assert.deepEqual(applied({ spec: { a: 1 } }, 'b.c=1e-3', 'spec.d=[x, true]', 'e=x=y', 'f=', 'metadata.name=n'), {
+    assert.deepEqual(applied({ spec: { a: 1 } }, 'b.c=1e-3', 'spec.d=[x, true]', 'e=x=y', 'f=', 'metadata.name=m'), {
       spec: { a: 1, b: { c: 0.001 }, d: ['x', true], e: 'x=y', f: '' },
-      metadata: { name: 'n' },
+      metadata: { name: 'm' },
     });
   });
 
@@ -22,8 +22,17 @@ describe('--set', () => {
   });
 
   it('refuses what is not a path and a value', () => {
-    for (const text of ['steps', '=1', 'a..b=1', 'a[x]=1', 'a={', '__proto__.a=1'])
+    for (const text of ['steps', '=1', 'a..b=1', 'a[x]=1', '__proto__.a=1'])
       assert.equal(parseOverride(text), undefined, text);
+    assert.throws(() => parseOverride('a={'), /Flow map must end with a \}/);
+    assert.throws(() => parseOverride('a=#b'), /For a string, write "#b"/);
+  });
+
+  it('reads values in the dialect of kubectl', () => {
+    assert.deepEqual(applied({}, 'a=[no, "no", 10_000, 0400, 12:30]', 'b=https://c/d?e', 'f={g: null}'), {
+      spec: { a: [false, 'no', 10_000, 256, '12:30'], b: 'https://c/d?e', f: { g: null } },
+    });
+    assert.throws(() => parseOverride('a={ n: 1 }'), /reads the key n as false; write "n"/);
   });
 
   it('is validated like the manifest, and blamed for its own mistakes', () => {

@@ -1,5 +1,6 @@
-import { parse } from 'yaml';
+import { InvalidArgumentError } from '@commander-js/extra-typings';
 import { count } from './format.ts';
+import { parseYaml } from './yaml.ts';
 
 /** A `--set path=value`. `path` starts at the root of the manifest. */
 export interface Override {
@@ -10,7 +11,9 @@ export interface Override {
 /**
  * Parses `training.steps=100`. As in Helm, the value is YAML, `null` removes a field, `[0]` selects an element, and
  * `\.` is a dot within a key. A path is within `spec`, unless it starts with `spec` or `metadata`.
- * @returns undefined if the text is invalid
+ * The value is read in the same dialect of YAML as a manifest.
+ * @returns undefined if the text is not a path and a value
+ * @throws InvalidArgumentError if the value is not valid YAML
  */
 export function parseOverride(text: string): Override | undefined {
   const [, field, source = ''] = /^([^=]+)=(.*)$/s.exec(text) ?? [];
@@ -21,12 +24,16 @@ export function parseOverride(text: string): Override | undefined {
     ...(part![2]!.match(/\d+/g) ?? []).map(Number),
   ]);
   if (path.includes('__proto__')) return undefined;
-  try {
-    const value: unknown = source === '' ? '' : parse(source, { logLevel: 'error' });
-    return { path: path[0] === 'spec' || path[0] === 'metadata' ? path : ['spec', ...path], value };
-  } catch {
-    return undefined;
-  }
+  const value = source === '' ? '' : parseValue(source);
+  return { path: path[0] === 'spec' || path[0] === 'metadata' ? path : ['spec', ...path], value };
+}
+
+function parseValue(source: string): unknown {
+  const [document, ...others] = parseYaml(source);
+  if (document === undefined || others.length > 0)
+    throw new InvalidArgumentError(`Expected one YAML value. For a string, write ${JSON.stringify(source)}.`);
+  if (document.ok) return document.value;
+  throw new InvalidArgumentError(`The value is YAML: ${document.problems.map(({ message }) => message).join('; ')}`);
 }
 
 function fieldOf({ path }: Pick<Override, 'path'>): string {

@@ -1,4 +1,7 @@
+import { isObject } from '@hayate/crds/object-meta.ts';
+import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { type Document, isNode, LineCounter, parseAllDocuments, visit } from 'yaml';
+import { applyDialect, mergeProblems, type SyntaxProblem, textProblems } from './yaml-dialect.ts';
 
 /** A 1-based position in a file. */
 export interface Position {
@@ -10,19 +13,30 @@ export type ParsedDocument =
   | { ok: true; value: unknown; positionOf: (field: string) => Position | undefined }
   | { ok: false; problems: (Position & { message: string })[] };
 
-/** Parses all documents of a YAML or JSON file. Never throws: errors are returned with their positions. */
-export function parseYaml(text: string): ParsedDocument[] {
+/**
+ * Parses all documents of a YAML or JSON file, as kubectl does. Never throws: errors are returned with their positions.
+ */
+export function parseYaml(content: string): ParsedDocument[] {
+  // kubectl reads a file line by line, and ends every line with a line feed.
+  const text = `${content.replaceAll('\r\n', '\n')}${content.endsWith('\n') ? '' : '\n'}`;
+  const isJson = isObject(parseOptional(text));
   const lines = new LineCounter();
-  const parsed = parseAllDocuments(text, { lineCounter: lines, logLevel: 'error', merge: true });
-  return (Array.isArray(parsed) ? parsed : []).map((document) => {
-    const problems = problemsOf(document, text).map(({ offset, message }) => {
+  const documents = parseAllDocuments(text, { lineCounter: lines, logLevel: 'error', schema: 'failsafe', merge: true });
+  const failure = (problems: readonly SyntaxProblem[]): ParsedDocument => ({
+    ok: false,
+    problems: problems.map(({ offset, message }) => {
       const { line, col } = lines.linePos(offset);
       return { line, column: col, message };
-    });
-    if (problems.length > 0) return { ok: false, problems };
+    }),
+  });
+  const parse = (document: Document.Parsed): ParsedDocument => {
+    const invalid = problemsOf(document, text);
+    const problems = invalid.length > 0 ? invalid : applyDialect(document, text, isJson);
+    if (problems.length > 0) return failure(problems);
     try {
-      const value: unknown = document.toJS();
-      JSON.stringify(value);
+      const value: unknown = JSON.parse(JSON.stringify(document.toJS()));
+      const overridden = mergeProblems(document);
+      if (overridden.length > 0) return failure(overridden);
       return { ok: true, value, positionOf: (field) => positionOf(document, lines, field) };
     } catch (error) {
       // Aliases can cause errors: toJS throws if they expand too far, and JSON.stringify throws if they are circular.
@@ -30,10 +44,13 @@ export function parseYaml(text: string): ParsedDocument[] {
       const why = message.startsWith('Converting circular') ? 'an alias refers to its own anchor' : message;
       return { ok: false, problems: [{ line: 1, message: why }] };
     }
-  });
+  };
+  const parsed = documents.map(parse);
+  const unreadable = isJson || parsed.some(({ ok }) => !ok) ? [] : textProblems(text, documents);
+  return unreadable.length > 0 ? [failure(unreadable)] : parsed;
 }
 
-function problemsOf(document: Document.Parsed, text: string): { offset: number; message: string }[] {
+function problemsOf(document: Document.Parsed, text: string): SyntaxProblem[] {
   const problems = document.errors.map(({ code, pos, message }) => {
     if (code === 'DUPLICATE_KEY') {
       const [key = ''] = /^[^:\s]+/.exec(text.slice(pos[0])) ?? [];

@@ -54,6 +54,27 @@ describe('a field that both the template and the defaults set', () => {
   }
 });
 
+describe('a stored job with nulls, as kubectl create stores them', () => {
+  const check = (parameters: object, template: object = {}) => {
+    const training = { program: { builtin: 'causal-lm' }, globalBatchSize: 2, steps: 1, parameters };
+    const stored = { metadata: { name: 'job' }, spec: { workers: { replicas: 1, template }, training } };
+    return checkSpec(stored, { template: { spec: { priorityClassName: 'low' } } });
+  };
+
+  it('is the job that kubectl apply would have stored', () => {
+    const { spec } = check(
+      { model: 'a', lora: { rank: 8, alpha: null }, config: null },
+      { spec: { priorityClassName: null } },
+    );
+    assert.equal(JSON.stringify(spec?.training.parameters), '{"lora":{"rank":8},"model":"a"}');
+    assert.equal(spec?.workers.template.spec?.['priorityClassName'], 'low');
+  });
+
+  it('is refused if a null was meant to remove a setting', () => {
+    assert.match(check({ config: { sliding_window: null } }).problems.join(), /config: '\{"sliding_window":null\}'$/);
+  });
+});
+
 describe('a stored job is refused', () => {
   it('with the name of a field of the wrong shape', () => {
     const map = { initContainers: { name: 'fetch' } };

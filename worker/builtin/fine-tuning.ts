@@ -1,3 +1,4 @@
+import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { z } from 'zod';
 import { countVariants, includesHash, planSplit, sortedHashes } from '../data/content-split.ts';
 import { dataScope, sharedAcrossThreads } from '../data/scope.ts';
@@ -9,10 +10,16 @@ import { modelError } from '../models/hugging-face/config.ts';
 import { fromPretrained, type PretrainedOptions } from '../models/hugging-face/from-pretrained.ts';
 import type { OptimizerOptions } from '../program/define.ts';
 
+/** The overrides may be a string of JSON, because `kubectl apply` removes the nulls from a mapping. */
+const configOverrides = z.preprocess(
+  (given) => (typeof given === 'string' ? (parseOptional(given) ?? given) : given),
+  z.record(z.string(), z.unknown(), `must be a mapping, or a string with a JSON object, such as '{"name": null}'`),
+);
+
 export const fineTuningParameters = z.object({
   model: z.string('must be owner/name on the Hugging Face Hub, job:NAME, an s3:// URL, or the path of a folder'),
   revision: z.string().optional(),
-  config: z.record(z.string(), z.unknown()).optional(),
+  config: configOverrides.optional(),
   data: z.string('must be the location of the training data'),
   validationData: z.string().optional(),
   validationSplit: z

@@ -83,6 +83,14 @@ describe('the sources of a built-in program', function () {
     assert.match(lines[3]!, /^training data: 11 samples per epoch, .*54.5 % from source 2 \(read 3 times\)/);
   });
 
+  it('ignore a column that is mapped to false', async () => {
+    const path = write('a.jsonl', [{ system: 'c', prompt: 'q', completion: 'b' }]);
+    const inputsOf = async (columns: object) =>
+      (await open({ data: { path, columns }, validationSplit: 0 })).lines.join();
+    assert.match(await inputsOf({ system: false }), /\(prompt-completion\).*not used: "system"/);
+    assert.doesNotMatch(await inputsOf({}), /not used: "system"/);
+  });
+
   it('may be a folder of several formats, of which only plain text continues in another sample', async () => {
     mkdirSync(server.path('mixed'));
     write('mixed/a.jsonl', [{ prompt: 'a', completion: 'bcdefg' }]);

@@ -12,6 +12,7 @@ import type { IndexedDataset } from '../program/define.ts';
 
 const hubName = /^\w[\w.-]*\/\w[\w.-]*$/;
 const hubFolder = z.string().regex(/^\w[\w.-]*$/, 'must be a name, such as train; maxRows limits the rows');
+const columnName = z.union([z.string().min(1), z.literal(false)], "must be a column's name, or false to ignore it");
 
 const source = z.strictObject(
   {
@@ -19,7 +20,7 @@ const source = z.strictObject(
     subset: hubFolder.optional(),
     split: hubFolder.optional(),
     columns: z
-      .partialRecord(z.enum(standardColumns), z.string().min(1).nullable(), {
+      .partialRecord(z.enum(standardColumns), columnName, {
         error: `must give the file's name for some of ${standardColumns.join(', ')}`,
       })
       .optional(),

@@ -232,7 +232,7 @@ function columnsOfChats(columns: NonNullable<Source['columns']>, corpus: Corpus)
     ...others,
     instruction: prompt,
     ...(!hasPairs(corpus) && { output: completion }),
-    ...Object.fromEntries(ignored.map((name) => [name, null])),
+    ...Object.fromEntries(ignored.map((name) => [name, false])),
   };
 }
 

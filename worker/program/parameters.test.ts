@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
-import { parseJobParameters } from './parameters.ts';
+import { loadBuiltin } from './load.ts';
+import { parseJobParameters, parseParameters } from './parameters.ts';
 
 function parse(parameters: object, optimizer: object = {}): unknown {
   const training = { program: { builtin: 'causal-lm' }, parameters, globalBatchSize: 6, steps: 100 };
@@ -24,5 +25,28 @@ describe('gradientAccumulationSteps', () => {
     assert.throws(() => parse({}, { gradientAccumulationSteps: 2 }), /optimizer has .* training.globalBatchSize: 12;/);
     assert.throws(() => parse({}, { gradientAccumulationSteps: 1 }), /; remove it$/);
     assert.deepEqual(parse({ width: 3 }), { width: 3 });
+  });
+});
+
+describe("a built-in program's parameters", () => {
+  const parseBuiltin = async (given: object) =>
+    parseParameters(await loadBuiltin('text-classification'), { model: 'a/b', data: '/a.jsonl', ...given });
+
+  it('advise quotes for a boolean in place of a string', async () => {
+    for (const given of [
+      { classes: [false, 'maybe'] },
+      { labelColumn: true },
+      { data: { path: 'a/b', subset: false } },
+      { data: { path: '/a.jsonl', columns: { label: true } } },
+    ])
+      await assert.rejects(parseBuiltin(given), /; put it in quotes, because YAML reads y, n, yes, no, on and off/);
+    await assert.rejects(parseBuiltin({ learningRate: true }), /received boolean$/);
+  });
+
+  it('may have config as a string of JSON, which keeps its nulls', async () => {
+    assert.partialDeepStrictEqual(await parseBuiltin({ config: '{"a": null}' }), { config: { a: null } });
+    await assert.rejects(parseBuiltin({ config: '{"problem_type": "regression"}' }), /remove problem_type/);
+    for (const config of ['{a: null}', '[]', 'null'])
+      await assert.rejects(parseBuiltin({ config }), /config: must be a mapping, or a string with a JSON object/);
   });
 });

@@ -1,7 +1,9 @@
 import { nearest } from '@hayate/crds/nearest.ts';
 import { isObject } from '@hayate/crds/object-meta.ts';
+import { quotesAdvice } from '@hayate/crds/program.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { splitBatch } from '@hayate/crds/world-size.ts';
+import type { z } from 'zod';
 import { ConfigurationError, callProgram, ProgramError } from '../errors/program-error.ts';
 import { validationSchema } from './check-validation.ts';
 import type { TrainingProgram } from './define.ts';
@@ -11,17 +13,24 @@ import { optionProblems } from './options.ts';
 export function parseParameters(program: TrainingProgram, given: Readonly<Record<string, unknown>>): unknown {
   const schema = program.parameters;
   if (schema === undefined) return given;
-  const parsed = callProgram('parameters', () => schema.safeParse(withNullPrototypes(given)));
+  const parsed = callProgram('parameters', () => schema.safeParse(withNullPrototypes(given), { reportInput: true }));
   const problems = unknownKeys(schema as Schema, given, 'training.parameters');
   for (const issue of parsed.error?.issues ?? []) {
     const { path, message, keys = [] } = issue as typeof issue & { keys?: string[] };
     const hints = keys.flatMap((key) =>
       builtinNameOf(key) === undefined ? [] : [`; write ${builtinNameOf(key)} for ${key}`],
     );
+    if (needsQuotes(issue)) hints.push(`; ${quotesAdvice}`);
     problems.push(`${['training.parameters', ...path.map(String)].join('.')}: ${message}${hints.join('')}`);
   }
   if (problems.length > 0) throw new ConfigurationError(problems);
   return parsed.data;
+}
+
+/** Whether a boolean was given where the schema, or one of the options of a union, expects a string. */
+function needsQuotes(issue: z.core.$ZodIssue): boolean {
+  if ('errors' in issue) return issue.errors.flat().some(needsQuotes);
+  return issue.code === 'invalid_type' && issue.expected === 'string' && typeof issue.input === 'boolean';
 }
 
 type Job = Pick<TrainingJobSpec, 'training' | 'checkpoint'>;

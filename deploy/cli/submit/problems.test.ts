@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
+import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
-import { clusterProblem, type RejectedObject } from './problems.ts';
+import { clusterProblem, leftoverProblem, type RejectedObject } from './problems.ts';
 
 const access = { kubeconfig: '', context: 'lab', server: 'https://lab:6443/secret', namespace: undefined };
 const moons = { kind: 'TrainingJob', name: 'moons', namespace: 'team' };
@@ -33,5 +34,24 @@ describe('clusterProblem', () => {
     );
     const ended = messageFor(422, 'no', fixed, { ...moons, phase: 'Failed' });
     assert.match(ended, /^a finished job moons .* already exists; .* delete trainingjob moons$/);
+  });
+});
+
+describe('leftoverProblem', () => {
+  const jobWith = (parameters?: object, phase?: string) =>
+    ({ metadata: moons, spec: { training: { parameters } }, status: { phase } }) as unknown as TrainingJob;
+  const messageOf = (submitted: object | undefined, stored: object, phase?: string) =>
+    leftoverProblem(jobWith(submitted), jobWith(stored, phase), access)?.message;
+
+  it('names the parameters that only the stored job has, also nested ones', () => {
+    const stored = { lora: { rank: 8, alpha: 16 }, packing: false };
+    const named = /: training\.parameters\.lora\.alpha, training\.parameters\.packing\. .* edit trainingjob moons$/;
+    assert.match(messageOf({ lora: { rank: 8 } }, stored, 'Suspended')!, named);
+    assert.match(messageOf(undefined, stored, 'Succeeded')!, /parameters\.lora, .* delete trainingjob moons$/);
+  });
+
+  it('accepts the default of parameters, and the nulls that kubectl create has stored', () => {
+    assert.equal(messageOf(undefined, {}), undefined);
+    assert.equal(messageOf({ lora: { rank: 8 } }, { lora: { rank: 8, alpha: null }, config: null }), undefined);
   });
 });

@@ -1,4 +1,5 @@
-import type { Phase } from '@hayate/crds/trainingjob.ts';
+import { isObject } from '@hayate/crds/object-meta.ts';
+import type { Phase, TrainingJob } from '@hayate/crds/trainingjob.ts';
 import type { ApiError } from '@hayate/operator/kube/errors.ts';
 import type { ClusterAccess } from '@hayate/operator/kube/kubeconfig.ts';
 import { isNamespaceMissing, isQuotaExceeded } from '@hayate/operator/trainingjob/kubernetes-messages.ts';
@@ -52,4 +53,39 @@ function conflict({ name, phase = 'Running' }: RejectedObject, where: string): s
   }
   const suspend = `kubectl ${where} patch trainingjob ${name} --type merge --patch '{"spec":{"suspend":true}}'`;
   return `a job ${name} with a different program or settings already exists. Give this one another name, or delete the old one: ${remove}. To change the old one, suspend it first: ${suspend}. Then submit the changed manifest with suspend: false`;
+}
+
+/**
+ * Refuses a job that would keep parameters that its manifest lacks. Server-side apply does not remove a field that
+ * another tool has set, such as `kubectl apply`.
+ * @param result the result of a server-side dry run of `submitted`
+ */
+export function leftoverProblem(
+  submitted: TrainingJob,
+  result: TrainingJob,
+  { context }: Pick<ClusterAccess, 'context'>,
+): CommandError | undefined {
+  const fields = extraFields(
+    result.spec.training.parameters,
+    submitted.spec.training.parameters,
+    'training.parameters',
+  );
+  if (fields.length === 0) return undefined;
+  const { name, namespace } = submitted.metadata;
+  const kubectl = `kubectl --context ${context} --namespace ${namespace}`;
+  const problem = `the existing job ${name} would keep parameters that the manifest lacks, because another tool has set them: ${fields.join(', ')}`;
+  const advice = isFinished(result.status?.phase ?? 'Pending')
+    ? `The job has finished, so give this one another name, or delete the old one: ${kubectl} delete trainingjob ${name}`
+    : `Remove them while the job is suspended, and submit again: ${kubectl} edit trainingjob ${name}`;
+  return new CommandError('Rejected', `${problem}. ${advice}`);
+}
+
+/** Lists the paths of the fields that only `stored` has. A list is replaced as a whole, so it has no such fields. */
+function extraFields(stored: unknown, submitted: unknown, path: string): string[] {
+  if (!isObject(stored)) return [];
+  const given = isObject(submitted) ? submitted : {};
+  return Object.entries(stored).flatMap(([key, value]) => {
+    if (Object.hasOwn(given, key)) return extraFields(value, given[key], `${path}.${key}`);
+    return value === null ? [] : `${path}.${key}`;
+  });
 }

@@ -115,6 +115,10 @@ describe('the checkpoint volume', () => {
     assert.partialDeepStrictEqual(claimed.spec, { securityContext: { fsGroup: 7 } });
   });
 
+  it('is not persistent if it has no source, which kubectl apply makes of an empty `emptyDir:`', () => {
+    assert.match(keptIn(clusterOf({}, ofTemplate('/volume', {}))), /^False: /);
+  });
+
   it("is the template's worker-volume, unless the job sets a PVC", () => {
     const podSpec = { containers: [{ name: 'worker' }], volumes: [{ name: 'worker-volume', ...nfs }] };
     const own = clusterOf({}, podSpec);

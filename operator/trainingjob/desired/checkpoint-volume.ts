@@ -1,6 +1,6 @@
 import path from 'node:path/posix';
 import { isS3Url, sharedStorageAdvice, volumeName, volumePath } from '@hayate/crds/checkpoint.ts';
-import { mayShareStorage } from '@hayate/crds/pod-resources.ts';
+import { isDeletedWithPod, mayShareStorage } from '@hayate/crds/pod-resources.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { hasEnded, type Pod, type Volume } from '../../kube/core.ts';
 import type { DesiredCondition } from '../conditions.ts';
@@ -98,10 +98,6 @@ export function sharedStorageProblem(job: Job): string | undefined {
   if (memory.sharding !== 'Full' || mayShareStorage(job.spec)) return undefined;
   const checkpointPath = path.resolve(volumePath, checkpoint.directory);
   return `memory.sharding: Full shards the weights across ${workers.replicas} pods, but they do not share ${checkpointPath}; ${sharedStorageAdvice}${checkpoint.volumeClaimName === undefined ? '' : ', and omit checkpoint.volumeClaimName, which only rank 0 mounts'}`;
-}
-
-function isDeletedWithPod({ emptyDir, ephemeral }: Volume): boolean {
-  return emptyDir !== undefined || ephemeral !== undefined;
 }
 
 /** Returns the volume that contains `checkpointPath` in the worker container, if any. */

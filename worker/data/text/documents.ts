@@ -22,8 +22,8 @@ export interface DocumentOptions {
 
 export interface RowFormat extends Omit<DocumentOptions, 'format'> {
   format?: TextFormat | undefined;
-  /** Maps a name in {@link standardColumns} to the column's name in the file. A column mapped to null is ignored. */
-  columns?: Readonly<Partial<Record<string, string | null>>> | undefined;
+  /** Maps a name in {@link standardColumns} to the column's name in the file. A column mapped to false is ignored. */
+  columns?: Readonly<Partial<Record<string, string | false>>> | undefined;
   /** Reads only this many rows from the start. Default: all rows. */
   maxRows?: number | undefined;
   /** Whether the dataset contains chats. If so, the chat template is also applied to plain prompts and answers. */
@@ -69,11 +69,11 @@ export const standardColumns = [
 export function columnsOf({ format, column, promptColumn, labels, columns = {} }: RowFormat): string[] {
   const all = [...standardColumns, ...trainingFlags, column ?? [], promptColumn ?? []].flat();
   const needed = format === 'text' || labels ? [column ?? 'text', labels?.column ?? []].flat() : all;
-  return [...new Set(needed.flatMap((name) => (name in columns ? (columns[name] ?? []) : name)))];
+  return [...new Set(needed.flatMap((name) => (name in columns ? columns[name] || [] : name)))];
 }
 
 /** The name that the column of the classes has in the file. */
-export const labelColumnOf = ({ labels, columns }: RowFormat) => labels && (columns?.[labels.column] ?? labels.column);
+export const labelColumnOf = ({ labels, columns }: RowFormat) => labels && (columns?.[labels.column] || labels.column);
 
 /** The error of a row that lacks a needed column. A column with a null cell does not count as missing. */
 export class MissingColumnError extends Error {
@@ -107,7 +107,7 @@ export class Cells {
    * from the file's `prompt` column. The standard name `prompt` then maps to undefined.
    */
   #nameOf(column: string): string | undefined {
-    if (Object.hasOwn(this.#columns, column)) return this.#columns[column] ?? undefined;
+    if (Object.hasOwn(this.#columns, column)) return this.#columns[column] || undefined;
     return Object.values(this.#columns).includes(column) ? undefined : column;
   }
 

@@ -2,7 +2,7 @@ import { isObject } from '@hayate/crds/object-meta.ts';
 import { z } from 'zod';
 import { ProgramError } from '../../errors/program-error.ts';
 import { parseBoundedJson } from '../../io/json.ts';
-import { type Architecture, architectures } from './architectures/architecture.ts';
+import { type Architecture, architectures, removalAdvice } from './architectures/architecture.ts';
 import { type Multimodal, multimodalModels, textConfig } from './multimodal.ts';
 import { unreadableFormat, unreadableFormatProblem } from './quantization-config.ts';
 
@@ -77,12 +77,13 @@ export function parseConfig(name: string, json: Json): ParsedConfig {
   const shared = common.safeParse(given);
   const own = architecture.config.safeParse(given);
   const known = new Set(Object.keys({ ...common.shape, ...architecture.config.shape })).union(ignoredSettings);
-  const problems = [
-    ...[shared, own].flatMap(({ error }) => unsupportedValues('config.json', given, error)),
-    ...Object.keys(given)
-      .filter((key) => !known.has(key) && !key.startsWith('_') && !architecture.unusedSettings?.test(key))
-      .map((key) => `${key} in config.json is not supported; if it has no effect, set config: { ${key}: null }`),
-  ];
+  const problems = [shared, own].flatMap(({ error }) => unsupportedValues('config.json', given, error));
+  const unknown = Object.keys(given).filter(
+    (key) => !known.has(key) && !key.startsWith('_') && !architecture.unusedSettings?.test(key),
+  );
+  problems.push(...unknown.map((key) => `${key} in config.json is not supported`));
+  if (unknown.length > 0)
+    problems.push(`if ${unknown.length === 1 ? 'it has' : 'they have'} no effect, ${removalAdvice(unknown)}`);
   // This is the only setting outside of text_config that changes which weights transformers loads.
   if (text !== json && json['transformers_weights'])
     problems.push('transformers_weights in config.json is not supported; rename that file to model.safetensors');

@@ -85,6 +85,17 @@ describe('podEnvironment', () => {
     assert.deepEqual([DATA_DIR, MODE, T_key, TOKEN, NONE], ['/data', 'safe in /data', 's3', 's3', undefined]);
   });
 
+  it('shortens $$ to $ everywhere, as the real kubelet does', () => {
+    const expected = { $$x$$: '$x$', $$$: '$$', '$$(A)': '$(A)', '$$$(A)': '$a', '$(B$$)': '$(B$$)', '$($$': '$($' };
+    for (const [value, expanded] of Object.entries(expected)) {
+      const env = [
+        { name: 'A', value: 'a' },
+        { name: 'TEXT', value },
+      ];
+      assert.equal(environmentOf({ env })['TEXT'], expanded);
+    }
+  });
+
   it('resolves resourceFieldRef, rounding up and defaulting to node capacity', () => {
     const value = (resource: string, divisor?: string) => {
       const resourceFieldRef = { resource, ...(divisor === undefined ? {} : { divisor }) };

@@ -201,9 +201,14 @@ function podField(pod: Pod, facts: VariableSources, fieldPath: string): string |
   }
 }
 
-/** Expands `$(NAME)` references. Unknown names are left unchanged, and `$$(NAME)` is an escape. */
+/**
+ * Expands `$(NAME)` references, and leaves unknown names unchanged. `$$` becomes `$` everywhere, so `$$(NAME)` is an
+ * escape. Source: kubernetes/third_party/forked/golang/expansion.
+ */
 export function expand(text: string, env: Readonly<Record<string, string>>): string {
-  return text.replace(/(\$?)\$\(([A-Za-z_][\w.-]*)\)/g, (whole, escape: string, name: string) =>
-    escape === '$' ? whole.slice(1) : (env[name] ?? whole),
-  );
+  return text.replace(/\$\$|\$\(([^)]*)(\)?)/g, (whole, name: string | undefined, closing: string) => {
+    if (name === undefined) return '$';
+    const isReference = closing === ')';
+    return isReference ? (ownValue(env, name) ?? whole) : whole.replaceAll('$$', '$');
+  });
 }

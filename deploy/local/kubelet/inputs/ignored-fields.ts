@@ -1,3 +1,4 @@
+import { isEmptyDir } from '@hayate/crds/pod-resources.ts';
 import type { Pod, Probe } from '../pod.ts';
 
 type PodSpec = Partial<Pick<Pod['spec'], 'containers' | 'initContainers' | 'volumes'>>;
@@ -11,7 +12,8 @@ export function ignoredFields(spec: PodSpec, exists: (path: string) => boolean):
   const [worker, ...sidecars] = spec.containers ?? [];
   const volumes = (worker?.volumeMounts ?? []).flatMap(({ name, mountPath }) => {
     const volume = spec.volumes?.find((candidate) => candidate.name === name);
-    const isHere = exists(mountPath) && (volume?.emptyDir !== undefined || volume?.hostPath?.path === mountPath);
+    const suitsHost = volume !== undefined && (isEmptyDir(volume) || volume.hostPath?.path === mountPath);
+    const isHere = suitsHost && exists(mountPath);
     return isHere ? [] : [`volume ${name} at ${mountPath}`];
   });
   const fields: Readonly<Record<string, unknown>> = {

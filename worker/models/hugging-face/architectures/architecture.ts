@@ -104,3 +104,9 @@ export const positive = z.number().positive();
 export const probability = z.number().min(0).lt(1);
 /** The schema of a setting that must be unset or equal to `value`, because no other value is implemented. */
 export const only = (value: string | number | boolean) => z.literal(value).optional();
+
+/** Says how to remove settings from config.json. A manifest needs a string, because `kubectl apply` removes nulls. */
+export function removalAdvice(keys: readonly string[]): string {
+  const json = `{${keys.map((key) => `${JSON.stringify(key)}: null`).join(', ')}}`;
+  return `add null to the overrides: config: '${json}' in a manifest, or config: ${json} for fromPretrained`;
+}

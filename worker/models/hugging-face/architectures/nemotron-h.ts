@@ -1,6 +1,6 @@
 import { z } from 'zod';
 import { applyLayers } from '../../../program/layers.ts';
-import { defineArchitecture, depth, only, positive, size, width } from './architecture.ts';
+import { defineArchitecture, depth, only, positive, removalAdvice, size, width } from './architecture.ts';
 import { type DecoderConfig, decoder, decoderConfig, selfAttention } from './decoder.ts';
 import { expertCount } from './experts.ts';
 import { attentionLayerType, mambaConfig, mambaLayerType, mambaMixer, mambaSize } from './mamba.ts';
@@ -82,7 +82,7 @@ defineArchitecture({
   config: nemotronConfig
     .refine((config) => [undefined, patternOf(config)].includes(config.hybrid_override_pattern), {
       path: ['hybrid_override_pattern'],
-      error: 'layers_block_type differs and takes precedence; set one of them to null',
+      error: `layers_block_type differs and takes precedence; to ignore it, ${removalAdvice(['layers_block_type'])}`,
     })
     .refine((config) => [undefined, patternOf(config).length].includes(config.num_hidden_layers), {
       path: ['num_hidden_layers'],
