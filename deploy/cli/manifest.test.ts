@@ -114,7 +114,7 @@ describe('readManifests', () => {
 
   // test/cluster/suite/manifests.ts compares generated manifests with kubectl itself.
   it('gives unquoted values the types that kubectl gives them', () => {
-    const text = withParameters('{ a: [no, Yes, y, "n", 10_000, 0400, 0x1F, 1e-4, 12:30, 2026-01-31, !!str 5, ~] }');
+    const text = withParameters('{ a: [no, Yes, y, "n", 10_000, 0400, 0x1F, 1e-4, 12:30, 2026-01-31, "5", ~] }');
     assert.deepEqual(parametersOf(text), {
       a: [false, true, true, 'n', 10_000, 256, 31, 0.0001, '12:30', '2026-01-31', '5', null],
     });

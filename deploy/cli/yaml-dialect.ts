@@ -60,6 +60,7 @@ export function applyDialect(document: Document.Parsed, text: string, isJson: bo
         if (isInFlow) message ??= flowProblem(node, text);
         message ??= resolveScalar(node, isKey);
       } else if (node.type === 'QUOTE_DOUBLE' && !isJson) message ??= escapeProblem(node, text);
+      else if (node.type?.startsWith('BLOCK')) message ??= blockProblem(node, text);
       if (message !== undefined) problems.push({ offset: offsetOf(node), message });
     },
   });
@@ -68,10 +69,8 @@ export function applyDialect(document: Document.Parsed, text: string, isJson: bo
 
 const offsetOf = (node: unknown) => (isNode(node) ? (node.range?.[0] ?? 0) : 0);
 
-function propertyProblem(node: Node): string | undefined {
-  const { tag, anchor } = node;
-  if (tag !== undefined && !(isScalar(node) && tag === 'tag:yaml.org,2002:str'))
-    return 'the only supported tag is !!str; remove the tag, or put a string that starts with ! in quotes';
+function propertyProblem({ tag, anchor }: Node): string | undefined {
+  if (tag !== undefined) return 'tags such as !!str are not supported; remove the tag, and put a string in quotes';
   if (anchor !== undefined && !/^[\w-]+$/.test(anchor))
     return `kubectl cannot read the anchor &${anchor}; use only the characters A-Z, a-z, 0-9, - and _`;
   return undefined;
@@ -88,8 +87,7 @@ function flowProblem({ source = '', range }: Scalar, text: string): string | und
 
 /** Sets the value of an unquoted scalar, or returns why the scalar is refused. */
 function resolveScalar(scalar: Scalar, isKey: boolean): string | undefined {
-  const { source = '', tag } = scalar;
-  if (tag !== undefined) return undefined;
+  const { source = '' } = scalar;
   const value = plainValue(source);
   if (typeof value === 'string') return undefined;
   const quoted = JSON.stringify(source);
@@ -107,9 +105,17 @@ function resolveScalar(scalar: Scalar, isKey: boolean): string | undefined {
 }
 
 function escapeProblem({ range }: Scalar, text: string): string | undefined {
-  const escapes: string[] = text.slice(range?.[0], range?.[1]).match(/\\(ud[89a-f]..|.)/gis) ?? [];
+  const escapes: string[] = text.slice(range?.[0], range?.[1]).match(/\\(ud[89a-f]..|\n[ \t]*\n|.)/gis) ?? [];
+  // The yaml package reads this empty line as a space, and kubectl reads it as a line feed.
+  if (escapes.some((each) => /^\\\n./s.test(each))) return 'an empty line follows a backslash; write \\n in its place';
   const unreadable = escapes.find((each) => each === '\\/' || each.length > 2);
   return unreadable && `kubectl cannot read the escape ${unreadable}; write the character itself`;
+}
+
+function blockProblem({ range }: Scalar, text: string): string | undefined {
+  const startsWithTab = /^[|>][-+]?([ \t].*)?\n[ \n]*\t/.test(text.slice(range?.[0], range?.[1]));
+  const advice = 'write the string within double quotes, with \\t for the tab';
+  return startsWithTab ? `kubectl cannot read a block that starts with a tab; ${advice}` : undefined;
 }
 
 /**
@@ -149,7 +155,7 @@ const unreadableText: readonly [RegExp, (found: string) => string][] = [
     },
   ],
   [/(?<=^|\n)%/, () => 'kubectl cannot read a directive; remove this line'],
-  [/(?<=^|\n)---[ \t]*[^\s#]/, () => 'kubectl allows only a comment after ---; move the rest to the next line'],
+  [/(?<=^|\n)---(?!\n|[ \t]+[#\n])/, () => 'kubectl allows only a comment after ---; move the rest to the next line'],
 ];
 
 /** Reports the problems that kubectl would have with the lines of a YAML file, or with its division into documents. */
