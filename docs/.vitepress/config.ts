@@ -57,7 +57,7 @@ export default defineConfig({
         text: 'Administration guides',
         items: pages('guides/install', 'guides/queues', 'guides/{company-networks,images,monitoring,security,runbook}'),
       },
-      { text: 'Concepts', items: pages('architecture', 'concepts/*', 'benchmarks', 'status') },
+      { text: 'Concepts', items: pages('architecture', 'concepts/*', 'benchmarks', 'benchmarks-appendix', 'status') },
       { text: 'Reference', items: pages('reference/*') },
       { text: 'Design notes', items: pages('design/*') },
       { text: 'Development', items: pages('development/tests', 'development/*') },

@@ -8,7 +8,7 @@ import type { TrainingProgram } from '../../worker/program/define.ts';
 import { parseParameters } from '../../worker/program/parameters.ts';
 import llama from '../bench/programs/llama.ts';
 
-/** The table of sharded weights in docs/benchmarks.md. */
+/** The table of sharded weights in docs/benchmarks-appendix.md. */
 const jobs = [
   { size: '3B', pods: 1, ranksPerPod: 4, batchSize: 1, sequenceLength: 2048, budgetGib: 24, sharding: 'Full' },
   { size: '8B', pods: 8, ranksPerPod: 8, batchSize: 2, sequenceLength: 8192, budgetGib: 72, sharding: 'Hybrid' },

@@ -13,6 +13,7 @@ const reports = globSync(`${resultsDirectory}/*.json`).map((file) => {
 
 const pages = {
   'docs/benchmarks.md': withTables,
+  'docs/benchmarks-appendix.md': withTables,
   'docs/status.md': withStatus,
 };
 for (const [filepath, fill] of Object.entries(pages)) {

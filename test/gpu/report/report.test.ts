@@ -209,13 +209,55 @@ describe('the docs of gpu-report', () => {
     assert.match(text, /\| Hayate \| 250 \| 2.00 GiB \|\n\| FSDP2 \| out of memory \|/);
   });
 
+  const side = { tokensPerStep: 100, windowSeconds: 0.5, allocatorPeakBytes: 2 ** 30 };
+  const fineTuned = { status: 'passed' as const, figures: [{ ...side, attention: 'sdpa', windowSeconds: 0.4 }, side] };
+
+  it('merge the figures of reports that have the same hardware and versions', () => {
+    const text = withTables('<!-- gpu-report: full-fine-tuning --><!-- end -->', [
+      reportOf({ items: { 'llama-1b': fineTuned }, python: { torch: '2.1' } }),
+      reportOf({ items: { 'qwen3-0.6b': fineTuned }, python: { torch: '2.2' } }),
+      reportOf({ items: { bert: fineTuned }, python: { torch: '2.1' }, startedAt: later.startedAt }),
+    ]);
+    assert.deepEqual(text.match(/^H200.*|(?<=^\| )(llama|qwen|bert)\S*/gm), [
+      'H200, with Hayate 1.1 and PyTorch 2.1:',
+      'llama-1b',
+      'bert',
+      'H200, with Hayate 1.1 and PyTorch 2.2:',
+      'qwen3-0.6b',
+    ]);
+  });
+
   it('leave out a withdrawn comparison, but show a new run of the same item', () => {
-    const side = { tokensPerStep: 100, windowSeconds: 0.5, allocatorPeakBytes: 2 ** 30 };
-    const bert = { status: 'passed' as const, figures: [{ ...side, attention: 'sdpa' }, side] };
-    const tableAt = (commit: string) =>
-      withTables('<!-- gpu-report: fine-tuning --><!-- end -->', [reportOf({ commit, items: { bert } })]);
-    assert.doesNotMatch(tableAt('9b847a77'.padEnd(40, '0')), /bert/);
-    assert.match(tableAt('b'.repeat(40)), /\| bert \| 200 tokens\/s, 1.00 GiB \|/);
+    const tablesAt = (commit: string) =>
+      withTables('<!-- gpu-report: full-fine-tuning,fine-tuning --><!-- end -->', [
+        reportOf({ commit, items: { bert: fineTuned } }),
+      ]);
+    assert.doesNotMatch(tablesAt('9b847a77'.padEnd(40, '0')), /bert/);
+    assert.deepEqual(tablesAt('b'.repeat(40)).match(/.*bert.*/g), [
+      '| bert | 200 | 250 | **0.80** |',
+      '| bert | 200 | 250 | **0.80** | 1.00 GiB | 1.00 GiB |',
+    ]);
+  });
+
+  it('give the allocated memory, the reserved memory and the time within a budget in one table', () => {
+    const runOf = (allocatedMiB: number, reservedMiB: number, windowSeconds: number) => ({
+      model: 'gpt2',
+      batch: 8,
+      allocatorPeakBytes: allocatedMiB * 2 ** 20,
+      allocatorReservedBytes: reservedMiB * 2 ** 20,
+      windowSeconds,
+    });
+    const runs = [
+      runOf(100, 600, 0.2),
+      { ...runOf(200, 300, 0.25), mode: 'compile' },
+      { ...runOf(150, 160, 0.3), mode: 'compile', checkpointing: true },
+    ];
+    const report = reportOf({ items: { 'memory-budget': { status: 'passed', figures: runs } } });
+    assert.deepEqual(withTables('<!-- gpu-report: budget --><!-- end -->', [report]).match(/.*GPT-2.*/g), [
+      '| allocated, MiB | GPT-2 124M, 8 | 100 | 200 | 150 | 0.50 |',
+      '| reserved, MiB | GPT-2 124M, 8 | 600 | 300 | 160 | **2.00** |',
+      '| step, ms | GPT-2 124M, 8 | 200 | 250 | 300 | 0.80 |',
+    ]);
   });
 
   for (const mark of [{ isDryRun: true }, { hasUncommittedChanges: true }])

@@ -87,6 +87,8 @@ interface Table {
   caption?: string;
   items: readonly string[];
   header: readonly string[];
+  /** The number of leading columns that hold text, and so are aligned to the left. Default: 1. */
+  textColumns?: number;
   rows: (figures: never[], item: string) => string[][];
 }
 
@@ -120,27 +122,44 @@ const titles: Readonly<Record<string, string>> = {
 type Side = SuiteResult | undefined;
 type Sides = Record<'ours' | 'eager' | 'compiled' | 'graphs' | 'checkpointing' | 'fastest', Side>;
 
+/** Groups the results of `bench pytorch` by model. Each model has its title and batch size as its name. */
+const modelsOf = (figures: SuiteResult[]): { name: string; sides: Sides }[] =>
+  [...Map.groupBy(figures, ({ model, batch }) => `${titles[model] ?? model}, ${batch}`)].map(([name, group]) => {
+    const plain = group.filter(({ checkpointing }) => !checkpointing);
+    const [ours, eager, compiled, graphs] = [undefined, 'eager', 'compile', 'graphs'].map((wanted) =>
+      plain.find(({ mode }) => mode === wanted),
+    );
+    const checkpointing = group.find((each) => each.checkpointing);
+    const fastest = fastestOf(plain.filter(({ mode }) => mode));
+    return { name, sides: { ours, eager, compiled, graphs, checkpointing, fastest } };
+  });
+
 /** A table of `bench pytorch`, with one row per model. */
 const suite = (item: string, header: string[], cells: (sides: Sides) => string[]): Table => ({
   items: [item],
   header: ['model, batch size', ...header],
-  rows: (figures: SuiteResult[]) =>
-    [...Map.groupBy(figures, ({ model, batch }) => `${titles[model] ?? model}, ${batch}`)].map(([name, group]) => {
-      const plain = group.filter(({ checkpointing }) => !checkpointing);
-      const [ours, eager, compiled, graphs] = [undefined, 'eager', 'compile', 'graphs'].map((wanted) =>
-        plain.find(({ mode }) => mode === wanted),
-      );
-      const checkpointing = group.find((each) => each.checkpointing);
-      const fastest = fastestOf(plain.filter(({ mode }) => mode));
-      return [name, ...cells({ ours, eager, compiled, graphs, checkpointing, fastest })];
-    }),
+  rows: (figures: SuiteResult[]) => modelsOf(figures).map(({ name, sides }) => [name, ...cells(sides)]),
 });
 const time = (side: Side) => ms(side?.windowSeconds);
 const memory = (side: Side) => mib(side?.allocatorPeakBytes);
 const timeRatio = (a: Side, b: Side) => ratio(a?.windowSeconds, b?.windowSeconds);
 const memoryRatio = (a: Side, b: Side) => ratio(a?.allocatorPeakBytes, b?.allocatorPeakBytes);
 
-const budgetHeader = ['Hayate', '`torch.compile`', 'with activation checkpointing', 'ratio'];
+const budgetMeasures = [
+  { title: 'allocated, MiB', field: 'allocatorPeakBytes', format: mib },
+  { title: 'reserved, MiB', field: 'allocatorReservedBytes', format: mib },
+  { title: 'step, ms', field: 'windowSeconds', format: ms },
+] as const;
+
+/** Hayate's run of `bench fine-tuning`, the peer's fastest run, and the speedup between them. */
+function fineTuningSides(figures: FineTuning[]) {
+  const ours = figures.find(({ attention }) => attention === undefined);
+  const theirs = fastestOf(figures.filter((each) => each !== ours));
+  return { ours, theirs, speedup: ratio(theirs?.windowSeconds, ours?.windowSeconds, 'higher') };
+}
+const tokensPerSecond = (side: FineTuning | undefined) =>
+  side ? formatInteger(Math.round(side.tokensPerStep / side.windowSeconds)) : '';
+const fullFineTuning = ['llama-1b', 'qwen3-0.6b', 'llama-1b-16k', 'bert'];
 
 const tables: Readonly<Record<string, Table>> = {
   time: suite('five-models', ['Hayate', 'eager', '`torch.compile`', 'with CUDA graphs', 'ratio'], (sides) => [
@@ -157,14 +176,20 @@ const tables: Readonly<Record<string, Table>> = {
     ...[ours, eager].map(time),
     ...[ours, eager].map(memory),
   ]),
-  'budget-memory': suite('memory-budget', budgetHeader, ({ ours, compiled, checkpointing }) => [
-    ...[ours, compiled, checkpointing].map(memory),
-    memoryRatio(ours, compiled),
-  ]),
-  'budget-time': suite('memory-budget', budgetHeader, ({ ours, compiled, checkpointing }) => [
-    ...[ours, compiled, checkpointing].map(time),
-    timeRatio(ours, compiled),
-  ]),
+  budget: {
+    items: ['memory-budget'],
+    header: ['measure', 'model, batch size', 'Hayate', '`torch.compile`', 'with activation checkpointing', 'ratio'],
+    textColumns: 2,
+    rows: (figures: SuiteResult[]) =>
+      budgetMeasures.flatMap(({ title, field, format }) =>
+        modelsOf(figures).map(({ name, sides: { ours, compiled, checkpointing } }, at) => [
+          at === 0 ? title : '',
+          name,
+          ...[ours, compiled, checkpointing].map((side) => format(side?.[field])),
+          ratio(ours?.[field], compiled?.[field]),
+        ]),
+      ),
+  },
   largest: {
     items: ['largest'],
     header: ['side', 'layers', 'parameters', 'ratio'],
@@ -177,8 +202,6 @@ const tables: Readonly<Record<string, Table>> = {
       ]),
   },
   chat: {
-    caption:
-      '`npm run bench -- chat` takes a Qwen3-8B with random weights through 20 steps of LoRA to a merged export.',
     items: ['chat-8b'],
     header: ['tokens per step', 'step, ms', 'peak', 'predicted', '`hayate run`, s', '`hayate export`, s'],
     rows: (figures: Chat[]) =>
@@ -190,25 +213,25 @@ const tables: Readonly<Record<string, Table>> = {
       ]),
   },
   ddp: {
-    caption: 'Without `--device cpu`, `npm run bench -- nodes` uses NCCL on both sides, with ranks that share one GPU.',
     items: ['ddp-qwen3', 'ddp-qwen3-two-levels', 'ddp-qwen3-int4', 'ddp-gpt2', 'ddp-alexnet'],
-    header: ['case', 'Gbit/s', 'Hayate, ms', "PyTorch's best, ms", 'ratio'],
+    header: ['case', "Hayate's sharding", 'peer', 'Gbit/s', 'Hayate, ms', 'peer, ms', 'ratio'],
+    textColumns: 3,
     rows: (figures: Nodes[], item) =>
       figures.map(({ nodes, ranksPerNode, bitsPerSecond, hayate: [ours], pytorch }) => {
         const peers = pytorch.filter(({ strategy }) => strategy !== 'alone' && strategy !== 'PowerSGD');
         const [theirs] = peers.sort((a, b) => a.seconds - b.seconds);
         return [
           `${titles[item.replace('ddp-', '')]}, ${nodes} × ${ranksPerNode} ranks`,
+          ours!.sharding,
+          theirs!.strategy,
           (bitsPerSecond / 1e9).toFixed(1),
-          `${ms(ours!.seconds)} (${ours!.sharding})`,
-          `${ms(theirs!.seconds)} (${theirs!.strategy})`,
+          ms(ours!.seconds),
+          ms(theirs!.seconds),
           ratio(ours?.seconds, theirs?.seconds),
         ];
       }),
   },
   fsdp: {
-    caption:
-      '`npm run bench -- fsdp --parameters \'{"size":"1B"}\' --nodes 2 --memory-budget 10Gi` runs a fully sharded Llama 1B on four such ranks.',
     items: ['fsdp-1b'],
     header: ['side', 'step, ms', 'peak per rank'],
     rows: (figures: Fsdp[]) =>
@@ -218,18 +241,22 @@ const tables: Readonly<Record<string, Table>> = {
         size(peakBytes),
       ]),
   },
-  'fine-tuning': {
-    caption: '`npm run bench -- fine-tuning` compares real tokens per second with compiled `transformers` and PEFT.',
-    items: ['llama-1b', 'llama-8b-lora', 'qwen3-0.6b', 'llama-1b-16k', 'bert', 'llama-8b-qlora', 'qwen3-moe-lora'],
-    header: ['case', 'Hayate', 'PyTorch', 'speedup'],
+  // This table leaves out the memory, because only Hayate runs with settings that save memory.
+  'full-fine-tuning': {
+    items: fullFineTuning,
+    header: ['case', 'Hayate, tokens/s', 'peer, tokens/s', 'speedup'],
     rows: (figures: FineTuning[], item) => {
-      const ours = figures.find(({ attention }) => attention === undefined);
-      const theirs = fastestOf(figures.filter((each) => each !== ours));
-      const cell = (side: FineTuning | undefined) =>
-        side
-          ? `${formatInteger(Math.round(side.tokensPerStep / side.windowSeconds))} tokens/s, ${size(side.allocatorPeakBytes)}`
-          : '';
-      return [[item, cell(ours), cell(theirs), ratio(theirs?.windowSeconds, ours?.windowSeconds, 'higher')]];
+      const { ours, theirs, speedup } = fineTuningSides(figures);
+      return [[item, tokensPerSecond(ours), tokensPerSecond(theirs), speedup]];
+    },
+  },
+  'fine-tuning': {
+    items: [...fullFineTuning, 'llama-8b-lora', 'llama-8b-qlora', 'qwen3-moe-lora'],
+    header: ['case', 'Hayate, tokens/s', 'peer, tokens/s', 'speedup', 'Hayate, allocated', 'peer, allocated'],
+    rows: (figures: FineTuning[], item) => {
+      const { ours, theirs, speedup } = fineTuningSides(figures);
+      const peaks = [ours, theirs].map((side) => size(side?.allocatorPeakBytes));
+      return [[item, tokensPerSecond(ours), tokensPerSecond(theirs), speedup, ...peaks]];
     },
   },
   'all-reduce': {
@@ -253,19 +280,26 @@ function hasValidFigures({ commit, items }: Report, item: string): boolean {
   return items[item]?.status === 'passed' && items[item].figures !== undefined && !isWithdrawn;
 }
 
-/** For each kind of hardware, the newest figures of each item. Empty if there are none. */
-function tableOf({ caption, items, header, rows }: Table, reports: readonly Report[]): string {
+/** For example `H200, with Hayate 0.7 and PyTorch 2.11.0`. */
+function setupOf(report: Report): string {
+  const torch = report.python['torch'] ? ` and PyTorch ${report.python['torch']}` : '';
+  return `${hardwareOf(report)}, with Hayate ${minorOf(report.version)}${torch}`;
+}
+
+/**
+ * For each kind of hardware, the newest figures of each item. Reports with the same hardware and versions share one
+ * table. Empty if there are no figures.
+ */
+function tableOf({ caption, items, header, textColumns = 1, rows }: Table, reports: readonly Report[]): string {
   const newest = items.flatMap((item) => {
     const measured = reports.filter((each) => hasValidFigures(each, item));
     return [...Map.groupBy(measured, hardwareOf).values()].map(([report]) => ({ item, report: report! }));
   });
-  const parts = [...Map.groupBy(newest, ({ report }) => report)].map(([report, group]) => {
-    const body = group.flatMap(({ item }) => rows(report.items[item]!.figures as never[], item));
-    const lines = [header, header.map((_, at) => (at === 0 ? '-' : '-:')), ...body].map(
-      (row) => `| ${row.join(' | ')} |`,
-    );
-    const torch = report.python['torch'] ? ` and PyTorch ${report.python['torch']}` : '';
-    return `${hardwareOf(report)}, with Hayate ${minorOf(report.version)}${torch}:\n\n${lines.join('\n')}`;
+  const alignments = header.map((_, at) => (at < textColumns ? '-' : '-:'));
+  const parts = [...Map.groupBy(newest, ({ report }) => setupOf(report))].map(([setup, group]) => {
+    const body = group.flatMap(({ item, report }) => rows(report.items[item]!.figures as never[], item));
+    const lines = [header, alignments, ...body].map((row) => `| ${row.join(' | ')} |`);
+    return `${setup}:\n\n${lines.join('\n')}`;
   });
   return (caption === undefined || parts.length === 0 ? parts : [caption, ...parts]).join('\n\n');
 }
