@@ -209,6 +209,27 @@ describe('the docs of gpu-report', () => {
     assert.match(text, /\| Hayate \| 250 \| 2.00 GiB \|\n\| FSDP2 \| out of memory \|/);
   });
 
+  it('mark a ratio at which FSDP2 wins', () => {
+    const both = [figures[0], { side: 'pytorch', seconds: 0.5, peakBytes: 2 ** 30 }];
+    const text = table(reportOf({ items: { 'fsdp-1b': { status: 'passed', figures: both } } }));
+    assert.match(text, /\| ratio \| 0.50 \| \*\*2.00\*\* \|/);
+  });
+
+  it('compare Int4 with the fastest run of each peer, including the lossy PowerSGD', () => {
+    const pytorch = [
+      { strategy: 'alone', seconds: 0.1 },
+      { strategy: 'DDP', seconds: 2 },
+      { strategy: 'DDP', seconds: 1 },
+      { strategy: 'PowerSGD', seconds: 0.25 },
+    ];
+    const run = { bitsPerSecond: 1e10, hayate: [{ seconds: 0.5 }], pytorch };
+    const report = reportOf({ items: { 'ddp-qwen3-int4': { status: 'passed', figures: [run] } } });
+    assert.deepEqual(withTables('<!-- gpu-report: int4 --><!-- end -->', [report]).match(/.* 10\.0 .*/g), [
+      '| DDP | 10.0 | 500 | 1000 | 0.50 |',
+      '| PowerSGD | 10.0 | 500 | 250 | **2.00** |',
+    ]);
+  });
+
   const side = { tokensPerStep: 100, windowSeconds: 0.5, allocatorPeakBytes: 2 ** 30 };
   const fineTuned = { status: 'passed' as const, figures: [{ ...side, attention: 'sdpa', windowSeconds: 0.4 }, side] };
 

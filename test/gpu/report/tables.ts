@@ -109,7 +109,6 @@ const fastestOf = <T extends { windowSeconds: number }>(all: T[]) =>
 const titles: Readonly<Record<string, string>> = {
   qwen3: 'Qwen3-1.7B',
   'qwen3-two-levels': 'Qwen3-1.7B',
-  'qwen3-int4': 'Qwen3-1.7B with Int4',
   gpt2: 'GPT-2 124M',
   vit: 'ViT-B/16',
   resnet50: 'ResNet-50',
@@ -213,7 +212,7 @@ const tables: Readonly<Record<string, Table>> = {
       ]),
   },
   ddp: {
-    items: ['ddp-qwen3', 'ddp-qwen3-two-levels', 'ddp-qwen3-int4', 'ddp-gpt2', 'ddp-alexnet'],
+    items: ['ddp-qwen3', 'ddp-qwen3-two-levels', 'ddp-gpt2', 'ddp-alexnet'],
     header: ['case', "Hayate's sharding", 'peer', 'Gbit/s', 'Hayate, ms', 'peer, ms', 'ratio'],
     textColumns: 3,
     rows: (figures: Nodes[], item) =>
@@ -231,15 +230,37 @@ const tables: Readonly<Record<string, Table>> = {
         ];
       }),
   },
+  int4: {
+    items: ['ddp-qwen3-int4'],
+    header: ['peer', 'Gbit/s', 'Hayate with `Int4`, ms', 'peer, ms', 'ratio'],
+    rows: (figures: Nodes[]) =>
+      figures.flatMap(({ bitsPerSecond, hayate: [ours], pytorch }) => {
+        const peers = pytorch.filter(({ strategy }) => strategy !== 'alone');
+        return [...Map.groupBy(peers, ({ strategy }) => strategy)].map(([strategy, runs]) => {
+          const fastestSeconds = Math.min(...runs.map(({ seconds }) => seconds));
+          return [
+            strategy,
+            (bitsPerSecond / 1e9).toFixed(1),
+            ms(ours!.seconds),
+            ms(fastestSeconds),
+            ratio(ours!.seconds, fastestSeconds),
+          ];
+        });
+      }),
+  },
   fsdp: {
     items: ['fsdp-1b'],
     header: ['side', 'step, ms', 'peak per rank'],
-    rows: (figures: Fsdp[]) =>
-      figures.map(({ side, seconds, peakBytes }) => [
+    rows: (figures: Fsdp[]) => {
+      const ours = figures.find(({ side }) => side === 'hayate');
+      const theirs = figures.find(({ side }) => side !== 'hayate');
+      const sides = figures.map(({ side, seconds, peakBytes }) => [
         side === 'hayate' ? 'Hayate' : 'FSDP2',
         ms(seconds) || 'out of memory',
         size(peakBytes),
-      ]),
+      ]);
+      return [...sides, ['ratio', ratio(ours?.seconds, theirs?.seconds), ratio(ours?.peakBytes, theirs?.peakBytes)]];
+    },
   },
   // This table leaves out the memory, because only Hayate runs with settings that save memory.
   'full-fine-tuning': {
