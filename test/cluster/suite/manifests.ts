@@ -243,6 +243,6 @@ describe('A manifest', () => {
       '--set=suspend=false',
       '--set=training.parameters=null',
     ]);
-    assert.match(submitted, /leftover succeeded/);
+    assert.match(submitted, /leftover finished in/);
   });
 });
