@@ -137,6 +137,47 @@ describe('a merged export', function () {
       assert.match(String(read('config.json')), setting);
   });
 
+  it('writes the floats of the rotary settings as floats, but no length or label', async () => {
+    await merge(fixture('llama3'), { config: { label2id: { factor: 0, white_noise: 1 } } });
+    const settings = ['"factor": 8.0', '"low_freq_factor": 1.0', '"high_freq_factor": 4.0', '"rope_theta": 50.0'];
+    const integers = ['"original_max_position_embeddings": 28', '"factor": 0', '"white_noise": 1'];
+    const lines = String(read('config.json')).split(/,?\n */);
+    for (const line of [...settings, ...integers]) assert.ok(lines.includes(line), line);
+  });
+
+  /** Merges a copy of a model whose config.json has the names `former` instead of `rope_parameters`. */
+  async function exportedRope(model: string, former: object, rope_parameters: object) {
+    const base = mkdtempSync(join(folder, 'base-'));
+    cpSync(fixture(model), base, { recursive: true });
+    const json = JSON.parse(readFileSync(join(base, 'config.json'), 'utf8'));
+    Object.assign(json.text_config ?? json, { rope_parameters: undefined }, former);
+    writeFileSync(join(base, 'config.json'), JSON.stringify(json));
+    await merge(base, { config: { rope_parameters } });
+    const exported = readJson('config.json');
+    return Object.fromEntries(
+      Object.entries(exported.text_config ?? exported).filter(([key]) => key.startsWith('rope_')),
+    );
+  }
+  const linear = { rope_type: 'linear', factor: 2 };
+
+  it("writes an override of rope_parameters in the base model's former names, which transformers 4 reads", async () => {
+    const former = { rope_theta: 50, rope_scaling: { type: 'linear', factor: 4 } };
+    assert.deepEqual(await exportedRope('llama', former, linear), { rope_theta: 50, rope_scaling: linear });
+    assert.deepEqual(await exportedRope('llama', former, { rope_theta: 7 }), { rope_theta: 7, rope_scaling: null });
+    // gpt-oss would use YaRN if rope_scaling were null.
+    assert.deepEqual(await exportedRope('gpt_oss', former, {}), { ...former, rope_scaling: { rope_type: 'default' } });
+  });
+
+  it("does so for Gemma's layer types, unless the override scales the sliding layers", async () => {
+    const former = { rope_theta: 50, rope_local_base_freq: 5 };
+    const byLayerType = { full_attention: linear, sliding_attention: { rope_theta: 3 } };
+    const expected = { rope_theta: 50, rope_local_base_freq: 3, rope_scaling: linear };
+    for (const model of ['gemma3', 'gemma3-vision'])
+      assert.deepEqual(await exportedRope(model, former, byLayerType), expected);
+    const rope_parameters = { full_attention: linear, sliding_attention: linear };
+    assert.deepEqual(await exportedRope('gemma3', former, rope_parameters), { ...former, rope_parameters });
+  });
+
   it('drops the copy of a tied head that some published files have', async () => {
     const base = join(folder, 'base');
     cpSync(fixture('qwen3'), base, { recursive: true });

@@ -126,11 +126,21 @@ interface ResolvedOptions extends HuggingFaceOptions {
 const floatSetting =
   /_(dropout|softcapping|logit_cap|logits_value|clipping|eps|epsilon|coef|noise)$|^((initializer|time_step)_(?!rank)\w+|residual_weight|(routed_scaling|qk_scale)_factor|output_multiplier|swiglu_\w+)$/;
 
+/** Matches the floats among the settings of rotary embeddings. transformers 4 warns of each integer there. */
+const rotaryFloatSetting =
+  /^(rope_(theta|local_base_freq)|((low_freq|high_freq|attention|short|long|partial_rotary)_)?factor|beta_(fast|slow)|mscale(_all_dim)?|llama_4_scaling_beta)$/;
+
+/**
+ * Matches each JSON key together with the rest of its line. If the value is a list, it matches the list's leading
+ * numbers instead. `label2id` is matched as a whole, because a class may have the name of a setting, such as `factor`.
+ */
+const jsonSetting = /^ +"(\w+)": ((?<="label2id": )\{(?:\n +".*)*|\[[^\]{"]*|.*)/gm;
+
 function jsonFile(name: string, value: unknown): ModelFile {
+  const isFloat = (key: string) => floatSetting.test(key) || rotaryFloatSetting.test(key);
   const withFloats = (setting: string, key: string) =>
-    floatSetting.test(key) ? setting.replaceAll(/ -?\d+(?=,?$)/gm, '$&.0') : setting;
-  // Match each JSON key together with the rest of its line. If the value is a list, match its leading numbers instead.
-  const text = JSON.stringify(value, null, 2).replaceAll(/^ +"(\w+)": (\[[^\]{"]*|.*)/gm, withFloats);
+    isFloat(key) ? setting.replaceAll(/ -?\d+(?=,?$)/gm, '$&.0') : setting;
+  const text = JSON.stringify(value, null, 2).replaceAll(jsonSetting, withFloats);
   return { name, content: [Buffer.from(`${text}\n`)] };
 }
 

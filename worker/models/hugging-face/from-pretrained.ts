@@ -17,7 +17,7 @@ import { findNewEndToken } from './frozen-end-token.ts';
 import { exportedProcessor, imageTransforms } from './image-processor.ts';
 import { openModelFiles } from './model-source.ts';
 import { textConfig } from './multimodal.ts';
-import { ineffectiveOverrides, withOverrides } from './overrides.ts';
+import { ineffectiveOverrides, withOverrides, withRopeNamesOf } from './overrides.ts';
 import { unreadableFormat, unreadableFormatProblem } from './quantization-config.ts';
 import { copiedFilesAmong, maxBytesOf, type Repository } from './repository.ts';
 import {
@@ -331,7 +331,7 @@ function overriddenConfig(name: string, json: Json, overrides: Json = {}): Parse
   const config = parseConfig(name, withOverrides(json, overrides));
   const problems = ineffectiveOverrides(overrides, config.settings, config.architecture.unusedSettings);
   if (problems.length > 0) throw modelError(name, ...problems);
-  return config;
+  return { ...config, json: withRopeNamesOf(json, config) };
 }
 
 /** Raises `vocab_size` if a token id has no row in the embedding. Many models have spare rows and need no change. */

@@ -1,5 +1,7 @@
+import { isDeepStrictEqual } from 'node:util';
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { removalAdvice } from './architectures/architecture.ts';
+import type { ParsedConfig } from './config.ts';
 import { multimodalModels } from './multimodal.ts';
 
 type Json = Readonly<Record<string, unknown>>;
@@ -83,6 +85,42 @@ function overriddenRope(current: Json, parameters: unknown, overrides: Json): Js
 /** Copies the RoPE parameters to any top-level keys of the same name, because models such as Phi read them there. */
 function withFormerSettings(json: Json, rope: Json): Json {
   return { ...json, ...pick(rope, (key) => key in json && formerRopeSettings.includes(key)) };
+}
+
+/**
+ * Rewrites an override of `rope_parameters` in the names from before transformers 5, if the base model uses those
+ * names. transformers 4 would silently ignore `rope_parameters`, whereas transformers 5 reads both spellings. The
+ * config stays as it is if the former names cannot express the override.
+ * @param base config.json without the overrides
+ * @param config the parsed result of {@link withOverrides}
+ */
+export function withRopeNamesOf(base: Json, config: ParsedConfig): Json {
+  const { json, multimodal } = config;
+  if (multimodal === undefined) return withFormerRopeNames(base, json, config);
+  const text = withFormerRopeNames(objectAt(base, 'text_config'), objectAt(json, 'text_config'), config);
+  return { ...json, text_config: text };
+}
+
+function withFormerRopeNames(base: Json, json: Json, { architecture, settings }: ParsedConfig): Json {
+  const { rope_parameters: given, ...others } = json;
+  if (!isObject(given) || isObject(base['rope_parameters'])) return json;
+  const isDefault = (scaling: Json) => isDeepStrictEqual(scaling, { rope_type: 'default' });
+
+  const { rope_theta: localTheta, ...localScaling } = objectAt(given, 'sliding_attention');
+  const hasLayerTypes = 'full_attention' in given;
+  // Of the sliding layers, the former names can express only the base frequency, and only in Gemma 3.
+  if (hasLayerTypes && !(isDefault(localScaling) && 'rope_local_base_freq' in settings)) return json;
+
+  const rope = hasLayerTypes ? objectAt(given, 'full_attention') : given;
+  const { rope_theta, partial_rotary_factor, ...scaling } = rope;
+  const topLevel = { rope_theta, partial_rotary_factor, rope_local_base_freq: localTheta };
+  // Null means no scaling, unless the architecture scales by default, as gpt-oss does.
+  const scalesByDefault = architecture.config.shape['rope_parameters']?.safeParse(undefined).data !== undefined;
+  return {
+    ...others,
+    ...Object.fromEntries(Object.entries(topLevel).filter(([, value]) => value !== undefined)),
+    rope_scaling: isDefault(scaling) && !scalesByDefault ? null : scaling,
+  };
 }
 
 /** If config.json has no `layer_types`, the layer types are computed from these settings. */
