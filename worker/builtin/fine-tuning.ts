@@ -1,8 +1,8 @@
 import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { z } from 'zod';
 import { countVariants, includesHash, planSplit, sortedHashes } from '../data/content-split.ts';
-import { dataScope, sharedAcrossThreads } from '../data/scope.ts';
-import { formatInteger } from '../format.ts';
+import { addSummary, dataScope, sharedAcrossThreads } from '../data/scope.ts';
+import { formatInteger, quoted } from '../format.ts';
 import { probability } from '../models/hugging-face/architectures/architecture.ts';
 import { loraConfig } from '../models/hugging-face/architectures/lora-targets.ts';
 import type { BuildOptions } from '../models/hugging-face/build-model.ts';
@@ -163,4 +163,31 @@ export function splitData(
     splitOf: (hash: number): Split => (hash < lowestTrainedHash ? 'validation' : 'training'),
     isInData: (hash: number) => includesHash(sorted, hash),
   };
+}
+
+/**
+ * Records which classes of a classifier have rows in a split, for {@link warnOfUnvalidatedClasses}.
+ * @param sizes the number of rows of each class, in one source
+ */
+export function recordClassSizes(split: Split, classes: readonly string[], sizes: readonly number[]): void {
+  const recorded = (dataScope().classesWithRows ??= { training: new Set(), validation: new Set() });
+  for (const [label, name] of classes.entries()) if (sizes[label]! > 0) recorded[split].add(name);
+}
+
+const maxNamedClasses = 5;
+
+/** Warns of the classes that are trained but never validated. Call it once the sources of both splits are open. */
+export function warnOfUnvalidatedClasses({ validationData }: Parameters, noun: 'row' | 'image'): void {
+  const { training, validation } = dataScope().classesWithRows!;
+  const lacking = [...training.difference(validation)];
+  if (lacking.length === 0) return;
+  const names = lacking.slice(0, maxNamedClasses).map((name) => quoted(name.slice(0, 24)));
+  if (lacking.length > maxNamedClasses) names.push('…');
+  const share = `${formatInteger(lacking.length)} of the ${formatInteger(training.size)} trained classes`;
+  const message = `validation data: no ${noun}s of ${share} (${names.join(', ')})`;
+  const advice =
+    validationData === undefined
+      ? 'raise validationSplit, or set validationData'
+      : `add ${noun}s of every class to validationData`;
+  addSummary(message, `${message}, so the metrics may look too good; ${advice}`);
 }

@@ -24,9 +24,11 @@ import {
   maxSkippedSamples,
   openModel,
   optimizer,
+  recordClassSizes,
   type Split,
   splitData,
   validationSchedule,
+  warnOfUnvalidatedClasses,
 } from './fine-tuning.ts';
 
 const neededFolder = 'a folder with one subdirectory per class';
@@ -53,7 +55,11 @@ export default defineTraining({
   data: ({ parameters }) => dataset('training', parameters),
   maxSkippedSamples,
   validation: {
-    data: ({ parameters }) => dataset('validation', parameters),
+    async data({ parameters }) {
+      const images = await dataset('validation', parameters);
+      warnOfUnvalidatedClasses(parameters, 'image');
+      return images;
+    },
     metrics: ['accuracy', 'confusionMatrix'],
     onStart: true,
     schedule: validationSchedule,
@@ -161,7 +167,7 @@ async function summarize(
   describesFolder: boolean,
 ): Promise<void> {
   const { classes, ignored, pathOf } = images;
-  const [message, warning] = await sharedAcrossThreads(`summary of the ${split} images in ${folder}`, async () => {
+  const summary = await sharedAcrossThreads(`summary of the ${split} images in ${folder}`, async () => {
     const sizes = new Map(classes.map((name) => [name, 0]));
     const directories = new Set<string>();
     let total = 0;
@@ -172,11 +178,12 @@ async function summarize(
       directories.add(directory);
       total++;
     }
+    const classSizes = [...sizes.values()];
     const parts = [
       `${split} data: ${formatInteger(total)} ${total === 1 ? 'image' : 'images'} from ${nameOf(folder)}`,
-      describeClasses(classes, [...sizes.values()]),
+      describeClasses(classes, classSizes),
     ];
-    if (!describesFolder) return [parts.join('; '), undefined] as const;
+    if (!describesFolder) return { message: parts.join('; '), warning: undefined, classSizes };
     if (ignored.count > 0)
       parts.push(`ignored: ${formatInteger(ignored.count)}, such as ${listOfFiles(ignored.examples)}`);
     const doubts = doubtsAbout(folder, classes, [...directories]);
@@ -185,9 +192,11 @@ async function summarize(
       doubts.push(
         `gray images with more than 8 bits, such as ${quoted(deep)}, are scaled to 8 bits, but a pipeline of transformers clips them; convert the images to 8 bits, for training and for inference`,
       );
-    return [parts.join('; '), doubts.length > 0 ? `${split} data: ${doubts.join('; ')}` : undefined] as const;
+    const warning = doubts.length > 0 ? `${split} data: ${doubts.join('; ')}` : undefined;
+    return { message: parts.join('; '), warning, classSizes };
   });
-  addSummary(message, warning);
+  addSummary(summary.message, summary.warning);
+  recordClassSizes(split, classes, summary.classSizes);
 }
 
 /** @param directories the paths below `folder` that hold images */

@@ -13,7 +13,9 @@ import {
   maxSkippedSamples,
   openModel,
   optimizer,
+  recordClassSizes,
   validationSchedule,
+  warnOfUnvalidatedClasses,
 } from './fine-tuning.ts';
 import { type Labels, textData, textParameters } from './text.ts';
 
@@ -40,7 +42,7 @@ const data = textData<Parameters>({
   }),
   isPacked: () => false,
   maxLength: modelMaxLength,
-  async samples(corpus, options, parameters, written) {
+  async samples(corpus, options, parameters, written, split) {
     const classes = await classesOf(parameters, written);
     const { classOf, doubts } = mapLabels({
       classes,
@@ -57,7 +59,9 @@ const data = textData<Parameters>({
         `a pipeline with truncation cuts texts at the tokenizer's model_max_length; set sequenceLength to ${maxLength}`,
       );
     const warning = doubts.length > 0 ? doubts.join('; ') : undefined;
-    return { ...classifiedSamples(corpus, options, { names: classes, classOf, warning }), classes };
+    const { classSizes, ...dataset } = classifiedSamples(corpus, options, { names: classes, classOf, warning });
+    recordClassSizes(split, classes, classSizes);
+    return { ...dataset, classes };
   },
 });
 
@@ -75,7 +79,11 @@ export default defineTraining({
   data: data.training,
   maxSkippedSamples,
   validation: {
-    data: data.validation,
+    async data({ parameters }) {
+      const dataset = await data.validation({ parameters });
+      warnOfUnvalidatedClasses(parameters, 'row');
+      return dataset;
+    },
     metrics: ['accuracy', 'macroF1Score', 'confusionMatrix'],
     onStart: true,
     schedule: validationSchedule,

@@ -53,6 +53,7 @@ interface TextTask<P> {
     options: SampleOptions,
     parameters: P,
     labels: Labels,
+    split: Split,
   ) => IndexedDataset | Promise<IndexedDataset>;
 }
 
@@ -153,7 +154,7 @@ export function textData<P extends Parameters>(task: TextTask<P>) {
         return selected.map(({ weight }, at) => [checksumOf(hashes[at]!), weight]);
       });
       const parts = await Array.fromAsync(selected, async ({ corpus, options, weight }) => ({
-        dataset: await task.samples(corpus, options, parameters, labels),
+        dataset: await task.samples(corpus, options, parameters, labels, split),
         weight,
       }));
       return mixture(`${split} data`, parts);

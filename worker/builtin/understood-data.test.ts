@@ -125,7 +125,8 @@ describe('what the built-in programs understand of their data', function () {
       // The file's rows had the labels 0 to 11, in this order.
       for (const classes of [letters, fromOne, [...letters, 'm']]) {
         const { labels, warnings } = await classify(numbered, { classes, validationData: withLabels(0, 10, 2) });
-        assert.deepEqual([await labels(), warnings], [[classes.slice(0, 12), [0, 10, 2].map((at) => classes[at])], '']);
+        assert.deepEqual(await labels(), [classes.slice(0, 12), [0, 10, 2].map((at) => classes[at])]);
+        assert.match(warnings, /^validation data: no rows of 9 of the 12 trained classes [^\n]*$/);
       }
       const numbers = letters.map((_, at) => String(at));
       assert.deepEqual((await (await classify(numbered, { classes: numbers.toReversed() })).labels())[0], numbers);
@@ -256,6 +257,25 @@ describe('what the built-in programs understand of their data', function () {
       assert.equal(await warningOf(3), '');
     });
 
+    it('warns of the trained classes that no source of the validation data has', async () => {
+      const rowsOf = (name: string, labels: string) =>
+        write(
+          name,
+          labels.split('').map((label) => ({ text: label, label })),
+        );
+      const data = [rowsOf('first.jsonl', 'abcd'), rowsOf('second.jsonl', 'efgh')];
+      const warningsWith = async (more: object) => (await classify(data, more)).warnings;
+      assert.equal(await warningsWith({ validationData: data, classes: 'abcdefghi'.split('') }), '');
+      assert.match(
+        await warningsWith({ validationData: rowsOf('few.jsonl', 'ac') }),
+        /^validation data: no rows of 6 of the 8 trained classes \("b", "d", "e", "f", "g", …\), .*to validationData$/,
+      );
+      assert.match(
+        await warningsWith({ validationData: undefined, validationSplit: 1 }),
+        /no rows of 7 of the 7 trained classes .*; raise validationSplit, or set validationData$/,
+      );
+    });
+
     it('refuses scores and several classes per row', async () => {
       for (const label of [2.5, '[0 1]', "['a', 'b']"])
         await assert.rejects(classify(withLabels(1, label)), /looks like a score or a list/);
@@ -292,8 +312,13 @@ describe('what the built-in programs understand of their data', function () {
         'training data: 3 images from vehicles; 2 classes: "bus" (1), "train" (2); ignored: 1, such as "a.heic"',
         'training images are cropped and flipped at random, as augment is true',
         'validation data: 1 image from others; 2 classes: "bus" (0), "train" (1)',
+        'validation data: no images of 1 of the 2 trained classes ("bus")',
       ]);
-      assert.equal(warnings, '');
+      assert.equal(
+        warnings,
+        `${lines.at(-1)}, so the metrics may look too good; add images of every class to validationData`,
+      );
+      assert.equal((await classify(data)).warnings, '');
       const heldOut = await classify(data, { validationData: undefined, validationSplit: 1, augment: false });
       assert.match(heldOut.lines.join('\n'), /^training data: 2 images.*\nvalidation data: 1 image/);
     });

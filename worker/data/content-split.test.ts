@@ -57,6 +57,13 @@ describe('the split by content', () => {
     assert.throws(() => plan([0.25, 0.5], 2), /lower validationSplit/);
   });
 
+  it('advises a validationSplit of 0 for one row, with or without copies, because no other split works', () => {
+    for (const hashes of [[0.5], [0.5, 0.5]]) {
+      for (const size of [0.1, 0.9, 1]) assert.throws(() => plan(hashes, size), /add data, set validationSplit to 0,/);
+      assert.equal(plan(hashes, 0).validatedHashes.length, 0);
+    }
+  });
+
   it('counts the validation rows at or above the lowest hash that was trained before', () => {
     const split = plan([0.125, 0.25, 0.375, 0.75], 0.5);
     assert.match(overlapProblem(split, 0.25)!, /^2 of the 3 validation rows/);

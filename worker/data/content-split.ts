@@ -72,7 +72,9 @@ export function planSplit(
   if (count === 0 || count === total) {
     const equal = copiesOf[noun];
     const problem = `data has too few ${noun}s (${total}) for a validationSplit of ${size}, as ${equal} share a split`;
-    throw new ProgramError('badData', `${problem}; add data, lower validationSplit, or set validationData`);
+    const isOneGroup = sorted[0] === sorted[total - 1];
+    const smallerSplit = isOneGroup ? 'set validationSplit to 0' : 'lower validationSplit';
+    throw new ProgramError('badData', `${problem}; add data, ${smallerSplit}, or set validationData`);
   }
   const split = { lowestTrainedHash: sorted[count]!, validatedHashes: sorted.subarray(0, count) };
   const all = `${formatInteger(total)} ${noun}s`;

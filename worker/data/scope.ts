@@ -62,6 +62,8 @@ export interface DataScope {
   shared: Map<string, unknown>;
   /** Class names, indexed by label. They come from the first dataset that defines classes. */
   classes?: readonly string[] | undefined;
+  /** The classes that have rows in each split of a built-in classifier, over all sources that have been opened. */
+  classesWithRows?: Record<'training' | 'validation', Set<string>>;
 }
 
 const storage = new AsyncLocalStorage<DataScope>();

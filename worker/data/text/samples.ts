@@ -129,9 +129,14 @@ export interface Classes {
 
 /**
  * Returns one sample per row: BERT's inputs for the text, and the class as the target. As in transformers, a truncated
- * text keeps its special tokens, and loses its start if the tokenizer's `truncation_side` is `left`.
+ * text keeps its special tokens, and loses its start if the tokenizer's `truncation_side` is `left`. `classSizes` has
+ * the number of samples of each class.
  */
-export function classifiedSamples(corpus: Corpus, options: SampleOptions, classes: Classes): IndexedDataset {
+export function classifiedSamples(
+  corpus: Corpus,
+  options: SampleOptions,
+  classes: Classes,
+): IndexedDataset & { classSizes: readonly number[] } {
   const { tokenizer, sequenceLength, padId, includes = () => true } = options;
   const { ends } = corpus;
   const lengthOf = (row: number) => ends[row]! - (ends[row - 1] ?? 0) - 1;
@@ -170,7 +175,7 @@ export function classifiedSamples(corpus: Corpus, options: SampleOptions, classe
     const x = { input_ids: ids, attention_mask: mask, token_type_ids: new Int32Array(sequenceLength) };
     return { x, y: Int32Array.of(classes.classOf[tokens[tokens.length - 1]! - labelBit]!) };
   };
-  return { numSamples: rows.length, getItem };
+  return { numSamples: rows.length, getItem, classSizes: sizes };
 }
 
 const idOf = (token: number) => token % labelBit;
