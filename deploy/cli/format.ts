@@ -1,16 +1,13 @@
 import { relative } from 'node:path';
 import { isS3Url } from '@hayate/crds/checkpoint.ts';
-import { formatSeconds } from '@hayate/worker/format.ts';
+import { formatCount as count, formatSeconds } from '@hayate/worker/format.ts';
+
+export { count };
 
 /** Formats a duration rounded to seconds, at least 1 s: `22 s`, `3 min 20 s`. */
 export function formatRoundedSeconds(seconds: number): string {
   const rounded = Math.max(1, Math.round(seconds));
   return rounded < 60 ? `${rounded} s` : formatSeconds(rounded);
-}
-
-/** `1 worker`, `4 workers`. */
-export function count(n: number, word: string): string {
-  return `${n} ${word}${n === 1 ? '' : 's'}`;
 }
 
 /** Formats a path for display: relative if it is under `cwd`, otherwise absolute. */

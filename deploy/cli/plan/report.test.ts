@@ -96,14 +96,14 @@ describe('predictionLines', () => {
   it('counts frozen parameters separately', () => {
     assert.match(
       text({ ...onCpu, frozenParameters: 9000 }),
-      /1000 parameters in 3 layers, besides 9000 that are frozen/,
+      /1,000 parameters in 3 layers, besides 9,000 that are frozen/,
     );
   });
 
   it('shows device, precision and memory per worker', () => {
     assert.deepEqual(detailLines(onCpu), [
       '  batch     2 workers, each 64 of 128 samples per step',
-      '  model     1000 parameters in 3 layers',
+      '  model     1,000 parameters in 3 layers',
       '  device    CPU, matmul precision float32, engine wasm',
       '  memory    100 MiB predicted peak per worker',
       '            · at Conv2D → [64, 8] (layer 1, forward)',

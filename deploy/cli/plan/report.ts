@@ -2,7 +2,7 @@ import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { describePadding } from '@hayate/crds/world-size.ts';
 import { describeAccount } from '@hayate/worker/engine/device-memory.ts';
-import { formatBytes, formatEpochs, formatPercent, formatSeconds } from '@hayate/worker/format.ts';
+import { formatBytes, formatEpochs, formatInteger, formatPercent, formatSeconds } from '@hayate/worker/format.ts';
 import type { Prediction, Scaling, TradeOff } from '@hayate/worker/inspect/prediction.ts';
 import { count, memoryRequest, table } from '../format.ts';
 import { type MinimumSize, minimumSizeText, podRequestBytes, row, summaryLines } from './summary.ts';
@@ -69,7 +69,8 @@ export function detailLines(prediction: Prediction): string[] {
   const { workers, ranks, batchSize, globalBatchSize, parameters, layers, duration } = prediction;
   const { peakBytes, baseBytes, peakAt, allocatedBytes, reusedBytes, settings } = prediction;
   const hasGradientBuffers = settings.device === 'gpu' && ranks > 1;
-  const frozen = prediction.frozenParameters > 0 ? `, besides ${prediction.frozenParameters} that are frozen` : '';
+  const { frozenParameters } = prediction;
+  const frozen = frozenParameters > 0 ? `, besides ${formatInteger(frozenParameters)} that are frozen` : '';
   const noun = ranks === workers ? 'worker' : 'rank';
   const reuse = `${formatBytes(reusedBytes)} (${formatPercent(reusedBytes / allocatedBytes)}) of it reusing freed memory`;
   const withRanks = ranks === workers ? '' : ` with ${ranks} ranks`;

@@ -5,6 +5,7 @@ import {
   describeRecycling,
   describeSchedules,
   formatBytes,
+  formatInteger,
   formatMetrics,
   formatPercent,
   formatRate,
@@ -136,7 +137,7 @@ function validationRows({ totalSteps }: JobState, { steps, validation, best, sto
     best === undefined || best.step === validation.step
       ? []
       : [row('', `best after step ${best.step}: ${formatMetrics(best.metrics)}`)];
-  const stopped = `early, after ${steps} of ${count(totalSteps, 'step')}: ${stoppedEarly}`;
+  const stopped = `early, after ${formatInteger(steps)} of ${count(totalSteps, 'step')}: ${stoppedEarly}`;
   return [
     row('validation', formatMetrics(validation.metrics)),
     ...better,

@@ -332,7 +332,7 @@ describe('reportLines', () => {
     assert.deepEqual(printed.slice(3, 6), [
       '  validation  loss 0.0812, accuracy 97.9 %',
       '              best after step 300: loss 0.0712, accuracy 97.9 %',
-      '  stopped     early, after 400 of 1000 steps: no lower loss on validation data since step 300',
+      '  stopped     early, after 400 of 1,000 steps: no lower loss on validation data since step 300',
     ]);
   });
 
