@@ -67,7 +67,7 @@ const trainingFields = z.object({
     .max(2 ** 31 - 1)
     .optional()
     .describe(
-      'Number of passes over the training data, whose size the program must declare. It may be a fraction, such as 0.5. The job runs ceil(epochs × samples / globalBatchSize) steps; see status.progress.totalSteps.',
+      'Number of passes over the training data, whose size the program must declare. It may be a fraction, such as 0.5. The job runs ceil(epochs × samples / globalBatchSize) steps; see status.progress.totalSteps. If the job resumes with another number of samples, it keeps the epochs that are done.',
     ),
   seed: z.int32().min(0).default(42).describe('Random seed for weight initialization, data shuffling and dropout.'),
   precision: z
@@ -289,6 +289,7 @@ const decimals = {
     .describe(
       'Global norm of the gradients in the latest optimizer update, before clipping. Needs the XLA engine and clip.globalNorm.',
     ),
+  epoch: decimal.optional().describe('The epochs that are done, such as 1.5. Set if the job sets training.epochs.'),
   stepSeconds: decimal.optional().describe("Mean time of rank 0's last 20 steps, without validation and checkpoints."),
   remainingSeconds: decimal.optional().describe('Estimated time until the last step.'),
   firstStepSeconds: decimal.optional().describe("Elapsed time of the attempt's first step, while it runs."),

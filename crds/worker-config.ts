@@ -258,6 +258,8 @@ export const workerReport = z.object({
   loss: z.number().optional(),
   /** The step at which `loss` was computed. It may lag behind `step`, because every rank must report its loss first. */
   lossStep: z.int().optional(),
+  /** The epochs that are done after `lossStep`, such as 1.5. Set if the job sets `training.epochs`. */
+  epoch: z.number().optional(),
   ...validations,
   /** The URL of the job's run in MLflow. */
   mlflowRun: z.string().optional(),

@@ -36,6 +36,7 @@ const pure = [
   /^worker\/communication\/transport\/hello\.ts$/,
   /^worker\/(communication\/timeline\/|step\/recorder\.ts$)/,
   /^worker\/checkpoint\/(format|identity|shards|state|state-buffer|history)\.ts$/,
+  /^worker\/data\/epochs\.ts$/,
   /^worker\/membership\/(blame|quorum|mismatch)\.ts$/,
   /^worker\/program\/validation\/early-stopping\.ts$/,
   /^worker\/errors\/(program|engine)-error\.ts$/,

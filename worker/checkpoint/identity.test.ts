@@ -1,7 +1,9 @@
 import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { learningRateAt } from '../compile/optimizer/learning-rate.ts';
-import { type JobIdentity, planResume } from './identity.ts';
+import { totalSteps } from '../data/epochs.ts';
+import { hasMovedPosition, type JobIdentity, planResume, resumedCounters } from './identity.ts';
+import type { Counters } from './state.ts';
 
 const job = (schedule: Partial<JobIdentity['schedule']> = {}, rest: Partial<JobIdentity> = {}): JobIdentity => ({
   aspects: {},
@@ -101,9 +103,132 @@ describe('planResume', () => {
     );
   });
 
+  it('keeps the place in the decay if the batch size and the learning rate are both halved', () => {
+    const before = job({}, { aspects: { learningRate: '1' } });
+    const now = job({ globalBatchSize: 4, totalUpdates: 145 }, { aspects: { learningRate: '0.5' } });
+    const rateOf = (shift: number) => learningRateAt({ peak: 0.5, warmupSteps: 10, decay: 'linear' }, 55, 145, shift);
+    const { decayShift } = planResume(before, now, { step: 55 }, false);
+    // Step 55 is halfway between the steps 10 and 100.
+    assert.ok(Math.abs(rateOf(decayShift) - 0.25) < 1e-9);
+    assert.equal(
+      planResume(now, { ...now, aspects: before.aspects }, { step: 60, decayShift }, false).decayShift,
+      decayShift,
+    );
+    const withOwnEnd = job({ globalBatchSize: 4, totalUpdates: 145, decayStart: undefined });
+    assert.equal(planResume(before, withOwnEnd, { step: 55, decayShift }, false).decayShift, 0);
+  });
+
   it('warns that a longer job stretches the decay', () => {
     const { warnings, decayShift } = planResume(job(), job({ totalUpdates: 200 }), { step: 100 }, false);
     assert.equal(decayShift, 0);
     assert.match(warnings[0]!.message, /decays over 200 steps instead of 100/);
+  });
+});
+
+describe('a job whose number of samples changes', () => {
+  const sized = (size: number, schedule: Partial<JobIdentity['schedule']>) =>
+    job(schedule, { aspects: { dataSize: `${size} samples` } });
+  const positionAfter = (before: JobIdentity, samples: number, now: JobIdentity) =>
+    resumedCounters({ step: 55, samples, identity: before }, now).samples;
+
+  it('keeps the epochs that are done, without the excess of the last batch', () => {
+    const finished = sized(218, { epochs: 1 });
+    assert.equal(positionAfter(finished, 220, sized(40, { epochs: 2 })), 40);
+    assert.equal(positionAfter(finished, 220, sized(10_000, { epochs: 2 })), 10_000);
+    assert.equal(positionAfter(sized(200, { epochs: 3 }), 300, sized(40, { epochs: 3 })), 60);
+    // An older checkpoint does not say how many epochs its job had.
+    assert.equal(positionAfter(sized(200, {}), 204, sized(400, { epochs: 2 })), 408);
+  });
+
+  it('keeps its position if it sets steps, or if the number is the same or unknown', () => {
+    const before = sized(218, { epochs: 1 });
+    for (const now of [sized(40, {}), sized(218, { epochs: 2 })]) assert.equal(positionAfter(before, 220, now), 220);
+    assert.equal(positionAfter(job(), 220, sized(40, { epochs: 2 })), 220);
+  });
+
+  interface Settings {
+    size: number;
+    epochs: number;
+    globalBatchSize: number;
+  }
+  type Saved = Counters & { samples: number; identity: JobIdentity };
+
+  /** Starts an attempt as rank 0 does. `trained` returns what the attempt saves after some steps. */
+  function start({ size, ...training }: Settings, decayStart: number, saved?: Saved) {
+    const now = sized(size, { ...training, decayStart });
+    const counters = saved ? resumedCounters(saved, now) : { step: 0 };
+    const { step, samples = 0 } = counters;
+    const before = saved?.identity ?? now;
+    const totalUpdates = totalSteps(training, size, counters);
+    const schedule = { ...now.schedule, totalUpdates, hasMovedPosition: hasMovedPosition(before, now) };
+    const identity = { ...now, schedule };
+    const { decayShift } = planResume(saved?.identity ?? identity, identity, counters, false);
+    const learningRate = { peak: 1, warmupSteps: decayStart, decay: 'linear' } as const;
+    return {
+      stepsLeft: totalUpdates - step,
+      decayShift,
+      rateAfter: (steps: number) => learningRateAt(learningRate, step + steps, totalUpdates, decayShift),
+      trained: (steps: number): Saved => ({
+        step: step + steps,
+        samples: samples + steps * training.globalBatchSize,
+        decayShift,
+        identity,
+      }),
+    };
+  }
+  const assertNear = (actual: number, expected: number, tolerance = 1e-9) =>
+    assert.ok(Math.abs(actual - expected) <= tolerance, `${actual} is not ${expected}`);
+  const sizes = fc.integer({ min: 100, max: 5000 });
+  const batchSizes = fc.integer({ min: 1, max: 16 });
+
+  it('trains each added epoch in full, and decays from the share of epochs to 0, after any number of jobs', () => {
+    const later = fc.array(fc.record({ size: sizes, globalBatchSize: batchSizes, keepsSize: fc.boolean() }));
+    fc.assert(
+      fc.property(later, (jobs) => {
+        const first = start({ size: 99, epochs: 1, globalBatchSize: 4 }, 3);
+        let saved = first.trained(first.stepsLeft);
+        let lastSize = 99;
+        for (const [at, { globalBatchSize, keepsSize, ...other }] of jobs.entries()) {
+          const size = keepsSize && at > 0 ? lastSize : other.size;
+          const epochs = at + 2;
+          // With the same data, the excess of the last batch belongs to the added epoch.
+          const excess = size === lastSize ? saved.samples - (epochs - 1) * size : 0;
+          const { stepsLeft, rateAfter, trained } = start({ size, epochs, globalBatchSize }, 3, saved);
+          assert.equal(stepsLeft, Math.ceil((size - excess) / globalBatchSize));
+          assertNear(rateAfter(0), (1 - excess / size) / epochs);
+          assertNear(rateAfter(stepsLeft - 1), rateAfter(0) / stepsLeft);
+          saved = trained(stepsLeft);
+          lastSize = size;
+        }
+      }),
+    );
+  });
+
+  it('continues at the same rate and epoch after changes in the middle, and exactly after a restart', () => {
+    const changes = fc.array(fc.record({ size: sizes, globalBatchSize: batchSizes }), { maxLength: 5 });
+    fc.assert(
+      fc.property(changes, fc.integer({ min: 0, max: 40 }), (all, warmupSteps) => {
+        let settings = { size: 400, epochs: 50, globalBatchSize: 8 };
+        let attempt = start(settings, warmupSteps);
+        for (const change of all) {
+          const saved = attempt.trained(15);
+          const restarted = start(settings, warmupSteps, saved);
+          assert.deepEqual([restarted.stepsLeft, restarted.decayShift], [attempt.stepsLeft - 15, attempt.decayShift]);
+
+          const next = start({ ...settings, ...change }, warmupSteps, saved);
+          assertNear(next.trained(0).samples / change.size, saved.samples / settings.size, 1 / change.size);
+          assertNear(next.rateAfter(0), attempt.rateAfter(15));
+          assert.equal(next.rateAfter(next.stepsLeft), 0);
+          settings = { ...settings, ...change };
+          attempt = next;
+        }
+      }),
+    );
+  });
+
+  it('has no step left of a fraction of an epoch that it has finished', () => {
+    const first = start({ size: 22, epochs: 0.5, globalBatchSize: 4 }, 0);
+    const { stepsLeft, decayShift } = start({ size: 41, epochs: 0.5, globalBatchSize: 1 }, 0, first.trained(3));
+    assert.deepEqual([stepsLeft, decayShift], [0, 0]);
   });
 });

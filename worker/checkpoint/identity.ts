@@ -1,7 +1,9 @@
 import type { Warning } from '@hayate/crds/warnings.ts';
 import { z } from 'zod';
+import { samplesOfEpochs } from '../data/epochs.ts';
 import type { FailureReason } from '../errors/termination.ts';
-import type { Counters } from './state.ts';
+import { formatEpochs } from '../format.ts';
+import { type Counters, countersOf } from './state.ts';
 
 /*
  * A job's identity is the settings and data that a checkpoint's tensors depend on, such as the seed and the datasets.
@@ -149,6 +151,10 @@ export const identitySchema = z.object({
     decayStart: z.number().optional(),
     /** If set, `decayStart` is this share of `totalUpdates`. */
     warmupRatio: z.number().optional(),
+    /** `training.epochs`. Absent if the job sets `steps`, and in older checkpoints. */
+    epochs: z.number().optional(),
+    /** Set once {@link resumedCounters} has moved the data position. Steps then no longer measure the epochs. */
+    hasMovedPosition: z.boolean().optional(),
   }),
 });
 export type JobIdentity = z.output<typeof identitySchema>;
@@ -188,7 +194,38 @@ export interface Resumption {
 const reshardedIterator =
   "the number of ranks has changed, and the program's own iterator must continue from startSample";
 
-/** Decides whether and how the job `now` continues from a state of the job `before`. */
+/** The number of samples in an epoch. Undefined if the program does not declare it. */
+const datasetSizeOf = ({ aspects }: JobIdentity) => Number.parseInt(aspects['dataSize'] ?? '', 10) || undefined;
+
+/** Whether a job with `epochs` resumes with another number of samples. */
+function movesPosition(before: JobIdentity, now: JobIdentity): boolean {
+  const sizes = [before, now].map(datasetSizeOf);
+  return now.schedule.epochs !== undefined && !sizes.includes(undefined) && sizes[0] !== sizes[1];
+}
+
+/** Whether this resume or an earlier one has moved the data position. */
+export function hasMovedPosition(before: JobIdentity, now: JobIdentity): boolean {
+  return before.schedule.hasMovedPosition === true || movesPosition(before, now);
+}
+
+/**
+ * Returns the counters with which the job `now` continues from a checkpoint or a snapshot. If a job with `epochs` has
+ * another number of samples, its data position moves, so that position / size still gives the epochs that are done.
+ * For example, 1.5 epochs of 200 samples become position 60 in 40 samples.
+ */
+export function resumedCounters(stored: Counters & { identity?: JobIdentity | undefined }, now: JobIdentity): Counters {
+  const { identity: before = now, samples } = stored;
+  if (samples === undefined || !movesPosition(before, now)) return countersOf(stored);
+  // The last batch of a finished job may go beyond its epochs. That excess does not count.
+  const epochsDone = Math.min(samples / datasetSizeOf(before)!, before.schedule.epochs ?? Infinity);
+  // Round up, so that a job that has finished half an epoch of 41 samples has no half sample left.
+  return { ...countersOf(stored), samples: Math.ceil(samplesOfEpochs(epochsDone, datasetSizeOf(now)!)) };
+}
+
+/**
+ * Decides whether and how the job `now` continues from a state of the job `before`.
+ * @param state the result of {@link resumedCounters}
+ */
 export function planResume(
   before: JobIdentity,
   now: JobIdentity,
@@ -334,32 +371,44 @@ export function parameterChanges(
     .map((name) => `training.parameters.${name} has changed`);
 }
 
+/** `shift` is the new `decayShift` of the counters, and `changes` are the texts of a warning. */
+interface Decay {
+  shift: number;
+  changes: string[];
+}
+
 /**
- * Adjusts the learning rate decay of a resumed job whose total number of updates has changed. If the batch size has
- * changed, the remaining decay is spread over the remaining updates. If only the job's length has changed, the whole
- * decay is stretched, as in transformers. Without stretching, a finished job that is extended would run all of its
- * added updates at the final learning rate.
+ * Adjusts the learning rate decay of a resumed job, if the old and the new schedule both decay until the job's end. If
+ * the batch size or the number of samples has changed, the remaining decay is spread over the remaining updates. If the
+ * job's length has changed, the whole decay is stretched, as in transformers. Without stretching, a finished job that
+ * is extended would run all of its added updates at the final learning rate.
  */
-function continueDecay(
-  before: JobIdentity,
-  now: JobIdentity,
-  { step: updates, decayShift = 0 }: Counters,
-): { shift: number; changes: string[] } {
+function continueDecay(before: JobIdentity, now: JobIdentity, state: Counters): Decay {
+  const { step: updates, samples = 0, decayShift = 0 } = state;
   const was = before.schedule;
   const is = now.schedule;
-  const isSameRate = before.aspects['learningRate'] === now.aspects['learningRate'];
-  if (was.decayStart === undefined || !isSameRate) return { shift: 0, changes: [] };
-  if (was.totalUpdates === is.totalUpdates) return { shift: decayShift, changes: [] };
+  const unshifted = { shift: 0, changes: [] };
+  if (was.decayStart === undefined || is.decayStart === undefined) return unshifted;
+  const oldStart = was.decayStart + decayShift;
+  const newStart = is.decayStart;
+  const decayed = (updates - oldStart) / (was.totalUpdates - oldStart);
+  /** The shift with which `share` of the decay is done now, and all of it after the last update. */
+  const shiftTo = (share: number) => (updates - share * is.totalUpdates) / (1 - share) - newStart;
+  const wasWarmingUp = decayShift === 0 && updates <= was.decayStart;
+  const followsEpochs = is.epochs !== undefined && hasMovedPosition(before, now);
+
+  const isSameLength = was.totalUpdates === is.totalUpdates && (!followsEpochs || was.epochs === is.epochs);
+  if (isSameLength) return wasWarmingUp ? unshifted : { shift: decayShift + (was.decayStart - newStart), changes: [] };
+  if (followsEpochs) {
+    if (updates >= is.totalUpdates || (wasWarmingUp && updates <= newStart)) return unshifted;
+    if (was.epochs === is.epochs) return { shift: shiftTo(Math.max(0, decayed)), changes: [] };
+    const change = `the learning rate now decays over ${formatEpochs(is.epochs!)}`;
+    return { shift: shiftTo(samples / samplesOfEpochs(is.epochs!, datasetSizeOf(now)!)), changes: [change] };
+  }
   const isSameBatch = was.globalBatchSize === is.globalBatchSize;
   if (isSameBatch || updates >= was.totalUpdates) {
     const change = `the learning rate now decays over ${is.totalUpdates} steps instead of ${was.totalUpdates}`;
     return { shift: 0, changes: [change] };
   }
-  if (updates <= was.decayStart) return { shift: 0, changes: [] };
-  const start = was.decayStart + decayShift;
-  const decayed = (updates - start) / (was.totalUpdates - start);
-  return {
-    shift: (updates - decayed * is.totalUpdates) / (1 - decayed) - (is.decayStart ?? was.decayStart),
-    changes: [],
-  };
+  return updates <= was.decayStart ? unshifted : { shift: shiftTo(decayed), changes: [] };
 }

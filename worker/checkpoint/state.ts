@@ -6,13 +6,16 @@ import type { EarlyStoppingState } from '../program/validation/early-stopping.ts
 export const counters = z.object({
   /** The number of completed steps. A step is one optimizer update. */
   step: z.int().min(0),
-  /** Position in the data: the samples that all ranks have consumed. Absent before the first step. */
+  /**
+   * Position in the data: the samples that all ranks have consumed. Absent before the first step. A job with `epochs`
+   * moves the position if its number of samples changes. See `resumedCounters`.
+   */
   samples: z.int().min(0).optional(),
   /** The number of steps skipped because of NaN or infinity. Adam's bias correction ignores them. Absent if 0. */
   skippedSteps: z.int().min(0).optional(),
   /**
-   * An offset, in steps, for the start of the learning rate decay. If the batch size changes, the length of the decay
-   * changes too, and this offset keeps the learning rate from jumping. Absent if 0.
+   * An offset, in steps, for the start of the learning rate decay. If the batch size or the number of samples changes,
+   * the length of the decay changes too, and this offset keeps the learning rate from jumping. Absent if 0.
    */
   decayShift: z.number().optional(),
   /**

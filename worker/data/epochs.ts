@@ -6,11 +6,15 @@ type Length = Pick<WorkerConfig['training'], 'steps' | 'epochs' | 'globalBatchSi
 
 const maxSteps = 2 ** 31 - 1;
 
+/** Returns epochs × datasetSize, rounded so that 0.07 × 100 = 7.000000000000001 does not add a step. */
+export const samplesOfEpochs = (epochs: number, datasetSize: number) => Number((epochs * datasetSize).toPrecision(15));
+
 /**
  * The number of steps of a job: `steps`, or ⌈epochs × datasetSize / globalBatchSize⌉. Batches are always full and span
  * epoch boundaries, so the count is rounded up once, not once per epoch.
  * @param datasetSize training samples of all ranks; undefined if the program does not declare it
- * @param start the state that training resumes from, which may have been trained with another batch size
+ * @param start the state that training resumes from, which may have been trained with another batch size. Its
+ * `samples` is a position in the current data. See `resumedCounters`.
  * @throws ConfigurationError if `epochs` is set and the size is unknown, or the count exceeds 32 bits
  */
 export function totalSteps(
@@ -25,9 +29,7 @@ export function totalSteps(
       'set training.steps instead, or declare the size: return Object.assign(stream, { numSamples: 50_000 })',
     ]);
   }
-  // Round first, so that 0.07 × 100 = 7.000000000000001 does not add a step.
-  const allSamples = Number((epochs * datasetSize).toPrecision(15));
-  const total = step + Math.ceil((allSamples - samples) / globalBatchSize);
+  const total = step + Math.ceil((samplesOfEpochs(epochs, datasetSize) - samples) / globalBatchSize);
   if (total <= maxSteps) return total;
   throw new ConfigurationError([`training.epochs amounts to ${total} steps, more than ${maxSteps}; lower it`]);
 }

@@ -332,7 +332,10 @@ export interface DataContext<P> {
   seed: number;
   /** The first step to yield a batch for: 0, or the step of the restored checkpoint or in-memory snapshot. */
   startStep: number;
-  /** Samples that all ranks consumed before `startStep`. Use it to resume, since the batch size may have changed. */
+  /**
+   * Samples that all ranks consumed before `startStep`. Use it to resume, since the batch size may have changed. If the
+   * job sets `training.epochs` and `numSamples` has changed, it is the same number of epochs in the new data.
+   */
   startSample: number;
 }
 

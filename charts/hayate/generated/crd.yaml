@@ -409,7 +409,7 @@ versions:
                     format: int32
                   epochs:
                     type: number
-                    description: Number of passes over the training data, whose size the program must declare. It may be a fraction, such as 0.5. The job runs ceil(epochs × samples / globalBatchSize) steps; see status.progress.totalSteps.
+                    description: Number of passes over the training data, whose size the program must declare. It may be a fraction, such as 0.5. The job runs ceil(epochs × samples / globalBatchSize) steps; see status.progress.totalSteps. If the job resumes with another number of samples, it keeps the epochs that are done.
                     minimum: 0.000001
                     maximum: 2147483647
                   seed:
@@ -1232,6 +1232,10 @@ versions:
                   gradientNorm:
                     type: string
                     description: Global norm of the gradients in the latest optimizer update, before clipping. Needs the XLA engine and clip.globalNorm.
+                    maxLength: 32
+                  epoch:
+                    type: string
+                    description: The epochs that are done, such as 1.5. Set if the job sets training.epochs.
                     maxLength: 32
                   stepSeconds:
                     type: string

@@ -13,5 +13,8 @@ describe('progress of a job with training.epochs', () => {
     const report = { job: { uid: 'u1', attempt: 1 }, step: 200, totalSteps: 400, engine: 'wasm' };
     const { state } = observeReport(observeJob(initialState(job), job).state, 'u1', report);
     assert.match(progressLine(observeJob(state, job).state, 120), /50 % +step 200\/400 +epoch 3\/5/);
+    // After a change of the data, the steps are no measure of the epochs.
+    const resumed = observeReport(state, 'u1', { ...report, epoch: 1.25 }).state;
+    assert.match(progressLine(resumed, 120), /step 200\/400 +epoch 2\/5/);
   });
 });

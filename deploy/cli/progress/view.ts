@@ -80,7 +80,8 @@ function fields(state: JobState): string[] {
   if (report.validationSeconds) parts.push(`validating for ${report.validationSeconds} s`);
   if (report.firstStepSeconds) parts.push(`first step running for ${report.firstStepSeconds} s`);
   if (state.epochs !== undefined) {
-    const done = (step * state.epochs) / state.totalSteps;
+    // An older worker does not report its epoch.
+    const done = report.epoch ?? (step * state.epochs) / state.totalSteps;
     parts.push(
       `epoch ${Number.isInteger(state.epochs) ? Math.max(1, Math.ceil(done)) : done.toFixed(2)}/${state.epochs}`,
     );

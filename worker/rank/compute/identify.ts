@@ -63,6 +63,7 @@ export async function identify(
       batchSize: request.batchSize,
       totalUpdates: 0,
       ...decayStartOf(learningRate),
+      ...(spec.epochs !== undefined && { epochs: spec.epochs }),
     },
   };
 }

@@ -176,7 +176,7 @@ async function resume(
   const { config, log } = attempt;
   if (config.rank > 0) return { state: loaded.state, identity: program, warnings: [] };
   const steps = totalSteps(config.training, built.datasetSize, loaded.state);
-  const identity = withDuration({ ...program, ...loaded.baseFiles }, steps);
+  const identity = withDuration({ ...program, ...loaded.baseFiles }, steps, loaded.identity);
   const { state, history, warnings, bestReset } = applyResume(attempt, loaded, identity, steps);
   warnings.push(...(await reviewEarlierWork(attempt, built, loaded, bestReset)));
   const isReplacing = state.step === 0 || (loaded.otherJob !== undefined && loaded.otherJob.name !== config.job.name);

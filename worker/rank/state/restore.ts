@@ -5,13 +5,14 @@ import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
 import { readJson } from '../../checkpoint/file.ts';
 import type { History } from '../../checkpoint/history.ts';
-import { type JobIdentity, planResume } from '../../checkpoint/identity.ts';
+import { hasMovedPosition, type JobIdentity, planResume } from '../../checkpoint/identity.ts';
 import { jobDirectory } from '../../checkpoint/job-directory.ts';
 import { awaitedUid, earlierJob, isNamedBy, isUid, readJob } from '../../checkpoint/jobs.ts';
 import { locateJobs } from '../../checkpoint/locate.ts';
 import type { RunResult } from '../../checkpoint/result.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { FailureReason } from '../../errors/termination.ts';
+import { formatEpochs } from '../../format.ts';
 import type { PinRevision } from '../../io/hub/revisions.ts';
 import { isS3, joinLocation, resolveLocation } from '../../io/storage/location.ts';
 import { failedTo } from '../../io/storage/storage-error.ts';
@@ -103,11 +104,16 @@ export interface Resumed {
   bestReset?: string;
 }
 
-/** Adds the total number of optimizer updates and the warmup length to `identity`. */
-export function withDuration(identity: JobIdentity, totalUpdates: number): JobIdentity {
+/**
+ * Completes the schedule of `identity` with what depends on the restored state, such as the total number of optimizer
+ * updates and the warmup length.
+ * @param before the identity that the restored state was saved with
+ */
+export function withDuration(identity: JobIdentity, totalUpdates: number, before = identity): JobIdentity {
   const { warmupRatio } = identity.schedule;
   const warmup = warmupRatio !== undefined && { decayStart: Math.ceil(warmupRatio * totalUpdates) };
-  return { ...identity, schedule: { ...identity.schedule, totalUpdates, ...warmup } };
+  const moved = hasMovedPosition(before, identity) && { hasMovedPosition: true };
+  return { ...identity, schedule: { ...identity.schedule, totalUpdates, ...warmup, ...moved } };
 }
 
 /**
@@ -127,7 +133,7 @@ export function applyResume(
   if (restored.identity === undefined) return { state, history, warnings: lost };
   const { bestReset, decayShift, newStageWarning, ...planned } = planResume(restored.identity, identity, state, true);
   const advice = newStageAdvice(config, restored.otherJob?.name ?? config.job.name);
-  const left = `Steps left: ${Math.max(0, steps - state.step)} of ${steps}, with the old optimizer state; ${advice}`;
+  const left = `${describeStepsLeft(config, state.step, steps)}; ${advice}`;
   const warnings = planned.warnings.map((warning) =>
     warning.reason === newStageWarning ? { ...warning, message: `${warning.message}. ${left}` } : warning,
   );
@@ -136,6 +142,12 @@ export function applyResume(
     return { state, history, warnings: [...lost, ...warnings] };
   history &&= { ...history, validations: history.validations.map((each) => ({ ...each, isBest: false })) };
   return { state: { ...state, earlyStopping: undefined }, history, warnings: [...lost, ...warnings], bestReset };
+}
+
+function describeStepsLeft({ training: { epochs } }: Context['config'], step: number, steps: number): string {
+  if (epochs === undefined || step < steps)
+    return `Steps left: ${Math.max(0, steps - step)} of ${steps}, with the old optimizer state`;
+  return `No epochs are left, because the checkpoint has already done ${formatEpochs(epochs)}; to train more, raise training.epochs`;
 }
 
 /**

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { planBuckets } from '../../communication/schedule/buckets.ts';
 import { planAllReduce } from '../../communication/schedule/plan.ts';
 import type { Operation } from '../../communication/schedule/predict-step.ts';
-import { finalReport, type Run, withAdvice, withRecorded } from './report.ts';
+import { finalReport, type Run, withAdvice, withRecorded, workerReport } from './report.ts';
 
 const mib = 2 ** 20;
 const buckets = planBuckets([{ index: 0, layer: 1, elements: mib / 4 }], { bucketBytes: mib });
@@ -107,5 +107,14 @@ describe('withAdvice', () => {
       /34\.4 % of its time\. Predicted throughput: 1\.21× with twice the globalBatchSize/,
     );
     assert.equal(adviceAfter(600), undefined);
+  });
+});
+
+describe('the epoch in the report', () => {
+  it('follows the data position from the start of the attempt, and ends with the last epoch', () => {
+    const epochs = { total: 2, datasetSize: 40, start: { step: 55, samples: 40 } };
+    const run = { globalBatchSize: 6, recent: [], validations: [], epochs } as unknown as Run;
+    const epochAt = (lossStep: number) => workerReport({ ...run, step: lossStep + 1, lossStep }).epoch;
+    assert.deepEqual([55, 60, 62].map(epochAt), [1, 1.75, 2]);
   });
 });

@@ -40,6 +40,8 @@ export interface Run {
   globalBatchSize: number;
   /** If the job sets training.epochs, this is 0 until the size of the dataset is known. */
   totalSteps: number;
+  /** Set if the job sets training.epochs. `start` is the step and the data position with which this attempt began. */
+  epochs?: { total: number; datasetSize: number; start: { step: number; samples: number } };
   step: number;
   /** The last step of this attempt. */
   lastStep?: StepDone;
@@ -336,6 +338,7 @@ export function workerReport(run: Run): WorkerReport {
     ...(run.resumedFrom !== undefined && { resumedFrom: run.resumedFrom }),
     ...(isFinite(run.loss) ? { loss: run.loss } : {}),
     ...(run.lossStep !== undefined && { lossStep: run.lossStep }),
+    ...epochOf(run),
     ...validationsOf(run),
     ...(run.mlflowRun !== undefined && { mlflowRun: run.mlflowRun }),
     ...(seconds === undefined || seconds === 0 ? {} : { samplesPerSecond: run.globalBatchSize / seconds }),
@@ -354,6 +357,14 @@ export function workerReport(run: Run): WorkerReport {
     ...(run.overdueCheckpointStep !== undefined && { overdueCheckpointStep: run.overdueCheckpointStep }),
     ...(run.weightsDigest === undefined ? {} : { weightsDigest: run.weightsDigest }),
   };
+}
+
+/** Counts the epochs by the data position, because earlier steps may have had another batch size or other data. */
+function epochOf({ epochs, globalBatchSize, step, lossStep = step }: Run): Pick<WorkerReport, 'epoch'> {
+  if (epochs === undefined) return {};
+  const { total, datasetSize, start } = epochs;
+  const samples = start.samples + (lossStep - start.step) * globalBatchSize;
+  return { epoch: Math.min(total, samples / datasetSize) };
 }
 
 /** The lower bound of the last recorded step. Undefined with micro-batches, of which a recording covers only one. */

@@ -284,14 +284,16 @@ export class Telemetry {
     const { outcome, history, initialWeights, weightsPlan, resumedFrom, earlierCheckpoint, warnings = [] } = earlier;
     const { spans = [], validations = [], timeline, predictions } = history ?? {};
     const { network } = this.#run;
-    const { job } = this.#context.config;
+    const { job, training } = this.#context.config;
+    const start = { step, samples: earlier.state?.samples ?? 0 };
     const firstJobUid = (history?.job === job.name ? history.firstJobUid : undefined) ?? job.uid;
     const busBytesPerSecond = 1 / agreed.constants.betaSecondsPerByte;
     this.#run = {
       ...this.#run,
       built,
       agreed,
-      totalSteps: totalSteps(this.#context.config.training, built.datasetSize, earlier.state),
+      totalSteps: totalSteps(training, built.datasetSize, earlier.state),
+      ...(training.epochs && { epochs: { total: training.epochs, datasetSize: built.datasetSize!, start } }),
       step,
       skippedSteps: earlier.state?.skippedSteps ?? 0,
       lossStep: step,

@@ -1,8 +1,9 @@
 import { digestWeights } from '../../checkpoint/digest.ts';
+import { resumedCounters } from '../../checkpoint/identity.ts';
 import type { Peers } from '../../checkpoint/pieces.ts';
 import { hasFrozenWeightsOf, loadCheckpointPart } from '../../checkpoint/read.ts';
 import { sharded } from '../../checkpoint/shards.ts';
-import { countersOf, type TrainingState } from '../../checkpoint/state.ts';
+import type { TrainingState } from '../../checkpoint/state.ts';
 import { shardCount, withoutSlots } from '../../checkpoint/state-buffer.ts';
 import type { FileAccess } from '../../io/storage/storage.ts';
 import { StorageError } from '../../io/storage/storage-error.ts';
@@ -153,7 +154,11 @@ function restoredBy({ source, step, checkpoint }: WeightsPlan, buffer: TrainingS
   const { earlyStopping, history, identity } = stored ?? {};
   const isInherited = source.kind === 'checkpoint' && otherJob !== undefined;
   return {
-    state: { ...buffer, ...(stored && countersOf(stored)), ...(earlyStopping && { earlyStopping }) },
+    state: {
+      ...buffer,
+      ...(stored && resumedCounters(stored, facts.identity)),
+      ...(earlyStopping && { earlyStopping }),
+    },
     identity,
     history: history && isInherited ? { ...history, warnings: undefined } : history,
     outcome: checkpoint?.isFinished ? chosen?.result : undefined,

@@ -226,6 +226,22 @@ describe('the plan for the weights of an attempt', () => {
     assert.match(JSON.stringify(refused), /it is from step 51, beyond the job's 50 steps/);
   });
 
+  it('counts the epochs of a checkpoint by the number of samples that it was trained with', () => {
+    const identityOf = (size: number, epochs: number) => ({
+      ...anyIdentity,
+      aspects: { dataSize: `${size} samples` },
+      schedule: { ...anyIdentity.schedule, epochs },
+    });
+    const job = stored('own', [checkpointOf('own', 109, { samples: 436, identity: identityOf(218, 2) })]);
+    const decide = (epochs: number) => {
+      const facts = factsOf({ job, identity: identityOf(40, epochs), datasetSize: 40 });
+      const training = { ...facts.config.training, steps: undefined, epochs, globalBatchSize: 4 };
+      return planWeights({ ...facts, config: { ...facts.config, training } });
+    };
+    for (const epochs of [2, 3]) assert.partialDeepStrictEqual(decide(epochs), { kind: 'load', step: 109 });
+    assert.match(JSON.stringify(decide(1)), /after 2 epochs, and training.epochs is only 1\..* more training.epochs/);
+  });
+
   it('refuses a snapshot too if the frozen weights of the checkpoint can be neither read nor reproduced', () => {
     const layout = layoutOf('None', 1, true);
     const checkpoint = checkpointOf('own', 10, { frozen: layout.frozen as Layout['frozen'] });

@@ -3,7 +3,7 @@ import { redactUrls } from '@hayate/crds/redact.ts';
 import type { WorkerConfig, WorkerReport } from '@hayate/crds/worker-config.ts';
 import type { Layout } from '../../checkpoint/format.ts';
 import { namesOf } from '../../checkpoint/frozen.ts';
-import { type JobIdentity, parameterChanges, planResume } from '../../checkpoint/identity.ts';
+import { type JobIdentity, parameterChanges, planResume, resumedCounters } from '../../checkpoint/identity.ts';
 import { awaitedUid, goneResultMessage, missingJobMessage } from '../../checkpoint/jobs.ts';
 import { planReading, type ReadingShare, ranksPerCopy } from '../../checkpoint/pieces.ts';
 import { type FoundCheckpoint, modelMismatch } from '../../checkpoint/read.ts';
@@ -11,7 +11,7 @@ import type { RunResult } from '../../checkpoint/result.ts';
 import type { Counters } from '../../checkpoint/state.ts';
 import { allTensors, hasShardedWeights, type StateLayout, shardCount } from '../../checkpoint/state-buffer.ts';
 import { totalSteps } from '../../data/epochs.ts';
-import { rankNames } from '../../format.ts';
+import { formatEpochs, rankNames } from '../../format.ts';
 import { isS3 } from '../../io/storage/location.ts';
 import type { StateMetadata } from '../group/metadata.ts';
 import { isBestModelLost } from '../rollback.ts';
@@ -205,11 +205,20 @@ function problemOf(file: FoundCheckpoint, jobUid: string, facts: Facts) {
   const { layout } = file;
   if (layout === undefined) return unusable(file.problem);
   if (layout.jobUid !== jobUid) return unusable(`it belongs to another job (${layout.jobUid})`);
-  const steps = totalSteps(facts.config.training, facts.datasetSize, layout);
-  if (layout.step > steps)
-    return { reason: `it is from step ${layout.step}, beyond the job's ${steps} steps`, isBeyondEnd: true };
+  const beyondEnd = describeBeyondEnd(resumedCounters(layout, facts.identity), facts);
+  if (beyondEnd !== undefined) return { reason: beyondEnd, isBeyondEnd: true };
   const corruption = damageTo(file, 'tensors', facts);
   return corruption === undefined ? undefined : unusable(corruption);
+}
+
+/** Returns undefined unless the counters have more steps or epochs than the job asks for. */
+function describeBeyondEnd(counters: Counters, { config: { training }, datasetSize }: Facts): string | undefined {
+  const { step, samples = step * training.globalBatchSize } = counters;
+  const steps = totalSteps(training, datasetSize, counters);
+  if (step <= steps) return undefined;
+  if (training.epochs === undefined) return `it is from step ${step}, beyond the job's ${steps} steps`;
+  const done = formatEpochs(samples / datasetSize!);
+  return `it is from step ${step}, after ${done}, and training.epochs is only ${training.epochs}`;
 }
 
 function damageTo({ path }: FoundCheckpoint, part: Damage['part'], { damage }: Facts): string | undefined {
@@ -268,7 +277,7 @@ function findRefusal(
   const beyond = skipped.find(({ isBeyondEnd }) => isBeyondEnd);
   if (beyond !== undefined) {
     const problem = `${basename(beyond.path)}: ${beyond.reason}`;
-    const undo = 'more training.steps or training.epochs';
+    const undo = `more training.${config.training.epochs === undefined ? 'steps' : 'epochs'}`;
     const job = jobOf(beyond);
     return refusal({ reason: 'CheckpointBeyondEnd', problem, undo }, job, newStageAdvice(config, job));
   }
@@ -285,7 +294,8 @@ function refuseChanges(
   checkpoint?: Checkpoint,
 ): Refusal | undefined {
   const before = stored.identity ?? identity;
-  const refused = planResume(before, identity, stored, config.checkpoint.acceptChangedProgram === true).refusal;
+  const counters = resumedCounters(stored, identity);
+  const refused = planResume(before, identity, counters, config.checkpoint.acceptChangedProgram === true).refusal;
   const mismatch = checkpoint && modelMismatch(checkpoint.layout, layout);
   const newStage = newStageAdvice(config, job, checkpoint?.path);
   // Prefer `mismatch` to a general ModelChanged refusal, because it names the first weight that differs.
