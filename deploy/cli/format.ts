@@ -1,8 +1,6 @@
 import { relative } from 'node:path';
 import { isS3Url } from '@hayate/crds/checkpoint.ts';
-import { formatCount as count, formatSeconds } from '@hayate/worker/format.ts';
-
-export { count };
+import { formatCount, formatSeconds } from '@hayate/worker/format.ts';
 
 /** Formats a duration rounded to seconds, at least 1 s: `22 s`, `3 min 20 s`. */
 export function formatRoundedSeconds(seconds: number): string {
@@ -30,7 +28,7 @@ export function logTail(pod: string, lines: readonly string[], path?: string): s
     `The last ${what} of ${source}:`,
     ...shown.map((line) => `  ${line}`),
   ];
-  if (!lines.some((line) => line.startsWith('{"level":50,'))) return block(count(lines.length, 'line'), lines);
+  if (!lines.some((line) => line.startsWith('{"level":50,'))) return block(formatCount(lines.length, 'line'), lines);
   const output = /-w0-a\d+$/.test(pod) ? [] : lines.filter((line) => !line.startsWith('{"level":'));
   return output.length === 0 ? [`  see the log of ${source}`] : block('output', output);
 }

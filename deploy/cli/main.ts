@@ -1,10 +1,10 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { Redactor } from '@hayate/crds/redact.ts';
 import { diskProblem } from '@hayate/local/kubelet/logs/logs.ts';
+import { formatCount } from '@hayate/worker/format.ts';
 import type { OfferedGpus } from '@hayate/worker/inspect/gpus.ts';
 import { type ParsedCommand, parseCommand } from './command.ts';
 import { CommandError } from './command-error.ts';
-import { count } from './format.ts';
 import { init } from './init.ts';
 import { abortOnInterrupt } from './interrupt.ts';
 import { isUnderNohup, watchLaunchers } from './launcher.ts';
@@ -104,7 +104,7 @@ function readJobs(
     return { ...read, jobs: inDependencyOrder(read.jobs) };
   }
   for (const problem of problems) terminal.writeError(`${problemLine(problem)}\n`);
-  terminal.writeError(`${count(problems.length, 'problem')}; nothing was started\n`);
+  terminal.writeError(`${formatCount(problems.length, 'problem')}; nothing was started\n`);
   return undefined;
 }
 

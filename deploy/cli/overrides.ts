@@ -1,5 +1,5 @@
 import { InvalidArgumentError } from '@commander-js/extra-typings';
-import { count } from './format.ts';
+import { formatCount } from '@hayate/worker/format.ts';
 import { parseYaml } from './yaml.ts';
 
 /** A `--set path=value`. `path` starts at the root of the manifest. */
@@ -65,7 +65,7 @@ export function pathProblem(object: unknown, { path }: Override): string | undef
     if (Array.isArray(found)) {
       if (!isIndex) return `${field} is a list; select an element like [0]`;
       if (key > found.length)
-        return `${field} has ${count(found.length, 'element')} in the manifest, so [${key}] would leave a gap`;
+        return `${field} has ${formatCount(found.length, 'element')} in the manifest, so [${key}] would leave a gap`;
     } else if (isIndex) return `${field} is not a list`;
     else if (typeof found !== 'object') return `${field} is ${JSON.stringify(found)}, which has no field ${key}`;
     found = (found as Record<string | number, unknown>)[key];

@@ -3,8 +3,8 @@ import { codeFieldOf } from '@hayate/crds/program.ts';
 import { trainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { describePadding, paddingOfStep } from '@hayate/crds/world-size.ts';
 import { sharedStorageProblem } from '@hayate/operator/trainingjob/desired/checkpoint-volume.ts';
+import { formatCount } from '@hayate/worker/format.ts';
 import { dryRunAtSize, dryRunJob } from './dry-run.ts';
-import { count } from './format.ts';
 import { type Configuration, type Manifest, type Manifests, missingConfiguration } from './manifest.ts';
 import type { Terminal } from './output.ts';
 import { withStandInModel } from './stages.ts';
@@ -81,7 +81,7 @@ async function reducedSizeWarnings(
   const warnings: string[] = [];
   for (const size of new Set([minReplicas, maxPaddingSize])) {
     const tried = await dryRunAtSize(size, job, configuration, { kind: 'validate' }, signal);
-    const atSize = `on ${count(size, 'worker')}, which workers.minReplicas allows`;
+    const atSize = `on ${formatCount(size, 'worker')}, which workers.minReplicas allows`;
     const waste = describePadding(globalBatchSize, size * processesPerWorker, microBatchSize);
     if (!tried.ok) warnings.push(`the job cannot run ${atSize}: ${tried.problem}`);
     else if (waste !== undefined) warnings.push(`${atSize}, padding ${waste}`);

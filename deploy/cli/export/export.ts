@@ -8,6 +8,7 @@ import { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
 import { ExecError, execInPod } from '@hayate/operator/kube/exec.ts';
+import { formatCount } from '@hayate/worker/format.ts';
 import {
   describeExport,
   exportModel,
@@ -19,7 +20,7 @@ import {
 } from '@hayate/worker/inspect/model.ts';
 import { type CommandOf, defaultDirectory } from '../command.ts';
 import { CommandError } from '../command-error.ts';
-import { count, displayPath } from '../format.ts';
+import { displayPath } from '../format.ts';
 import type { Terminal } from '../output.ts';
 import { transferText } from '../progress/view.ts';
 import { accessOf } from '../submit/access.ts';
@@ -69,8 +70,8 @@ export async function exportModels(
       const options = { dtype, merge, beforeReplacing, onFile, onDownload, onProgress, setting: '--output' };
       return exportModel(directory, model, format, options);
     });
-    const exported = describeExport(model, request) ?? count(model.layers.weights.length, 'weight');
-    terminal.write(`${job}: ${exported} after ${count(step, 'step')}, in ${shown}\n`);
+    const exported = describeExport(model, request) ?? formatCount(model.layers.weights.length, 'weight');
+    terminal.write(`${job}: ${exported} after ${formatCount(step, 'step')}, in ${shown}\n`);
     if (isClassifierAdapter(model, request))
       terminal.writeError(
         `${job}: warning: a transformers pipeline gives an adapter the base model's class names; add --merge\n`,

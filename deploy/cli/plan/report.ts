@@ -2,9 +2,16 @@ import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { describePadding } from '@hayate/crds/world-size.ts';
 import { describeAccount } from '@hayate/worker/engine/device-memory.ts';
-import { formatBytes, formatEpochs, formatInteger, formatPercent, formatSeconds } from '@hayate/worker/format.ts';
+import {
+  formatBytes,
+  formatCount,
+  formatEpochs,
+  formatInteger,
+  formatPercent,
+  formatSeconds,
+} from '@hayate/worker/format.ts';
 import type { Prediction, Scaling, TradeOff } from '@hayate/worker/inspect/prediction.ts';
-import { count, memoryRequest, table } from '../format.ts';
+import { memoryRequest, table } from '../format.ts';
 import { type MinimumSize, minimumSizeText, podRequestBytes, row, summaryLines } from './summary.ts';
 
 /** Formats a prediction as text. `keep` is the result of {@link checkpointsInPod}. */
@@ -42,13 +49,13 @@ function accuracyText({ engine, gpu }: Prediction): string {
 function scalingLines({ isMeasured, ranksPerNode, worlds }: Scaling, batchSize: number, noun: string): string[] {
   const source = isMeasured ? 'scaled to agree with --step-ms' : 'estimated';
   const notes = worlds.flatMap(({ worldSize, fits, samplesPerSecond }) => {
-    if (!fits) return `  With ${count(worldSize, noun)}, no plan fits the memory budget.`;
+    if (!fits) return `  With ${formatCount(worldSize, noun)}, no plan fits the memory budget.`;
     const fewer = worlds.filter((other) => other.fits && other.worldSize < worldSize);
     const faster = fewer.find((other) => other.samplesPerSecond >= samplesPerSecond);
-    return faster ? `  ${count(worldSize, noun)} train no faster than ${faster.worldSize}.` : [];
+    return faster ? `  ${formatCount(worldSize, noun)} train no faster than ${faster.worldSize}.` : [];
   });
   return [
-    `  With ${count(batchSize, 'sample')} per ${noun} and ${count(ranksPerNode, noun)} per node; compute times are ${source}:`,
+    `  With ${formatCount(batchSize, 'sample')} per ${noun} and ${formatCount(ranksPerNode, noun)} per node; compute times are ${source}:`,
     '',
     ...table([
       [`${noun}s`, 'step', 'waiting', 'samples/s', 'sharding'],
@@ -77,10 +84,12 @@ export function detailLines(prediction: Prediction): string[] {
   return [
     row(
       'batch',
-      `${count(workers, 'worker')}${withRanks}, each ${batchSize} of ${count(globalBatchSize, 'sample')} per step`,
+      `${formatCount(workers, 'worker')}${withRanks}, each ${batchSize} of ${formatCount(globalBatchSize, 'sample')} per step`,
     ),
-    ...(duration ? [row('duration', `${formatEpochs(duration.epochs)} in ${count(duration.steps, 'step')}`)] : []),
-    row('model', `${count(parameters, 'parameter')} in ${count(layers, 'layer')}${frozen}`),
+    ...(duration
+      ? [row('duration', `${formatEpochs(duration.epochs)} in ${formatCount(duration.steps, 'step')}`)]
+      : []),
+    row('model', `${formatCount(parameters, 'parameter')} in ${formatCount(layers, 'layer')}${frozen}`),
     row('device', deviceText(prediction)),
     ...prediction.choices.map((choice) => row('', `· ${choice}`)),
     row(
@@ -111,7 +120,7 @@ function tradeOffLines({ plans, budget }: TradeOff, noun: string, device: 'cpu' 
       : [
           row(
             '',
-            `the job needs at least ${count(budget.fewestRanks, device === 'gpu' ? 'GPU' : 'rank')} with this budget and batch size per ${noun}`,
+            `the job needs at least ${formatCount(budget.fewestRanks, device === 'gpu' ? 'GPU' : 'rank')} with this budget and batch size per ${noun}`,
           ),
         ]),
     row('plans', 'estimated peak and relative step time'),

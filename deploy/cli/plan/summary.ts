@@ -3,11 +3,12 @@ import {
   describeSchedules,
   formatBitRate,
   formatBytes,
+  formatCount,
   formatEpochs,
   formatSeconds,
 } from '@hayate/worker/format.ts';
 import type { Forecast, Prediction } from '@hayate/worker/inspect/prediction.ts';
-import { count, formatRoundedSeconds, memoryRequest, sentencesOf } from '../format.ts';
+import { formatRoundedSeconds, memoryRequest, sentencesOf } from '../format.ts';
 
 export function summaryLines(prediction: Prediction, forecast: Forecast): string[] {
   const { computeSeconds, exposedSeconds, fewerPods, withInt4, advice, podMemoryBytes = Infinity } = forecast;
@@ -55,7 +56,7 @@ export function podRequestBytes({ hostBytes, ranks, workers }: Prediction): numb
 function verdict(prediction: Prediction, { budgetBytes, podMemoryBytes = Infinity }: Forecast): string {
   const { name, workers, ranks, gpu, settings, peakBytes } = prediction;
   const devices = settings.device === 'cpu' ? '' : ` with ${ranks / workers} × ${gpu?.name.toUpperCase() ?? 'GPU'}`;
-  const machine = `${count(workers, 'worker')}${devices}`;
+  const machine = `${formatCount(workers, 'worker')}${devices}`;
   const assumption = gpu?.isAssumed ? ' (assumed; name yours with --gpu)' : '';
   const memory = `${formatBytes(peakBytes)}${budgetBytes === undefined ? '' : ` of ${formatBytes(budgetBytes)}`} per rank`;
   const neededBytes = podRequestBytes(prediction);
@@ -69,7 +70,7 @@ function jobText({ steps, duration }: Prediction, { computeSeconds, exposedSecon
   if (steps === undefined)
     return `about ${timeOf(1000)} per 1,000 steps; their number depends on data that is not here`;
   const epochs = duration === undefined ? '' : ` (${formatEpochs(duration.epochs)})`;
-  return `about ${timeOf(steps)} for ${count(steps, 'step')}${epochs}, plus startup, validation and checkpoints`;
+  return `about ${timeOf(steps)} for ${formatCount(steps, 'step')}${epochs}, plus startup, validation and checkpoints`;
 }
 
 function limitText({ limit, bitsPerSecond, isBandwidthAssumed }: Forecast): string {
@@ -100,5 +101,5 @@ function fewerPodsText(
 ): string {
   const speedup = ((computeSeconds + exposedSeconds) / updateSeconds).toFixed(1);
   const comparison = speedup === '1.0' ? 'as fast' : `faster (${speedup}×)`;
-  return `${count(pods, 'worker')} would be ${comparison}: about ${formatSeconds(updateSeconds)} per step.`;
+  return `${formatCount(pods, 'worker')} would be ${comparison}: about ${formatSeconds(updateSeconds)} per step.`;
 }

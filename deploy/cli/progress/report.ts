@@ -5,6 +5,7 @@ import {
   describeRecycling,
   describeSchedules,
   formatBytes,
+  formatCount,
   formatInteger,
   formatMetrics,
   formatPercent,
@@ -15,7 +16,7 @@ import {
 import { reportUrl } from '@hayate/worker/inspect/model.ts';
 import { delayCauseLabels } from '../delay-causes.ts';
 import type { FinalReports } from '../final-reports.ts';
-import { count, memoryRequest, sentencesOf, shellQuote } from '../format.ts';
+import { memoryRequest, sentencesOf, shellQuote } from '../format.ts';
 import { sharedVolume } from '../run-directory.ts';
 import type { FollowedJob } from './follow.ts';
 import { failureSummary, isFinished, type JobState, lastRootCause, unrecoverableFailure } from './job-state.ts';
@@ -86,7 +87,8 @@ export function reportLines(result: JobResult, shown: (path: string) => string =
 /** Shows only the first problem, because all reports of a job tend to have the same one. `--json` lists them all. */
 function unreadableRows([first, ...others]: readonly string[]): string[] {
   if (first === undefined) return [];
-  const more = others.length === 0 ? [] : [row('', `${count(others.length, 'other report')} cannot be read either`)];
+  const more =
+    others.length === 0 ? [] : [row('', `${formatCount(others.length, 'other report')} cannot be read either`)];
   return [row('reports', first), ...more];
 }
 
@@ -107,7 +109,7 @@ function trainingText(state: JobState, first: FinalReport): string {
   const rate = seconds > 0 ? `, ${formatSeconds(seconds / Math.max(1, steps))} per step` : '';
   const trainedTokens = steps * (first.tokensPerStep ?? 0);
   const tokens = trainedTokens > 0 && seconds > 0 ? `, ${formatRate(trainedTokens / seconds)} tokens/s` : '';
-  return `${count(first.steps, 'step')} of ${count(state.globalBatchSize, 'sample')}${rate}${tokens}${loss} (${engineText(first)})`;
+  return `${formatCount(first.steps, 'step')} of ${formatCount(state.globalBatchSize, 'sample')}${rate}${tokens}${loss} (${engineText(first)})`;
 }
 
 /** Data stalls below this fraction of the training time are not reported. */
@@ -137,7 +139,7 @@ function validationRows({ totalSteps }: JobState, { steps, validation, best, sto
     best === undefined || best.step === validation.step
       ? []
       : [row('', `best after step ${best.step}: ${formatMetrics(best.metrics)}`)];
-  const stopped = `early, after ${formatInteger(steps)} of ${count(totalSteps, 'step')}: ${stoppedEarly}`;
+  const stopped = `early, after ${formatInteger(steps)} of ${formatCount(totalSteps, 'step')}: ${stoppedEarly}`;
   return [
     row('validation', formatMetrics(validation.metrics)),
     ...better,
@@ -188,13 +190,13 @@ function communicationRows(first: FinalReport, ranks: readonly FinalReport[]): s
   const used = Object.entries(bytesByCollective).filter(([, bytes]) => bytes > 0);
   const sent = used.map(([collective, bytes]) => {
     const buckets = bucketsByCollective[collective];
-    return `${collective} ${formatBytes(bytes)}${buckets === undefined ? '' : ` in ${count(buckets, 'bucket')}`}`;
+    return `${collective} ${formatBytes(bytes)}${buckets === undefined ? '' : ` in ${formatCount(buckets, 'bucket')}`}`;
   });
   const { steps } = first.trained;
   // The last attempt has trained no step if the job only evaluates, or was stopped in its final validation.
   if (steps === 0) return [];
   if (sent.length === 0) return [row('all-reduce', 'none (single rank)')];
-  const scope = steps < first.steps ? `rank 0, in the last ${count(steps, 'step')}` : 'rank 0';
+  const scope = steps < first.steps ? `rank 0, in the last ${formatCount(steps, 'step')}` : 'rank 0';
   const totalBytes = used.reduce((sum, [, bytes]) => sum + bytes, 0);
   const usesLinksWithinPod = networkBytes !== undefined && networkBytes < totalBytes;
   const { limits } = first.communication;

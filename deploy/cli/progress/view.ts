@@ -10,12 +10,13 @@ import {
 import {
   digits,
   formatBytes,
+  formatCount,
   formatMetric,
   formatRate,
   formatSeconds,
   formatValidation,
 } from '@hayate/worker/format.ts';
-import { count, formatRoundedSeconds } from '../format.ts';
+import { formatRoundedSeconds } from '../format.ts';
 import { failureSummary, isFinished, type JobEvent, type JobState } from './job-state.ts';
 
 const barCells = 20;
@@ -122,7 +123,8 @@ function startupOf(
     const { done, total, seconds } = compilation;
     activities.push([`compiling, ${done}/${total} executables${showsTime ? `, ${seconds} s` : ''}`, done / total]);
   }
-  if (estimatedPlans !== undefined) activities.push([`planning the step, ${count(estimatedPlans, 'plan')} estimated`]);
+  if (estimatedPlans !== undefined)
+    activities.push([`planning the step, ${formatCount(estimatedPlans, 'plan')} estimated`]);
   if (tokenizedRows !== undefined) activities.push([`tokenizing the data, ${tokenizedRows} rows`]);
   if (download && download.bytes < download.totalBytes)
     activities.push([transferText(download), download.bytes / download.totalBytes]);
@@ -151,11 +153,11 @@ function waitingText(state: JobState): string {
     case 'Queued':
       return 'waiting in the queue';
     case 'Starting':
-      return `starting ${count(state.workers, 'worker')}, ${state.ready} ready`;
+      return `starting ${formatCount(state.workers, 'worker')}, ${state.ready} ready`;
     case 'Running':
       return 'training begins';
     case 'Restarting':
-      return `restarting, ${state.ready} of ${count(state.workers, 'worker')} ready`;
+      return `restarting, ${state.ready} of ${formatCount(state.workers, 'worker')} ready`;
     case 'Suspended':
       return 'suspended; set spec.suspend to false to resume';
     case 'Succeeded':
@@ -222,9 +224,9 @@ function phaseLines(event: Extract<JobEvent, { event: 'phase' }>, state: JobStat
     case 'Queued':
       return [`${job}: queued`];
     case 'Starting':
-      return [`${job}: starting ${count(state.workers, 'worker')}${again}`];
+      return [`${job}: starting ${formatCount(state.workers, 'worker')}${again}`];
     case 'Running':
-      return [`${job}: training on ${count(state.workers, 'worker')}${again}`];
+      return [`${job}: training on ${formatCount(state.workers, 'worker')}${again}`];
     case 'Restarting':
       return [`${job}: restarting`];
     case 'Suspended':
