@@ -123,9 +123,9 @@ describe('readManifests', () => {
 
   it('refuses what kubectl would misread or refuse, with a spelling that works', () => {
     for (const [refused, message, corrected] of [
-      ['{ n: 1 }', /reads the key n as false; write "n"$/, '{ "n": 1 }'],
-      ['{ 010: 1 }', /reads the key 010 as 8; write "010"$/, '{ "010": 1 }'],
-      ['{ a: b?c }', /cannot read b\?c within braces or brackets; write "b\?c"$/, '{ a: "b?c" }'],
+      ['{ n: 1 }', /reads the key n as false, .*; write "n"$/, '{ "n": 1 }'],
+      ['{ 010: 1 }', /reads the key 010 as 8, .*; write "010"$/, '{ "010": 1 }'],
+      ['{ a: b?c }', /cannot read the \? of this string .*; put the string in quotes$/, '{ a: "b?c" }'],
       ['{ a:}', /write a space between the colon and the \}$/, '{ a: }'],
       ['{ a: 1, <<: { a: 2 } }', /override the key a before it; make << the first key/, '{ <<: { a: 2 }, a: 1 }'],
       ['{ a: .inf }', /or the string "\.inf"$/, '{ a: ".inf" }'],

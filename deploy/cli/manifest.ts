@@ -267,8 +267,10 @@ export function requireConfiguration(jobs: readonly Manifest[], configuration: r
 /** Formats a problem, for example `job.yaml:12: spec.workers.replicas is 0; it must be …`. */
 export function problemLine({ file, line, column, field = '', message }: ManifestProblem): string {
   const location = [file, line, column].filter((part) => part !== undefined).join(':');
-  if (field === '' || message.startsWith(field)) return `${location}: ${message}`;
-  return `${location}: ${field}: ${message}`;
+  const advisesQuotes = /in quotes|string of JSON/.test(message);
+  const note = file === '--set' && advisesQuotes ? " (a shell removes quotes unless you escape them, as in \\')" : '';
+  if (field === '' || message.startsWith(field)) return `${location}: ${message}${note}`;
+  return `${location}: ${field}: ${message}${note}`;
 }
 
 /** The manifest that `hayate start` trains. */

@@ -32,7 +32,7 @@ describe('--set', () => {
     assert.deepEqual(applied({}, 'a=[no, "no", 10_000, 0400, 12:30]', 'b=https://c/d?e', 'f={g: null}'), {
       spec: { a: [false, 'no', 10_000, 256, '12:30'], b: 'https://c/d?e', f: { g: null } },
     });
-    assert.throws(() => parseOverride('a={ n: 1 }'), /reads the key n as false; write "n"/);
+    assert.throws(() => parseOverride('a={ n: 1 }'), /reads the key n as false, .*; write "n"/);
   });
 
   it('is validated like the manifest, and blamed for its own mistakes', () => {
@@ -54,6 +54,8 @@ describe('--set', () => {
       ).problems.map(problemLine);
     assert.match(problemsOf('training.stpes=2').join('\n'), /^--set: spec\.training\.stpes is not a known field.*$/);
     assert.match(problemsOf('trainng.steps=2').join('\n'), /^--set: spec\.trainng is not a known field.*$/);
+    for (const lostQuotes of ['metadata.name=no', 'training.parameters.config={"a": null}'])
+      assert.match(problemsOf(lostQuotes).join(), /^--set: .* \(a shell removes quotes unless you escape them/);
     const units = 'training.parameters.units';
     assert.deepEqual(problemsOf(`${units}=[1]`, `${units}[1]=2`), []);
     assert.deepEqual(problemsOf(`${units}=[1]`, `${units}[2]=2`, `${units}.0=2`, 'training.steps.x=1'), [

@@ -77,8 +77,10 @@ function propertyProblem({ tag, anchor }: Node): string | undefined {
 }
 
 function flowProblem({ source = '', range }: Scalar, text: string): string | undefined {
-  if (/^:|\?/.test(source))
-    return `kubectl cannot read ${source} within braces or brackets; write ${JSON.stringify(source)}`;
+  // The advice does not repeat the string, because the CLI's output masks the query of a URL.
+  const [unreadable] = /^:|\?/.exec(source) ?? [];
+  if (unreadable !== undefined)
+    return `kubectl cannot read the ${unreadable} of this string within braces or brackets; put the string in quotes`;
   const end = range?.[1] ?? 0;
   const [, spaces, next] = /^( *):([,[\]{}])/.exec(text.slice(end, end + 80)) ?? [];
   if (spaces === undefined) return undefined;
@@ -94,7 +96,7 @@ function resolveScalar(scalar: Scalar, isKey: boolean): string | undefined {
   if (isKey) {
     // kubectl converts a key back to a string, and rounds a float to 32 bits.
     const isUnchanged = typeof value !== 'number' && value !== null && String(value) === source;
-    if (!isUnchanged) return `kubectl reads the key ${source} as ${value}; write ${quoted}`;
+    if (!isUnchanged) return `kubectl reads the key ${source} as ${value}, which is not a string; write ${quoted}`;
   }
   if (typeof value === 'number' && !Number.isFinite(value))
     return `a manifest cannot hold the number ${source}; write a finite number, or the string ${quoted}`;
@@ -154,7 +156,7 @@ const unreadableText: readonly [RegExp, (found: string) => string][] = [
       return `kubectl cannot read this invisible character; remove it, or write ${escaped} within double quotes`;
     },
   ],
-  [/(?<=^|\n)%/, () => 'kubectl cannot read a directive; remove this line'],
+  [/(?<=^|\n)%/, () => 'kubectl cannot read a directive; remove it, or put this string in quotes'],
   [/(?<=^|\n)---(?!\n|[ \t]+[#\n])/, () => 'kubectl allows only a comment after ---; move the rest to the next line'],
 ];
 

@@ -10,7 +10,7 @@ function refusalOf(pod: object, defaults?: object): string | undefined {
   if (defaults !== undefined) cluster.forgeStatus({ defaults: { template: { spec: defaults } } });
   cluster.reconcile();
   assert.deepEqual([cluster.condition('Stalled'), cluster.events, cluster.podNames], ['True Invalid', ['Invalid'], []]);
-  return conditionOf(cluster.status, 'Accepted')?.message.replace('correct the manifest and apply it again: ', '');
+  return conditionOf(cluster.status, 'Accepted')?.message.replace(/^suspend or delete the job, [^:]+: /, '');
 }
 
 const withCpu = (cpu: string) => ({ containers: [{ name: 'worker', resources: { requests: { cpu } } }] });

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
-import { clusterProblem, leftoverProblem, type RejectedObject } from './problems.ts';
+import { clusterProblem, parametersProblem, type RejectedObject } from './problems.ts';
 
 const access = { kubeconfig: '', context: 'lab', server: 'https://lab:6443/secret', namespace: undefined };
 const moons = { kind: 'TrainingJob', name: 'moons', namespace: 'team' };
@@ -37,17 +37,27 @@ describe('clusterProblem', () => {
   });
 });
 
-describe('leftoverProblem', () => {
+describe('parametersProblem', () => {
   const jobWith = (parameters?: object, phase?: string) =>
-    ({ metadata: moons, spec: { training: { parameters } }, status: { phase } }) as unknown as TrainingJob;
+    ({
+      metadata: moons,
+      spec: { training: { program: { builtin: 'dpo' }, parameters } },
+      status: { phase },
+    }) as unknown as TrainingJob;
   const messageOf = (submitted: object | undefined, stored: object, phase?: string) =>
-    leftoverProblem(jobWith(submitted), jobWith(stored, phase), access)?.message;
+    parametersProblem(jobWith(submitted), jobWith(stored, phase), access)?.message;
 
   it('names the parameters that only the stored job has, also nested ones', () => {
     const stored = { lora: { rank: 8, alpha: 16 }, packing: false };
-    const named = /: training\.parameters\.lora\.alpha, training\.parameters\.packing\. .* edit trainingjob moons$/;
+    const named =
+      /: spec\.training\.parameters\.lora\.alpha, spec\.training\.parameters\.packing\. .* edit trainingjob moons$/;
     assert.match(messageOf({ lora: { rank: 8 } }, stored, 'Suspended')!, named);
     assert.match(messageOf(undefined, stored, 'Succeeded')!, /parameters\.lora, .* delete trainingjob moons$/);
+  });
+
+  it('names an emptied mapping that would become null, and a stored null that the operator would refuse', () => {
+    assert.match(messageOf({ lora: {} }, { lora: null })!, /null in place of \{\}: spec\.training\.parameters\.lora\./);
+    assert.match(messageOf({ config: { a: 1 } }, { config: { a: 1, b: null } })!, /has set: .*\.config\.b\. Remove/);
   });
 
   it('accepts the default of parameters, and the nulls that kubectl create has stored', () => {

@@ -1,4 +1,5 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
+import { misleadingNulls, normalized } from '@hayate/crds/schema/nulls.ts';
 import type { Phase, TrainingJob } from '@hayate/crds/trainingjob.ts';
 import type { ApiError } from '@hayate/operator/kube/errors.ts';
 import type { ClusterAccess } from '@hayate/operator/kube/kubeconfig.ts';
@@ -56,36 +57,41 @@ function conflict({ name, phase = 'Running' }: RejectedObject, where: string): s
 }
 
 /**
- * Refuses a job that would keep parameters that its manifest lacks. Server-side apply does not remove a field that
- * another tool has set, such as `kubectl apply`.
+ * Refuses a job whose parameters would differ from those of its manifest. Server-side apply does not remove a field
+ * that another tool has set, such as `kubectl apply`. It also stores null if it removes the last field of a mapping, so
+ * `lora: {}` would turn LoRA off.
  * @param result the result of a server-side dry run of `submitted`
  */
-export function leftoverProblem(
+export function parametersProblem(
   submitted: TrainingJob,
   result: TrainingJob,
   { context }: Pick<ClusterAccess, 'context'>,
 ): CommandError | undefined {
-  const fields = extraFields(
-    result.spec.training.parameters,
-    submitted.spec.training.parameters,
-    'training.parameters',
-  );
-  if (fields.length === 0) return undefined;
+  const root = 'spec.training.parameters';
+  const given = submitted.spec.training.parameters;
+  const stored = normalized(result.spec.training.parameters);
+  const refusedNulls = misleadingNulls(result.spec.training).map(({ field }) => field);
+  const kept = [...extraFields(stored, given, root), ...refusedNulls];
+  const lost = extraFields(given, stored, root);
+  if (kept.length + lost.length === 0) return undefined;
+
   const { name, namespace } = submitted.metadata;
   const kubectl = `kubectl --context ${context} --namespace ${namespace}`;
-  const problem = `the existing job ${name} would keep parameters that the manifest lacks, because another tool has set them: ${fields.join(', ')}`;
+  const problems = [];
+  if (kept.length > 0) problems.push(`keep parameters that another tool has set: ${kept.join(', ')}`);
+  if (lost.length > 0) problems.push(`get null in place of {}: ${lost.join(', ')}`);
+  const change = lost.length === 0 ? 'Remove them' : 'Make these parameters match the manifest';
   const advice = isFinished(result.status?.phase ?? 'Pending')
     ? `The job has finished, so give this one another name, or delete the old one: ${kubectl} delete trainingjob ${name}`
-    : `Remove them while the job is suspended, and submit again: ${kubectl} edit trainingjob ${name}`;
-  return new CommandError('Rejected', `${problem}. ${advice}`);
+    : `${change} while the job is suspended, and submit again: ${kubectl} edit trainingjob ${name}`;
+  return new CommandError('Rejected', `the existing job ${name} would ${problems.join(', and ')}. ${advice}`);
 }
 
-/** Lists the paths of the fields that only `stored` has. A list is replaced as a whole, so it has no such fields. */
-function extraFields(stored: unknown, submitted: unknown, path: string): string[] {
-  if (!isObject(stored)) return [];
-  const given = isObject(submitted) ? submitted : {};
-  return Object.entries(stored).flatMap(([key, value]) => {
-    if (Object.hasOwn(given, key)) return extraFields(value, given[key], `${path}.${key}`);
-    return value === null ? [] : `${path}.${key}`;
-  });
+/** Lists the paths of the fields that `value` has and `other` lacks. A list is always replaced as a whole. */
+function extraFields(value: unknown, other: unknown, path: string): string[] {
+  if (!isObject(value)) return [];
+  const others = isObject(other) ? other : {};
+  return Object.entries(value).flatMap(([key, field]) =>
+    Object.hasOwn(others, key) ? extraFields(field, others[key], `${path}.${key}`) : `${path}.${key}`,
+  );
 }

@@ -20,7 +20,7 @@ import { accessOf } from './access.ts';
 import { contextFlags, nextSteps } from './next-steps.ts';
 import { ownedBy, prepare, type Submission } from './prepare.ts';
 import { checkPrerequisites } from './prerequisites.ts';
-import { clusterProblem, isImmutableFieldError, leftoverProblem } from './problems.ts';
+import { clusterProblem, isImmutableFieldError, parametersProblem } from './problems.ts';
 import { readFinalReports, readPodLogTail, reportsThroughApi } from './reports.ts';
 
 /** `configuration`: ConfigMaps and Secrets from the same files. */
@@ -150,7 +150,7 @@ const configMaps = configurationResource('ConfigMap');
  * server-side dry run and a check of their prerequisites. The ConfigMap with a job's program is created before the job,
  * because the pods need it. The job then becomes the ConfigMap's owner.
  * @returns the jobs as stored by the server
- * @throws CommandError if the server rejects an object, a prerequisite is missing, or a job would keep old parameters
+ * @throws CommandError if the server rejects an object, a prerequisite is missing, or a job would get other parameters
  */
 async function applyAll(
   client: KubeClient,
@@ -170,7 +170,7 @@ async function applyAll(
     }
   };
   for (const { job } of submissions) {
-    const problem = leftoverProblem(job, await apply(resource, job, true), access);
+    const problem = parametersProblem(job, await apply(resource, job, true), access);
     if (problem !== undefined) throw problem;
   }
   const jobs = submissions.map(({ job }) => job);

@@ -54,7 +54,7 @@ export function completeStatus(
 
 function acceptedCondition({ problems }: Observed): DesiredCondition {
   if (problems.length === 0) return { type: 'Accepted', status: true, reason: 'Valid', message: 'the spec is valid' };
-  const message = `correct the manifest and apply it again: ${problems.join('; ')}`;
+  const message = `suspend or delete the job, and apply a corrected manifest: ${problems.join('; ')}`;
   return { type: 'Accepted', status: false, reason: 'Invalid', message };
 }
 

@@ -231,7 +231,7 @@ describe('A manifest', () => {
     await applyText(suspended('{ lora: { rank: 8 }, nested: { kept: 1, dropped: 2 } }'));
     const file = path.join(folder.path, 'job.yaml');
     writeFileSync(file, suspended('{ nested: { kept: 1 } }'));
-    const named = /: training\.parameters\.lora, training\.parameters\.nested\.dropped\. .* edit trainingjob leftover/;
+    const named = /: [\w.]+\.parameters\.lora, [\w.]+\.parameters\.nested\.dropped\. .* edit trainingjob leftover/;
     await assert.rejects(run('npx', ['hayate', 'submit', file]), named);
 
     const removal = { spec: { training: { parameters: { lora: null, nested: null } } } };
@@ -244,5 +244,21 @@ describe('A manifest', () => {
       '--set=training.parameters=null',
     ]);
     assert.match(submitted, /leftover finished in/);
+  });
+
+  it('is refused by hayate submit if an emptied mapping would become null, until it is emptied by hand', async () => {
+    using folder = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-emptied-'));
+    const jobWith = (fields: string) =>
+      manifestOf('emptied', `program: { builtin: mnist }\n    parameters: { lora: { ${fields} } }`);
+    const first = `${jobWith('rank: 8')}\n  suspend: true\n`;
+    await applyText(first, '--server-side', '--field-manager=hayate');
+    const file = path.join(folder.path, 'job.yaml');
+    writeFileSync(file, jobWith(''));
+    await assert.rejects(run('npx', ['hayate', 'submit', file]), /null in place of \{\}: [\w.]+\.parameters\.lora\./);
+
+    const removal = { spec: { training: { parameters: { lora: { rank: null } } } } };
+    await kubectl('patch', 'trainingjob/emptied', '--type=merge', `--patch=${JSON.stringify(removal)}`);
+    // The worker's complaint shows that the parameter has arrived.
+    await assert.rejects(run('npx', ['hayate', 'submit', file]), { stdout: /lora: the program has no such parameter/ });
   });
 });

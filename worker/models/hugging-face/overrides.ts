@@ -141,7 +141,7 @@ export function ineffectiveOverrides(overrides: Json, settings: Json, unusedSett
       return 'use_sliding_window is false; set it to true';
     const asksForWindow = key === 'sliding_window' || (key === 'use_sliding_window' && value === true);
     if ((asksForWindow && hasNoWindow) || (layerPatterns.test(key) && layerTypes !== undefined))
-      return `layer_types takes precedence; override that too, or ${removalAdvice(['layer_types'])}`;
+      return `layer_types takes precedence; override that too. To remove it instead, ${removalAdvice(['layer_types'])}`;
     return undefined;
   };
   return Object.entries({ ...overrides, ...objectAt(overrides, 'text_config') }).flatMap(([key, value]) => {

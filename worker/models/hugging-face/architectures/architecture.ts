@@ -108,5 +108,6 @@ export const only = (value: string | number | boolean) => z.literal(value).optio
 /** Says how to remove settings from config.json. A manifest needs a string, because `kubectl apply` removes nulls. */
 export function removalAdvice(keys: readonly string[]): string {
   const json = `{${keys.map((key) => `${JSON.stringify(key)}: null`).join(', ')}}`;
-  return `add null to the overrides: config: '${json}' in a manifest, or config: ${json} for fromPretrained`;
+  const spellings = `config: '${json}' in a manifest, or config: ${json} for fromPretrained`;
+  return `write ${spellings}, and keep your other overrides within the braces`;
 }
