@@ -168,6 +168,14 @@ describe('a merged export', function () {
     assert.deepEqual(await exportedRope('gpt_oss', former, {}), { ...former, rope_scaling: { rope_type: 'default' } });
   });
 
+  it("does so for Phi-3's LongRoPE, of which transformers 4 accepts only three keys", async () => {
+    const { short_factor, long_factor } = JSON.parse(readFileSync(fixture('phi3/config.json'), 'utf8')).rope_parameters;
+    const factors = { short_factor, long_factor };
+    const override = { rope_type: 'longrope', ...factors, original_max_position_embeddings: 16 };
+    const { rope_scaling } = await exportedRope('phi3', { rope_theta: 50, partial_rotary_factor: 0.5 }, override);
+    assert.deepEqual(rope_scaling, { type: 'longrope', ...factors });
+  });
+
   it("does so for Gemma's layer types, unless the override scales the sliding layers", async () => {
     const former = { rope_theta: 50, rope_local_base_freq: 5 };
     const byLayerType = { full_attention: linear, sliding_attention: { rope_theta: 3 } };

@@ -96,7 +96,7 @@ function withFormerSettings(json: Json, rope: Json): Json {
  */
 export function withRopeNamesOf(base: Json, config: ParsedConfig): Json {
   const { json, multimodal } = config;
-  if (multimodal === undefined) return withFormerRopeNames(base, json, config);
+  if (multimodal === undefined) return withPhiScaling(withFormerRopeNames(base, json, config));
   const text = withFormerRopeNames(objectAt(base, 'text_config'), objectAt(json, 'text_config'), config);
   return { ...json, text_config: text };
 }
@@ -121,6 +121,16 @@ function withFormerRopeNames(base: Json, json: Json, { architecture, settings }:
     ...Object.fromEntries(Object.entries(topLevel).filter(([, value]) => value !== undefined)),
     rope_scaling: isDefault(scaling) && !scalesByDefault ? null : scaling,
   };
+}
+
+/**
+ * For Phi-3, transformers 4 refuses a `rope_scaling` with other keys than `type`, `short_factor` and `long_factor`.
+ * Phi-3 reads its length of pretraining from the top level, so the copy in `rope_scaling` has no effect.
+ */
+function withPhiScaling(json: Json): Json {
+  const { rope_type, original_max_position_embeddings: _, ...scaling } = objectAt(json, 'rope_scaling');
+  if (json['model_type'] !== 'phi3' || rope_type !== 'longrope') return json;
+  return { ...json, rope_scaling: { ...scaling, type: rope_type } };
 }
 
 /** If config.json has no `layer_types`, the layer types are computed from these settings. */

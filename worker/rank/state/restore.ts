@@ -147,7 +147,7 @@ export function applyResume(
 function describeStepsLeft({ training: { epochs } }: Context['config'], step: number, steps: number): string {
   if (epochs === undefined || step < steps)
     return `Steps left: ${Math.max(0, steps - step)} of ${steps}, with the old optimizer state`;
-  return `No epochs are left, because the checkpoint has already done ${formatEpochs(epochs)}; to train more, raise training.epochs`;
+  return `No epochs are left, because the checkpoint has already done the job's ${formatEpochs(epochs)}; to train more, raise training.epochs`;
 }
 
 /**
