@@ -108,7 +108,7 @@ function withFormerRopeNames(base: Json, json: Json, { architecture, settings }:
 
   const { rope_theta: localTheta, ...localScaling } = objectAt(given, 'sliding_attention');
   const hasLayerTypes = 'full_attention' in given;
-  // Of the sliding layers, the former names can express only the base frequency, and only in Gemma 3.
+  // The former names can express only the base frequency of the sliding layers, and only in Gemma 3.
   if (hasLayerTypes && !(isDefault(localScaling) && 'rope_local_base_freq' in settings)) return json;
 
   const rope = hasLayerTypes ? objectAt(given, 'full_attention') : given;
