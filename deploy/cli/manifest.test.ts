@@ -128,6 +128,7 @@ describe('readManifests', () => {
       ['{ a: b?c }', /cannot read the \? of this string .*; put the string in quotes$/, '{ a: "b?c" }'],
       ['{ a:}', /write a space between the colon and the \}$/, '{ a: }'],
       ['{ a: 1, <<: { a: 2 } }', /override the key a before it; make << the first key/, '{ <<: { a: 2 }, a: 1 }'],
+      ['{ a\n      : 1 }', /write this key and its colon on one line/, '{ a: 1 }'],
       ['{ a: .inf }', /or the string "\.inf"$/, '{ a: ".inf" }'],
       ['{ a: 9007199254740993 }', /write it as the string "9007199254740993"$/, '{ a: "9007199254740993" }'],
       ['{ a: "\\/" }', /write the character itself$/, '{ a: "/" }'],

@@ -54,13 +54,13 @@ export function applyDialect(document: Document.Parsed, text: string, isJson: bo
       const isKey = role === 'key';
       const isInFlow = ancestors.some((ancestor) => isCollection(ancestor) && ancestor.flow);
       let message = propertyProblem(node);
-      if (!isScalar(node)) {
-        if (isKey) message ??= 'a key must be a string; to use brackets or braces in a string, put it in quotes';
-      } else if (node.type === 'PLAIN') {
-        if (isInFlow) message ??= flowProblem(node, text);
-        message ??= resolveScalar(node, isKey);
-      } else if (node.type === 'QUOTE_DOUBLE' && !isJson) message ??= escapeProblem(node, text);
-      else if (node.type?.startsWith('BLOCK')) message ??= blockProblem(node, text);
+      if (isKey && !isJson) message ??= keyProblem(node, text);
+      if (isScalar(node)) {
+        if (node.type === 'PLAIN' && isInFlow) message ??= flowProblem(node, text);
+        if (node.type === 'PLAIN') message ??= resolveScalar(node, isKey);
+        if (node.type === 'QUOTE_DOUBLE' && !isJson) message ??= escapeProblem(node, text);
+        if (node.type?.startsWith('BLOCK')) message ??= blockProblem(node, text);
+      }
       if (message !== undefined) problems.push({ offset: offsetOf(node), message });
     },
   });
@@ -76,14 +76,22 @@ function propertyProblem({ tag, anchor }: Node): string | undefined {
   return undefined;
 }
 
+function keyProblem(key: Node, text: string): string | undefined {
+  if (!isScalar(key)) return 'a key must be a string; to use brackets or braces in a string, put it in quotes';
+  const [start = 0, end = 0] = key.range ?? [];
+  const [untilColon] = /^(\s|#.*\n)*:/.exec(text.slice(end)) ?? [];
+  const spansLines = untilColon !== undefined && `${text.slice(start, end)}${untilColon}`.includes('\n');
+  return spansLines ? 'write this key and its colon on one line, as in key: value' : undefined;
+}
+
 function flowProblem({ source = '', range }: Scalar, text: string): string | undefined {
   // The advice does not repeat the string, because the CLI's output masks the query of a URL.
   const [unreadable] = /^:|\?/.exec(source) ?? [];
   if (unreadable !== undefined)
     return `kubectl cannot read the ${unreadable} of this string within braces or brackets; put the string in quotes`;
   const end = range?.[1] ?? 0;
-  const [, spaces, next] = /^( *):([,[\]{}])/.exec(text.slice(end, end + 80)) ?? [];
-  if (spaces === undefined) return undefined;
+  const [, next] = /^[ \t]*:([,[\]{}])/.exec(text.slice(end)) ?? [];
+  if (next === undefined) return undefined;
   return `kubectl reads the colon after ${source} as a part of the string; write a space between the colon and the ${next}`;
 }
 
