@@ -12,6 +12,8 @@ const parameters = z.object({
   decays: z.boolean().default(false),
   /** If set, the data is a generator that yields the samples in order, and takes this long for each batch. */
   batchMs: z.number().optional(),
+  /** If set, no validation after the first counts as an improvement, and the job stops after this many of them. */
+  patience: z.int().optional(),
 });
 
 function batchOf(indices: readonly number[]) {
@@ -39,5 +41,8 @@ export default defineTraining<z.output<typeof parameters>>({
     }
     return Object.assign(batches(), { numSamples });
   },
-  validation: { data: () => ({ numSamples: 2, ...batchOf([0, 1]) }), everyEpochs: 1 },
+  validation: {
+    data: () => ({ numSamples: 2, ...batchOf([0, 1]) }),
+    schedule: ({ patience }) => ({ everyEpochs: 1, ...(patience !== undefined && { patience, minDelta: 1000 }) }),
+  },
 });

@@ -45,6 +45,7 @@ describe('a job with epochs that resumes with another number of samples @e2e', f
       digest,
       steps: report!.step,
       epoch: report!.epoch,
+      stoppedEarly: report!.stoppedEarly,
       added: added.slice(0, numSamples),
       validatedSteps: Array.from(validations, ([, step]) => Number(step)),
       warning: report!.warnings?.find(({ reason }) => reason === 'DatasetChanged')?.message ?? '',
@@ -89,6 +90,19 @@ describe('a job with epochs that resumes with another number of samples @e2e', f
     assert.deepEqual([same.steps, same.added], [6, Array(40).fill(0)]);
     assert.match(same.warning, /No epochs are left, .* raise training\.epochs/);
     assert.deepEqual((await run(jobOf('next', 'same', 2, { numSamples: 40 }))).added, Array(40).fill(1));
+  });
+
+  it('trains no step on any rank after an early stop, until it gets more patience @slow', async () => {
+    const first = await run(jobOf('first', undefined, 9, { numSamples: 11, patience: 1 }));
+    assert.deepEqual(first.validatedSteps, [3, 6]);
+    // The 24 samples of the six steps become position 262 of 120 samples, where no validation is due.
+    const stopped = await run(jobOf('stopped', 'first', 9, { numSamples: 120, patience: 1 }));
+    assert.deepEqual([stopped.steps, stopped.added], [6, Array(120).fill(0)]);
+    assert.match(stopped.stoppedEarly!, /has not improved since step 3/);
+    assert.match(stopped.warning, /120 samples.*No step is trained, .* raise validation\.patience above 1;/);
+
+    const patient = await run(jobOf('patient', 'stopped', 9, { numSamples: 120, patience: 2 }));
+    assert.equal(patient.steps, 6 + Math.ceil((3 * 120 - 262) / 4));
   });
 
   it('decays from the share of its epochs, and ends with the same weights after kills @slow', async () => {

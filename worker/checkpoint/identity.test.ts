@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { learningRateAt } from '../compile/optimizer/learning-rate.ts';
 import { totalSteps } from '../data/epochs.ts';
-import { hasMovedPosition, type JobIdentity, planResume, resumedCounters } from './identity.ts';
+import { type JobIdentity, planResume, resumedCounters } from './identity.ts';
 import type { Counters } from './state.ts';
 
 const job = (schedule: Partial<JobIdentity['schedule']> = {}, rest: Partial<JobIdentity> = {}): JobIdentity => ({
@@ -72,6 +72,14 @@ describe('planResume', () => {
       });
       assert.equal(resume(before, text('validationInputs')).bestReset, changed);
     });
+
+    it('does not report the layers if new rows may have moved the sequence length', () => {
+      const before = text('', {}, { layers: 'a' });
+      const messagesAfter = (changed: string) => resume(before, text(changed, {}, { layers: 'b' })).messages.join();
+      assert.doesNotMatch(messagesAfter('dataRows'), /layers/);
+      assert.doesNotMatch(messagesAfter('validationRows'), /layers/);
+      assert.match(messagesAfter(''), /the layers' options have changed/);
+    });
   });
 
   it('accepts values that are unknown', () => {
@@ -126,8 +134,7 @@ describe('planResume', () => {
 });
 
 describe('a job whose number of samples changes', () => {
-  const sized = (size: number, schedule: Partial<JobIdentity['schedule']>) =>
-    job(schedule, { aspects: { dataSize: `${size} samples` } });
+  const sized = (datasetSize: number, schedule: Partial<JobIdentity['schedule']>) => job({ ...schedule, datasetSize });
   const positionAfter = (before: JobIdentity, samples: number, now: JobIdentity) =>
     resumedCounters({ step: 55, samples, identity: before }, now).samples;
 
@@ -136,8 +143,9 @@ describe('a job whose number of samples changes', () => {
     assert.equal(positionAfter(finished, 220, sized(40, { epochs: 2 })), 40);
     assert.equal(positionAfter(finished, 220, sized(10_000, { epochs: 2 })), 10_000);
     assert.equal(positionAfter(sized(200, { epochs: 3 }), 300, sized(40, { epochs: 3 })), 60);
-    // An older checkpoint does not say how many epochs its job had.
-    assert.equal(positionAfter(sized(200, {}), 204, sized(400, { epochs: 2 })), 408);
+    // An older checkpoint does not say how many epochs its job had, and has its number of samples only in a text.
+    const older = job({}, { aspects: { dataSize: '200 samples' } });
+    assert.equal(positionAfter(older, 204, sized(400, { epochs: 2 })), 408);
   });
 
   it('keeps its position if it sets steps, or if the number is the same or unknown', () => {
@@ -158,10 +166,8 @@ describe('a job whose number of samples changes', () => {
     const now = sized(size, { ...training, decayStart });
     const counters = saved ? resumedCounters(saved, now) : { step: 0 };
     const { step, samples = 0 } = counters;
-    const before = saved?.identity ?? now;
     const totalUpdates = totalSteps(training, size, counters);
-    const schedule = { ...now.schedule, totalUpdates, hasMovedPosition: hasMovedPosition(before, now) };
-    const identity = { ...now, schedule };
+    const identity = { ...now, schedule: { ...now.schedule, totalUpdates } };
     const { decayShift } = planResume(saved?.identity ?? identity, identity, counters, false);
     const learningRate = { peak: 1, warmupSteps: decayStart, decay: 'linear' } as const;
     return {

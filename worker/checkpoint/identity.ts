@@ -153,8 +153,8 @@ export const identitySchema = z.object({
     warmupRatio: z.number().optional(),
     /** `training.epochs`. Absent if the job sets `steps`, and in older checkpoints. */
     epochs: z.number().optional(),
-    /** Set once {@link resumedCounters} has moved the data position. Steps then no longer measure the epochs. */
-    hasMovedPosition: z.boolean().optional(),
+    /** The number of samples in an epoch. Absent if the program does not declare it, and in older checkpoints. */
+    datasetSize: z.int().optional(),
   }),
 });
 export type JobIdentity = z.output<typeof identitySchema>;
@@ -195,17 +195,15 @@ const reshardedIterator =
   "the number of ranks has changed, and the program's own iterator must continue from startSample";
 
 /** The number of samples in an epoch. Undefined if the program does not declare it. */
-const datasetSizeOf = ({ aspects }: JobIdentity) => Number.parseInt(aspects['dataSize'] ?? '', 10) || undefined;
+function datasetSizeOf({ schedule, aspects }: JobIdentity): number | undefined {
+  // Older checkpoints have the number only in a text, such as "218 samples".
+  return schedule.datasetSize ?? (Number.parseInt(aspects['dataSize'] ?? '', 10) || undefined);
+}
 
 /** Whether a job with `epochs` resumes with another number of samples. */
 function movesPosition(before: JobIdentity, now: JobIdentity): boolean {
   const sizes = [before, now].map(datasetSizeOf);
   return now.schedule.epochs !== undefined && !sizes.includes(undefined) && sizes[0] !== sizes[1];
-}
-
-/** Whether this resume or an earlier one has moved the data position. */
-export function hasMovedPosition(before: JobIdentity, now: JobIdentity): boolean {
-  return before.schedule.hasMovedPosition === true || movesPosition(before, now);
 }
 
 /**
@@ -306,6 +304,10 @@ function changedAspects(before: JobIdentity, now: JobIdentity) {
   // the same. In that case, do not report that the validation data has changed.
   if (differs('dataRows') && isKnown('validationRows') && !differs('validationRows'))
     ignored.add('validationSize').add('validationInputs').add('validationTargets');
+  // A built-in text program builds its layers for a sequence length that follows from the rows. Do not report those
+  // layers if the rows have changed. A changed parameter is still reported by its name.
+  const isBuiltForRows = now.encodingVersion !== undefined && now.builtin !== '';
+  if (isBuiltForRows && (differs('dataRows') || differs('validationRows'))) ignored.add('layers');
 
   const fromTo = (aspect: Aspect) => `from ${before.aspects[aspect]} to ${now.aspects[aspect]}`;
   const sizeOf = { training: 'dataSize', validation: 'validationSize' } as const;
@@ -378,37 +380,58 @@ interface Decay {
 }
 
 /**
- * Adjusts the learning rate decay of a resumed job, if the old and the new schedule both decay until the job's end. If
- * the batch size or the number of samples has changed, the remaining decay is spread over the remaining updates. If the
- * job's length has changed, the whole decay is stretched, as in transformers. Without stretching, a finished job that
- * is extended would run all of its added updates at the final learning rate.
+ * Where a resumed job continues its learning rate schedule:
+ * - `kept`: at the same share of the decay as in the old schedule.
+ * - `asNewJob`: where a new job with the same settings would be at this step. That may be in the warmup.
+ * - A number: at this share of the decay, from 0 at the peak to 1 at the end.
+ */
+type Place = 'kept' | 'asNewJob' | number;
+
+/**
+ * Spreads the rest of the learning rate decay over the remaining updates, if the old and the new schedule both decay
+ * until the job's end. See "The learning rate of a resumed job" in docs/guides/jobs.md.
  */
 function continueDecay(before: JobIdentity, now: JobIdentity, state: Counters): Decay {
-  const { step: updates, samples = 0, decayShift = 0 } = state;
+  const { step, decayShift = 0 } = state;
   const was = before.schedule;
   const is = now.schedule;
-  const unshifted = { shift: 0, changes: [] };
-  if (was.decayStart === undefined || is.decayStart === undefined) return unshifted;
-  const oldStart = was.decayStart + decayShift;
-  const newStart = is.decayStart;
-  const decayed = (updates - oldStart) / (was.totalUpdates - oldStart);
-  /** The shift with which `share` of the decay is done now, and all of it after the last update. */
-  const shiftTo = (share: number) => (updates - share * is.totalUpdates) / (1 - share) - newStart;
-  const wasWarmingUp = decayShift === 0 && updates <= was.decayStart;
-  const followsEpochs = is.epochs !== undefined && hasMovedPosition(before, now);
+  if (was.decayStart === undefined || is.decayStart === undefined) return { shift: 0, changes: [] };
+  const { place, changes } = placeInDecay(before, now, state);
+  if (place === 'asNewJob') return { shift: 0, changes };
+  // If the last update is unchanged, keep the start of the decay. Computing the start again would round it, and a
+  // restarted job would then end with other weights than an undisturbed job.
+  if (place === 'kept' && was.totalUpdates === is.totalUpdates)
+    return { shift: decayShift + (was.decayStart - is.decayStart), changes };
 
-  const isSameLength = was.totalUpdates === is.totalUpdates && (!followsEpochs || was.epochs === is.epochs);
-  if (isSameLength) return wasWarmingUp ? unshifted : { shift: decayShift + (was.decayStart - newStart), changes: [] };
-  if (followsEpochs) {
-    if (updates >= is.totalUpdates || (wasWarmingUp && updates <= newStart)) return unshifted;
-    if (was.epochs === is.epochs) return { shift: shiftTo(Math.max(0, decayed)), changes: [] };
-    const change = `the learning rate now decays over ${formatEpochs(is.epochs!)}`;
-    return { shift: shiftTo(samples / samplesOfEpochs(is.epochs!, datasetSizeOf(now)!)), changes: [change] };
-  }
-  const isSameBatch = was.globalBatchSize === is.globalBatchSize;
-  if (isSameBatch || updates >= was.totalUpdates) {
+  const oldStart = was.decayStart + decayShift;
+  const share = place === 'kept' ? (step - oldStart) / (was.totalUpdates - oldStart) : place;
+  // Without remaining updates, the start only has to tell a later resume that the warmup has ended.
+  const start = step >= is.totalUpdates ? 0 : (step - share * is.totalUpdates) / (1 - share);
+  return { shift: start - is.decayStart, changes };
+}
+
+/** Decides the {@link Place} of a resumed job. Both schedules must have a `decayStart`. */
+function placeInDecay(before: JobIdentity, now: JobIdentity, state: Counters): { place: Place; changes: string[] } {
+  const { step, samples = 0, decayShift = 0 } = state;
+  const was = before.schedule;
+  const is = now.schedule;
+  const hasSameLastUpdate = was.totalUpdates === is.totalUpdates;
+
+  if (is.epochs === undefined) {
+    const isWithinOldWarmup = step <= was.decayStart!;
+    if (hasSameLastUpdate) return { place: isWithinOldWarmup && decayShift === 0 ? 'asNewJob' : 'kept', changes: [] };
+    const isRebatched = was.globalBatchSize !== is.globalBatchSize && step < was.totalUpdates;
+    if (isRebatched) return { place: isWithinOldWarmup ? 'asNewJob' : 'kept', changes: [] };
     const change = `the learning rate now decays over ${is.totalUpdates} steps instead of ${was.totalUpdates}`;
-    return { shift: 0, changes: [change] };
+    return { place: 'asNewJob', changes: [change] };
   }
-  return updates <= was.decayStart ? unshifted : { shift: shiftTo(decayed), changes: [] };
+
+  const hasSameEpochs =
+    was.epochs === undefined ? hasSameLastUpdate && !movesPosition(before, now) : was.epochs === is.epochs;
+  const isStretched = !hasSameEpochs && step < is.totalUpdates;
+  const changes = isStretched ? [`the learning rate now decays over ${formatEpochs(is.epochs)}`] : [];
+  const wasWarmingUp = step === 0 || step < was.decayStart! + decayShift;
+  if (wasWarmingUp && step < is.decayStart!) return { place: 'asNewJob', changes };
+  if (hasSameEpochs) return { place: wasWarmingUp ? 0 : 'kept', changes };
+  return { place: samples / samplesOfEpochs(is.epochs, datasetSizeOf(now)!), changes };
 }

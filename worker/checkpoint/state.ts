@@ -14,8 +14,8 @@ export const counters = z.object({
   /** The number of steps skipped because of NaN or infinity. Adam's bias correction ignores them. Absent if 0. */
   skippedSteps: z.int().min(0).optional(),
   /**
-   * An offset, in steps, for the start of the learning rate decay. If the batch size or the number of samples changes,
-   * the length of the decay changes too, and this offset keeps the learning rate from jumping. Absent if 0.
+   * An offset, in steps, for the start of the learning rate decay. A resumed job chooses the offset so that its decay
+   * continues from the right place, and ends at the new last step. See `continueDecay`. Absent if 0.
    */
   decayShift: z.number().optional(),
   /**
@@ -33,7 +33,7 @@ export function countersOf(state: Counters): Counters {
 
 export interface TrainingState extends Counters {
   tensors: readonly StateTensor[];
-  /** Set on rank 0 only. */
+  /** Only rank 0 loads this state. The other ranks get it from rank 0 before the first step. */
   earlyStopping?: EarlyStoppingState | undefined;
   /** Non-trainable weights. The compute thread does not send them back, because the main thread already has them. */
   frozen?: readonly StateTensor[];

@@ -85,6 +85,22 @@ describe('training with validation data', () => {
     );
   });
 
+  it('repeats the validation of an early stop, even if no validation is due at the resumed step', async () => {
+    const training = await build({ ...everyFour, validation: { ...everyFour.validation, patience: 2 } }, 8);
+    const { state } = (await trainSingleRank(training, { steps: 6 })).finished;
+    const best = { step: 2, value: 1 };
+    const { metric } = training.validation!.monitor;
+    const lastStepAfter = async (waited: number) => {
+      const { finished } = await trainSingleRank(training, {
+        state: { ...state, earlyStopping: { metric, step: 6, best, lastImprovement: best, waited } },
+        reportValidation: async () => ({ isBest: false, stopReason: 'enough' }),
+      });
+      return finished.state.step;
+    };
+    assert.equal(await lastStepAfter(2), 6);
+    assert.equal(await lastStepAfter(1), 8);
+  });
+
   it('evaluates a smaller last batch with a custom loss', async () => {
     const own = defineTraining({
       ...everything,

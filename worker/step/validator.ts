@@ -1,5 +1,6 @@
 import { setTimeout } from 'node:timers/promises';
 import { globalBatchSizeOf } from '../compile/build.ts';
+import { hasStoppedEarly } from '../program/validation/early-stopping.ts';
 import { validationSchedule } from '../program/validation/schedule.ts';
 import { canDeferValidation } from './after-step.ts';
 import type { Checkpointer } from './checkpointer.ts';
@@ -13,8 +14,8 @@ const stopPollMs = 100;
 /** Validation, best-model tracking and early stopping for one rank. */
 export interface Validator {
   /**
-   * Call before the first step. Checks the validation data. If training resumes at a step where validation is due, also
-   * runs that validation again.
+   * Call before the first step. Checks the validation data. If training resumes at a step where validation is due, or
+   * where the job has stopped early, also runs that validation again.
    */
   begin: () => Promise<void>;
   isDue: (step: number) => boolean;
@@ -80,7 +81,10 @@ export function openValidator(job: RunRequest, trainer: Trainer, checkpointer: C
   };
   const begin = async () => {
     await evaluator.begin();
-    if (trainer.completedSteps > 0 ? isDue(trainer.completedSteps) : options.onStart) await run();
+    const isScheduled = state.step > 0 ? isDue(state.step) : options.onStart;
+    // Other data or another batch size moves the validations by epochs, so the step of an early stop may no longer be
+    // due. Repeating its validation stops the job again, and gives the job its final metrics.
+    if (isScheduled || hasStoppedEarly(state.earlyStopping, state.step, validation.monitor)) await run();
   };
   return { begin, isDue, run, cancel: () => evaluator.serveAllGathers(() => true), close: () => evaluator.close() };
 }

@@ -37,6 +37,11 @@ export function updateEarlyStopping(
   };
 }
 
+/** Whether the patience ran out at the validation after `step`. A job that resumes from that step must not train. */
+export function hasStoppedEarly(state: EarlyStoppingState | undefined, step: number, monitor: Monitor): boolean {
+  return state?.step === step && stopReasonOf(state, monitor) !== undefined;
+}
+
 function after(
   before: EarlyStoppingState | undefined,
   found: z.output<typeof observation>,

@@ -64,6 +64,7 @@ export async function identify(
       totalUpdates: 0,
       ...decayStartOf(learningRate),
       ...(spec.epochs !== undefined && { epochs: spec.epochs }),
+      ...(training?.numSamples !== undefined && { datasetSize: training.numSamples }),
     },
   };
 }

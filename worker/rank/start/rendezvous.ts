@@ -176,8 +176,8 @@ async function resume(
   const { config, log } = attempt;
   if (config.rank > 0) return { state: loaded.state, identity: program, warnings: [] };
   const steps = totalSteps(config.training, built.datasetSize, loaded.state);
-  const identity = withDuration({ ...program, ...loaded.baseFiles }, steps, loaded.identity);
-  const { state, history, warnings, bestReset } = applyResume(attempt, loaded, identity, steps);
+  const identity = withDuration({ ...program, ...loaded.baseFiles }, steps);
+  const { state, history, warnings, bestReset } = applyResume(attempt, loaded, identity, built.monitor);
   warnings.push(...(await reviewEarlierWork(attempt, built, loaded, bestReset)));
   const isReplacing = state.step === 0 || (loaded.otherJob !== undefined && loaded.otherJob.name !== config.job.name);
   if (isReplacing) warnings.push(...((await saver?.warnOfEarlierModel(config.job, loaded.otherJob?.jobUid)) ?? []));

@@ -5,7 +5,7 @@ import type { WorkerConfig } from '@hayate/crds/worker-config.ts';
 import { z } from 'zod';
 import { readJson } from '../../checkpoint/file.ts';
 import type { History } from '../../checkpoint/history.ts';
-import { hasMovedPosition, type JobIdentity, planResume } from '../../checkpoint/identity.ts';
+import { type JobIdentity, planResume } from '../../checkpoint/identity.ts';
 import { jobDirectory } from '../../checkpoint/job-directory.ts';
 import { awaitedUid, earlierJob, isNamedBy, isUid, readJob } from '../../checkpoint/jobs.ts';
 import { locateJobs } from '../../checkpoint/locate.ts';
@@ -16,6 +16,8 @@ import { formatEpochs } from '../../format.ts';
 import type { PinRevision } from '../../io/hub/revisions.ts';
 import { isS3, joinLocation, resolveLocation } from '../../io/storage/location.ts';
 import { failedTo } from '../../io/storage/storage-error.ts';
+import { hasStoppedEarly } from '../../program/validation/early-stopping.ts';
+import type { Monitor } from '../../program/validation/monitor.ts';
 import type { Context } from '../context.ts';
 import { WorkerError } from '../termination.ts';
 import { jobStorage } from './job-storage.ts';
@@ -107,47 +109,62 @@ export interface Resumed {
 /**
  * Completes the schedule of `identity` with what depends on the restored state, such as the total number of optimizer
  * updates and the warmup length.
- * @param before the identity that the restored state was saved with
  */
-export function withDuration(identity: JobIdentity, totalUpdates: number, before = identity): JobIdentity {
+export function withDuration(identity: JobIdentity, totalUpdates: number): JobIdentity {
   const { warmupRatio } = identity.schedule;
   const warmup = warmupRatio !== undefined && { decayStart: Math.ceil(warmupRatio * totalUpdates) };
-  const moved = hasMovedPosition(before, identity) && { hasMovedPosition: true };
-  return { ...identity, schedule: { ...identity.schedule, totalUpdates, ...warmup, ...moved } };
+  return { ...identity, schedule: { ...identity.schedule, totalUpdates, ...warmup } };
 }
 
 /**
  * Adapts a restored state to the job's changes, using {@link planResume}, and warns about lost progress. Call this only
  * after `planWeights` has accepted the state.
- * @param steps the last step of this job
+ * @param identity the result of {@link withDuration}
+ * @param monitor undefined if the job has no validation data
  */
 export function applyResume(
   { config }: Pick<Context, 'config'>,
   restored: Restored,
   identity: JobIdentity,
-  steps: number,
+  monitor: Monitor | undefined,
 ): Resumed {
   let { state, history } = restored;
   if (restored.outcome !== undefined) return { state, history, warnings: [] };
   const lost = lostSteps(config, restored);
   if (restored.identity === undefined) return { state, history, warnings: lost };
   const { bestReset, decayShift, newStageWarning, ...planned } = planResume(restored.identity, identity, state, true);
+  state = { ...state, decayShift: decayShift === 0 ? undefined : decayShift };
+  const resetsBest = bestReset !== undefined && state.earlyStopping !== undefined;
+  if (resetsBest) {
+    state = { ...state, earlyStopping: undefined };
+    history &&= { ...history, validations: history.validations.map((each) => ({ ...each, isBest: false })) };
+  }
   const advice = newStageAdvice(config, restored.otherJob?.name ?? config.job.name);
-  const left = `${describeStepsLeft(config, state.step, steps)}; ${advice}`;
+  const left = `${describeStepsLeft(config, state, identity.schedule.totalUpdates, monitor)}; ${advice}`;
   const warnings = planned.warnings.map((warning) =>
     warning.reason === newStageWarning ? { ...warning, message: `${warning.message}. ${left}` } : warning,
   );
-  state = { ...state, decayShift: decayShift === 0 ? undefined : decayShift };
-  if (bestReset === undefined || state.earlyStopping === undefined)
-    return { state, history, warnings: [...lost, ...warnings] };
-  history &&= { ...history, validations: history.validations.map((each) => ({ ...each, isBest: false })) };
-  return { state: { ...state, earlyStopping: undefined }, history, warnings: [...lost, ...warnings], bestReset };
+  return { state, history, warnings: [...lost, ...warnings], ...(resetsBest && { bestReset }) };
 }
 
-function describeStepsLeft({ training: { epochs } }: Context['config'], step: number, steps: number): string {
-  if (epochs === undefined || step < steps)
-    return `Steps left: ${Math.max(0, steps - step)} of ${steps}, with the old optimizer state`;
-  return `No epochs are left, because the checkpoint has already done the job's ${formatEpochs(epochs)}; to train more, raise training.epochs`;
+/** Says how many steps a resumed job trains, or why it trains none. */
+function describeStepsLeft(
+  { training: { epochs, program } }: Context['config'],
+  { step, earlyStopping }: TrainingState,
+  steps: number,
+  monitor: Monitor | undefined,
+): string {
+  const obstacles: string[] = [];
+  if (monitor !== undefined && hasStoppedEarly(earlyStopping, step, monitor)) {
+    const setting = program.builtin === undefined ? 'validation.patience' : 'training.parameters.earlyStoppingPatience';
+    const advice = `to train more, raise ${setting} above ${earlyStopping!.waited}`;
+    obstacles.push(`No step is trained, because the job has stopped early; ${advice}`);
+  }
+  if (epochs !== undefined && step >= steps) {
+    const problem = `No epochs are left, because the checkpoint has already done the job's ${formatEpochs(epochs)}`;
+    obstacles.push(`${problem}; to train more, raise training.epochs`);
+  }
+  return obstacles.join('. ') || `Steps left: ${Math.max(0, steps - step)} of ${steps}, with the old optimizer state`;
 }
 
 /**
