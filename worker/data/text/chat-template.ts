@@ -50,6 +50,10 @@ interface Generation {
 interface Dialect {
   /** The text that follows every answer, whether or not the answer is the last message. */
   afterAnswers: string;
+  /** The text that follows an answer that is the last message. */
+  afterLastAnswer: string;
+  /** The text of a last turn with two tool calls, from the first tool's name on, and without the names. */
+  calls: string;
   /** What the template writes after a turn's content, such as `<|im_end|>\n`. */
   terminator: string;
   suffix: string;
@@ -144,6 +148,22 @@ export class ChatTemplate {
   endsOfTurns(): number[] {
     const ids = this.#allDialects().flatMap(({ endId, callEndId }) => [endId, callEndId]);
     return ids.filter((id) => id !== undefined);
+  }
+
+  /**
+   * Returns those of `tokens` that would end an assistant turn, with or without tool calls, if the tokenizer had all of
+   * `tokens` as special tokens. Throws if a simple chat cannot be rendered.
+   */
+  endsOfTurnsAmong(tokens: readonly string[]): string[] {
+    const longestFirst = tokens.toSorted((a, b) => b.length - a.length);
+    const endOf = (text: string) => longestFirst.find((token) => text.trimEnd().endsWith(token));
+    const ends = this.#allDialects().flatMap(({ afterAnswers, afterLastAnswer, calls }) => {
+      const callEnd = endOf(calls);
+      // A token that occurs twice ends each of the two tool calls, and not the turn.
+      const occursOnce = callEnd !== undefined && calls.indexOf(callEnd) === calls.lastIndexOf(callEnd);
+      return [endOf(afterAnswers) ?? endOf(afterLastAnswer), occursOnce ? callEnd : undefined];
+    });
+    return ends.filter((token) => token !== undefined);
   }
 
   /**
@@ -407,6 +427,8 @@ export class ChatTemplate {
     });
     return {
       afterAnswers: afterBoth,
+      afterLastAnswer,
+      calls,
       terminator,
       suffix: afterLastAnswer.slice(terminator.length),
       endId,

@@ -21,8 +21,9 @@ interface HuggingFaceTokenizer {
   encode(text: string, options: { add_special_tokens: boolean }): { ids: (number | undefined)[] };
   decode(ids: number[]): string;
   get_vocab(withAddedTokens: boolean): Map<string, number>;
+  normalizer: ((text: string) => string) | null;
   pre_tokenizer: PreTokenizer | null;
-  model: { cache?: object };
+  model: { cache?: object; tokens_to_ids: Map<string, number>; unk_token_id?: number };
 }
 
 interface PreTokenizer {
@@ -75,11 +76,17 @@ export async function loadTokenizer(location: string | URL, options: FileOptions
   return await openTokenizer(location, options, undefined);
 }
 
-/** What another thread needs to create the same tokenizer. */
+/** What Hayate knows of a loaded tokenizer. With `text` and `config`, another thread creates the same tokenizer. */
 export interface TokenizerSource {
   /** The content of tokenizer.json. */
   text: string;
   config: TokenizerConfig | undefined;
+  /** The id of each token, including the added tokens. */
+  vocabulary: ReadonlyMap<string, number>;
+  /** The id that the tokenizer gives to text that is not in its vocabulary. */
+  unknownId: number | undefined;
+  /** Applies the tokenizer's normalizer, which may lowercase a text, for example. */
+  normalize: (text: string) => string;
   /** The text of each of the tokenizer's added tokens, special or not, by id. */
   added: ReadonlyMap<number, string>;
   /** The text of each special token, by id. Omits tokens that ordinary text can produce, such as the unknown token. */
@@ -146,6 +153,17 @@ function cacheWords({ pre_tokenizer: root, model }: HuggingFaceTokenizer): void 
   }
 }
 
+/**
+ * Removes the added tokens from the vocabulary with which words are split. `@huggingface/tokenizers` puts them there,
+ * but the Python library does not, so only JavaScript would use an added `##mora` as the end of a word.
+ */
+function separateAddedTokens({ model }: HuggingFaceTokenizer, json: TokenizerJson): void {
+  const { vocab } = json.model;
+  // A Unigram model splits words with a trie, which has no added tokens.
+  if (Array.isArray(vocab)) return;
+  for (const { content } of json.added_tokens) if (!Object.hasOwn(vocab, content)) model.tokens_to_ids.delete(content);
+}
+
 const wordCharacter = '[\\p{L}\\p{M}\\p{Nd}\\p{Pc}]';
 const anyOf = (texts: readonly string[]) =>
   texts.map((text) => text.replaceAll(/[$()*+.?[\\\]^{|}]/g, '\\$&')).join('|');
@@ -175,6 +193,7 @@ export async function parseTokenizer(
     const created: object = new library.Tokenizer(json, { clean_up_tokenization_spaces: false });
     tokenizer = created as HuggingFaceTokenizer;
     cacheWords(tokenizer);
+    separateAddedTokens(tokenizer, json);
     vocabulary = tokenizer.get_vocab(true);
     const { unk_token, unk_id } = json.model;
     for (const { id, content, special, normalized, lstrip, single_word } of json.added_tokens) {
@@ -206,7 +225,19 @@ export async function parseTokenizer(
   };
   const boundary = new RegExp(`(?=${anyOf(markers) || '$'})`);
   const specialPattern = new RegExp(anyOf(specialTexts) || '(?!)');
-  sources.set(encode, { text, config, added, specials, specialPattern, boundary, truncatesLeft, ignored });
+  sources.set(encode, {
+    text,
+    config,
+    vocabulary,
+    unknownId: tokenizer.model.unk_token_id,
+    normalize: (input) => tokenizer.normalizer?.(input) ?? input,
+    added,
+    specials,
+    specialPattern,
+    boundary,
+    truncatesLeft,
+    ignored,
+  });
   return {
     location: name,
     vocabSize: 1 + vocabulary.values().reduce((max, id) => Math.max(max, id), -1),

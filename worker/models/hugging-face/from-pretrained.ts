@@ -45,8 +45,8 @@ export interface PretrainedOptions {
    */
   chatTemplate?: string | undefined;
   /**
-   * Tokens to add to the tokenizer. If the embedding has no spare rows for them, it is resized. With LoRA, the
-   * embedding rows of these tokens are trained too. Default: none.
+   * Tokens to add to the tokenizer. If the embedding has no spare rows for them, it is resized. A word that is already
+   * one token is not added. With LoRA, the embedding rows of all listed tokens are trained too. Default: none.
    */
   addedTokens?: readonly string[] | undefined;
 }

@@ -10,6 +10,7 @@ import { parseBoundedJson } from '../../io/json.ts';
 import { readConfined } from '../../io/local-files.ts';
 import { templateFolder } from '../../program/pretrained.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
+import { planAddedTokens } from './added-tokens.ts';
 import { contextLengthOf, type Json, modelError, type ParsedConfig, parseJson } from './config.ts';
 import { replaceEndMarkers } from './end-markers.ts';
 import { openModelFiles, storeFiles } from './model-source.ts';
@@ -31,8 +32,7 @@ const readJson = (model: string, paths: Paths, file: string) =>
   paths.has(file) ? parseJson(model, file, read(paths, file)) : {};
 
 /**
- * Adds tokens like `add_tokens` of transformers. A token that the tokenizer already has keeps its id. If a new token
- * occurs in the chat template, it is marked as special, so that it can end a turn.
+ * Writes the tokenizer's files with the tokens that {@link planAddedTokens} adds.
  * @returns the paths of the updated tokenizer files, and the ids of the tokens
  */
 export async function withAddedTokens(
@@ -42,26 +42,16 @@ export async function withAddedTokens(
   givenTemplate: string | undefined,
 ): Promise<{ paths: Paths; ids: number[] }> {
   const config = readJson(model.name, paths, configFile);
-  const template = givenTemplate ?? templateOf(paths, config) ?? '';
   // Opening the tokenizer also validates its file.
   const tokenizer = await openTokenizer(paths.get('tokenizer.json')!, {}, tokenizerConfigOf(paths, model));
   const json = parseBoundedJson(sourceOf(tokenizer)!.text, maxTokenizerValues) as TokenizerJson;
-  const added = [...configured(json, tokenizerConfigOf(paths, model)).added_tokens];
-  let nextId = tokenizer.vocabSize;
-  const idOf = (token: string) => {
-    try {
-      return tokenizer.tokenToId(token);
-    } catch {
-      return nextId++;
-    }
-  };
-  const ids = [...new Set(tokens)].map((content) => {
-    const id = idOf(content);
-    if (!added.some((each) => each.id === id)) added.push({ id, content, special: template.includes(content) });
-    return id;
-  });
-  const defaults = { single_word: false, lstrip: false, rstrip: false, normalized: false, special: false };
-  const complete = added.map((token) => ({ ...defaults, ...token })).toSorted((a, b) => a.id - b.id);
+  const { ids, additions } = planAddedTokens(tokens, tokenizer, givenTemplate ?? ownTemplateOf(model.name, paths));
+  const added = [...configured(json, tokenizerConfigOf(paths, model)).added_tokens, ...additions];
+  // tokenizer.json must state every option of a token. These defaults are those of transformers.
+  const defaults = { single_word: false, lstrip: false, rstrip: false };
+  const complete = added
+    .map((token) => ({ ...defaults, normalized: !token.special, special: false, ...token }))
+    .toSorted((a, b) => a.id - b.id);
   const changed = new Map([['tokenizer.json', JSON.stringify({ ...json, added_tokens: complete })]]);
   if ('added_tokens_decoder' in config) {
     const decoder = Object.fromEntries(complete.map(({ id, ...token }) => [id, token]));
@@ -79,7 +69,6 @@ export function statedStopTokenIds(model: string, paths: Paths, config: Json): n
 /** Loads tokenizer.json with the settings of the files beside it, like `AutoTokenizer` of transformers. */
 export async function pretrainedTokenizer(paths: Paths, model: ParsedConfig): Promise<Tokenizer> {
   const { name, settings } = model;
-  const config = readJson(name, paths, configFile);
   const tokenizer = await openTokenizer(paths.get('tokenizer.json')!, {}, tokenizerConfigOf(paths, model));
   const rows = Number(settings['vocab_size']);
   // Special tokens at the end of the vocabulary may have no embedding row, as in Gemma 3 1B. Do not count these tokens
@@ -95,7 +84,7 @@ export async function pretrainedTokenizer(paths: Paths, model: ParsedConfig): Pr
   }
   const eosToken = tokenizer.specialTokens?.['eos_token'];
   const eosTokenId = eosToken === undefined ? [settings.eos_token_id].flat()[0] : tokenizer.tokenToId(eosToken);
-  const chatTemplate = templateOf(paths, { ...readJson(name, paths, processorTemplateFile), ...config });
+  const chatTemplate = ownTemplateOf(name, paths);
   const stops = [eosTokenId, ...statedStopTokenIds(name, paths, settings)];
   const contextLength = contextLengthOf(settings);
   return {
@@ -218,6 +207,10 @@ function templateOf(paths: Paths, config: Json): string | undefined {
     return typeof template === 'string' ? template : undefined;
   });
   return plain === undefined || withTools === undefined ? plain : withToolTemplate(plain, withTools);
+}
+
+function ownTemplateOf(model: string, paths: Paths): string | undefined {
+  return templateOf(paths, { ...readJson(model, paths, processorTemplateFile), ...readJson(model, paths, configFile) });
 }
 
 /**
