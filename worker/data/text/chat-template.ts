@@ -50,9 +50,11 @@ interface Generation {
 interface Dialect {
   /** The text that follows every answer, whether or not the answer is the last message. */
   afterAnswers: string;
+  /** The text between an answer and the next answer. */
+  afterFirstAnswer: string;
   /** The text that follows an answer that is the last message. */
   afterLastAnswer: string;
-  /** The text of a last turn with two tool calls, from the first tool's name on, and without the names. */
+  /** The text after the tools' names in a last turn with two tool calls, or with one if the template allows no more. */
   calls: string;
   /** What the template writes after a turn's content, such as `<|im_end|>\n`. */
   terminator: string;
@@ -95,6 +97,12 @@ const probeTool = {
   type: 'function',
   function: { name: 'f', description: '', parameters: { type: 'object', properties: {}, required: [] } },
 };
+
+/**
+ * Matches a marker such as `<|im_end|>` or `<end_of_turn>` at the start of a text. A closing tag such as `</answer>` is
+ * not a marker, because it is part of the answer's format. The exception is `</s>`, the EOS token of Llama 2.
+ */
+export const leadingMarker = /^(<\/s>|<[^<>\s/][^<>\s]*>)/;
 
 /** Combines the named templates `default` and `tool_use` into one that chooses between them as transformers does. */
 export function withToolTemplate(plain: string, withTools: string): string {
@@ -156,14 +164,20 @@ export class ChatTemplate {
    */
   endsOfTurnsAmong(tokens: readonly string[]): string[] {
     const longestFirst = tokens.toSorted((a, b) => b.length - a.length);
-    const endOf = (text: string) => longestFirst.find((token) => text.trimEnd().endsWith(token));
-    const ends = this.#allDialects().flatMap(({ afterAnswers, afterLastAnswer, calls }) => {
+    const endOf = (text: string) => {
+      // A part of a tag, such as the `>` of `<|im_end|>`, does not end a turn.
+      const [lastTag = ''] = /(<[^<>\s]+>|\[[^[\]\s]+\])$/.exec(text.trimEnd()) ?? [];
+      return longestFirst.find((token) => text.trimEnd().endsWith(token) && token.length >= lastTag.length);
+    };
+    const ends = this.#allDialects().flatMap(({ afterAnswers, afterFirstAnswer, afterLastAnswer, calls }) => {
       const callEnd = endOf(calls);
       // A token that occurs twice ends each of the two tool calls, and not the turn.
       const occursOnce = callEnd !== undefined && calls.indexOf(callEnd) === calls.lastIndexOf(callEnd);
-      return [endOf(afterAnswers) ?? endOf(afterLastAnswer), occursOnce ? callEnd : undefined];
+      // A template may end earlier turns with another marker than the last turn, as that of gpt-oss does.
+      const [earlierEnd] = leadingMarker.exec(afterFirstAnswer.trimStart()) ?? [];
+      return [earlierEnd, endOf(afterAnswers) ?? endOf(afterLastAnswer), occursOnce ? callEnd : undefined];
     });
-    return ends.filter((token) => token !== undefined);
+    return tokens.filter((token) => ends.includes(token));
   }
 
   /**
@@ -407,8 +421,11 @@ export class ChatTemplate {
     const terminator = [afterBoth, afterLastAnswer].find((text) => endIdOf(text) !== undefined) ?? afterBoth;
     const endId = endIdOf(terminator);
     const call = { id: 'call00000', type: 'function', function: { name: probeWord, arguments: {} } };
-    const withCalls = this.#tryRender([user, { ...assistant, content: '', tool_calls: [call, call] }], variables) ?? '';
-    const calls = withCalls.split(probeWord).slice(1).join('');
+    const textAfterCalls = (tool_calls: object[]) => {
+      const text = this.#tryRender([user, { ...assistant, content: '', tool_calls }], variables) ?? '';
+      return text.split(probeWord).slice(1).join('');
+    };
+    const calls = textAfterCalls([call, call]);
     const lastId = endIdOf(calls);
     // Check whether the last token ends the whole turn, or only one tool call. The test chat has two tool calls, so a
     // token that ends the whole turn occurs once, while a token that ends each call occurs twice.
@@ -427,8 +444,9 @@ export class ChatTemplate {
     });
     return {
       afterAnswers: afterBoth,
+      afterFirstAnswer,
       afterLastAnswer,
-      calls,
+      calls: calls || textAfterCalls([call]),
       terminator,
       suffix: afterLastAnswer.slice(terminator.length),
       endId,

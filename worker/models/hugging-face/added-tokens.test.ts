@@ -220,7 +220,7 @@ print(json.dumps([transformers.AutoTokenizer.from_pretrained(folder)(texts)["inp
     );
   });
 
-  const words = ['helpful', 'no', '<think>', '</answer>', '</call>', '<|unused|>'];
+  const words = ['helpful', 'no', '<think>', '</answer>', '</call>', '<|unused|>', '>', ']'];
   const markers = ['<|start|>', '<end>', 'END', 'D', '[CALL]', 'sky'];
   const templates: [what: string, template: string, endsOfTurns: string[]][] = [
     ['a marker', templateWith('<end>\n'), ['<end>']],
@@ -232,6 +232,7 @@ print(json.dumps([transformers.AutoTokenizer.from_pretrained(folder)(texts)["inp
     ['another marker after tool calls', templateWith('<end>', '[CALL]'), ['<end>', '[CALL]']],
     ['no marker after tool calls', templateWith('<end>', ''), ['<end>']],
     ["the tokenizer's own token", templateWith('END</s>'), []],
+    ['markers that are not listed', templateWith('<other>', '[OTHER]'), []],
   ];
   for (const [what, template, endsOfTurns] of templates)
     it(`marks only <|start|> and the last token of a turn as special, if a turn ends with ${what}`, async () => {
@@ -240,6 +241,23 @@ print(json.dumps([transformers.AutoTokenizer.from_pretrained(folder)(texts)["inp
       const specials = new Set(sourceOf(tokenizer)!.specials.values());
       assert.deepEqual(specials, new Set(['<s>', '</s>', '<|start|>', ...endsOfTurns]));
       for (const end of endsOfTurns) assert.ok(tokenizer.stopTokenIds!.includes(tokenizer.tokenToId(end)), end);
+    });
+
+  const endsWithoutStopping: [what: string, template: string][] = [
+    ['ends earlier turns', templateWith('{% if loop.last %}END{% else %}<end>{% endif %}')],
+    ['is always followed by a prompt', `${templateWith('<end>')}<|start|>assistant`],
+    [
+      'follows the only tool call that is allowed',
+      `{% if messages[-1].tool_calls | length > 1 %}{{ raise_exception('one') }}{% endif %}${templateWith('END', '<end>')}`,
+    ],
+  ];
+  for (const [what, template] of endsWithoutStopping)
+    it(`marks a marker as special that ${what}`, async () => {
+      const added = await addedTokensOf(
+        folderOf(bases['byte-level BPE'], { 'chat_template.jinja': template }),
+        markers,
+      );
+      assert.equal(added.find(({ content }) => content === '<end>')!.special, true);
     });
 
   it('exports the same tokenizer files with an adapter as with the merged model @integration', async () => {

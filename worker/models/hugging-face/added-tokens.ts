@@ -35,8 +35,9 @@ export function planAddedTokens(
   };
 
   const additions: AddedTokensPlan['additions'] = [];
-  /** The ids that have been assigned, by the text that the tokenizer searches for. */
+  /** The ids of the tokens that are added, by the text that the tokenizer searches for. */
   const newIds = new Map<string, number>();
+  let nextId = tokenizer.vocabSize;
   const ids = [...new Set(tokens)].map((content) => {
     if (alreadyAdded.has(content)) return vocabulary.get(content)!;
     const special = markers.includes(content);
@@ -48,8 +49,8 @@ export function planAddedTokens(
     const knownId = special ? undefined : (idOfWord(content) ?? entryId ?? newIds.get(searchedText));
     if (knownId !== undefined) return knownId;
 
-    const id = entryId ?? tokenizer.vocabSize + newIds.size;
-    if (entryId === undefined) newIds.set(searchedText, id);
+    const id = entryId ?? nextId++;
+    newIds.set(searchedText, id);
     additions.push({ id, content, special, normalized });
     return id;
   });

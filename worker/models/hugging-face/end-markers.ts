@@ -1,11 +1,5 @@
-import { ChatTemplate } from '../../data/text/chat-template.ts';
+import { ChatTemplate, leadingMarker } from '../../data/text/chat-template.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
-
-/**
- * Matches a marker such as `<|im_end|>` or `<end_of_turn>` at the start of a text. A closing tag such as `</answer>` is
- * not a marker, because it is part of the answer's format. The exception is `</s>`, the EOS token of Llama 2.
- */
-const leadingMarker = /^(<\/s>|<[^<>\s/][^<>\s]*>)/;
 
 /**
  * Adapts the chat template of another model to a tokenizer. If the template ends every answer with a marker that the
