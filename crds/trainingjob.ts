@@ -264,7 +264,7 @@ export const phases = [
 export type Phase = (typeof phases)[number];
 
 const phaseMeanings: Record<Phase, string> = {
-  Pending: 'the job is new or its spec is invalid, and it has no pods yet',
+  Pending: 'the job is new, or its spec is invalid and no worker is started or replaced until the spec is corrected',
   Waiting: 'the jobs in spec.dependsOn have not all succeeded',
   Queued: 'Kueue has not admitted the job',
   Starting: 'the pods are being scheduled and started, or the workers load and compile the model',

@@ -23,7 +23,7 @@ export const waiting = z
     since: z.iso.datetime(),
     message: z.string().max(2048).describe('What Kubernetes, Kueue or a worker has reported.'),
   })
-  .describe('What the job waits for. Set whenever the job neither trains nor has finished.');
+  .describe('What the job waits for. Set whenever an unfinished job does not train, or has an invalid spec.');
 
 export const isSharedService = (subject: string | undefined) => sharedServices.some((each) => each === subject);
 

@@ -133,6 +133,9 @@ function phaseOf(status: TrainingJobStatus): Phase {
   if (isTrue(status, 'Failed')) return 'Failed';
   if (isTrue(status, 'Succeeded')) return 'Succeeded';
   if (isTrue(status, 'Suspended')) return 'Suspended';
+  // The Running condition of a refused job stays true after a worker has ended, so the counts must confirm it.
+  const isTraining = isTrue(status, 'Running') && status.workers?.ready === status.workers?.desired;
+  if (conditionOf(status, 'Accepted')?.status === 'False' && !isTraining) return 'Pending';
   if (conditionOf(status, 'DependenciesMet')?.status === 'False') return 'Waiting';
   if (conditionOf(status, 'Admitted')?.status === 'False') return 'Queued';
   if (isTrue(status, 'Running')) return 'Running';

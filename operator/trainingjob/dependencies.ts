@@ -44,7 +44,7 @@ export function planDependencies(observed: Observed, job: Job): Plan | undefined
   const met = { type: 'DependenciesMet', status: reason === 'DependenciesSucceeded', ...verdict } as const;
   const withVerdict = { ...observed, status: completeStatus(observed, recorded, [met]) };
   if (reason === 'DependencyFailed') return fail(withVerdict, reason, message);
-  if (job.spec.suspend) return suspend(withVerdict, job);
+  if (job.spec.suspend) return suspend(withVerdict, recorded.workers);
 
   const status = completeStatus(observed, withVerdict.status, [
     { type: 'Running', status: false, ...verdict },

@@ -155,8 +155,9 @@ function waitingSeconds({ status, createdMs, nowMs }: JobSnapshot): number {
   const { phase = 'Pending' } = status;
   if (!['Pending', 'Queued', 'Starting', 'Restarting'].includes(phase)) return 0;
   // Measure the wait from the latest of these events: the job was created, its last attempt ended, it was resumed, or
-  // its dependencies succeeded.
-  const types = ['Running', 'Suspended', 'DependenciesMet'] as const;
+  // its dependencies succeeded. A refused job may still have a true Running condition, so its refusal counts too.
+  const types: ConditionType[] = ['Running', 'Suspended', 'DependenciesMet'];
+  if (!isTrue(status, 'Accepted')) types.push('Accepted');
   const times = types.flatMap((type) => changedMs(status, type) ?? []);
   return Math.max(0, nowMs - Math.max(createdMs, ...times)) / 1000;
 }

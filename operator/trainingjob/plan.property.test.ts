@@ -1,9 +1,15 @@
 import assert from 'node:assert/strict';
 import { exitCodes } from '@hayate/crds/exit-codes.ts';
 import * as fc from 'fast-check';
-import { isFinished } from './conditions.ts';
+import { hasEnded } from '../kube/core.ts';
+import { isFinished, isTrue } from './conditions.ts';
+import { isActive } from './placement/membership.ts';
 import { indexOf } from './restart.ts';
-import { liveAttempts, SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
+import { liveAttempts, runningCluster, SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
+
+const validFields = { memory: {}, cleanup: {} };
+/** The first edit fails the schema. The second passes the schema, but the job lacks shared storage. */
+const invalidFields = [{ cleanup: { pods: 'Some' } }, { memory: { sharding: 'Full' } }];
 
 /** A random event: the operator crashes after `writes` writes, or the cluster changes. */
 const step = fc.oneof(
@@ -32,6 +38,15 @@ const step = fc.oneof(
   },
   { weight: 2, arbitrary: fc.record({ kind: fc.constant('wait' as const), seconds: fc.nat(400) }) },
   { weight: 1, arbitrary: fc.record({ kind: fc.constant('suspend' as const), value: fc.boolean() }) },
+  {
+    weight: 2,
+    arbitrary: fc.record({
+      kind: fc.constant('edit' as const),
+      fields: fc.constantFrom<object>(validFields, validFields, ...invalidFields),
+      suspend: fc.constantFrom(false, false, true),
+    }),
+  },
+  { weight: 1, arbitrary: fc.record({ kind: fc.constant('catchUp' as const) }) },
 );
 type Step = typeof step extends fc.Arbitrary<infer T> ? T : never;
 
@@ -52,6 +67,8 @@ function inject(cluster: SimulatedCluster, what: Step): void {
     return cluster.testify({ pod: cluster.podNames[0] ?? '', lostPeer: { rank: what.pod, message: 'silent' } });
   }
   if (what.kind === 'suspend') return cluster.edit({ suspend: what.value });
+  if (what.kind === 'edit') return cluster.edit({ ...validFields, ...what.fields, suspend: what.suspend });
+  if (what.kind === 'catchUp') return catchUp(cluster);
   const name = cluster.podNames[what.pod % Math.max(1, cluster.podNames.length)];
   if (name === undefined) return;
   const phase = cluster.pod(name).status?.phase;
@@ -66,9 +83,16 @@ function inject(cluster: SimulatedCluster, what: Step): void {
   else cluster.terminate(name, what.code);
 }
 
-/** Stops injecting faults: resumes the job, lets all workers succeed, and completes pending deletions. */
+/** Reconciles until nothing is left to write, and completes the deletions that the operator has requested. */
+function catchUp(cluster: SimulatedCluster): void {
+  cluster.reconcile();
+  for (const { metadata } of cluster.pods.list()) if (metadata.deletionTimestamp) cluster.remove(metadata.name);
+  cluster.reconcile();
+}
+
+/** Stops injecting faults: corrects and resumes the job, lets all workers succeed, and completes pending deletions. */
 function runToCompletion(cluster: SimulatedCluster): void {
-  cluster.edit({ suspend: false });
+  cluster.edit({ ...validFields, suspend: false });
   for (let i = 0; i < 60 && !isFinished(cluster.status); i++) {
     cluster.reconcile();
     for (const name of cluster.podNames) {
@@ -77,11 +101,10 @@ function runToCompletion(cluster: SimulatedCluster): void {
     }
     cluster.nowMs += 400_000;
   }
-  cluster.reconcile();
-  for (const name of cluster.podNames)
-    if (cluster.pod(name).metadata.deletionTimestamp !== undefined) cluster.remove(name);
-  cluster.reconcile();
+  catchUp(cluster);
 }
+
+const isSuspended = ({ job }: SimulatedCluster) => (job!.spec as { suspend?: boolean }).suspend === true;
 
 describe('planJob under random faults', () => {
   it('terminates, respects maxRestarts, never has two live pods of one rank, and converges', () => {
@@ -96,9 +119,11 @@ describe('planJob under random faults', () => {
           for (let i = 0; i < 3 * warmth; i++) inject(cluster, { kind: 'settle' });
           let resumes = 0;
           let attempt = cluster.status.attempt ?? 0;
-          for (const what of steps) {
-            if (what.kind === 'suspend' && !what.value) resumes += 1;
+          // Only single reconciles show that the attempt number never skips.
+          for (const what of steps.filter(({ kind }) => kind !== 'catchUp')) {
+            const wasSuspended = isSuspended(cluster);
             inject(cluster, what);
+            if (wasSuspended && !isSuspended(cluster)) resumes += 1;
             const undeleted = cluster.pods.list().filter(({ metadata }) => metadata.deletionTimestamp === undefined);
             assert.equal(new Set(undeleted.map(indexOf)).size, undeleted.length, cluster.podNames.join());
             if (cluster.status.recovery === undefined) assert.ok(liveAttempts(undeleted).size <= 1, 'two live groups');
@@ -120,6 +145,32 @@ describe('planJob under random faults', () => {
           if (phase === 'Failed') assert.ok(failures.length > 0);
         },
       ),
+      { numRuns: 400 },
+    );
+  });
+
+  it('stops a suspended job whatever its spec is, and counts the workers of a refused job', () => {
+    fc.assert(
+      fc.property(fc.array(step, { maxLength: 60, size: 'max' }), (steps) => {
+        const cluster = runningCluster({ workers: { replicas: 3 } });
+        const suspendedPods = new Set<string>();
+        for (const what of [...steps, { kind: 'catchUp' } as const]) {
+          inject(cluster, what);
+          const { status, podNames } = cluster;
+          if (isTrue(status, 'Suspended')) for (const name of podNames) suspendedPods.add(name);
+          if (what.kind !== 'catchUp') continue;
+
+          const pods = cluster.pods.list();
+          const isRefused = cluster.condition('Accepted') === 'False Invalid';
+          const ready = status.workers?.ready ?? 0;
+          if (isRefused) assert.ok(ready <= pods.filter(isActive).length, `${ready} workers are ready`);
+          if (isFinished(status)) continue;
+          if (isSuspended(cluster)) assert.deepEqual([status.phase, podNames], ['Suspended', []]);
+          assert.deepEqual(suspendedPods.intersection(new Set(podNames)), new Set());
+          if (isRefused) assert.equal(status.waiting?.for, 'User');
+          if (isRefused && pods.some(hasEnded)) assert.equal(status.phase, 'Pending');
+        }
+      }),
       { numRuns: 400 },
     );
   });

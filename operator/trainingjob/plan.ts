@@ -17,10 +17,10 @@ import {
   enforceDeadline,
   hasSucceededWhileStopping,
   prepareAttempt,
-  rejectSpec,
   suspend,
 } from './phases/between-attempts.ts';
 import { imageOf, planAttempt } from './phases/in-attempt.ts';
+import { refuseSpec } from './phases/refusal.ts';
 import { joinGang } from './placement/membership.ts';
 import { yieldIfBlocking } from './placement/yielding.ts';
 import { afterRejection } from './rejection.ts';
@@ -28,7 +28,7 @@ import { deleteOrphans } from './removal.ts';
 import { serviceAccountProblem } from './service-account.ts';
 import { succeed, withLostNodesExcused } from './status/end-attempt.ts';
 import { reportLostNodes } from './status/lost-nodes.ts';
-import { warningEvents, withGoodput } from './status/status.ts';
+import { countWorkers, warningEvents, withGoodput } from './status/status.ts';
 
 /** What a job with a valid spec is doing. If several states apply, {@link stateOf} decides their precedence. */
 type JobState = 'Finished' | 'FinishedWhileStopping' | 'Suspended' | 'BetweenAttempts' | 'InAttempt';
@@ -103,7 +103,7 @@ function planUnrunnableJob(observed: Observed, settings: PlanSettings): Plan | u
   const { job, status } = observed;
   const ignoring = (plan: Plan, cause: string) =>
     settings.kueue ? obeyKueueWhileIgnored(observed, plan, settings.kueue, cause) : plan;
-  const rejecting = (problems: string[]) => ignoring(rejectSpec({ ...observed, problems }), 'the spec is invalid');
+  const refusing = (problems: string[]) => ignoring(refuseSpec({ ...observed, problems }), 'the spec is invalid');
   // A deleted job needs no actions, because the garbage collector deletes everything that the job owns.
   if (observed.deleting)
     return ignoring({ actions: [], status, events: [], wait: 'Nothing' }, 'the job is being deleted');
@@ -112,11 +112,11 @@ function planUnrunnableJob(observed: Observed, settings: PlanSettings): Plan | u
     const wait = { for: 'NextAttempt', message: 'the job is new', leftMs: 0 } as const;
     return { actions: [], status: { ...status, defaults: settings.jobDefaults }, events: [], wait };
   }
-  if (job === undefined) return rejecting(observed.problems);
+  if (job === undefined) return refusing(observed.problems);
   if (isFinished(status) || job.spec.suspend) return undefined;
   const storageProblem = settings.hasSharedVolume ? undefined : sharedStorageProblem(job);
   const problem = serviceAccountProblem(job, settings.serviceAccount) ?? storageProblem;
-  return problem === undefined ? undefined : rejecting([problem]);
+  return problem === undefined ? undefined : refusing([problem]);
 }
 
 function planValidJob(stored: Observed, job: Job, settings: PlanSettings): Plan {
@@ -145,7 +145,7 @@ function firstPlan(state: JobState, { observed, job, settings }: Planning): Plan
     case 'FinishedWhileStopping':
       return succeed(observed, job);
     case 'Suspended':
-      return suspend(observed, job);
+      return suspend(observed, countWorkers(observed, job));
     case 'BetweenAttempts':
       return prepareAttempt(observed, job, imageOf(job, settings));
     case 'InAttempt':

@@ -1,3 +1,4 @@
+import { failurePolicy } from '@hayate/crds/failure-policy.ts';
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import { hasEnded, type Pod } from '../kube/core.ts';
 import { type DesiredCondition } from './conditions.ts';
@@ -8,7 +9,7 @@ import type { Observed } from './observe.ts';
 import { attemptOf, hasRun, indexOf, isGracefulStop } from './restart.ts';
 import { scheduledMs } from './startup.ts';
 
-export type WithFailurePolicy = { spec: Pick<Job['spec'], 'failurePolicy'> };
+const defaultPolicy = failurePolicy.parse(undefined);
 
 export interface Removal {
   actions: DeletePod[];
@@ -21,10 +22,11 @@ export interface Removal {
  * Deletes each pod gracefully. A pod on a lost node would stay Terminating forever, because no kubelet confirms its
  * termination. So a pod that outlasts its grace period by `failurePolicy.forceDeleteAfterSeconds` is force-deleted,
  * although its process may still be running.
+ * @param job undefined if the job's spec is invalid. The default failure policy then applies.
  */
-export function removePods(observed: Observed, job: WithFailurePolicy, pods: readonly Pod[]): Removal {
+export function removePods(observed: Observed, job: Job | undefined, pods: readonly Pod[]): Removal {
   const removal: Removal = { actions: [] };
-  const forceAfterMs = job.spec.failurePolicy.forceDeleteAfterSeconds * 1000;
+  const forceAfterMs = (job?.spec.failurePolicy ?? defaultPolicy).forceDeleteAfterSeconds * 1000;
   for (const pod of pods) {
     if (isTerminated(pod)) continue;
     const { name, uid = '', deletionTimestamp, deletionGracePeriodSeconds = 0, finalizers = [] } = pod.metadata;

@@ -24,6 +24,11 @@ export function checkSpec(stored: JobWithSpec, defaults?: JobDefaults): CheckedS
   return { spec: undefined, problems: problems.map(({ message }) => message) };
 }
 
+/** Whether a stored job sets `suspend: true`. The rest of its spec may be invalid. */
+export function asksForSuspension({ spec }: JobWithSpec): boolean {
+  return isObject(spec) && spec['suspend'] === true;
+}
+
 /** Every change of a pod causes a reconcile, so each version of a spec is validated only once. A spec is immutable. */
 const validated = new WeakMap<object, Validated>();
 

@@ -356,3 +356,16 @@ describe('an elastic job', () => {
     fc.assert(property, { numRuns: 5 });
   });
 });
+
+describe('an elastic job whose spec is refused', () => {
+  it('keeps its workers and its standby pod until it is suspended', () => {
+    const pool = new Pool(3);
+    pool.advance(1200);
+    pool.edit({ cleanup: { pods: 'Some' } });
+    pool.advance(60);
+    assert.deepEqual([pool.status.workers?.summary, pool.podNames.length], ['3/3', 4]);
+    pool.edit({ suspend: true });
+    pool.advance(60);
+    assert.deepEqual([pool.status.phase, pool.podNames], ['Suspended', []]);
+  });
+});

@@ -8,7 +8,7 @@ import { timestamp } from '@hayate/crds/object-meta.ts';
 import { configVariable, labels } from '@hayate/crds/worker-config.ts';
 import { type Container, hasEnded, type Pod } from '../../kube/core.ts';
 import { maxPodsPerReconcile } from '../batches.ts';
-import { isFinished, isResizing, normal, usesKueue } from '../conditions.ts';
+import { isFinished, isResizing, isTrue, normal, usesKueue } from '../conditions.ts';
 import { type Action, type Plan, withActions, withRequeue } from '../decision.ts';
 import { type Job, labelsOf } from '../desired/labels.ts';
 import { desiredPod } from '../desired/pod.ts';
@@ -50,9 +50,11 @@ export function createStandbyPods(observed: Observed, job: Job, plan: Plan, imag
  */
 export function deleteStaleStandbyPods(observed: Observed, plan: Plan): Plan {
   const { job, status, standby, nodes, timeLeft } = observed;
-  if (job === undefined || standby.length === 0) return plan;
-  const avoided = avoidedBy(observed, job).join();
+  // A job with an invalid spec keeps its standby pods until it is suspended.
+  if (standby.length === 0 || (job === undefined && !isTrue(status, 'Suspended'))) return plan;
+  const avoided = job && avoidedBy(observed, job).join();
   const isStale = (pod: Pod) =>
+    job === undefined ||
     !wantsStandbyPods(observed, job) ||
     attemptOf(pod) !== status.attempt ||
     pod.metadata.deletionTimestamp !== undefined ||

@@ -300,6 +300,36 @@ describe('a job in a Kueue queue', () => {
     });
   }
 
+  it('frees its quota if it is suspended with an invalid spec, once its pods have used their grace period', () => {
+    const { cluster, kueue, settle } = running();
+    cluster.edit({ cleanup: { pods: 'Some' } });
+    cluster.terminate('vgg-w1-a1', 137);
+    settle();
+    cluster.edit({ suspend: true });
+    cluster.reconcile();
+    assert.deepEqual([cluster.podNames, hasQuota(kueue.workload)], [['vgg-w0-a1'], true]);
+    settle();
+    kueue.admit();
+    assert.deepEqual([cluster.status.phase, cluster.podNames, hasQuota(kueue.workload)], ['Suspended', [], false]);
+
+    cluster.edit({ cleanup: {}, suspend: false });
+    settle();
+    kueue.admit();
+    settle();
+    assert.partialDeepStrictEqual(cluster.status, { phase: 'Running', attempt: 2, restarts: { counted: 0 } });
+  });
+
+  it('frees its quota once all workers of its invalid spec have ended, and keeps their pods until a suspension', () => {
+    const { cluster, kueue, settle } = running();
+    cluster.edit({ cleanup: { pods: 'Some' } });
+    for (const name of cluster.podNames) cluster.terminate(name, 137);
+    settle();
+    assert.deepEqual([cluster.status.phase, cluster.podNames.length, hasQuota(kueue.workload)], ['Pending', 2, false]);
+    cluster.edit({ suspend: true });
+    settle();
+    assert.deepEqual([cluster.status.phase, cluster.podNames], ['Suspended', []]);
+  });
+
   it('returns to its place in the queue once its spec is valid again', () => {
     const { cluster, kueue, settle } = queued();
     const valid = cluster.job!.spec;

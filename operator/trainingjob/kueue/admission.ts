@@ -1,4 +1,3 @@
-import { failurePolicy } from '@hayate/crds/failure-policy.ts';
 import { timestamp } from '@hayate/crds/object-meta.ts';
 import { hasEnded, type Pod } from '../../kube/core.ts';
 import {
@@ -28,7 +27,7 @@ import type { Job } from '../desired/labels.ts';
 import { nodesWithRecurringFaults } from '../failure/avoided-nodes.ts';
 import type { Observed } from '../observe.ts';
 import { isActive } from '../placement/membership.ts';
-import { isAwaited, removePods } from '../removal.ts';
+import { isAwaited, isTerminating, removePods } from '../removal.ts';
 import { restartUncounted } from '../status/end-attempt.ts';
 import { completeStatus, countWorkers, isMember } from '../status/status.ts';
 import { afterFailedReplacement, onUsableNodes } from './nodes.ts';
@@ -122,25 +121,26 @@ function finishWorkload(observed: Observed, workload: Workload | undefined): Act
 
 /**
  * The operator ignores a job if its spec is invalid, or if a finalizer delays its deletion. If Kueue evicts an ignored
- * job, this function still stops the workers and releases the quota.
+ * job, this function still stops the workers. It releases the quota once the workers have stopped for any reason.
  * @param cause why the job cannot run
  */
 export function obeyKueueWhileIgnored(observed: Observed, plan: Plan, kueue: KueueCaches, cause: string): Plan {
-  const { identity, status, pods, nowMs } = observed;
+  const { identity, job, status, pods, nowMs } = observed;
   if (!usesKueue(status) || kueue.workloads.availability !== 'served') return plan;
   const workload = kueue.workloads.store.get(`${identity.namespace}/${workloadName(identity)}`);
   const active = pods.filter(isActive);
   const isAdmitted = workload && trueCondition(workload, 'Admitted') && !trueCondition(workload, 'Evicted');
   if (isAdmitted && workload.spec.active !== false && active.length > 0 && !isFinished(status)) return plan;
 
-  const job = observed.job ?? { spec: { failurePolicy: failurePolicy.parse(undefined) } };
-  // Do not delete pods that have exited on their own, so that a later reconcile can still read their exit codes.
-  const stopping = pods.filter((pod) => isActive(pod) || pod.metadata.deletionTimestamp !== undefined);
+  const isSuspended = isTrue(status, 'Suspended');
+  // Only a suspension deletes pods that have exited on their own, so that a later reconcile can read their exit codes.
+  const stopping = isSuspended ? pods : pods.filter((pod) => isActive(pod) || isTerminating(pod));
   const { overdue: _, ...removal } = removePods(observed, job, stopping);
   if (isFinished(status)) return withActions({ ...plan, ...removal }, finishWorkload(observed, workload));
   const mayRelease = workload !== undefined && !stopping.some((pod) => isAwaited(observed, pod, false));
   const hold = mayRelease ? patchStatus(workload, release(workload, cause, nowMs)) : [];
-  const problem = { reason: 'Queued', message: `Workload ${workloadName(identity)} is on hold: ${cause}` } as const;
+  const message = `Workload ${workloadName(identity)} is on hold: ${cause}`;
+  const problem = { reason: isSuspended ? 'Suspended' : 'Queued', message } as const;
   return withAdmitted(observed, withActions({ ...plan, ...removal }, hold), false, problem);
 }
 

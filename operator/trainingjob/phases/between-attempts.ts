@@ -183,21 +183,18 @@ function isUnfinished(pod: Pod, nowMs: number): boolean {
   return !hasExited || pod.spec.containers.length > 1;
 }
 
-/** Reports an invalid spec in the Accepted condition and takes no other action. */
-export function rejectSpec(observed: Observed): Plan {
-  const message = observed.problems.join('; ');
-  const status = completeStatus(observed, observed.status, []);
-  return { actions: [], status, events: [], wait: isTrue(status, 'Running') ? 'Nothing' : { for: 'User', message } };
-}
-
-export function suspend(observed: Observed, job: Job): Plan {
-  const { status, pods } = observed;
+/**
+ * Records the suspension in the status, and deletes the pods in a later reconcile. The job's spec need not be valid.
+ * @param workers the current counts of the job's workers
+ */
+export function suspend(observed: Observed, workers: TrainingJobStatus['workers']): Plan {
+  const { job, status, pods } = observed;
   const { startTime: _start, ...stopped } = status;
   const why = { reason: 'Suspended', message: 'spec.suspend is true; all workers are deleted' } as const;
   const { nextTime: _, ...restarts } = { counted: 0, ...status.restarts };
   const isStopped = isTrue(status, 'Suspended');
   const { overdue, ...removal }: Removal = isStopped ? removePods(observed, job, pods) : { actions: [] };
-  const next = completeStatus(observed, { ...stopped, restarts, workers: countWorkers(observed, job) }, [
+  const next = completeStatus(observed, { ...stopped, restarts, ...(workers && { workers }) }, [
     overdue ?? { type: 'Running', status: false, ...why },
     { type: 'Restarting', status: false, ...why },
     { type: 'Suspended', status: true, ...why },

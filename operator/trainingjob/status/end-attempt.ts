@@ -1,4 +1,5 @@
 import { timestamp } from '@hayate/crds/object-meta.ts';
+import { groupAttemptOf } from '@hayate/crds/recovery.ts';
 import type { Failure, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { credentialsRefused, isSharedService, serviceUnavailable } from '@hayate/crds/waiting.ts';
 import { conditionOf, hasTrained, isTrue, normal, warning } from '../conditions.ts';
@@ -195,11 +196,14 @@ export function restart(observed: Observed, job: Job, reason: ConditionReason, m
 }
 
 export function succeed(observed: Observed, job: Job): Plan {
-  const { status, nowMs } = observed;
+  const { status, report, nowMs } = observed;
   const size = job.spec.workers.replicas;
   const workers = size === 1 ? 'the worker' : `all ${size} workers`;
-  const { step, totalSteps, stoppedEarly } = observed.report?.progress ?? {};
-  const { steps, epochs } = job.spec.training;
+  const { step, totalSteps, stoppedEarly } = report?.progress ?? {};
+  const { epochs } = job.spec.training;
+  // Prefer the report of these workers to the spec, which may have changed since the workers started.
+  const isOfTheseWorkers = report !== undefined && report.attempt >= groupAttemptOf(status);
+  const steps = isOfTheseWorkers ? totalSteps : job.spec.training.steps;
   const length = epochs === undefined ? `${steps} steps` : `${epochs} ${epochs === 1 ? 'epoch' : 'epochs'}`;
   const message =
     stoppedEarly === undefined

@@ -113,11 +113,13 @@ const unsavedStepsLabel = '. Unsaved steps: ';
 
 export const noWorkers = { desired: 0, created: 0, ready: 0, succeeded: 0, failed: 0 };
 
+export type WithSize = { spec: { workers: Pick<Job['spec']['workers'], 'replicas'> } };
+
 /**
  * Returns the indices of workers whose pods were removed after training ended. Training has ended once any worker has
  * succeeded. These removals are normal, because an autoscaler may remove idle nodes while worker 0 exports the model.
  */
-export function removedAfterTraining({ status, pods, nowMs }: Observed, job: Job): number[] {
+export function removedAfterTraining({ status, pods, nowMs }: Observed, job: WithSize): number[] {
   const size = job.spec.workers.replicas;
   if (!isTrue(status, 'Running')) return [];
   const members = pods.filter((pod) => isMember(pod, status, size));
@@ -128,7 +130,7 @@ export function removedAfterTraining({ status, pods, nowMs }: Observed, job: Job
 }
 
 /** Counts the job's current pods by state. Pods that were kept from an earlier attempt are included. */
-export function countWorkers(observed: Observed, job: Job): NonNullable<TrainingJobStatus['workers']> {
+export function countWorkers(observed: Observed, job: WithSize): NonNullable<TrainingJobStatus['workers']> {
   const desired = job.spec.workers.replicas;
   const states = observed.pods
     .filter((pod) => isMember(pod, observed.status, Number.MAX_SAFE_INTEGER))
@@ -152,7 +154,7 @@ export function countWorkers(observed: Observed, job: Job): NonNullable<Training
 }
 
 /** Updates the ready count of a finished job as its pods are deleted. The other counts are frozen. */
-export function withReady(status: TrainingJobStatus, observed: Observed, job: Job): TrainingJobStatus {
+export function withReady(status: TrainingJobStatus, observed: Observed, job: WithSize): TrainingJobStatus {
   if (status.workers === undefined) return status;
   const { ready } = countWorkers(observed, job);
   return { ...status, workers: { ...status.workers, ready, summary: `${ready}/${status.workers.desired}` } };
@@ -294,6 +296,7 @@ const queueingReasons = /^(Yielded|PartiallyScheduled|PodsRefused|Queued|Preempt
 function stateOf(status: TrainingJobStatus, pods: readonly Pod[]): GoodputState | undefined {
   if (isFinished(status)) return undefined;
   if (isTrue(status, 'Suspended')) return 'Suspended';
+  if (status.phase === 'Pending') return 'Queued';
   if (isTrue(status, 'Running')) return 'Training';
   if (status.phase === 'Queued' || status.scheduling?.waitingFor) return 'Queued';
   if (pods.some(({ spec }) => spec.schedulingGates?.length)) return 'Queued';

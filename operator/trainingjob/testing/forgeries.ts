@@ -1,7 +1,7 @@
 /** Jobs of a hostile tenant, who writes their status to disturb the jobs of others. */
 import { SimulatedNodes } from './simulated-nodes.ts';
 
-/** The operator would correct the status of an ordinary job. It leaves these jobs alone. */
+/** The operator creates no pods for these jobs. */
 export const forgerSpecs = {
   managedElsewhere: { managedBy: 'example.com/nobody' },
   invalid: {
@@ -46,6 +46,8 @@ export type Claim = keyof typeof claims;
 export function forge(site: SimulatedNodes, forger: Forger, claim: Claim, offsetSeconds: number): SimulatedNodes {
   const job = new SimulatedNodes(site, { replicas: 1 }, forgerSpecs[forger]);
   job.forgeStatus(claims[claim](new Date(site.nowMs + 1000 * offsetSeconds).toISOString()));
+  // The tenant undoes each correction of the status, which has the same effect as a job that is never reconciled.
+  job.reconcileOnce = () => 0;
   return job;
 }
 
