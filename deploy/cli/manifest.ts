@@ -8,6 +8,7 @@ import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { sourceKey, sourcesOf } from '@hayate/local/kubelet/inputs/configuration.ts';
 import type { Container } from '@hayate/operator/kube/core.ts';
 import type { KubeObject } from '@hayate/operator/kube/object.ts';
+import { checkpointClaimProblem } from '@hayate/operator/trainingjob/desired/checkpoint-volume.ts';
 import { CommandError } from './command-error.ts';
 import { isSetBy, type Override, pathProblem, withOverride } from './overrides.ts';
 import { parseYaml } from './yaml.ts';
@@ -184,7 +185,7 @@ const generated = '…';
 /** Stands in for generateName's random 5-character suffix, so that the length of the full name can be validated. */
 const suffixPlaceholder = 'xxxxx';
 
-/** Finds errors that the API server would report for the job or for its future pods. */
+/** Finds errors that the API server would report for the job or for its future pods, and an unusable claim. */
 function checkJob(raw: unknown): { object: TrainingJob; name: string } | { problems: FieldProblem[] } {
   const object = normalized(raw) as TrainingJob & { metadata: { generateName?: string } };
   const { name, generateName } = object.metadata ?? {};
@@ -194,8 +195,10 @@ function checkJob(raw: unknown): { object: TrainingJob; name: string } | { probl
     : raw;
   const checked = validateTrainingJob(named);
   const template = object.spec?.workers?.template;
+  const claimProblem = checked.ok ? checkpointClaimProblem(checked.job.spec) : undefined;
   const problems = [
     ...(checked.ok ? [] : checked.problems.map((problem) => (isGenerated ? asGenerateNameProblem(problem) : problem))),
+    ...(claimProblem === undefined ? [] : [{ field: 'spec.workers.template.spec.volumes', message: claimProblem }]),
     ...namespaceProblems(object.metadata?.namespace),
     ...labelProblems(object.metadata, 'metadata'),
     ...[

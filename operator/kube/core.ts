@@ -5,6 +5,7 @@ import type {
   V1PodSpec,
   V1ServiceSpec,
   V1Volume,
+  V1VolumeMount,
 } from '@kubernetes/client-node';
 import type { KubeObject, Resource } from './object.ts';
 
@@ -48,6 +49,7 @@ type Plain<T> = T extends object ? { [Field in keyof T]: Plain<T[Field]> } : T;
 
 export type Container = Plain<V1Container>;
 export type Volume = Plain<V1Volume>;
+export type VolumeMount = Plain<V1VolumeMount>;
 
 export interface Pod extends KubeObject {
   spec: Plain<V1PodSpec>;

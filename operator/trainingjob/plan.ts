@@ -4,7 +4,7 @@ import type { ApiError } from '../kube/errors.ts';
 import { isBetweenAttempts, isFinished, maxMessageLength } from './conditions.ts';
 import { type Plan, type PlanSettings, withRequeue } from './decision.ts';
 import { awaitsDependencies, planDependencies, withTtlDeferred } from './dependencies.ts';
-import { sharedStorageProblem } from './desired/checkpoint-volume.ts';
+import { checkpointClaimProblem, sharedStorageProblem } from './desired/checkpoint-volume.ts';
 import type { Job } from './desired/labels.ts';
 import { isShrinking, resizeIfDue } from './elastic/resize.ts';
 import { awaitHandover, createStandbyPods, deleteStaleStandbyPods } from './elastic/standby.ts';
@@ -114,7 +114,7 @@ function planUnrunnableJob(observed: Observed, settings: PlanSettings): Plan | u
   }
   if (job === undefined) return refusing(observed.problems);
   if (isFinished(status) || job.spec.suspend) return undefined;
-  const storageProblem = settings.hasSharedVolume ? undefined : sharedStorageProblem(job);
+  const storageProblem = settings.hasSharedVolume ? undefined : (checkpointClaimProblem(job.spec) ?? sharedStorageProblem(job));
   const problem = serviceAccountProblem(job, settings.serviceAccount) ?? storageProblem;
   return problem === undefined ? undefined : refusing([problem]);
 }

@@ -368,4 +368,14 @@ describe('hayate export', () => {
     assert.deepEqual(volume?.persistentVolumeClaim, { claimName: 'data' });
     assert.equal(spec.securityContext?.runAsUser, 1000);
   });
+
+  it('mounts a PVC that also holds the data only at /volume', () => {
+    const volumes = [{ name: 'rows', persistentVolumeClaim: { claimName: 'data' } }];
+    const volumeMounts = [{ name: 'rows', mountPath: '/rows', subPathExpr: '$(DATASET)' }];
+    const template = { spec: { volumes, containers: [{ name: 'worker', volumeMounts }] } };
+    const job = jobWith({ volumeClaimName: 'data' }, template);
+    const { spec } = readerPod(job, reconstructWorker(job), 'x1');
+    assert.deepEqual(spec.volumes, volumes);
+    assert.deepEqual(spec.containers[0]?.volumeMounts, [{ name: 'rows', mountPath: '/volume' }]);
+  });
 });

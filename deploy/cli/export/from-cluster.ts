@@ -10,7 +10,7 @@ import { type Container, type Pod, podResource } from '@hayate/operator/kube/cor
 import { isConflict, isNotFound } from '@hayate/operator/kube/errors.ts';
 import {
   checkpointsPersistent,
-  volumeAt,
+  mountAt,
   withCheckpointVolume,
 } from '@hayate/operator/trainingjob/desired/checkpoint-volume.ts';
 import { desiredPod } from '@hayate/operator/trainingjob/desired/pod.ts';
@@ -166,11 +166,11 @@ export function reconstructWorker({ metadata: { name, namespace, uid }, spec, st
 /** Returns an idle pod that has the image and the checkpoint volume of `worker`. The job owns the new pod. */
 export function readerPod(job: TrainingJob, worker: Pod, suffix: string): Pod {
   const { name, namespace, uid } = job.metadata;
-  const { image, volumeMounts, securityContext } = worker.spec.containers[0] as Container;
+  const { image, securityContext } = worker.spec.containers[0] as Container;
   const { volumes, imagePullSecrets, securityContext: podSecurity, serviceAccountName, tolerations } = worker.spec;
   // Mount only the checkpoint volume, since the job's other claims, Secrets and ConfigMaps may have been deleted.
-  const checkpointVolume = volumeAt(worker, posix.resolve(volumePath, job.spec.checkpoint.directory));
-  const isNeeded = (volume: { name: string }) => volume.name === checkpointVolume?.name;
+  // Omit the volume's other mounts too, because their `subPathExpr` may need the worker's environment variables.
+  const mount = mountAt(worker, posix.resolve(volumePath, job.spec.checkpoint.directory));
   const owner = { apiVersion: `${resource.group}/${resource.version}`, kind: 'TrainingJob', name, uid };
   return {
     apiVersion: 'v1',
@@ -184,13 +184,13 @@ export function readerPod(job: TrainingJob, worker: Pod, suffix: string): Pod {
         {
           name: 'reader',
           image,
-          volumeMounts: volumeMounts?.filter(isNeeded),
+          volumeMounts: mount && [mount],
           securityContext,
           resources: readerResources,
           command: ['sh', '-c', untilIdle],
         },
       ],
-      volumes: volumes?.filter(isNeeded),
+      volumes: volumes?.filter((volume) => volume.name === mount?.name),
       imagePullSecrets,
       securityContext: podSecurity,
       serviceAccountName,

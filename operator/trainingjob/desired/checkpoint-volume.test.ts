@@ -131,8 +131,41 @@ describe('the checkpoint volume', () => {
     assert.deepEqual(volumesOf(claimed)[1], [{ name: 'worker-volume', persistentVolumeClaim: { claimName: 'data' } }]);
   });
 
-  it('is reported as in use if another job mounts it on another node', () => {
-    const cluster = clusterOf({ volumeClaimName: 'data' });
+  const rows = { name: 'rows', persistentVolumeClaim: { claimName: 'data' } };
+  const rowsMount = { name: 'rows', mountPath: '/rows', subPath: 'chats', readOnly: true };
+  const withRows = (...volumes: object[]) => ({ volumes, containers: [{ name: 'worker', volumeMounts: [rowsMount] }] });
+
+  it("is the template's volume with the job's PVC, so that a pod names the PVC once", () => {
+    const cluster = clusterOf({ volumeClaimName: 'data' }, withRows(rows));
+    for (const zero of [cluster.pod('vgg-w0-a1'), claimedDespite(withRows(rows))]) {
+      assert.deepEqual(volumesOf(zero), [[rowsMount, { name: 'rows', mountPath: '/volume' }], [rows]]);
+      assert.partialDeepStrictEqual(zero.spec, { securityContext: { fsGroup: 1000 } });
+    }
+    assert.deepEqual(volumesOf(cluster.pod('vgg-w1-a1')), [[rowsMount], [rows]]);
+    assert.match(keptIn(cluster), /^True: .* in \/volume\/checkpoints, on PersistentVolumeClaim data$/);
+  });
+
+  it('is refused if the template or the defaults make the PVC read-only, or name it twice', () => {
+    const readOnly = withRows({ name: 'rows', persistentVolumeClaim: { claimName: 'data', readOnly: true } });
+    const moveAdvice = /the volume rows has the claim data with readOnly: true, .* to its entry in volumeMounts$/;
+    for (const [own, defaults, advice] of [
+      [readOnly, {}, moveAdvice],
+      [{}, readOnly, moveAdvice],
+      [withRows(rows), { volumes: [{ ...rows, name: 'site' }] }, /the volumes site and rows both .* keep one/],
+    ] as const) {
+      const workers = { replicas: 2, template: { spec: own } };
+      const cluster = new SimulatedCluster(specOf({ workers }));
+      cluster.jobDefaults = { template: { spec: defaults }, checkpoint: { volumeClaimName: 'data' } };
+      cluster.reconcile();
+      assert.deepEqual([cluster.condition('Accepted'), cluster.podNames], ['False Invalid', []]);
+      assert.match(cluster.status.waiting?.message ?? '', advice);
+    }
+    assert.equal(clusterOf({ volumeClaimName: 'other' }, readOnly).status.phase, 'Starting');
+  });
+
+  for (const [situation, podSpec] of Object.entries({ 'without data': {}, 'with data on it': withRows(rows) }))
+  it(`is reported as in use if another job mounts it on another node, ${situation}`, () => {
+    const cluster = clusterOf({ volumeClaimName: 'data' }, podSpec);
     const other = structuredClone(cluster.pod('vgg-w0-a1'));
     const [owner] = other.metadata.ownerReferences ?? [];
     const metadata = { ...other.metadata, name: 'other-w0-a1', ownerReferences: [{ ...owner!, uid: 'other' }] };

@@ -2,7 +2,7 @@ import path from 'node:path/posix';
 import { isS3Url, sharedStorageAdvice, volumeName, volumePath } from '@hayate/crds/checkpoint.ts';
 import { isDeletedWithPod, mayShareStorage } from '@hayate/crds/pod-resources.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
-import { hasEnded, type Pod, type Volume } from '../../kube/core.ts';
+import { hasEnded, type Pod, type Volume, type VolumeMount } from '../../kube/core.ts';
 import type { DesiredCondition } from '../conditions.ts';
 import type { Job } from './labels.ts';
 import { volumeAccess } from './pod-defaults.ts';
@@ -14,7 +14,8 @@ type Checkpoint = TrainingJobSpec['checkpoint'];
  * ReadWriteOnce. Instead, rank 0 sends them the restored state.
  *
  * The checkpoint volume is the first of these that exists:
- * 1. The PVC in `checkpoint.volumeClaimName`.
+ * 1. The PVC in `checkpoint.volumeClaimName`. If the pod template has a volume with this PVC, that volume is mounted
+ *    again, because the kubelet of Kubernetes 1.34 never starts a pod that mounts one PVC through two volumes.
  * 2. A volume that the pod template mounts at `volumePath`.
  * 3. The pod template's volume named `worker-volume`.
  * 4. A new emptyDir.
@@ -28,20 +29,37 @@ export function withCheckpointVolume(pod: Pod, rank: number, { volumeClaimName: 
   const elsewhere = mounts.filter(({ mountPath }) => path.resolve('/', mountPath) !== volumePath);
   const hasOwn = claimName === undefined && elsewhere.length < mounts.length;
   if (rank > 0 || hasOwn) return { ...pod, spec: { ...pod.spec, containers: [{ ...worker, env }, ...others] } };
-  const given = claimName === undefined ? volumes.find(({ name }) => name === volumeName) : undefined;
+  const given = claimName === undefined ? volumes.find(isNamedForCheckpoints) : volumes.find(hasClaim(claimName));
   const source = claimName === undefined ? { emptyDir: {} } : { persistentVolumeClaim: { claimName } };
-  // Remove any existing volume named `volumeName` before adding the checkpoint volume, as names must be unique.
-  const otherVolumes = volumes.filter(({ name }) => name !== volumeName);
-  const volumeMounts = [...elsewhere, { name: volumeName, mountPath: volumePath }];
+  const volume = given ?? { name: volumeName, ...source };
+  // Remove any existing volume of the same name before adding the checkpoint volume, as names must be unique.
+  const otherVolumes = volumes.filter(({ name }) => name !== volume.name);
+  const volumeMounts = [...elsewhere, { name: volume.name, mountPath: volumePath }];
   return {
     ...pod,
     spec: {
       ...pod.spec,
       securityContext: { ...volumeAccess, ...pod.spec.securityContext },
-      volumes: [...otherVolumes, given ?? { name: volumeName, ...source }],
+      volumes: [...otherVolumes, volume],
       containers: [{ ...worker, env, volumeMounts }, ...others],
     },
   };
+}
+
+const isNamedForCheckpoints = ({ name }: Volume) => name === volumeName;
+const hasClaim = (claimName: string) => (volume: Volume) => volume.persistentVolumeClaim?.claimName === claimName;
+
+/** Returns an error message if the pod template's volumes keep rank 0 from writing to `checkpoint.volumeClaimName`. */
+export function checkpointClaimProblem({ workers, checkpoint }: TrainingJobSpec): string | undefined {
+  const { volumeClaimName: claimName } = checkpoint;
+  if (claimName === undefined) return undefined;
+  const { volumes = [] } = (workers.template.spec ?? {}) as Partial<Pod['spec']>;
+  const [volume, duplicate] = volumes.filter(hasClaim(claimName));
+  if (volume === undefined) return undefined;
+  if (duplicate !== undefined)
+    return `the volumes ${volume.name} and ${duplicate.name} both have the claim ${claimName}, which can keep a pod from starting; keep one of these volumes, and mount it at each path`;
+  if (volume.persistentVolumeClaim?.readOnly !== true) return undefined;
+  return `the volume ${volume.name} has the claim ${claimName} with readOnly: true, but the job writes its checkpoints to that claim; move readOnly: true from the volume's persistentVolumeClaim to its entry in volumeMounts`;
 }
 
 /**
@@ -49,21 +67,19 @@ export function withCheckpointVolume(pod: Pod, rank: number, { volumeClaimName: 
  * this conflict only in events, and the operator has no permission to read events. So this function infers the conflict
  * from the list of other pods.
  */
-export function claimProblem(pod: Pod, others: () => readonly Pod[]): string | undefined {
-  const { nodeName } = pod.spec;
+export function claimProblem(pod: Pod, checkpoint: Checkpoint, others: () => readonly Pod[]): string | undefined {
+  const { nodeName, volumes } = pod.spec;
   const { namespace } = pod.metadata;
-  const claimName = claimOf(pod);
+  const claimName = checkpoint.volumeClaimName ?? volumes?.find(isNamedForCheckpoints)?.persistentVolumeClaim?.claimName;
   if (claimName === undefined || nodeName === undefined) return undefined;
+  const usesClaim = ({ spec }: Pod) => spec.volumes?.some(hasClaim(claimName)) === true;
+  if (!usesClaim(pod)) return undefined;
   const user = others().find((other) => {
     const isElsewhere = other.spec.nodeName !== undefined && other.spec.nodeName !== nodeName;
-    return !hasEnded(other) && isElsewhere && other.metadata.namespace === namespace && claimOf(other) === claimName;
+    return !hasEnded(other) && isElsewhere && other.metadata.namespace === namespace && usesClaim(other);
   });
   if (user === undefined) return undefined;
   return `PersistentVolumeClaim ${claimName} is in use by ${user.metadata.name} on node ${user.spec.nodeName}, and most volumes can be attached to only one node`;
-}
-
-function claimOf(pod: Pod): string | undefined {
-  return pod.spec.volumes?.find(({ name }) => name === volumeName)?.persistentVolumeClaim?.claimName;
 }
 
 export function checkpointsPersistent(pod: Pod, { directory }: Pick<Checkpoint, 'directory'>): DesiredCondition {
@@ -72,7 +88,8 @@ export function checkpointsPersistent(pod: Pod, { directory }: Pick<Checkpoint, 
     return { type: 'CheckpointsPersistent', status: true, reason: 'InObjectStorage', message };
   }
   const checkpointPath = path.resolve(volumePath, directory);
-  const volume = volumeAt(pod, checkpointPath);
+  const mount = mountAt(pod, checkpointPath);
+  const volume = pod.spec.volumes?.find(({ name }) => name === mount?.name);
   if (volume === undefined || isDeletedWithPod(volume)) {
     const message = `checkpoints and trained weights are lost with the pod of rank 0, and a restart begins at step 0: ${checkpointPath} is not on a persistent volume; set checkpoint.volumeClaimName`;
     return { type: 'CheckpointsPersistent', status: false, reason: 'NoVolume', message };
@@ -100,11 +117,11 @@ export function sharedStorageProblem(job: Job): string | undefined {
   return `memory.sharding: Full shards the weights across ${workers.replicas} pods, but they do not share ${checkpointPath}; ${sharedStorageAdvice}${checkpoint.volumeClaimName === undefined ? '' : ', and omit checkpoint.volumeClaimName, which only rank 0 mounts'}`;
 }
 
-/** Returns the volume that contains `checkpointPath` in the worker container, if any. */
-export function volumeAt(pod: Pod, checkpointPath: string): Volume | undefined {
+/** Returns the worker container's mount that contains `checkpointPath`, if any. */
+export function mountAt(pod: Pod, checkpointPath: string): VolumeMount | undefined {
   const mounts = pod.spec.containers[0]?.volumeMounts ?? [];
   const [nearest] = mounts
     .filter(({ mountPath }) => `${checkpointPath}/`.startsWith(`${path.resolve('/', mountPath)}/`.replace('//', '/')))
     .sort((a, b) => path.resolve('/', b.mountPath).length - path.resolve('/', a.mountPath).length);
-  return pod.spec.volumes?.find(({ name }) => name === nearest?.name);
+  return nearest;
 }

@@ -33,7 +33,7 @@ export function groupOf(observed: Observed, job: Job): Group {
   const members = memberPods.map((pod) => {
     const state = workerState(pod, nowMs);
     const cause = pod === unschedulable ? schedulingProblem(pod, observed) : undefined;
-    return { pod, state: explained(state, pod, cause, observed) };
+    return { pod, state: explained(state, pod, cause, observed, job) };
   });
   const present = new Set([...members.map(({ pod }) => indexOf(pod)), ...removedAfterTraining(observed, job)]);
   const missing = Array.from({ length: size }, (_, index) => index).filter((index) => !present.has(index));
@@ -53,9 +53,9 @@ export function survivorsOf({ status }: Observed, { members }: Group): Member[] 
 }
 
 /** If the worker is waiting, adds a cause that its pod does not report, such as a lost node or a volume in use. */
-function explained(state: WorkerState, pod: Pod, cause: string | undefined, observed: Observed): WorkerState {
+function explained(state: WorkerState, pod: Pod, cause: string | undefined, observed: Observed, job: Job): WorkerState {
   if (state.kind !== 'waiting') return state;
-  const problem = cause ?? state.problem ?? claimProblem(pod, observed.otherPods);
+  const problem = cause ?? state.problem ?? claimProblem(pod, job.spec.checkpoint, observed.otherPods);
   return { kind: 'waiting', problem };
 }
 
