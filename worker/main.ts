@@ -1,4 +1,4 @@
-import { writeFileSync } from 'node:fs';
+import { existsSync, writeFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { standbyVariable } from '@hayate/crds/elastic.ts';
@@ -18,7 +18,7 @@ import { prepareFabric } from './rank/fabric/fabric.ts';
 import { Outages } from './rank/outages.ts';
 import { launchRanks } from './rank/processes/launcher.ts';
 import { bindToNumaNode } from './rank/processes/numa.ts';
-import { exitCode, finished, terminationOf, terminationText, withGpuFault } from './rank/termination.ts';
+import { exitCode, finished, terminationOf, terminationText, withGpuFault, withVolumeAdvice } from './rank/termination.ts';
 
 /**
  * Used in place of an invalid configuration. The worker can then still check its environment, and report all errors
@@ -37,6 +37,7 @@ const choice = chooseEngine(environment, { device, ...training, ...communication
 );
 const rank = parsed.ok ? parsed.config.rank : -1;
 const askGpuFault = choice.ok && choice.settings.device === 'gpu' ? () => gpuFault(process.env) : undefined;
+const absentVolume = environment.volume !== undefined && !existsSync(environment.volume) ? environment.volume : undefined;
 let attempts: AttemptRunner | undefined;
 const log = pino(
   {
@@ -121,7 +122,7 @@ if (process.env[standbyVariable] !== undefined) {
 
 /** Writes the termination message and exits. Defaults to success. */
 function terminate(reported: Termination = finished): never {
-  const termination = withGpuFault(reported, askGpuFault);
+  const termination = withVolumeAdvice(withGpuFault(reported, askGpuFault), absentVolume);
   if (termination !== finished) log.error(termination.message);
   // Redact secrets first. `terminationText` shortens the message, and half of a secret would not be recognized.
   const message = redactor.text(termination.message);

@@ -15,6 +15,7 @@ import {
   terminationText,
   WorkerError,
   withGpuFault,
+  withVolumeAdvice,
 } from './termination.ts';
 
 describe('terminationOf', () => {
@@ -136,5 +137,18 @@ describe('terminationText', () => {
       assert.deepEqual([rank, step], [2, 4]);
       assert.ok(message.length > 500);
     }
+  });
+});
+
+describe('withVolumeAdvice', () => {
+  const hasAdvice = (cause: FailureClass, message: string, absentVolume?: string) =>
+    withVolumeAdvice({ class: cause, reason: 'ReadFailed', message }, absentVolume).message !== message;
+
+  it("explains only a program's failure that names a path on the absent volume", () => {
+    assert.ok(hasAdvice('program', 'no data files match /volume/*.jsonl', '/volume'));
+    assert.ok(hasAdvice('dataFailed', "ENOENT: no such file or directory, scandir '/volume'", '/volume'));
+    assert.ok(!hasAdvice('program', 'cannot read /volume/rows.jsonl'));
+    assert.ok(!hasAdvice('program', 'cannot read /data/volume/rows.jsonl', '/volume'));
+    assert.ok(!hasAdvice('peerLost', 'rank 0 could not write in /volume/checkpoints', '/volume'));
   });
 });

@@ -83,6 +83,19 @@ export function withGpuFault(termination: Termination, gpuFault: (() => string |
   return { class: 'deviceFailed', reason: 'DeviceFailed', message, step: termination.step };
 }
 
+/**
+ * Explains why a program cannot read a file on the checkpoint volume in a pod that does not mount this volume.
+ * @param absentVolume the path of the checkpoint volume if that path does not exist in this pod, and else undefined
+ */
+export function withVolumeAdvice(termination: Termination, absentVolume: string | undefined): Termination {
+  const isOfProgram = termination.class === 'program' || termination.class === 'dataFailed';
+  if (absentVolume === undefined || !isOfProgram) return termination;
+  const words = termination.message.split(/[\s'"]/);
+  if (!words.some((word) => `${word}/`.startsWith(`${absentVolume}/`))) return termination;
+  const advice = `only the pod of rank 0 has ${absentVolume}, so mount the claim at another path in workers.template, and use that path`;
+  return { ...termination, message: `${termination.message}; ${advice}` };
+}
+
 /** Whether this failure class may be caused by another rank. */
 function isPeerFailure({ class: cause }: Termination): boolean {
   return cause === 'peerLost' || cause === 'allReduceTimeout' || cause === 'networkFailed';
