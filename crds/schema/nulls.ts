@@ -14,8 +14,9 @@ export function normalized(value: unknown): unknown {
 }
 
 /**
- * Reports the nulls with which a user may try to ignore a column, or to remove a setting of a model's config.json. If
- * these nulls counted as absent fields, the job would silently do the opposite.
+ * Reports the nulls with which a user may try to ignore a column, to remove a setting of a model's config.json, or to
+ * get the defaults of LoRA. If these nulls counted as absent fields, the job would silently do the opposite. A
+ * server-side apply also stores `lora: null` if it changes `lora: { rank: 8 }` to `lora: {}`.
  * @param training `spec.training`, which need not be valid
  */
 export function misleadingNulls(training: unknown): { field: string; message: string }[] {
@@ -35,6 +36,10 @@ export function misleadingNulls(training: unknown): { field: string; message: st
   if (setting !== undefined) {
     const quotedJson = `'${JSON.stringify(config).replaceAll("'", "''")}'`;
     problems.push(problem(setting, `write the mapping as a string of JSON: config: ${quotedJson}`));
+  }
+  if (parameters['lora'] === null) {
+    const advice = 'to train with LoRA, state a rank, as in lora: { rank: 8 }; to train all weights, remove the field';
+    problems.push({ field: `${root}.lora`, message: `${root}.lora is null; ${advice}` });
   }
   return problems;
 }

@@ -1,6 +1,8 @@
 import assert from 'node:assert/strict';
 import { resolve } from 'node:path';
+import { parse } from 'yaml';
 import { problemLine, readManifests, requireConfiguration } from './manifest.ts';
+import { parseOverride } from './overrides.ts';
 
 const good = (name: string, program = 'builtin: mnist') => `apiVersion: hayate.dev/v1alpha1
 kind: TrainingJob
@@ -158,6 +160,29 @@ describe('readManifests', () => {
     assert.match(setting, /:11: spec\.training\.parameters\.config\.b\.c is null, but kubectl apply removes nulls/);
     const { config } = parametersOf(withParameters(`{ ${/config: '.*'$/.exec(setting)![0]} }`));
     assert.deepEqual(JSON.parse(config as string), { a: "it's", b: { c: null } });
+  });
+
+  it("refuses a built-in program's empty lora, which --set can remove or fill", () => {
+    const text = good('a', 'builtin: causal-lm\n    parameters:\n      lora:');
+    assert.match(lines(text).join(), /^jobs\/job\.yaml:\d+: spec\.training\.parameters\.lora is null; .* state a rank/);
+    const parametersWith = (override: string) =>
+      readManifests([{ path: 'job.yaml', text }], everythingExists, [parseOverride(override)!]).jobs[0]?.object.spec.training.parameters;
+    assert.deepEqual(parametersWith('training.parameters.lora=null'), {});
+    assert.deepEqual(parametersWith('training.parameters.lora.rank=8'), { lora: { rank: 8 } });
+    assert.deepEqual(lines(text.replace('builtin: causal-lm', 'module: /train.ts')), []);
+  });
+
+  it('refuses a read-only volume with the claim of the checkpoints, and accepts a read-only mount', () => {
+    const withReadOnly = (source: boolean) => {
+      const volumes = [{ name: 'rows', persistentVolumeClaim: { claimName: 'saved', readOnly: source } }];
+      const containers = [{ name: 'worker', volumeMounts: [{ name: 'rows', mountPath: '/rows', readOnly: !source }] }];
+      const job = parse(good('a'));
+      job.spec.workers.template = { spec: { volumes, containers } };
+      job.spec.checkpoint = { volumeClaimName: 'saved' };
+      return JSON.stringify(job);
+    };
+    assert.match(lines(withReadOnly(true)).join(), /spec\.volumes: the volume rows .* to its entry in volumeMounts$/);
+    assert.deepEqual(lines(withReadOnly(false)), []);
   });
 
   it('accepts several jobs with the same generateName', () => {

@@ -73,6 +73,11 @@ describe('a stored job with nulls, as kubectl create stores them', () => {
   it('is refused if a null was meant to remove a setting', () => {
     assert.match(check({ config: { sliding_window: null } }).problems.join(), /config: '\{"sliding_window":null\}'$/);
   });
+
+  it('is refused if lora is null, which would train all weights', () => {
+    assert.match(check({ lora: null }).problems.join(), /parameters\.lora is null; .* state a rank, .* remove the field$/);
+    assert.deepEqual(check({ lora: {} }).spec?.training.parameters, { lora: {} });
+  });
 });
 
 describe('a stored job is refused', () => {

@@ -59,7 +59,7 @@ function conflict({ name, phase = 'Running' }: RejectedObject, where: string): s
 /**
  * Refuses a job whose parameters would differ from those of its manifest. Server-side apply does not remove a field
  * that another tool has set, such as `kubectl apply`. It also stores null if it removes the last field of a mapping, so
- * `lora: {}` would turn LoRA off.
+ * `lora: {}` would become `lora: null`.
  * @param result the result of a server-side dry run of `submitted`
  */
 export function parametersProblem(
@@ -70,9 +70,9 @@ export function parametersProblem(
   const root = 'spec.training.parameters';
   const given = submitted.spec.training.parameters;
   const stored = normalized(result.spec.training.parameters);
-  const refusedNulls = misleadingNulls(result.spec.training).map(({ field }) => field);
-  const kept = [...extraFields(stored, given, root), ...refusedNulls];
   const lost = extraFields(given, stored, root);
+  const refusedNulls = misleadingNulls(result.spec.training).map(({ field }) => field);
+  const kept = [...extraFields(stored, given, root), ...refusedNulls.filter((field) => !lost.includes(field))];
   if (kept.length + lost.length === 0) return undefined;
 
   const { name, namespace } = submitted.metadata;
