@@ -2,6 +2,7 @@
 import type { S3ClientConfig } from '@aws-sdk/client-s3';
 import { isS3 } from '../io/storage/location.ts';
 import { S3Storage } from '../io/storage/s3.ts';
+import { trimmedKeys } from '../io/storage/s3-client.ts';
 
 type Variables = Readonly<Record<string, string>>;
 
@@ -17,8 +18,9 @@ const definiteAnswers = /^(NoSuchBucket|InvalidAccessKeyId|SignatureDoesNotMatch
 const awsKeyId = /^A[KS]IA/;
 
 /** Checks an S3 `directory` by listing it. A directory that is not in S3 always counts as usable. */
-export async function checkBucket(directory: string, variables: Variables): Promise<BucketCheck> {
+export async function checkBucket(directory: string, given: Variables): Promise<BucketCheck> {
   if (!isS3(directory)) return { outcome: 'usable' };
+  const variables = { ...given, ...trimmedKeys(given) };
   const keyId = variables['AWS_ACCESS_KEY_ID'];
   if (!keyId) return { outcome: 'unchecked', reason: "the manifest does not name the workers' credentials" };
   // An access key that is not from AWS works only with an endpoint URL. If the manifest sets no endpoint URL, skip the

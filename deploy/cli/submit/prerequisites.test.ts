@@ -50,6 +50,12 @@ describe('the bucket of a submitted job @e2e', function () {
     assert.deepEqual(await check(`${server.url}/jobs`), { problems: [], notices: [] });
   });
 
+  it('is accepted if the keys end with a line break, as in a Secret that was made from files', async () => {
+    const { AWS_ACCESS_KEY_ID: id, AWS_SECRET_ACCESS_KEY: key } = server.env;
+    const keys = { AWS_ACCESS_KEY_ID: `${id}\n`, AWS_SECRET_ACCESS_KEY: `${key}\n`, AWS_SESSION_TOKEN: '\n' };
+    assert.deepEqual(await check(`${server.url}/jobs`, keys), { problems: [], notices: [] });
+  });
+
   it('is refused if it is missing, or if the keys are wrong', async () => {
     assert.match((await check('s3://modles/jobs')).problems.join(), /NoSuchBucket.*create the bucket/);
     const wrongKey = await check(server.url, { AWS_SECRET_ACCESS_KEY: 'wrong' });

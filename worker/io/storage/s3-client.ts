@@ -61,9 +61,18 @@ export class S3Requests {
   }
 }
 
+const keyVariables = ['AWS_ACCESS_KEY_ID', 'AWS_SECRET_ACCESS_KEY', 'AWS_SESSION_TOKEN'];
+
+/** Returns the S3 keys in `env` without white space around them. A Secret made from a file ends with a line break. */
+export function trimmedKeys(env: Readonly<Record<string, string | undefined>>): Record<string, string> {
+  return Object.fromEntries(keyVariables.flatMap((name) => (env[name] === undefined ? [] : [[name, env[name].trim()]])));
+}
+
 /** Creates an S3 client. The AWS SDK is imported lazily, so that jobs without S3 do not spend time loading it. */
 async function createClient(overrides: S3ClientConfig): Promise<S3> {
   const sdk = await import('@aws-sdk/client-s3');
+  // Correct the variables instead of passing credentials, so that the SDK still chooses among its sources of them.
+  Object.assign(process.env, trimmedKeys(process.env));
   const endpoint = overrides.endpoint ?? (process.env['AWS_ENDPOINT_URL_S3'] || process.env['AWS_ENDPOINT_URL']);
   const config: S3ClientConfig & { ignoreCache: true } = {
     // Make each new client reread the credentials file. By default, the SDK caches that file for the whole process.

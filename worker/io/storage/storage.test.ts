@@ -188,6 +188,18 @@ describe('temporary S3 credentials @integration', function () {
     }
   });
 
+  it('may have white space around them in the environment', async () => {
+    const env = { AWS_ACCESS_KEY_ID: 'padded\n', AWS_SECRET_ACCESS_KEY: ' secret\r\n', AWS_SESSION_TOKEN: 'token\n' };
+    const original = process.env;
+    using _restore = { [Symbol.dispose]: () => void (process.env = original) };
+    process.env = env;
+    validKey = 'padded';
+    const requested = once(server, 'request');
+    await open({ profile: undefined }).write('s3://bucket/f', []);
+    const [{ headers }] = await requested;
+    assert.equal(headers['x-amz-security-token'], 'token');
+  });
+
   it('are named as the cause if nothing renews them', () => {
     const error = new S3Error({ name: 'ExpiredToken', $metadata: { httpStatusCode: 400 } }, true);
     assert.match(storageError('s3://bucket', 'write', error).message, /ExpiredToken.*; renew the credentials/);
