@@ -144,6 +144,12 @@ describe('readManifests', () => {
     }
   });
 
+  it('does not blame kubectl for refusing a tab that kubectl reads', () => {
+    const json = `\ufeff${JSON.stringify(parse(good('a')), undefined, '\t')}`;
+    for (const text of [json, good('a', 'builtin: mnist\n    parameters: {\n      \ta: 1 }')])
+      assert.match(lines(text)[0] ?? '', /^jobs\/job\.yaml:\d+:\d+: a tab in the indentation is not supported; indent with spaces$/);
+  });
+
   it('takes a null in a mapping for an absent field, and sorts the keys', () => {
     const text = `${withParameters('{ z: 1, lora: null, a: [null, { c: , b: 2, a: 3 }] }')}  checkpoint:\n`;
     assert.equal(JSON.stringify(parametersOf(text)), '{"a":[null,{"a":3,"b":2}],"z":1}');

@@ -183,7 +183,8 @@ export function textProblems(text: string, documents: readonly Document.Parsed[]
   for (const { index, 0: indentation } of text.matchAll(/(?<=^|\n)[- ]*\t/g)) {
     const offset = index + indentation.length - 1;
     const isInString = strings.some(({ range, type }) => type !== 'PLAIN' && range![0] < offset && offset < range![1]);
-    if (!isInString) problems.push({ offset, message: 'kubectl cannot read a tab here; indent with spaces' });
+    // kubectl does read some of these tabs, such as those within braces, so the message does not name kubectl.
+    if (!isInString) problems.push({ offset, message: 'a tab in the indentation is not supported; indent with spaces' });
   }
   return problems;
 }

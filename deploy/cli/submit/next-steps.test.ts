@@ -3,7 +3,7 @@ import type { Phase } from '@hayate/crds/trainingjob.ts';
 import { nextSteps } from './next-steps.ts';
 
 const access = { context: 'lab' };
-const job = (name: string) => ({ metadata: { name, namespace: 'team' } }) as never;
+const job = (name: string, fields: object = {}) => ({ metadata: { name, namespace: 'team' }, spec: {}, ...fields }) as never;
 const ended = (name: string, phase: Phase, isModelPersistent: boolean) =>
   ({ state: { name, namespace: 'team', phase, isModelPersistent } }) as never;
 
@@ -17,6 +17,14 @@ describe('nextSteps of hayate submit', () => {
     assert.match(text, /long keeps running on the cluster/);
     assert.doesNotMatch(text, /(done|deleted) keeps running/);
     assert.match(text, /npx hayate export done --context lab --namespace team/);
+  });
+
+  it('does not say that a suspended or refused job keeps running', () => {
+    const paused = job('paused', { spec: { suspend: true } });
+    const refused = job('refused', { status: { conditions: [{ type: 'Accepted', status: 'False' }] } });
+    const text = nextSteps([paused, refused], [], access).join('\n');
+    assert.match(text, /^paused stays suspended until .*^refused stays on the cluster, but the operator refuses/ms);
+    assert.doesNotMatch(text, /keeps running/);
   });
 
   it('shows an export command for each persisted model', () => {

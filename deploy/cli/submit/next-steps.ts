@@ -1,5 +1,6 @@
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import type { ClusterAccess } from '@hayate/operator/kube/kubeconfig.ts';
+import { conditionOf } from '@hayate/operator/trainingjob/conditions.ts';
 import { exportCommands, type JobResult } from '../progress/report.ts';
 
 /** Flags that let kubectl and hayate find the job regardless of the current context. */
@@ -9,11 +10,12 @@ export const contextFlags = (
 ): string => `--context ${context} --namespace ${namespace}`;
 
 /**
- * Closing hints of `hayate submit`: how to download trained models, and how to follow or stop running jobs.
+ * Closing hints of `hayate submit`: how to download trained models, and how to follow or stop unfinished jobs.
+ * @param jobs the jobs as they were last seen
  * @param results results of the finished jobs
  */
 export function nextSteps(
-  jobs: readonly Pick<TrainingJob, 'metadata'>[],
+  jobs: readonly TrainingJob[],
   results: readonly (Pick<JobResult, 'state'> & Partial<Pick<JobResult, 'ranks'>>)[],
   access: Pick<ClusterAccess, 'context'>,
 ): string[] {
@@ -32,13 +34,19 @@ export function nextSteps(
   ];
 }
 
-function detachHints(job: Pick<TrainingJob, 'metadata'>, access: Pick<ClusterAccess, 'context'>): string[] {
+function detachHints(job: TrainingJob, access: Pick<ClusterAccess, 'context'>): string[] {
   const { name } = job.metadata;
   const kubectl = `kubectl ${contextFlags(job, access)}`;
   return [
-    `${name} keeps running on the cluster.`,
+    `${name} ${outlookOf(job)}.`,
     '  follow it     run the same command again, or',
     `                ${kubectl} get trainingjob ${name} --watch`,
     `  stop it       ${kubectl} delete trainingjob ${name}`,
   ];
+}
+
+function outlookOf({ spec, status = {} }: TrainingJob): string {
+  const isRefused = conditionOf(status, 'Accepted')?.status === 'False';
+  if (isRefused) return 'stays on the cluster, but the operator refuses its spec; its condition Accepted says why';
+  return spec.suspend ? 'stays suspended until you set spec.suspend to false' : 'keeps running on the cluster';
 }

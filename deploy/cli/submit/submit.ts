@@ -32,7 +32,7 @@ const pickupTimeoutMs = 20_000;
 
 /**
  * Applies jobs and their programs to a cluster and follows them until they finish.
- * @returns the exit status: 0 if all succeeded, 1 if any failed, 130 if interrupted (the jobs keep running)
+ * @returns the exit status: 0 if all succeeded, 1 if any failed, 130 if interrupted (the jobs stay on the cluster)
  * @throws CommandError if a job cannot be submitted
  */
 export async function submit(
@@ -55,8 +55,8 @@ export async function submit(
     }));
     const jobs = await applyAll(client, access, submissions, configuration, output);
     for (const job of jobs) output.notice(submissionNotice(job, access));
-    const results = await follow(client, jobs, output, terminal, signal);
-    output.end(nextSteps(jobs, results, access), signal.aborted);
+    const { latest, results } = await follow(client, jobs, output, terminal, signal);
+    output.end(nextSteps(latest, results, access), signal.aborted);
     return signal.aborted ? 130 : exitStatus(results);
   } finally {
     await client.close();
@@ -81,18 +81,19 @@ function prepareAll(jobs: readonly Manifest[], namespace: string): Submission[] 
   return submissions;
 }
 
+/** Returns the jobs as they were last seen, and the results of those that have finished. */
 async function follow(
   client: KubeClient,
   jobs: readonly TrainingJob[],
   output: Output,
   terminal: Terminal,
   signal: AbortSignal,
-): Promise<JobResult[]> {
+): Promise<{ latest: TrainingJob[]; results: JobResult[] }> {
   const startedMs = terminal.now();
-  const finish = async (followed: FollowedJob): Promise<JobResult> => {
-    const seconds = secondsOf(followed.job) ?? (terminal.now() - startedMs) / 1000;
-    const result = resultOf(followed, seconds, await readFinalReports(client, followed.job));
-    output.finished(result, await failureTail(client, followed.job, result));
+  const finish = async (ended: FollowedJob): Promise<JobResult> => {
+    const seconds = secondsOf(ended.job) ?? (terminal.now() - startedMs) / 1000;
+    const result = resultOf(ended, seconds, await readFinalReports(client, ended.job));
+    output.finished(result, await failureTail(client, ended.job, result));
     return result;
   };
   const results: Promise<JobResult>[] = [];
@@ -106,7 +107,7 @@ async function follow(
       `${ignored.name}: no operator has picked up the job yet; check that one runs for this namespace: kubectl get pods --all-namespaces --selector app.kubernetes.io/name=hayate`,
     );
   };
-  await followJobs({
+  const followed = await followJobs({
     client,
     jobs,
     signal,
@@ -115,9 +116,9 @@ async function follow(
     isUnrecoverable: () => false,
     terminal,
     output: { event: (event, state) => output.event(event, state), tick, notice: (line) => output.notice(line) },
-    onEnd: (followed) => results.push(finish(followed)),
+    onEnd: (ended) => results.push(finish(ended)),
   });
-  return Promise.all(results);
+  return { latest: followed.map(({ job }) => job), results: await Promise.all(results) };
 }
 
 /** Reads the job's duration from its status, because the job may have started before `hayate submit` ran. */
