@@ -224,6 +224,19 @@ describe('A manifest', () => {
     assert.match(conditionOf(status, 'Accepted')!.message, /columns\.system is null, .* write false/);
   });
 
+  it('is refused by the operator if a server-side apply has turned an emptied lora into null', async () => {
+    const jobWith = (fields: string) =>
+      manifestOf('null-lora', `program: { builtin: causal-lm }\n    parameters: { lora: { ${fields} } }`);
+    await applyText(`${jobWith('rank: 8')}\n  suspend: true\n`, '--server-side');
+    await jobUntil('null-lora', ({ phase }) => phase === 'Suspended');
+    await applyText(jobWith(''), '--server-side');
+    const status = await jobUntil('null-lora', ({ phase }) => phase !== 'Suspended');
+    const accepted = conditionOf(status, 'Accepted')!;
+    assert.deepEqual([accepted.status, status.phase, status.attempt], ['False', 'Pending', undefined]);
+    assert.match(accepted.message, /parameters\.lora is null; .* state a rank, .* remove the field/);
+    assert.equal(await kubectl('get', 'pods', '--selector=hayate.dev/job=null-lora', '--output=name'), '');
+  });
+
   it('is refused by hayate submit until the parameters that only kubectl apply has set are removed', async () => {
     using folder = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-leftover-'));
     const suspended = (parameters: string) =>

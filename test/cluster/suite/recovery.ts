@@ -21,14 +21,19 @@ import {
 
 /** About 20 s of training, which leaves time to inject each fault on any machine. */
 const steps = 200;
-const parameters = { batchMs: 100 };
+/** Each worker reads a file from the claim that also holds the checkpoints. */
+const parameters = { batchMs: 100, remoteUrl: '/data/tokens.bin' };
+const podWithData = {
+  volumes: [{ name: 'data', persistentVolumeClaim: { claimName: 'checkpoints' } }],
+  containers: [{ name: 'worker', volumeMounts: [{ name: 'data', mountPath: '/data', subPath: 'data', readOnly: true }] }],
+};
 
 describe('A job with persistent checkpoints', () => {
   let undisturbed: string | undefined;
 
   const start = (name: string): Promise<void> => {
     const spec = {
-      workers: { replicas: 2 },
+      workers: { replicas: 2, template: { spec: podWithData } },
       training: { program: smallProgram, parameters, globalBatchSize: 8, steps },
       checkpoint: { everySteps: 10, volumeClaimName: 'checkpoints' },
     };
@@ -62,6 +67,7 @@ describe('A job with persistent checkpoints', () => {
 
   before(async () => {
     await applySmallProgram();
+    await onNode('mkdir --parents /var/checkpoints/data && seq 100 > /var/checkpoints/data/tokens.bin');
     await start('undisturbed');
     undisturbed = (await waitForSuccess('undisturbed')).progress?.weightsDigest;
     assert.ok(undisturbed);
@@ -101,8 +107,10 @@ describe('A job with persistent checkpoints', () => {
     }
   });
 
-  it('replaces only rank 0 after it is killed', () =>
-    restarts('killed', ['w0-a2', 'w1-a1'], () => killContainer('killed-w0-a1')));
+  it('replaces only rank 0 after it is killed, and can then be exported', async () => {
+    await restarts('killed', ['w0-a2', 'w1-a1'], () => killContainer('killed-w0-a1'));
+    await assertExports('killed');
+  });
 
   it('replaces only a pod that is deleted @slow', () =>
     restarts('deleted', ['w0-a1', 'w1-a2'], () => kubectl('delete', 'pod', 'deleted-w1-a1')));
