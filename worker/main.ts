@@ -18,7 +18,14 @@ import { prepareFabric } from './rank/fabric/fabric.ts';
 import { Outages } from './rank/outages.ts';
 import { launchRanks } from './rank/processes/launcher.ts';
 import { bindToNumaNode } from './rank/processes/numa.ts';
-import { exitCode, finished, terminationOf, terminationText, withGpuFault, withVolumeAdvice } from './rank/termination.ts';
+import {
+  exitCode,
+  finished,
+  terminationOf,
+  terminationText,
+  withGpuFault,
+  withVolumeAdvice,
+} from './rank/termination.ts';
 
 /**
  * Used in place of an invalid configuration. The worker can then still check its environment, and report all errors
@@ -37,7 +44,8 @@ const choice = chooseEngine(environment, { device, ...training, ...communication
 );
 const rank = parsed.ok ? parsed.config.rank : -1;
 const askGpuFault = choice.ok && choice.settings.device === 'gpu' ? () => gpuFault(process.env) : undefined;
-const absentVolume = environment.volume !== undefined && !existsSync(environment.volume) ? environment.volume : undefined;
+const absentVolume =
+  environment.volume !== undefined && !existsSync(environment.volume) ? environment.volume : undefined;
 let attempts: AttemptRunner | undefined;
 const log = pino(
   {

@@ -147,11 +147,14 @@ describe('readManifests', () => {
   it('does not blame kubectl for refusing a tab that kubectl reads', () => {
     const json = `\ufeff${JSON.stringify(parse(good('a')), undefined, '\t')}`;
     for (const text of [json, good('a', 'builtin: mnist\n    parameters: {\n      \ta: 1 }')])
-      assert.match(lines(text)[0] ?? '', /^jobs\/job\.yaml:\d+:\d+: a tab in the indentation is not supported; indent with spaces$/);
+      assert.match(
+        lines(text)[0] ?? '',
+        /^jobs\/job\.yaml:\d+:\d+: a tab in the indentation is not supported; indent with spaces$/,
+      );
   });
 
   it('takes a null in a mapping for an absent field, and sorts the keys', () => {
-    const text = `${withParameters('{ z: 1, lora: null, a: [null, { c: , b: 2, a: 3 }] }')}  checkpoint:\n`;
+    const text = `${withParameters('{ z: 1, packing: null, a: [null, { c: , b: 2, a: 3 }] }')}  checkpoint:\n`;
     assert.equal(JSON.stringify(parametersOf(text)), '{"a":[null,{"a":3,"b":2}],"z":1}');
     assert.ok(!('checkpoint' in read(text).jobs[0]!.object.spec));
     assert.equal(parametersOf(withParameters('')), undefined);
@@ -172,7 +175,8 @@ describe('readManifests', () => {
     const text = good('a', 'builtin: causal-lm\n    parameters:\n      lora:');
     assert.match(lines(text).join(), /^jobs\/job\.yaml:\d+: spec\.training\.parameters\.lora is null; .* state a rank/);
     const parametersWith = (override: string) =>
-      readManifests([{ path: 'job.yaml', text }], everythingExists, [parseOverride(override)!]).jobs[0]?.object.spec.training.parameters;
+      readManifests([{ path: 'job.yaml', text }], everythingExists, [parseOverride(override)!]).jobs[0]?.object.spec
+        .training.parameters;
     assert.deepEqual(parametersWith('training.parameters.lora=null'), {});
     assert.deepEqual(parametersWith('training.parameters.lora.rank=8'), { lora: { rank: 8 } });
     assert.deepEqual(lines(text.replace('builtin: causal-lm', 'module: /train.ts')), []);

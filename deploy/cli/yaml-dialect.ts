@@ -184,7 +184,8 @@ export function textProblems(text: string, documents: readonly Document.Parsed[]
     const offset = index + indentation.length - 1;
     const isInString = strings.some(({ range, type }) => type !== 'PLAIN' && range![0] < offset && offset < range![1]);
     // kubectl does read some of these tabs, such as those within braces, so the message does not name kubectl.
-    if (!isInString) problems.push({ offset, message: 'a tab in the indentation is not supported; indent with spaces' });
+    if (!isInString)
+      problems.push({ offset, message: 'a tab in the indentation is not supported; indent with spaces' });
   }
   return problems;
 }

@@ -114,7 +114,9 @@ function planUnrunnableJob(observed: Observed, settings: PlanSettings): Plan | u
   }
   if (job === undefined) return refusing(observed.problems);
   if (isFinished(status) || job.spec.suspend) return undefined;
-  const storageProblem = settings.hasSharedVolume ? undefined : (checkpointClaimProblem(job.spec) ?? sharedStorageProblem(job));
+  const storageProblem = settings.hasSharedVolume
+    ? undefined
+    : (checkpointClaimProblem(job.spec) ?? sharedStorageProblem(job));
   const problem = serviceAccountProblem(job, settings.serviceAccount) ?? storageProblem;
   return problem === undefined ? undefined : refusing([problem]);
 }

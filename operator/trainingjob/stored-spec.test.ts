@@ -75,7 +75,10 @@ describe('a stored job with nulls, as kubectl create stores them', () => {
   });
 
   it('is refused if lora is null, which would train all weights', () => {
-    assert.match(check({ lora: null }).problems.join(), /parameters\.lora is null; .* state a rank, .* remove the field$/);
+    assert.match(
+      check({ lora: null }).problems.join(),
+      /parameters\.lora is null; .* state a rank, .* remove the field$/,
+    );
     assert.deepEqual(check({ lora: {} }).spec?.training.parameters, { lora: {} });
   });
 });

@@ -69,7 +69,10 @@ describe('the checkpoint volume @e2e', function () {
 
   it('is named as the cause if a pod without it reads data from it', async () => {
     const volume = path.join(rig.directory, 'absent');
-    const { message } = await run(volume, { parameters: { remoteUrl: `${volume}/rows.bin` }, checkpointDirectory: createDirectory('saved') });
+    const { message } = await run(volume, {
+      parameters: { remoteUrl: `${volume}/rows.bin` },
+      checkpointDirectory: createDirectory('saved'),
+    });
     assert.match(message, /ENOENT.*; only the pod of rank 0 has \S+\/absent, so mount the claim at another path/s);
   });
 

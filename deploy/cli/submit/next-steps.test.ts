@@ -3,7 +3,8 @@ import type { Phase } from '@hayate/crds/trainingjob.ts';
 import { nextSteps } from './next-steps.ts';
 
 const access = { context: 'lab' };
-const job = (name: string, fields: object = {}) => ({ metadata: { name, namespace: 'team' }, spec: {}, ...fields }) as never;
+const job = (name: string, fields: object = {}) =>
+  ({ metadata: { name, namespace: 'team' }, spec: {}, ...fields }) as never;
 const ended = (name: string, phase: Phase, isModelPersistent: boolean) =>
   ({ state: { name, namespace: 'team', phase, isModelPersistent } }) as never;
 

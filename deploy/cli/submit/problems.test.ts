@@ -56,7 +56,10 @@ describe('parametersProblem', () => {
   });
 
   it('names an emptied mapping that would become null, and a stored null that the operator would refuse', () => {
-    assert.match(messageOf({ lora: {} }, { lora: null })!, /moons would get null in place of \{\}: spec\.training\.parameters\.lora\./);
+    assert.match(
+      messageOf({ lora: {} }, { lora: null })!,
+      /moons would get null in place of \{\}: spec\.training\.parameters\.lora\./,
+    );
     assert.match(messageOf({}, { lora: null })!, /has set: spec\.training\.parameters\.lora\. Remove/);
     assert.match(messageOf({ config: { a: 1 } }, { config: { a: 1, b: null } })!, /has set: .*\.config\.b\. Remove/);
   });

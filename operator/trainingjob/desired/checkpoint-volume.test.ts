@@ -164,33 +164,33 @@ describe('the checkpoint volume', () => {
   });
 
   for (const [situation, podSpec] of Object.entries({ 'without data': {}, 'with data on it': withRows(rows) }))
-  it(`is reported as in use if another job mounts it on another node, ${situation}`, () => {
-    const cluster = clusterOf({ volumeClaimName: 'data' }, podSpec);
-    const other = structuredClone(cluster.pod('vgg-w0-a1'));
-    const [owner] = other.metadata.ownerReferences ?? [];
-    const metadata = { ...other.metadata, name: 'other-w0-a1', ownerReferences: [{ ...owner!, uid: 'other' }] };
-    const messageWhere = (nodeName: string) => {
-      const resourceVersion = `on ${nodeName}`;
-      cluster.pods.put({ ...other, metadata: { ...metadata, resourceVersion }, spec: { ...other.spec, nodeName } });
-      cluster.reconcile();
-      return cluster.status.conditions?.find(({ type }) => type === 'Running')?.message ?? '';
-    };
-    for (const name of ['vgg-w0-a1', 'vgg-w1-a1']) {
-      const pod = cluster.pod(name);
-      cluster.pods.put({
-        ...pod,
-        metadata: { ...pod.metadata, resourceVersion: 'bound' },
-        spec: { ...pod.spec, nodeName: 'a' },
-      });
-    }
-    assert.match(
-      messageWhere('b'),
-      /vgg-w0-a1 is waiting: PersistentVolumeClaim data is in use by other-w0-a1 on node b,/,
-    );
-    assert.match(messageWhere('a'), /starts with 2 workers$/);
-    metadata.namespace = 'another';
-    assert.match(messageWhere('c'), /starts with 2 workers$/);
-  });
+    it(`is reported as in use if another job mounts it on another node, ${situation}`, () => {
+      const cluster = clusterOf({ volumeClaimName: 'data' }, podSpec);
+      const other = structuredClone(cluster.pod('vgg-w0-a1'));
+      const [owner] = other.metadata.ownerReferences ?? [];
+      const metadata = { ...other.metadata, name: 'other-w0-a1', ownerReferences: [{ ...owner!, uid: 'other' }] };
+      const messageWhere = (nodeName: string) => {
+        const resourceVersion = `on ${nodeName}`;
+        cluster.pods.put({ ...other, metadata: { ...metadata, resourceVersion }, spec: { ...other.spec, nodeName } });
+        cluster.reconcile();
+        return cluster.status.conditions?.find(({ type }) => type === 'Running')?.message ?? '';
+      };
+      for (const name of ['vgg-w0-a1', 'vgg-w1-a1']) {
+        const pod = cluster.pod(name);
+        cluster.pods.put({
+          ...pod,
+          metadata: { ...pod.metadata, resourceVersion: 'bound' },
+          spec: { ...pod.spec, nodeName: 'a' },
+        });
+      }
+      assert.match(
+        messageWhere('b'),
+        /vgg-w0-a1 is waiting: PersistentVolumeClaim data is in use by other-w0-a1 on node b,/,
+      );
+      assert.match(messageWhere('a'), /starts with 2 workers$/);
+      metadata.namespace = 'another';
+      assert.match(messageWhere('c'), /starts with 2 workers$/);
+    });
 
   it('is persistent if the directory is on any persistent mount', () => {
     for (const [directory, mountPath, volume, isKept] of [

@@ -70,7 +70,8 @@ export function checkpointClaimProblem({ workers, checkpoint }: TrainingJobSpec)
 export function claimProblem(pod: Pod, checkpoint: Checkpoint, others: () => readonly Pod[]): string | undefined {
   const { nodeName, volumes } = pod.spec;
   const { namespace } = pod.metadata;
-  const claimName = checkpoint.volumeClaimName ?? volumes?.find(isNamedForCheckpoints)?.persistentVolumeClaim?.claimName;
+  const claimName =
+    checkpoint.volumeClaimName ?? volumes?.find(isNamedForCheckpoints)?.persistentVolumeClaim?.claimName;
   if (claimName === undefined || nodeName === undefined) return undefined;
   const usesClaim = ({ spec }: Pod) => spec.volumes?.some(hasClaim(claimName)) === true;
   if (!usesClaim(pod)) return undefined;

@@ -89,7 +89,11 @@ for (const [problem, mistake] of Object.entries(mistakes)) {
       const cluster = refused();
       cluster.edit({ suspend: true });
       cluster.reconcileOnce();
-      const deletions = cluster.podNames.map((name) => ({ kind: 'deletePod', name, uid: cluster.pod(name).metadata.uid }));
+      const deletions = cluster.podNames.map((name) => ({
+        kind: 'deletePod',
+        name,
+        uid: cluster.pod(name).metadata.uid,
+      }));
       assert.deepEqual(cluster.plan()?.actions, deletions);
       cluster.edit({ suspend: false });
       completeRestart(cluster);

@@ -25,7 +25,9 @@ const steps = 200;
 const parameters = { batchMs: 100, remoteUrl: '/data/tokens.bin' };
 const podWithData = {
   volumes: [{ name: 'data', persistentVolumeClaim: { claimName: 'checkpoints' } }],
-  containers: [{ name: 'worker', volumeMounts: [{ name: 'data', mountPath: '/data', subPath: 'data', readOnly: true }] }],
+  containers: [
+    { name: 'worker', volumeMounts: [{ name: 'data', mountPath: '/data', subPath: 'data', readOnly: true }] },
+  ],
 };
 
 describe('A job with persistent checkpoints', () => {

@@ -65,7 +65,9 @@ const keyVariables = ['AWS_ACCESS_KEY_ID', 'AWS_SECRET_ACCESS_KEY', 'AWS_SESSION
 
 /** Returns the S3 keys in `env` without white space around them. A Secret made from a file ends with a line break. */
 export function trimmedKeys(env: Readonly<Record<string, string | undefined>>): Record<string, string> {
-  return Object.fromEntries(keyVariables.flatMap((name) => (env[name] === undefined ? [] : [[name, env[name].trim()]])));
+  return Object.fromEntries(
+    keyVariables.flatMap((name) => (env[name] === undefined ? [] : [[name, env[name].trim()]])),
+  );
 }
 
 /** Creates an S3 client. The AWS SDK is imported lazily, so that jobs without S3 do not spend time loading it. */
