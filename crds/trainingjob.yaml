@@ -593,7 +593,7 @@ spec:
                       maxLength: 4096
                     volumeClaimName:
                       type: string
-                      description: Name of a PersistentVolumeClaim in the job's namespace that stores checkpoints and the trained model. Only the pod of rank 0 mounts it, at /volume. If unset, checkpoints are lost with that pod, unless directory is in S3 or on a volume of workers.template. Ignored on a local cluster, where checkpoints are always persistent.
+                      description: Name of a PersistentVolumeClaim in the job's namespace that stores checkpoints and the trained model. Only the pod of rank 0 mounts it at /volume. To read data from the claim, also mount it at another path in workers.template. If unset, checkpoints are lost with that pod, unless directory is in S3 or on a volume of workers.template. Ignored on a local cluster, where checkpoints are always persistent.
                       maxLength: 253
                       pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                     resumeFrom:
@@ -802,7 +802,7 @@ spec:
                   format: int64
                 phase:
                   type: string
-                  description: "Pending: the job is new or its spec is invalid, and it has no pods yet. Waiting: the jobs in spec.dependsOn have not all succeeded. Queued: Kueue has not admitted the job. Starting: the pods are being scheduled and started, or the workers load and compile the model. Running: all workers are ready, and the job trains. Restarting: a failure or a resize has interrupted the job, and it does not train again yet. Suspended: spec.suspend is true, so the job's pods are deleted. Succeeded: training has finished. Failed: the job has ended without a trained model, and will not restart."
+                  description: "Pending: the job is new, or its spec is invalid and no worker is started or replaced until the spec is corrected. Waiting: the jobs in spec.dependsOn have not all succeeded. Queued: Kueue has not admitted the job. Starting: the pods are being scheduled and started, or the workers load and compile the model. Running: all workers are ready, and the job trains. Restarting: a failure or a resize has interrupted the job, and it does not train again yet. Suspended: spec.suspend is true, so the job's pods are deleted. Succeeded: training has finished. Failed: the job has ended without a trained model, and will not restart."
                   enum:
                     - Pending
                     - Waiting
@@ -821,7 +821,7 @@ spec:
                   format: int32
                 waiting:
                   type: object
-                  description: What the job waits for. Set whenever the job neither trains nor has finished.
+                  description: What the job waits for. Set whenever an unfinished job does not train, or has an invalid spec.
                   required:
                     - for
                     - since

@@ -74,10 +74,12 @@ describe('README', () => {
     assert.deepEqual(problems, [[], [], [], []]);
   });
 
-  it('and the guide to spot nodes show a valid manifest', () => {
-    const [manifest = ''] = blocks(read('docs/guides/spot-nodes.md'), 'yaml');
-    const checked = validateTrainingJob(parse(manifest));
-    assert.deepEqual(checked.ok ? [] : checked.problems, []);
+  it('and the guides to spot nodes and to data show a valid manifest', () => {
+    for (const guide of ['spot-nodes', 'data']) {
+      const [manifest = ''] = blocks(read(`docs/guides/${guide}.md`), 'yaml');
+      const checked = validateTrainingJob(parse(manifest));
+      assert.deepEqual(checked.ok ? [] : checked.problems, [], guide);
+    }
   });
 
   it('and the guide to queues show valid manifests', async () => {
