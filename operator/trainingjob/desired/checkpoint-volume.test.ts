@@ -161,6 +161,7 @@ describe('the checkpoint volume', () => {
       assert.match(cluster.status.waiting?.message ?? '', advice);
     }
     assert.equal(clusterOf({ volumeClaimName: 'other' }, readOnly).status.phase, 'Starting');
+    assert.ok(claimedDespite({ volumes: null }));
   });
 
   for (const [situation, podSpec] of Object.entries({ 'without data': {}, 'with data on it': withRows(rows) }))

@@ -53,8 +53,8 @@ const hasClaim = (claimName: string) => (volume: Volume) => volume.persistentVol
 export function checkpointClaimProblem({ workers, checkpoint }: TrainingJobSpec): string | undefined {
   const { volumeClaimName: claimName } = checkpoint;
   if (claimName === undefined) return undefined;
-  const { volumes = [] } = (workers.template.spec ?? {}) as Partial<Pod['spec']>;
-  const [volume, duplicate] = volumes.filter(hasClaim(claimName));
+  const { volumes } = (workers.template.spec ?? {}) as Partial<Pod['spec']>;
+  const [volume, duplicate] = volumes?.filter(hasClaim(claimName)) ?? [];
   if (volume === undefined) return undefined;
   if (duplicate !== undefined)
     return `the volumes ${volume.name} and ${duplicate.name} both have the claim ${claimName}, which can keep a pod from starting; keep one of these volumes, and mount it at each path`;
