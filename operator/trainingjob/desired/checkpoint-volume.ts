@@ -73,7 +73,7 @@ export function claimProblem(pod: Pod, checkpoint: Checkpoint, others: () => rea
   const claimName =
     checkpoint.volumeClaimName ?? volumes?.find(isNamedForCheckpoints)?.persistentVolumeClaim?.claimName;
   if (claimName === undefined || nodeName === undefined) return undefined;
-  const usesClaim = ({ spec }: Pod) => spec.volumes?.some(hasClaim(claimName)) === true;
+  const usesClaim = (each: Pod) => volumeAt(each, volumePath)?.persistentVolumeClaim?.claimName === claimName;
   if (!usesClaim(pod)) return undefined;
   const user = others().find((other) => {
     const isElsewhere = other.spec.nodeName !== undefined && other.spec.nodeName !== nodeName;
@@ -89,8 +89,7 @@ export function checkpointsPersistent(pod: Pod, { directory }: Pick<Checkpoint, 
     return { type: 'CheckpointsPersistent', status: true, reason: 'InObjectStorage', message };
   }
   const checkpointPath = path.resolve(volumePath, directory);
-  const mount = mountAt(pod, checkpointPath);
-  const volume = pod.spec.volumes?.find(({ name }) => name === mount?.name);
+  const volume = volumeAt(pod, checkpointPath);
   if (volume === undefined || isDeletedWithPod(volume)) {
     const message = `checkpoints and trained weights are lost with the pod of rank 0, and a restart begins at step 0: ${checkpointPath} is not on a persistent volume; set checkpoint.volumeClaimName`;
     return { type: 'CheckpointsPersistent', status: false, reason: 'NoVolume', message };
@@ -116,6 +115,11 @@ export function sharedStorageProblem(job: Job): string | undefined {
   if (memory.sharding !== 'Full' || mayShareStorage(job.spec)) return undefined;
   const checkpointPath = path.resolve(volumePath, checkpoint.directory);
   return `memory.sharding: Full shards the weights across ${workers.replicas} pods, but they do not share ${checkpointPath}; ${sharedStorageAdvice}${checkpoint.volumeClaimName === undefined ? '' : ', and omit checkpoint.volumeClaimName, which only rank 0 mounts'}`;
+}
+
+function volumeAt(pod: Pod, checkpointPath: string): Volume | undefined {
+  const mount = mountAt(pod, checkpointPath);
+  return pod.spec.volumes?.find(({ name }) => name === mount?.name);
 }
 
 /** Returns the worker container's mount that contains `checkpointPath`, if any. */
