@@ -278,7 +278,7 @@ export function planResume(
       ...warning(
         'SettingsChanged',
         [...program, ...otherParameters, ...warnedOf('SettingsChanged'), ...decay.changes],
-        'Training continues with the new settings',
+        'The job uses the new settings',
       ),
     ],
     ...(bestReset !== undefined && { bestReset }),
@@ -304,8 +304,8 @@ function changedAspects(before: JobIdentity, now: JobIdentity) {
   // the same. In that case, do not report that the validation data has changed.
   if (differs('dataRows') && isKnown('validationRows') && !differs('validationRows'))
     ignored.add('validationSize').add('validationInputs').add('validationTargets');
-  // A built-in text program builds its layers for a sequence length that follows from the rows. Do not report those
-  // layers if the rows have changed. A changed parameter is still reported by its name.
+  // If the rows of a built-in text program have changed, do not report its layers, which depend on the rows through the
+  // default sequence length and the documents per packed sample. A changed parameter is still reported by its name.
   const isBuiltForRows = now.encodingVersion !== undefined && now.builtin !== '';
   if (isBuiltForRows && (differs('dataRows') || differs('validationRows'))) ignored.add('layers');
 
@@ -379,13 +379,16 @@ interface Decay {
   changes: string[];
 }
 
-/**
- * Where a resumed job continues its learning rate schedule:
- * - `kept`: at the same share of the decay as in the old schedule.
- * - `asNewJob`: where a new job with the same settings would be at this step. That may be in the warmup.
- * - A number: at this share of the decay, from 0 at the peak to 1 at the end.
- */
-type Place = 'kept' | 'asNewJob' | number;
+interface Placement {
+  /**
+   * Where a resumed job continues its learning rate schedule:
+   * - `kept`: at the same share of the decay as in the old schedule.
+   * - `asNewJob`: where a new job with the same settings would be at this step. That may be in the warmup.
+   * - A number: at this share of the decay, from 0 at the peak to 1 at the end.
+   */
+  place: 'kept' | 'asNewJob' | number;
+  changes: string[];
+}
 
 /**
  * Spreads the rest of the learning rate decay over the remaining updates, if the old and the new schedule both decay
@@ -396,6 +399,7 @@ function continueDecay(before: JobIdentity, now: JobIdentity, state: Counters): 
   const was = before.schedule;
   const is = now.schedule;
   if (was.decayStart === undefined || is.decayStart === undefined) return { shift: 0, changes: [] };
+  const placeInDecay = is.epochs === undefined ? placeWithSteps : placeWithEpochs;
   const { place, changes } = placeInDecay(before, now, state);
   if (place === 'asNewJob') return { shift: 0, changes };
   // If the last update is unchanged, keep the start of the decay. Computing the start again would round it, and a
@@ -410,28 +414,36 @@ function continueDecay(before: JobIdentity, now: JobIdentity, state: Counters): 
   return { shift: start - is.decayStart, changes };
 }
 
-/** Decides the {@link Place} of a resumed job. Both schedules must have a `decayStart`. */
-function placeInDecay(before: JobIdentity, now: JobIdentity, state: Counters): { place: Place; changes: string[] } {
+/**
+ * A job with `epochs` takes its place from its epochs, and never from its steps, because the earlier steps may have had
+ * another batch size or other data. Both schedules must have a `decayStart`.
+ */
+function placeWithEpochs(before: JobIdentity, now: JobIdentity, state: Counters): Placement {
   const { step, samples = 0, decayShift = 0 } = state;
   const was = before.schedule;
   const is = now.schedule;
-  const hasSameLastUpdate = was.totalUpdates === is.totalUpdates;
-
-  if (is.epochs === undefined) {
-    const isWithinOldWarmup = step <= was.decayStart!;
-    if (hasSameLastUpdate) return { place: isWithinOldWarmup && decayShift === 0 ? 'asNewJob' : 'kept', changes: [] };
-    const isRebatched = was.globalBatchSize !== is.globalBatchSize && step < was.totalUpdates;
-    if (isRebatched) return { place: isWithinOldWarmup ? 'asNewJob' : 'kept', changes: [] };
-    const change = `the learning rate now decays over ${is.totalUpdates} steps instead of ${was.totalUpdates}`;
-    return { place: 'asNewJob', changes: [change] };
-  }
-
-  const hasSameEpochs =
-    was.epochs === undefined ? hasSameLastUpdate && !movesPosition(before, now) : was.epochs === is.epochs;
+  const looksUnchanged = was.totalUpdates === is.totalUpdates && !movesPosition(before, now);
+  const hasSameEpochs = was.epochs === undefined ? looksUnchanged : was.epochs === is.epochs;
   const isStretched = !hasSameEpochs && step < is.totalUpdates;
-  const changes = isStretched ? [`the learning rate now decays over ${formatEpochs(is.epochs)}`] : [];
+  const changes = isStretched ? [`the learning rate now decays over ${formatEpochs(is.epochs!)}`] : [];
+  // A job that has trained no step may still get a warmup, even if its old settings had none.
   const wasWarmingUp = step === 0 || step < was.decayStart! + decayShift;
   if (wasWarmingUp && step < is.decayStart!) return { place: 'asNewJob', changes };
   if (hasSameEpochs) return { place: wasWarmingUp ? 0 : 'kept', changes };
-  return { place: samples / samplesOfEpochs(is.epochs, datasetSizeOf(now)!), changes };
+  return { place: samples / samplesOfEpochs(is.epochs!, datasetSizeOf(now)!), changes };
+}
+
+/**
+ * A job with other `steps` stretches its whole schedule, as in transformers. But if its batch size has changed too, the
+ * new steps probably make up for that, so the job keeps its place. Both schedules must have a `decayStart`.
+ */
+function placeWithSteps({ schedule: was }: JobIdentity, { schedule: is }: JobIdentity, state: Counters): Placement {
+  const { step, decayShift = 0 } = state;
+  const isWithinOldWarmup = step <= was.decayStart!;
+  if (was.totalUpdates === is.totalUpdates)
+    return { place: isWithinOldWarmup && decayShift === 0 ? 'asNewJob' : 'kept', changes: [] };
+  if (was.globalBatchSize !== is.globalBatchSize && step < was.totalUpdates)
+    return { place: isWithinOldWarmup ? 'asNewJob' : 'kept', changes: [] };
+  const change = `the learning rate now decays over ${is.totalUpdates} steps instead of ${was.totalUpdates}`;
+  return { place: 'asNewJob', changes: [change] };
 }

@@ -222,6 +222,11 @@ describe('the warning of a job that resumes on more rows after it has stopped ea
     assert.doesNotMatch(warningOf({}), /Steps left/);
   });
 
+  it('advises more patience if the job gets more epochs instead of more rows', () => {
+    const warning = warningOf({ datasetSize: 400, length: { epochs: 2 } }, 100);
+    assert.match(warning, /over 2 epochs.* No step is trained, .* raise validation\.patience above 2/);
+  });
+
   it('also advises more epochs if none are left', () => {
     assert.match(warningOf({}, 100), /raise validation\.patience above 2\. No epochs are left/);
   });

@@ -139,10 +139,13 @@ export function applyResume(
     state = { ...state, earlyStopping: undefined };
     history &&= { ...history, validations: history.validations.map((each) => ({ ...each, isBest: false })) };
   }
+  const isStopped = monitor !== undefined && hasStoppedEarly(state.earlyStopping, state.step, monitor);
   const advice = newStageAdvice(config, restored.otherJob?.name ?? config.job.name);
-  const left = `${describeStepsLeft(config, state, identity.schedule.totalUpdates, monitor)}; ${advice}`;
+  const left = `${describeStepsLeft(config, state, identity.schedule.totalUpdates, isStopped)}; ${advice}`;
+  // A job that has stopped early also gets the advice if only its settings have changed, such as its epochs.
+  const advisedWarning = newStageWarning ?? (isStopped ? 'SettingsChanged' : undefined);
   const warnings = planned.warnings.map((warning) =>
-    warning.reason === newStageWarning ? { ...warning, message: `${warning.message}. ${left}` } : warning,
+    warning.reason === advisedWarning ? { ...warning, message: `${warning.message}. ${left}` } : warning,
   );
   return { state, history, warnings: [...lost, ...warnings], ...(resetsBest && { bestReset }) };
 }
@@ -152,13 +155,13 @@ function describeStepsLeft(
   { training: { epochs, program } }: Context['config'],
   { step, earlyStopping }: TrainingState,
   steps: number,
-  monitor: Monitor | undefined,
+  isStopped: boolean,
 ): string {
   const obstacles: string[] = [];
-  if (monitor !== undefined && hasStoppedEarly(earlyStopping, step, monitor)) {
+  if (isStopped) {
     const setting = program.builtin === undefined ? 'validation.patience' : 'training.parameters.earlyStoppingPatience';
     const advice = `to train more, raise ${setting} above ${earlyStopping!.waited}`;
-    obstacles.push(`No step is trained, because the job has stopped early; ${advice}`);
+    obstacles.push(`No step is trained, because early stopping has run out of patience; ${advice}`);
   }
   if (epochs !== undefined && step >= steps) {
     const problem = `No epochs are left, because the checkpoint has already done the job's ${formatEpochs(epochs)}`;
