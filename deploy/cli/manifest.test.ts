@@ -191,7 +191,10 @@ describe('readManifests', () => {
       job.spec.checkpoint = { volumeClaimName: 'saved' };
       return JSON.stringify(job);
     };
-    assert.match(lines(withReadOnly(true)).join(), /spec\.volumes: the volume rows .* to its entry in volumeMounts$/);
+    assert.match(
+      lines(withReadOnly(true)).join(),
+      /spec\.volumes: the volume rows .* to its entry in volumeMounts\. To change .* of the same name$/,
+    );
     assert.deepEqual(lines(withReadOnly(false)), []);
   });
 

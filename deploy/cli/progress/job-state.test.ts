@@ -27,6 +27,15 @@ describe('observeJob', () => {
     assert.deepEqual(events.at(-1), { event: 'waiting', job: 'mnist', message });
   });
 
+  it('says why a spec is refused, also if the job runs or is suspended', () => {
+    const message = 'spec.cleanup.pods is invalid';
+    const refused = { type: 'Accepted', status: 'False', reason: 'Invalid', message } as never;
+    for (const phase of ['Pending', 'Running', 'Suspended'] as const) {
+      const { events } = observeJob(running, job({ phase, attempt: 1, conditions: [refused] }));
+      assert.deepEqual(events.at(-1), { event: 'waiting', job: 'mnist', message });
+    }
+  });
+
   it('reports the first step once, also of a job that has ended before any poll', () => {
     const progress = { step: 1, totalSteps: 1, time: '', timeToFirstStep: { loading: '1.5' } };
     const succeeded = job({ phase: 'Succeeded', attempt: 1, progress });

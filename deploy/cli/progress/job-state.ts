@@ -257,15 +257,17 @@ const maxLocalAttempts = 10;
 /** If the job's spec was rejected or its workers cannot start, returns the operator's explanation. */
 function blockedReason({ status }: TrainingJob): string | undefined {
   const { phase = 'Pending', conditions = [], waiting } = status ?? {};
-  if (phase === 'Running' || phase === 'Suspended' || isFinished(phase)) return undefined;
+  if (isFinished(phase)) return undefined;
+  const rejected = conditions.find((c) => c.type === 'Accepted' && c.status === 'False');
+  if (rejected !== undefined) return rejected.message;
+  if (phase === 'Running' || phase === 'Suspended') return undefined;
   if (phase === 'Restarting' && (waiting?.for === 'Quota' || waiting?.for === 'Queue')) return waiting.message;
   // During a restart, show only these condition reasons. Any other reason describes the failure that caused the
   // restart, and that failure was already printed.
   const isBlocking = (reason: string) => ['Rejected', 'Waiting', 'PodTerminating'].includes(reason);
   if (phase === 'Restarting') return conditions.find((c) => c.type === 'Running' && isBlocking(c.reason))?.message;
-  const rejected = conditions.find((c) => c.type === 'Accepted' && c.status === 'False');
   const blocked = conditions.find((c) => c.type === 'Running' && c.status === 'False' && c.reason !== 'Starting');
-  return (rejected ?? blocked)?.message;
+  return blocked?.message;
 }
 
 function phaseMessage(job: TrainingJob): string {

@@ -147,7 +147,8 @@ describe('the checkpoint volume', () => {
 
   it('is refused if the template or the defaults make the PVC read-only, or name it twice', () => {
     const readOnly = withRows({ name: 'rows', persistentVolumeClaim: { claimName: 'data', readOnly: true } });
-    const moveAdvice = /the volume rows has the claim data with readOnly: true, .* to its entry in volumeMounts$/;
+    const moveAdvice =
+      /the volume rows has the claim data with readOnly: true, .* to its entry in volumeMounts\. To change .* of the same name$/;
     for (const [own, defaults, advice] of [
       [readOnly, {}, moveAdvice],
       [{}, readOnly, moveAdvice],

@@ -56,10 +56,11 @@ export function checkpointClaimProblem({ workers, checkpoint }: TrainingJobSpec)
   const { volumes } = (workers.template.spec ?? {}) as Partial<Pod['spec']>;
   const [volume, duplicate] = volumes?.filter(hasClaim(claimName)) ?? [];
   if (volume === undefined) return undefined;
+  const ofDefaults = 'To change a volume of the job defaults, give workers.template a volume of the same name';
   if (duplicate !== undefined)
-    return `the volumes ${volume.name} and ${duplicate.name} both have the claim ${claimName}, which can keep a pod from starting; keep one of these volumes, and mount it at each path`;
+    return `the volumes ${volume.name} and ${duplicate.name} both have the claim ${claimName}, which can keep a pod from starting; keep one of these volumes, and mount it at each path. ${ofDefaults}`;
   if (volume.persistentVolumeClaim?.readOnly !== true) return undefined;
-  return `the volume ${volume.name} has the claim ${claimName} with readOnly: true, but the job writes its checkpoints to that claim; move readOnly: true from the volume's persistentVolumeClaim to its entry in volumeMounts`;
+  return `the volume ${volume.name} has the claim ${claimName} with readOnly: true, but the job writes its checkpoints to that claim; move readOnly: true from the volume's persistentVolumeClaim to its entry in volumeMounts. ${ofDefaults}`;
 }
 
 /**

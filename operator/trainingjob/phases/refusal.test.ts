@@ -103,6 +103,18 @@ for (const [problem, mistake] of Object.entries(mistakes)) {
       assert.deepEqual(cluster.podNames, ['vgg-w0-a2', 'vgg-w1-a2']);
       assert.deepEqual([cluster.status.restarts, cluster.status.failures], [{ counted: 0 }, undefined]);
     });
+
+    it('does not stay suspended because a finalizer holds a pod that has ended', () => {
+      const cluster = refused();
+      cluster.change('vgg-w1-a1', {}, { finalizers: ['example.com/audit'] });
+      cluster.edit({ suspend: true });
+      cluster.reconcile();
+      cluster.remove('vgg-w0-a1');
+      cluster.terminate('vgg-w1-a1', 143);
+      cluster.edit({ suspend: false });
+      cluster.reconcile();
+      assert.deepEqual(columnsOf(cluster), ['Pending', '0/2', 'User']);
+    });
   });
 }
 

@@ -112,6 +112,9 @@ describe('A job with persistent checkpoints', () => {
   it('replaces only rank 0 after it is killed, and can then be exported', async () => {
     await restarts('killed', ['w0-a2', 'w1-a1'], () => killContainer('killed-w0-a1'));
     await assertExports('killed');
+    // Only some versions of Kubernetes fail to start a pod that lists a claim twice, so check the pod itself.
+    const claims = await kubectl('get', 'pod', 'killed-w0-a2', '--output=jsonpath={.spec.volumes..claimName}');
+    assert.equal(claims.trim(), 'checkpoints');
   });
 
   it('replaces only a pod that is deleted @slow', () =>
