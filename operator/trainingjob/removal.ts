@@ -131,7 +131,7 @@ export function isAwaited({ timeLeft, nodes }: Observed, pod: Pod, isReplacement
 }
 
 /** Whether only finalizers keep a deleted pod in existence, because the pod has ended or was never scheduled. */
-function isTerminated(pod: Pod): boolean {
+export function isTerminated(pod: Pod): boolean {
   const { deletionTimestamp, finalizers = [] } = pod.metadata;
   if (deletionTimestamp === undefined || finalizers.length === 0) return false;
   return hasEnded(pod) || scheduledMs(pod) === undefined;

@@ -36,6 +36,15 @@ describe('observeJob', () => {
     }
   });
 
+  it('does not repeat the refusal of a spec that has since changed', () => {
+    const refused = { type: 'Accepted', status: 'False', message: 'invalid', observedGeneration: 2 } as never;
+    const blockedAt = (generation: number) => {
+      const metadata = { name: 'mnist', namespace: 'default', uid: 'u1', generation };
+      return observeJob(running, { ...job({ phase: 'Pending', conditions: [refused] }), metadata }).state.blockedBy;
+    };
+    assert.deepEqual([blockedAt(2), blockedAt(3)], ['invalid', undefined]);
+  });
+
   it('reports the first step once, also of a job that has ended before any poll', () => {
     const progress = { step: 1, totalSteps: 1, time: '', timeToFirstStep: { loading: '1.5' } };
     const succeeded = job({ phase: 'Succeeded', attempt: 1, progress });

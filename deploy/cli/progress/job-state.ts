@@ -255,11 +255,15 @@ export function unrecoverableFailure(state: JobState): Failure | undefined {
 const maxLocalAttempts = 10;
 
 /** If the job's spec was rejected or its workers cannot start, returns the operator's explanation. */
-function blockedReason({ status }: TrainingJob): string | undefined {
+function blockedReason({ metadata, status }: TrainingJob): string | undefined {
   const { phase = 'Pending', conditions = [], waiting } = status ?? {};
   if (isFinished(phase)) return undefined;
   const rejected = conditions.find((c) => c.type === 'Accepted' && c.status === 'False');
-  if (rejected !== undefined) return rejected.message;
+  if (rejected !== undefined) {
+    // The refusal of an earlier generation is outdated, because the user may have just corrected the spec.
+    const isOutdated = (rejected.observedGeneration ?? 0) < (metadata.generation ?? 0);
+    return isOutdated ? undefined : rejected.message;
+  }
   if (phase === 'Running' || phase === 'Suspended') return undefined;
   if (phase === 'Restarting' && (waiting?.for === 'Quota' || waiting?.for === 'Queue')) return waiting.message;
   // During a restart, show only these condition reasons. Any other reason describes the failure that caused the

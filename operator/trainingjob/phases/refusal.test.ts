@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { conditionOf } from '../conditions.ts';
 import { jobMetrics } from '../metrics.ts';
 import { completeRestart, runningCluster, SimulatedCluster, specOf } from '../testing/simulated-cluster.ts';
+import { SimulatedNodes } from '../testing/simulated-nodes.ts';
 
 const corrected = { memory: {}, cleanup: {} };
 const mistakes = {
@@ -102,6 +103,18 @@ for (const [problem, mistake] of Object.entries(mistakes)) {
       cluster.reconcile();
       assert.deepEqual(cluster.podNames, ['vgg-w0-a2', 'vgg-w1-a2']);
       assert.deepEqual([cluster.status.restarts, cluster.status.failures], [{ counted: 0 }, undefined]);
+    });
+
+    it('force-deletes a pod on a lost node, even if the job is resumed at once', () => {
+      const cluster = new SimulatedNodes(3, { replicas: 2 }, { checkpoint: {} });
+      cluster.advance(200);
+      cluster.edit(mistake);
+      cluster.breakNode(cluster.workerNodes[0]!, 'off');
+      cluster.edit({ suspend: true });
+      cluster.advance(2);
+      cluster.edit({ suspend: false });
+      cluster.advance(3600);
+      assert.deepEqual([cluster.status.phase, cluster.podNames], ['Pending', []]);
     });
 
     it('does not stay suspended because a finalizer holds a pod that has ended', () => {

@@ -5,7 +5,7 @@ import { maxReplicas } from '@hayate/crds/workers.ts';
 import { isBetweenAttempts, isFinished, isTrue } from '../conditions.ts';
 import type { Plan } from '../decision.ts';
 import type { Observed } from '../observe.ts';
-import { isAwaited } from '../removal.ts';
+import { isTerminated } from '../removal.ts';
 import { completeStatus, countWorkers, type WithSize, withReady } from '../status/status.ts';
 import { asksForSuspension } from '../stored-spec.ts';
 import { suspend } from './between-attempts.ts';
@@ -19,7 +19,7 @@ export function refuseSpec(observed: Observed): Plan {
   }
   const workers = followPods(observed);
   // A recorded suspension deletes all pods even if the job has been resumed, because the pods have the old settings.
-  const isStopping = isTrue(status, 'Suspended') && pods.some((pod) => isAwaited(observed, pod, false));
+  const isStopping = isTrue(status, 'Suspended') && !pods.every(isTerminated);
   if (asksForSuspension(stored) || isStopping) return suspend(observed, workers);
 
   const message = `the spec is invalid: ${problems.join('; ')}`;
