@@ -28,13 +28,14 @@ groups:
           description: "All workers are running, but no step or micro-batch has completed for {{ $value | humanizeDuration }}."
 
       - alert: HayateJobCannotRestart
-        # The last condition counts the minutes in Restarting or Starting. The current phase would not do, because an
-        # unschedulable job in Kueue alternates between Restarting and Queued.
+        # The last condition counts the minutes in Restarting, Starting or Pending. The current phase would not do,
+        # because an unschedulable job in Kueue alternates between Restarting and Queued. A job that has trained is
+        # Pending only if the operator refuses its spec.
         expr: |
           max by (namespace, job_name) (hayate_job_waiting_seconds) > 1800
             and on (namespace, job_name) hayate_job_step > 0
             and on (namespace, job_name) sum_over_time(
-              (max by (namespace, job_name) (hayate_job_phase{phase=~"Restarting|Starting"}))[1h:1m]
+              (max by (namespace, job_name) (hayate_job_phase{phase=~"Restarting|Starting|Pending"}))[1h:1m]
             ) >= 25
         labels:
           severity: warning

@@ -26,7 +26,8 @@ HayateJobStalled: |-
   ```
 HayateJobCannotRestart: |-
   **Meaning.** The job has trained before, but has now been waiting for more than 30 minutes. It has spent at least 25 of
-  the last 60 minutes in the phase `Restarting` or `Starting`. Usually a node, quota, a volume or the image is missing.
+  the last 60 minutes in the phase `Restarting`, `Starting` or `Pending`. Usually a node, quota, a volume or the image is
+  missing. `Pending` means that the operator refuses the job's spec.
 
   **Mitigation.** Ask the job what it waits for, and look up the value of `WAITING` in
   the runbook's table of waits. The job continues by itself when the cause is gone.
@@ -35,6 +36,11 @@ HayateJobCannotRestart: |-
   kubectl -n NAMESPACE get tj NAME -o wide
   kubectl -n NAMESPACE describe tj NAME
   ```
+
+  A refused job cannot restart or finish until you correct its spec. The
+  condition `Accepted` says what to correct. Until then, the job's remaining pods keep their GPUs, and its deadline is not
+  enforced. Its workers may still be training: for example, a job that was refused during a restart stays `Pending` even
+  while it trains. Read the workers' logs before you stop them.
 
   In Kueue, a job whose pods are unschedulable alternates between `Restarting` and `Queued`. If you find the job in
   `Queued`, look in its events for the reason why its last attempt ended.
@@ -46,11 +52,12 @@ HayateJobCannotRestart: |-
   Only the operator's leader serves the metrics of jobs. The alert therefore resolves while
   the operator has no leader, although the job still cannot restart.
 
-  **What raises no alert.** A suspended job raises none. In the three cases below, the wait raises no alert either, unless
-  the job fails or restarts often. If your team wants an alert for a case, put its query into a rule of your own.
+  **What raises no alert.** A suspended job raises none. The four cases below raise no alert either, unless the job fails
+  or restarts often. If your team wants an alert for a case, put its query into a rule of your own.
 
-  _A new job that has never trained._ This includes a later stage, and a job with `checkpoint.resumeFrom`. The query finds
-  such jobs after 30 minutes, including their time in a queue, but not their wait for `spec.dependsOn`:
+  _A new job that has never trained._ This includes a later stage, a job with `checkpoint.resumeFrom`, and a job that was
+  refused before the operator read its first step. The query finds such jobs after 30 minutes, including their time in a
+  queue, but not their wait for `spec.dependsOn`:
 
   ```promql
   max by (namespace, job_name) (hayate_job_waiting_seconds) > 1800
@@ -74,6 +81,17 @@ HayateJobCannotRestart: |-
   max by (namespace, job_name) (hayate_job_workers)
     < max by (namespace, job_name) (max_over_time(hayate_job_workers[1d]))
     and on (namespace, job_name) hayate_job_phase{phase="Running"} == 1
+  ```
+
+  _A job that hangs after its last step, or loses its progress about twice an hour._ `HayateJobStalled` ignores the final
+  validation and the export. A job can also restart too seldom for `HayateJobRestartingFrequently`, and lose all new steps
+  each time. The query finds the trained jobs whose step is no higher than an hour ago. It also finds a job whose export
+  takes that long, and a refused job that still trains, because the step of a refused job is not updated:
+
+  ```promql
+  (max by (namespace, job_name) (hayate_job_step) > 0)
+    <= max by (namespace, job_name) (hayate_job_step offset 1h)
+    unless on (namespace, job_name) max_over_time(hayate_job_phase{phase=~"Queued|Suspended|Succeeded|Failed"}[1h]) == 1
   ```
 HayateCheckpointOverdue: |-
   **Meaning.** The job cannot save its progress. Either S3 does not answer, or a checkpoint has failed or is late. By

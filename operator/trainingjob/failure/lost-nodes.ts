@@ -2,7 +2,7 @@ import { podAttemptOf } from '@hayate/crds/recovery.ts';
 import type { Failure, TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { hasEnded, type Node, type Pod } from '../../kube/core.ts';
 import type { Cache } from '../../kube/store.ts';
-import { isBetweenAttempts, isTrue } from '../conditions.ts';
+import { conditionOf, isBetweenAttempts, isTrue } from '../conditions.ts';
 import { isStandby } from '../desired/labels.ts';
 import { hasFailedAdmission, hasVanished, isShuttingDown, withAdvice, withoutAge } from '../kubernetes-messages.ts';
 import { attemptOf, indexOf, isDisruption } from '../restart.ts';
@@ -112,7 +112,8 @@ export function isCausedByLostNode({ class: kind, reason }: Failure): boolean {
  *
  * An unreachable or not-ready node may still be running, so there are two exceptions. If the job is starting and the
  * pod's worker answers the operator, the pod is left unchanged. If the job is still training, the pod does not count as
- * evicted, even if Kubernetes has begun to evict it.
+ * evicted, even if Kubernetes has begun to evict it. A job that has lost its admission in Kueue does not count as
+ * training, because the operator has deleted the job's pods and must see those deletions.
  */
 export function withNodeLoss(
   pod: Pod,
@@ -126,7 +127,9 @@ export function withNodeLoss(
   const mayBeUp = isInGroup && (current?.reason === 'NodeUnreachable' || current?.reason === 'NodeNotReady');
   const isRunning = isTrue(job, 'Running');
   if (mayBeUp && !isRunning && !isBetweenAttempts(job) && hasAnswered(pollAnswers, pod.metadata.name)) return pod;
-  if (mayBeUp && isRunning && seemsToTrain(pollAnswers)) {
+  // A job that is refused or being deleted keeps its true Running condition when Kueue evicts it.
+  const hasLostAdmission = conditionOf(job, 'Admitted')?.status === 'False';
+  if (mayBeUp && isRunning && !hasLostAdmission && seemsToTrain(pollAnswers)) {
     const { deletionTimestamp: _, ...metadata } = pod.metadata;
     return {
       ...pod,

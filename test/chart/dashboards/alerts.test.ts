@@ -6,6 +6,7 @@ import path from 'node:path';
 import { parse } from 'yaml';
 import { skipTest } from '../../../worker/engine/testing/skip.ts';
 import { findPrometheus, prometheusMissing } from './prometheus.ts';
+import { recordedMinutes, simulatedJobs } from './simulated-jobs.ts';
 
 const root = path.resolve(import.meta.dirname, '../../..');
 const runbook = readFileSync(path.join(root, 'docs/guides/runbook.md'), 'utf8');
@@ -158,7 +159,8 @@ const causes: Record<string, { series: Hour; fires?: string }> = {
 };
 
 /** The cases for which the runbook has a query instead of an alert, in the order of its queries. */
-const unalerted = ['never trained', 'queued', 'shrunk'] as const;
+const unalerted = ['never trained', 'queued', 'shrunk', 'no progress'] as const;
+const queries = Array.from(runbook.matchAll(/```promql\n(.*?)```/gs), ([, query]) => query!);
 const workers = `hayate_job_workers{${bad}}`;
 
 /** Scenario for the job `bad` → the only query of the runbook that must find the job. No alert may fire. */
@@ -215,10 +217,10 @@ describe('alerts @e2e', () => {
   after(() => rmSync(directory, { recursive: true, force: true }));
 
   /**
-   * Evaluates the rules over one hour with promtool. `fires` lists the labels of the series that `query` must give at
+   * Evaluates the rules over `minutes` with promtool. `fires` lists the labels of the series that `query` must give at
    * the end. By default, these are the alerts.
    */
-  const expect = (series: Hour, fires: readonly string[], query = 'ALERTS{alertstate="firing"}') => {
+  const expect = (series: Hour, fires: readonly string[], query = 'ALERTS{alertstate="firing"}', minutes = 60) => {
     const file = path.join(directory, 'test.json');
     const test = {
       rule_files: [rules],
@@ -230,7 +232,7 @@ describe('alerts @e2e', () => {
           promql_expr_test: [
             {
               expr: `count by (alertname, job_name) (${query})`,
-              eval_time: '1h',
+              eval_time: `${minutes}m`,
               exp_samples: fires.map((labels) => ({ labels: `{${labels}}`, value: 1 })),
             },
           ],
@@ -271,7 +273,6 @@ describe('alerts @e2e', () => {
 
   for (const [wait, { series, foundBy }] of Object.entries(waits)) {
     it(`stay silent when ${wait}, which ${foundBy ? 'one' : 'no'} query of the runbook finds`, () => {
-      const queries = Array.from(runbook.matchAll(/```promql\n(.*?)```/gs), ([, query]) => query!);
       assert.equal(queries.length, unalerted.length);
       const all = { ...healthy(good), ...healthy(bad), ...leader, ...series };
       expect(all, []);
@@ -279,6 +280,23 @@ describe('alerts @e2e', () => {
         expect(all, name === foundBy ? ['job_name="bad"'] : [], queries[at]);
     });
   }
+
+  // A job that has trained, and then stands still for an hour, has raised an alert, unless it is suspended, queued or
+  // has succeeded. The runbook must have a query for each exception.
+  describe("on the operator's own metrics", () => {
+    const everFired = `max_over_time(ALERTS{alertstate="firing"}[${recordedMinutes}m])`;
+    const withoutProgress = queries[unalerted.indexOf('no progress')]!;
+    for (const [story, { record, phase, fires = [], needsQuery }] of Object.entries(simulatedJobs)) {
+      it(`${fires.length === 0 ? 'stay silent' : `fire ${fires.join(' and ')}`} when ${story}`, () => {
+        const recording = record();
+        assert.equal(recording.phase, phase);
+        const series = { ...recording.series, hayate_leader: `1x${recordedMinutes}` };
+        const fired = fires.map((alert) => `alertname="${alert}",job_name="vgg"`);
+        expect(series, fired, everFired, recordedMinutes);
+        if (fires.length === 0) expect(series, needsQuery ? ['job_name="vgg"'] : [], withoutProgress, recordedMinutes);
+      });
+    }
+  });
 
   it('have the severities that the monitoring guide gives', () => {
     const guide = readFileSync(path.join(root, 'docs/guides/monitoring.md'), 'utf8');
