@@ -31,7 +31,8 @@ const letters = Array.from('abcdefghijklmnopqrstuvwxyzAEHLMNORSVY.,-#');
 const plainClass = { tokenizer_class: 'PreTrainedTokenizerFast' };
 
 const bertTokens = ['[PAD]', '[UNK]', '[CLS]', '[SEP]', '[MASK]'];
-const wordPieces = [...bertTokens, ...letters, ...letters.map((letter) => `##${letter}`), 'yes', 'no', 'harm', '##ing'];
+const longerPieces = ['yes', 'no', 'harm', '##ing', '[unused1]', '<e1>'];
+const wordPieces = [...bertTokens, ...letters, ...letters.map((letter) => `##${letter}`), ...longerPieces];
 const wordPiece = {
   ...steps,
   added_tokens: bertTokens.map((content, id) => ({ id, content, ...flags })),
@@ -83,6 +84,8 @@ const bases = {
 
 /** No tokenizer above knows these words. WordPiece encodes `Ωmega` as one unknown token. */
 const newWords = ['velmora', 'Velmora', 'mora', '##mora', 'Ωmega', 'naïve', 'sea lane', '<verdict>', '疾風', '\n\n\n'];
+/** WordPiece has these entries, at least in lower case, but splits them in a text. They are new to the others. */
+const bracketed = ['[unused1]', '[UNUSED1]', '<e1>'];
 
 let root: string;
 let count = 0;
@@ -146,7 +149,7 @@ describe('addedTokens', function () {
 
   for (const [name, base] of Object.entries<Base>(bases)) {
     const knownWords = Object.keys(base.known);
-    const texts = textsWith([...knownWords, ...newWords]);
+    const texts = textsWith([...knownWords, ...newWords, ...bracketed]);
 
     it(`trains the rows of known words, and changes no text's ids, with ${name}`, async () => {
       const folder = folderOf(base);
@@ -159,7 +162,10 @@ describe('addedTokens', function () {
     });
 
     it(`gives the ids of AutoTokenizer on the export, with ${name} @e2e @slow`, async () => {
-      const mixedLists = fc.sample(fc.shuffledSubarray([...knownWords, ...newWords], { minLength: 1 }), 12);
+      const mixedLists = fc.sample(
+        fc.shuffledSubarray([...knownWords, ...newWords, ...bracketed], { minLength: 1 }),
+        12,
+      );
       const knownLists = fc.sample(fc.shuffledSubarray(knownWords, { minLength: 1 }), 3);
       const samples = fc.sample(texts, 300);
       const comparisons = [];
@@ -193,6 +199,16 @@ print(json.dumps([transformers.AutoTokenizer.from_pretrained(folder)(texts)["inp
         [wordPieces.length + 2, 'Ωmega', true],
       ],
     );
+  });
+
+  it('keeps an entry in brackets whole, with the id that it has in the vocabulary', async () => {
+    const folder = folderOf(bases['uncased WordPiece']);
+    const ids = ['[unused1]', 'yes', '<e1>'].map((piece) => wordPieces.indexOf(piece));
+    for (const list of [['[unused1]', '<e1>'], ['[UNUSED1]', '<e1>'], bracketed]) {
+      const { tokenizer } = await open(folder, list);
+      assert.deepEqual(tokenizer.encode('[unused1] yes<e1>', { addSpecialTokens: false }), ids);
+      assert.equal(tokenizer.vocabSize, wordPieces.length);
+    }
   });
 
   it("does not normalize a decoder's new words", async () => {

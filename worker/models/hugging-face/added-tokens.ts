@@ -45,13 +45,18 @@ export function planAddedTokens(
     // White space is not normalized, because BERT's normalizer would make `\n` match every space.
     const normalized = config!.isEncoder && !special && normalize(content).trim() !== '';
     const searchedText = normalized ? normalize(content) : content;
-    const entryId = vocabulary.get(content) ?? vocabulary.get(searchedText);
-    const knownId = special ? undefined : (idOfWord(content) ?? entryId ?? newIds.get(searchedText));
+    const entry = [content, searchedText].find((text) => vocabulary.has(text));
+    const entryId = entry === undefined ? undefined : vocabulary.get(entry);
+    // An entry in brackets, such as BERT's `[unused1]`, is meant to be written in texts. If the tokenizer would split
+    // such an entry, the entry is added with its own id. Any other entry, such as `##ing`, is only a piece of a word.
+    const pieceId = /^(\[.+\]|<.+>)$/.test(searchedText) ? undefined : entryId;
+    const knownId = special ? undefined : (idOfWord(content) ?? pieceId ?? newIds.get(searchedText));
     if (knownId !== undefined) return knownId;
 
     const id = entryId ?? nextId++;
     newIds.set(searchedText, id);
-    additions.push({ id, content, special, normalized });
+    // transformers gives an added token the id of an entry only if both are spelled alike.
+    additions.push({ id, content: entry ?? content, special, normalized });
     return id;
   });
   return { ids, additions };
