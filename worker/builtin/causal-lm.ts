@@ -88,9 +88,11 @@ async function completions(parameters: Parameters): Promise<CompletionOptions> {
   if (documents[0]?.kind !== 'chat') return options;
   const template = new ChatTemplate(tokenizer.chatTemplate!, tokenizer);
   const encode = (content: string) => {
-    // If the prompt comes from a row of the data, render it with that row's system prompt and tools.
+    // If the prompt comes from a row of the data, render it with that row's system prompt, and with the variables of
+    // the row's first trained answer, such as `tools` and `enable_thinking`.
     const chat = documents.find((each) => each.kind === 'chat' && promptOf(each) === content) as Chat | undefined;
-    const { turns = [], variables = {} } = chat ?? {};
+    const { turns = [] } = chat ?? {};
+    const variables = chat && (template.attemptForFirstAnswers([chat]) ?? chat).variables;
     const system = turns.slice(0, 1).flatMap(({ message }) => (/system|developer/.test(message.role) ? message : []));
     const prompt = template.render([...system, { role: 'user', content }], variables, true);
     return tokenizer.encode(prompt, { addSpecialTokens: false });

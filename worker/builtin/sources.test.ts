@@ -314,6 +314,23 @@ describe('the sources of a built-in program', function () {
     assert.match((await open({ data, validationSplit: 0 })).lines.join(), /no completions, as validationSplit is 0/);
   });
 
+  it("complete a row's prompt with thinking on if the row's first answer has reasoning", async () => {
+    const turns = '{% for m in messages %}{{ m.role[0] }}{{ m.reasoning_content }}-{{ m.content }}.{% endfor %}';
+    const source = `{{ 'think.' if enable_thinking }}${turns}{{ 'a' if add_generation_prompt }}`;
+    const chatTemplate = server.write('switch.jinja', source);
+    const promptFor = async (first: string, second: string) => {
+      const rows = ['b', 'c'].map((content) => ({
+        messages: [user, { ...answer(content), reasoning: first }, user, { ...answer(content), reasoning: second }],
+      }));
+      const given = { model: server.path('model'), data: write(`reasoning-${first}.jsonl`, rows), chatTemplate };
+      const { program } = await open(given);
+      const { tokenizer, prompts } = await program.validation!.completions!(parseParameters(program, given));
+      return spelled(tokenizer.encode(prompts[0]!));
+    };
+    assert.equal(await promptFor('r', ''), `think.u-${user.content}.a`);
+    assert.equal(await promptFor('', 'r'), `u-${user.content}.a`);
+  });
+
   it('are validated as often as the parameters say', async () => {
     const intervalOf = async (given: object) => {
       const { validation } = (await open({ data: write('a.jsonl', texts('abc')), ...given })).program;

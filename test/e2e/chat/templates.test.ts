@@ -56,6 +56,8 @@ const plans = fc.record({
   hasSystem: fc.boolean(),
   hasTools: fc.boolean(),
   exchanges: fc.array(fc.record({ steps: fc.array(step, { maxLength: 2 }), answer }), { minLength: 1, maxLength: 3 }),
+  /** The reasoning of another last answer, which makes a preference pair of the chat. */
+  rejectedReasoning: fc.constantFrom(undefined, 'the zq1000x é.'),
 });
 type Plan = typeof plans extends fc.Arbitrary<infer Value> ? Value : never;
 
@@ -122,7 +124,7 @@ function chatOf({ hasSystem, hasTools, exchanges }: Plan): Entry[] {
 
 const inline = (reasoning: string | undefined, content: string) => `<think>\n${reasoning}\n</think>\n\n${content}`;
 
-/** The ways in which clients send the reasoning of earlier turns, with and without asking for more. */
+/** The ways in which clients send the reasoning of earlier turns. */
 function requestsFor(entries: readonly Entry[], variables: object): object[] {
   const forms = [
     (reasoning: string) => ({ reasoning_content: reasoning }),
@@ -135,13 +137,45 @@ function requestsFor(entries: readonly Entry[], variables: object): object[] {
       ],
     }),
   ];
-  return forms.slice(0, entries.some(({ reasoning }) => reasoning) ? undefined : 1).flatMap((form) => {
+  return forms.slice(0, entries.some(({ reasoning }) => reasoning) ? undefined : 1).map((form) => {
     const messages = entries.map(({ sent, reasoning }) => ({
       ...sent,
       ...(reasoning && form(reasoning, sent.content)),
     }));
-    return [{}, { enable_thinking: true, thinking: true }].map((more) => ({ ...variables, ...more, messages }));
+    return { ...variables, messages };
   });
+}
+
+/** The requests that render the last of `entries`, which is an answer, and its prompt. */
+function turnOf(entries: readonly Entry[], variables: object) {
+  const entry = entries.at(-1)!;
+  const earlier = entries.slice(0, -1);
+  const promptsWith = (more: object) => requestsFor(earlier, { ...variables, ...more, add_generation_prompt: true });
+  const finished = { ...variables, add_generation_prompt: false };
+  const asText = { ...entry.sent, content: (entry.reasoning ?? '') + entry.sent.content };
+  const requests = {
+    defaultPrompts: promptsWith({}),
+    thinkingPrompts: promptsWith({ enable_thinking: true }),
+    promptsWithBothSwitches: promptsWith({ enable_thinking: true, thinking: true }),
+    thinkingChats: entry.reasoning ? requestsFor(entries, { ...finished, enable_thinking: true }) : [],
+    whole: { ...finished, messages: [...earlier.map(({ sent }) => sent), asText] },
+  };
+  return { entry, requests };
+}
+
+/** The prompts after which an answer may be trained. `textsOf` gives Jinja2's text of each request that it accepts. */
+function allowedPrompts(
+  { entry, requests }: ReturnType<typeof turnOf>,
+  textsOf: (requests: object[]) => string[],
+): string[] {
+  const { reasoning } = entry;
+  if (!reasoning) return textsOf(requests.defaultPrompts);
+  const thinkingPrompts = textsOf(requests.thinkingPrompts);
+  const holdsReasoning = textsOf(requests.thinkingChats).some(
+    (chat) => chat.includes(reasoning) && thinkingPrompts.some((prompt) => chat.startsWith(prompt)),
+  );
+  if (holdsReasoning) return thinkingPrompts;
+  return [...thinkingPrompts, ...textsOf([...requests.defaultPrompts, ...requests.promptsWithBothSwitches])];
 }
 
 /** One token for each character, and for each of the template's markers. Like a base model, it stops only at EOS. */
@@ -248,21 +282,10 @@ function check(
     const variables = { bos_token: '<s>', eos_token: '</s>', tools: plan.hasTools ? tools : null };
     const turns = [...entries.entries()]
       .filter(([, { isTrained }]) => isTrained)
-      .map(([at, entry]) => ({
-        entry,
-        prompts: requestsFor(entries.slice(0, at), { ...variables, add_generation_prompt: true }),
-        whole: {
-          ...variables,
-          add_generation_prompt: false,
-          messages: [
-            ...entries.slice(0, at).map(({ sent }) => sent),
-            { ...entry.sent, content: (entry.reasoning ?? '') + entry.sent.content },
-          ],
-        },
-      }));
+      .map(([at]) => turnOf(entries.slice(0, at + 1), variables));
     return { turns, row: { messages: entries.map(({ given }) => given), tools: variables.tools } };
   });
-  const requests = chats.flatMap(({ turns }) => turns.flatMap(({ prompts, whole }) => [whole, ...prompts]));
+  const requests = chats.flatMap(({ turns }) => turns.flatMap((turn) => Object.values(turn.requests).flat()));
   const withValues = valueRequests.map(([values, tool]) => callRequest(values, tool));
   const texts = renderInPython(library, [
     { source, requests: [...requests.map((each) => JSON.stringify(each)), ...withValues] },
@@ -280,7 +303,7 @@ function check(
     try {
       ({ sequences } = encoder.encodeRow(row, 'messages', {}));
     } catch (error) {
-      const isRendered = turns.every(({ whole }) =>
+      const isRendered = turns.every(({ requests: { whole } }) =>
         wordsIn(whole).every((word) => rendered.get(whole)?.includes(word)),
       );
       return isRendered && turns.length > 0 ? `${(error as Error).message}: ${JSON.stringify(row.messages)}` : [];
@@ -289,7 +312,7 @@ function check(
     const shown = JSON.stringify([name, row.messages, runs.map(({ ids }) => tokenizer.decode(ids))]);
     assert.equal(runs.length, turns.length, shown);
     for (const [at, { before, ids }] of runs.entries()) {
-      const { entry, prompts } = turns[at]!;
+      const { entry } = turns[at]!;
       assert.deepEqual(wordsIn(tokenizer.decode(ids)), wordsIn(entry.given), shown);
       assert.doesNotMatch(tokenizer.decode(ids), /\\"city|<think>.*<think>|\[object/s, shown);
       const end = ids.findLastIndex((id) => tokenizer.decode([id]).trim() !== '');
@@ -298,14 +321,38 @@ function check(
         end,
         shown,
       );
-      const expected = prompts.flatMap((request) => rendered.get(request) ?? []);
+      const expected = allowedPrompts(turns[at]!, (all) => all.flatMap((request) => rendered.get(request) ?? []));
       // Without any, the template takes the arguments of calls only as text.
       if (expected.length > 0 && !expected.includes(tokenizer.decode(before)))
         assert.equal(tokenizer.decode(before), expected[0], shown);
     }
     return [];
   });
+  for (const plan of samples) checkPair(name, encoder, tokenizer, plan);
   return [...differences, ...refusals];
+}
+
+/** Checks that a pair is trained if each of its answers is, and that its two answers have the same prompt. */
+function checkPair(name: string, encoder: Encoder, tokenizer: Tokenizer, plan: Plan): void {
+  const entries = chatOf(plan);
+  const { sent, reasoning } = entries.pop()!;
+  const row = { prompt: entries.map(({ given }) => given), tools: plan.hasTools ? tools : null };
+  const chosen = [{ ...sent, reasoning_content: reasoning }];
+  const rejected = [{ role: 'assistant', content: 'the zq1001x é.', reasoning_content: plan.rejectedReasoning }];
+  try {
+    for (const completion of [chosen, rejected]) encoder.encodeRow({ ...row, completion }, 'prompt-completion', {});
+  } catch {
+    // The caller checks which chats a template may refuse.
+    return;
+  }
+  const runs = runsOf(encoder.encodeRow({ ...row, chosen, rejected }, 'preference', {}).sequences);
+  const shown = JSON.stringify([name, row.prompt, chosen, rejected]);
+  const prompts = runs.map(({ before }) => tokenizer.decode(before));
+  const answers = runs.map(({ ids }) => tokenizer.decode(ids));
+  assert.deepEqual(answers.map(wordsIn), [chosen, rejected].map(wordsIn), shown);
+  assert.equal(prompts[0], prompts[1], shown);
+  // Gemma 4's prompt may open the thought channel. A server takes all text for reasoning until the channel is closed.
+  for (const answer of answers) assert.doesNotMatch(prompts[0] + answer, /<\|channel>(?![^]*<channel\|>)/, shown);
 }
 
 const expressions = [
@@ -460,6 +507,19 @@ describe("TRL's chat templates", function () {
     const samples = fc.sample(plans, { numRuns: 10, seed: 0 });
     assert.deepEqual(check(library, 'gptoss', source, tokenizer, samples, []), []);
   });
+
+  for (const name of ['gemma4_v5', 'gemma4_v10'])
+    it(`train random chats and pairs with the thinking switch of ${name} @e2e`, async () => {
+      const library = install();
+      const source = readFileSync(join(library, `trl/chat_templates/${name}.jinja`), 'utf8');
+      using folder = mkdtempDisposableSync(join(tmpdir(), 'hayate-templates-'));
+      const tokenizer = await tokenizerFor(join(folder.path, 'model'), source);
+      const samples = fc.sample(plans, { numRuns: 20, seed: 0 });
+      // These templates write a call's text after its result, so the reasoning that follows such a call is refused.
+      for (const { steps } of samples.flatMap(({ exchanges }) => exchanges))
+        for (const each of steps) each.hasText = false;
+      assert.deepEqual(check(library, name, source, tokenizer, samples, []), []);
+    });
 
   for (const [numRuns, stride, tag] of [
     [2, 10, 'for every tenth template @e2e'],

@@ -1,11 +1,21 @@
 import { ProgramError } from '../../errors/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
-import { type Chat, commonLength } from './documents.ts';
+import {
+  commonStart,
+  type Dialect,
+  inDialect,
+  leadingMarker,
+  probeDialect,
+  sentinel,
+  type TemplateTokens,
+  thinkingOn,
+  type Variables,
+} from './chat-dialect.ts';
+import { type Chat, promptLengthOf } from './documents.ts';
 import { compileJinja, type Render } from './jinja.ts';
-import { type Message, reasoningKeys, splitReasoning, type Turn } from './messages.ts';
-import { entriesOf, isTrue, strip, toJson, whiteSpace } from './python-values.ts';
+import { type Message, splitReasoning, type Turn } from './messages.ts';
+import { entriesOf, isTrue, strip, whiteSpace } from './python-values.ts';
 import { maxRowBytes } from './rows.ts';
-import { sourceOf } from './tokenizer.ts';
 
 /*
  * Each assistant turn is trained on the same text that the model sees at inference. A turn's prompt is the rendered
@@ -31,58 +41,44 @@ export interface LabelledText {
   spans: Span[];
 }
 
-export type TemplateTokens = Pick<Tokenizer, 'eosTokenId' | 'stopTokenIds' | 'specialTokens'>;
-type Variables = Chat['variables'];
-
 interface ChatInDialect extends Pick<Chat, 'turns' | 'variables'> {
   messages: readonly Message[];
 }
 
-interface Generation {
+/** The assistant's message at index `at` of `messages`. */
+interface Answer {
+  messages: readonly Message[];
+  at: number;
+  hasReasoning: boolean;
+  /** Whether the content that the template is given contains `</think>`. */
+  hasThinkEnd: boolean;
+  /** The texts that the completion must contain, by the part of the message that they come from. */
+  requiredTexts: Record<string, string[]>;
+}
+
+interface RenderedTurn {
   prompt: string;
-  /** What the model generates for the turn. It ends with a stop token and optional white space. */
+  /** What the model generates for the turn. */
   completion: string;
+}
+
+/** A turn whose completion ends with a stop token and optional white space. */
+interface Generation extends RenderedTurn {
   /** The text that the template appends after a whole chat. For example, Phi's template appends EOS. */
   suffix: string;
+  /** The variables with which the prompt was rendered. */
+  variables: Variables;
 }
 
-/** How a template formats the assistant's turns. It is detected by rendering short test chats. */
-interface Dialect {
-  /** The text that follows every answer, whether or not the answer is the last message. */
-  afterAnswers: string;
-  /** The text between an answer and the next answer. */
-  afterFirstAnswer: string;
-  /** The text that follows an answer that is the last message. */
-  afterLastAnswer: string;
-  /** The text after the tools' names in a last turn with two tool calls, or with one if the template allows no more. */
-  calls: string;
-  /** What the template writes after a turn's content, such as `<|im_end|>\n`. */
-  terminator: string;
-  suffix: string;
-  /** The id of the last token of `terminator`, if that token is special. */
-  endId: number | undefined;
-  /** The special token that ends a turn with tool calls, such as Harmony's `<|call|>`. */
-  callEndId: number | undefined;
-  stops: string[];
-  /** Puts reasoning into the message fields that the template reads. Undefined if reasoning belongs in `content`. */
-  withReasoning: ReasoningForm | undefined;
-  /** Whether the template expects the arguments of a tool call as JSON text, and not as an object. */
-  hasTextArguments: boolean;
+/** One way to render an answer. An answer is trained in the first way that keeps all of its text. */
+export interface Attempt {
+  variables: Variables;
+  /** Whether the template is kept from seeing `</think>` in the answer. */
+  hidesThinkEnd: boolean;
 }
 
-type ReasoningForm = (reasoning: string, content: string) => object;
-
-const reasoningForms: ReasoningForm[] = [
-  ...reasoningKeys.map((key) => (reasoning: string, content: string) => ({ [key]: reasoning, content })),
-  (thinking, text) => ({ content: [{ type: 'thinking', thinking }, ...(text ? [{ type: 'text', text }] : [])] }),
-];
-
-/** These markers are Unicode noncharacters, which are reserved for internal use and should not occur in text. */
-const sentinel = '\ufdd0';
+/** Like the sentinel, this marker is a Unicode noncharacter. */
 const hiddenThinkEnd = '\ufdd1';
-/** A made-up word for test chats. Unlike the `sentinel` character, this word is never escaped by a template. */
-const probeWord = 'qzprobezq';
-const thinkingOn = { enable_thinking: true, thinking: true };
 /**
  * The maximum number of messages rendered for one chat. Each assistant turn renders all earlier messages again, so a
  * chat of n messages renders about n² / 2 messages in total.
@@ -97,12 +93,6 @@ const probeTool = {
   type: 'function',
   function: { name: 'f', description: '', parameters: { type: 'object', properties: {}, required: [] } },
 };
-
-/**
- * Matches a marker such as `<|im_end|>` or `<end_of_turn>` at the start of a text. A closing tag such as `</answer>` is
- * not a marker, because it is part of the answer's format. The exception is `</s>`, the EOS token of Llama 2.
- */
-export const leadingMarker = /^(<\/s>|<[^<>\s/][^<>\s]*>)/;
 
 /** Combines the named templates `default` and `tool_use` into one that chooses between them as transformers does. */
 export function withToolTemplate(plain: string, withTools: string): string {
@@ -214,8 +204,7 @@ export class ChatTemplate {
         keys.set(`${key} of ${message.role} messages`, { role: message.role, key });
     if (keys.size + Object.keys(variables).length === 0) return [];
 
-    const dialect = this.#selectDialect(variables);
-    const messages = turns.map(({ message }) => inDialect(message, dialect));
+    const { messages } = this.#inDialect({ turns, variables });
     const lastAnswer = messages.findLastIndex(({ role }) => role === 'assistant');
     const textOf = (all: readonly Message[], given: Variables) =>
       `${this.#tryRender(all, given)}${this.#tryRender(all.slice(0, lastAnswer), given, true)}`;
@@ -243,26 +232,45 @@ export class ChatTemplate {
   }
 
   /**
+   * Returns the first attempt that renders the first trained answer of each of the chats, or undefined if no attempt
+   * does. The chats are from one row, and so have the same variables. With this attempt, the two answers of a preference
+   * pair get the same prompt, even if only one of them has reasoning.
+   * @throws ProgramError if the template is unusable, and Error if the template rejects a simple chat
+   */
+  attemptForFirstAnswers(chats: readonly Chat[]): Attempt | undefined {
+    const answers = chats.flatMap((chat) => {
+      const at = promptLengthOf(chat);
+      return at < 0 ? [] : this.#answerAt(this.#inDialect(chat), at);
+    });
+    return attemptsFor(answers, chats[0]!.variables).find((attempt) =>
+      answers.every((answer) => !(this.#tryAttempt(answer, attempt) instanceof Error)),
+    );
+  }
+
+  /**
    * Renders a chat as training sequences. Each assistant turn with `isTrained` counts in the loss of one sequence only.
    * @param trainsAllRoles whether the loss also covers non-assistant messages with `isTrained` just before an answer
+   * @param firstAttempt how to render the first trained answer. Default: it is decided as for the other answers.
    * @throws ProgramError if the template is unusable, and Error if the template cannot render all of this chat
    */
-  sequences({ turns, variables }: Chat, trainsAllRoles: boolean): LabelledText[] {
-    const dialect = this.#selectDialect(variables);
+  sequences(given: Chat, trainsAllRoles: boolean, firstAttempt?: Attempt): LabelledText[] {
+    const chat = this.#inDialect(given);
+    const { turns } = chat;
     if (turns.length ** 2 / 2 > maxRenderedMessages)
       throw new Error(`the chat has too many messages (${turns.length}); divide it`);
-    const chat = { turns, variables, messages: turns.map(({ message }) => inDialect(message, dialect)) };
     const sequences: LabelledText[] = [];
     /** The number of messages up to and including the last assistant turn that has been labelled. */
     let coveredMessages = 0;
     let totalLength = 0;
-    let suffix = '';
+    let generation: Generation | undefined;
     for (const [answer, turn] of turns.entries()) {
       if (!isAnswer(turn) || !turn.isTrained) continue;
       this.#checkToolCalls(turns, answer);
-      const generation = this.#generation(chat.messages, answer, turn.message, variables);
-      const { prompt, completion } = generation;
-      this.#checkPrompt(chat, coveredMessages, answer, prompt);
+      const isFirst = generation === undefined;
+      generation = this.#generation(chat, answer, isFirst ? firstAttempt : undefined);
+      const { prompt, completion, variables } = generation;
+      const prompted = { ...chat, variables };
+      this.#checkPrompt(prompted, coveredMessages, answer, prompt);
 
       const continuesLast = sequences.length > 0 && beginsWith(prompt, sequences[sequences.length - 1]!.text);
       const continued = continuesLast ? sequences.pop()! : { text: '', spans: [] };
@@ -271,7 +279,7 @@ export class ChatTemplate {
         if (firstLabelled === answer) return prompt.length;
         if (firstLabelled === 0) return 0;
         if (continuesLast && firstLabelled === coveredMessages) return continued.text.length;
-        return Math.max(0, this.#offsetInPrompt(chat, firstLabelled, answer));
+        return Math.max(0, this.#offsetInPrompt(prompted, firstLabelled, answer));
       };
       const text = prompt + completion;
       sequences.push({ text, spans: [...continued.spans, [labelStart(), text.length]] });
@@ -280,13 +288,13 @@ export class ChatTemplate {
       if (totalLength > maxTotalLength)
         throw new Error(`the chat's sequences exceed ${maxTotalLength / 2 ** 20} MiB; divide it`);
       coveredMessages = answer + 1;
-      suffix = generation.suffix;
     }
 
     const last = sequences.at(-1);
     const trailingTurns = turns.slice(coveredMessages);
     if (last === undefined || trailingTurns.some(isAnswer)) return sequences;
     // As in transformers, keep the text that follows the last answer.
+    const { suffix, variables } = generation!;
     const wholeText = trailingTurns.length === 0 ? last.text + suffix : this.render(chat.messages, variables);
     const isTrained = trainsAllRoles && trailingTurns.every((turn) => turn.isTrained);
     return [...sequences.slice(0, -1), extendedTo(wholeText, last, isTrained)];
@@ -316,36 +324,56 @@ export class ChatTemplate {
     return this.render(withSentinel(messages.slice(0, answer), index), variables, true).indexOf(sentinel);
   }
 
-  /** Renders message `at`. Tries several ways of rendering, until one keeps all content of the `original` message. */
-  #generation(messages: readonly Message[], at: number, original: Message, variables: Variables): Generation {
+  #answerAt({ turns, messages, variables }: ChatInDialect, at: number): Answer {
+    const original = turns[at]!.message;
     const { reasoning, answer } = splitReasoning(original.content);
     const thoughts = [original.reasoning_content ?? '', reasoning];
     // A `</think>` within the answer is text, unless the template itself divides the answer there, as Qwen3's does.
     const isDivided =
-      answer.includes('</think>') && !this.render(messages.slice(0, at + 1), variables).includes(strip(answer));
-    const hasReasoning = thoughts.join('') !== '' || isDivided;
-    const attempts = [() => this.#renderTurn(messages, at, variables, hasReasoning)];
-    // Retry with thinking turned on, because some templates write reasoning only if the model was asked to think.
-    if (hasReasoning) attempts.push(() => this.#renderTurn(messages, at, { ...thinkingOn, ...variables }, true));
-    // DeepSeek-R1's template removes all text before `</think>`. To keep that text, hide the tag while rendering.
-    if (typeof messages[at]!.content === 'string' && messages[at]!.content.includes('</think>'))
-      attempts.push(() => {
-        const content = messages[at]!.content.replaceAll('</think>', hiddenThinkEnd);
-        const hidden = this.#renderTurn(messages.with(at, { ...messages[at]!, content }), at, variables, true);
-        return hidden && { ...hidden, completion: hidden.completion.replaceAll(hiddenThinkEnd, '</think>') };
-      });
-    const requiredTexts = { reasoning: thoughts, content: [answer], tool_calls: toolCallWords(original) };
-    let lostPart = 'reasoning';
-    for (const attempt of attempts) {
-      const generation = attempt();
-      if (generation === undefined) continue;
-      const missing = Object.entries(requiredTexts).find(
-        ([, texts]) => !texts.every((text) => includesText(generation.completion, text)),
-      );
-      if (missing === undefined) return this.#withStopToken(generation);
-      [lostPart] = missing;
+      answer.includes('</think>') &&
+      this.#tryRender(messages.slice(0, at + 1), variables)?.includes(strip(answer)) === false;
+    const { content } = messages[at]!;
+    return {
+      messages,
+      at,
+      hasReasoning: thoughts.join('') !== '' || isDivided,
+      hasThinkEnd: typeof content === 'string' && content.includes('</think>'),
+      requiredTexts: { reasoning: thoughts, content: [answer], tool_calls: toolCallWords(original) },
+    };
+  }
+
+  /** Renders message `at` with the `given` attempt, or else with the first attempt that keeps all of its text. */
+  #generation(chat: ChatInDialect, at: number, given: Attempt | undefined): Generation {
+    const answer = this.#answerAt(chat, at);
+    let failure: Error | undefined;
+    for (const attempt of given ? [given] : attemptsFor([answer], chat.variables)) {
+      const result = this.#tryAttempt(answer, attempt);
+      if (!(result instanceof Error)) return { ...this.#withStopToken(result), variables: attempt.variables };
+      failure = result;
     }
-    throw leftOut(`the ${lostPart} of message ${at + 1}`);
+    throw failure!;
+  }
+
+  /** Returns an error if the template raises one, or leaves out a part of the answer. */
+  #tryAttempt(answer: Answer, attempt: Attempt): RenderedTurn | Error {
+    let turn: RenderedTurn | undefined;
+    try {
+      turn = this.#renderAnswer(answer, attempt);
+    } catch (error) {
+      return error as Error;
+    }
+    const lost = (part: string) => leftOut(`the ${part} of message ${answer.at + 1}`);
+    if (turn === undefined) return lost('reasoning');
+    for (const [part, texts] of Object.entries(answer.requiredTexts))
+      if (!texts.every((text) => includesText(turn.completion, text))) return lost(part);
+    return turn;
+  }
+
+  #renderAnswer({ messages, at, hasReasoning, hasThinkEnd }: Answer, { variables, hidesThinkEnd }: Attempt) {
+    if (!hidesThinkEnd || !hasThinkEnd) return this.#renderTurn(messages, at, variables, hasReasoning);
+    const content = messages[at]!.content.replaceAll('</think>', hiddenThinkEnd);
+    const hidden = this.#renderTurn(messages.with(at, { ...messages[at]!, content }), at, variables, true);
+    return hidden && { ...hidden, completion: hidden.completion.replaceAll(hiddenThinkEnd, '</think>') };
   }
 
   /**
@@ -379,7 +407,7 @@ export class ChatTemplate {
   }
 
   /** Appends EOS to the completion if the template did not end the turn with a stop token. */
-  #withStopToken({ prompt, completion: all }: Omit<Generation, 'suffix'>): Generation {
+  #withStopToken({ prompt, completion: all }: RenderedTurn): Omit<Generation, 'variables'> {
     const { terminator, stops } = this.#dialect!;
     const suffix = all.endsWith(terminator + this.#dialect!.suffix) ? this.#dialect!.suffix : '';
     const completion = all.slice(0, all.length - suffix.length);
@@ -393,73 +421,44 @@ export class ChatTemplate {
     return { prompt, completion: completion + eos, suffix: '' };
   }
 
+  /** Selects the dialect of the chat, and converts its messages to that dialect. */
+  #inDialect({ turns, variables }: Pick<Chat, 'turns' | 'variables'>): ChatInDialect {
+    const dialect = this.#selectDialect(variables);
+    return { turns, variables, messages: turns.map(({ message }) => inDialect(message, dialect)) };
+  }
+
   #selectDialect(variables: Variables): Dialect {
     const usesTools = this.#hasToolTemplate && Boolean(variables['tools']);
-    this.#dialect = this.#dialects.get(usesTools) ?? this.#probe(usesTools ? variables : { ...variables, tools: null });
+    const probed = { ...variables, ...(!usesTools && { tools: null }), ...thinkingOn };
+    const render = (messages: readonly object[], addsGenerationPrompt = false) =>
+      this.render(messages, probed, addsGenerationPrompt);
+    this.#dialect = this.#dialects.get(usesTools) ?? probeDialect(render, this.#tokenizer, this.#tokens);
     this.#dialects.set(usesTools, this.#dialect);
     return this.#dialect;
   }
-
-  #probe(given: Variables): Dialect {
-    const variables = { ...given, ...thinkingOn };
-    const user = { role: 'user', content: 'Hello' };
-    const assistant = { role: 'assistant', content: sentinel };
-    const parts = this.render([user, assistant, user, assistant], variables).split(sentinel);
-    if (parts.length !== 3) {
-      const problem = "the chat template does not write the text of each of the assistant's messages exactly once";
-      throw new ProgramError('badData', `${problem}; set chatTemplate to another one`);
-    }
-    const tokenizer = this.#tokenizer;
-    const endIdOf = (text: string) =>
-      tokenizer
-        .encode(text.trim(), { addSpecialTokens: false })
-        .slice(-1)
-        .find((id) => sourceOf(tokenizer)?.specials.has(id) || /^<.+>$/.test(tokenizer.decode([id])));
-    const afterFirstAnswer = parts[1]!;
-    const afterLastAnswer = parts[2]!;
-    const afterBoth = commonStart(afterFirstAnswer, afterLastAnswer);
-    const terminator = [afterBoth, afterLastAnswer].find((text) => endIdOf(text) !== undefined) ?? afterBoth;
-    const endId = endIdOf(terminator);
-    const call = { id: 'call00000', type: 'function', function: { name: probeWord, arguments: {} } };
-    const textAfterCalls = (tool_calls: object[]) => {
-      const text = this.#tryRender([user, { ...assistant, content: '', tool_calls }], variables) ?? '';
-      return text.split(probeWord).slice(1).join('');
-    };
-    const calls = textAfterCalls([call, call]);
-    const lastId = endIdOf(calls);
-    // Check whether the last token ends the whole turn, or only one tool call. The test chat has two tool calls, so a
-    // token that ends the whole turn occurs once, while a token that ends each call occurs twice.
-    const isEnd = tokenizer.encode(calls, { addSpecialTokens: false }).filter((id) => id === lastId).length === 1;
-    const callEndId = isEnd && endId !== undefined ? lastId : undefined;
-    const { eosTokenId, stopTokenIds = [] } = this.#tokens;
-    const stopIds = [eosTokenId, endId, callEndId, ...stopTokenIds].filter((id) => id !== undefined);
-    const isRendered = (fields: object) => {
-      const text = this.#tryRender([user, { ...assistant, ...fields }], variables) ?? '';
-      // If a template does not support structured content, it prints the raw object, including the key `thinking`. Such
-      // output does not count as rendered.
-      return text.includes(probeWord) && !/["']thinking["']/.test(text);
-    };
-    const calling = (values: unknown) => ({
-      tool_calls: [{ ...call, function: { name: 'f', arguments: values } }],
-    });
-    return {
-      afterAnswers: afterBoth,
-      afterFirstAnswer,
-      afterLastAnswer,
-      calls: calls || textAfterCalls([call]),
-      terminator,
-      suffix: afterLastAnswer.slice(terminator.length),
-      endId,
-      callEndId,
-      stops: stopIds.map((id) => tokenizer.decode([id]).trim()).filter((stop) => stop !== ''),
-      withReasoning: reasoningForms.find((form) => isRendered(form(probeWord, 'a'))),
-      hasTextArguments: !isRendered(calling({ a: probeWord })) && isRendered(calling(`{"a": "${probeWord}"}`)),
-    };
-  }
 }
 
-/** If the prompt ends with `<think>` or `</think>`, edits the completion so that no tag is left open or repeated. */
-function withMatchingThinkTags(prompt: string, completion: string, hasReasoning: boolean) {
+/** Lists the ways to render the answers, best first. The row's own `variables` win in all of them. */
+function attemptsFor(answers: readonly Answer[], variables: Variables): Attempt[] {
+  // An answer with reasoning is rendered with `enable_thinking` even if the template would write the reasoning without
+  // that variable, as Gemma 4's does. Otherwise the model would learn to ignore the switch. The variable `thinking` is
+  // set only if the reasoning would be lost, because it makes Granite 3.3's template ask for tags that answers lack.
+  const additions = answers.some(({ hasReasoning }) => hasReasoning)
+    ? [{ enable_thinking: true }, {}, thinkingOn]
+    : [{}];
+  const attempts = additions.map((added) => ({ variables: { ...added, ...variables }, hidesThinkEnd: false }));
+  // DeepSeek-R1's template removes all text before `</think>`. To keep that text, hide the tag while rendering.
+  if (answers.some(({ hasThinkEnd }) => hasThinkEnd)) attempts.push({ variables, hidesThinkEnd: true });
+  return attempts;
+}
+
+/**
+ * If the prompt ends with `<think>`, `</think>` or the start of Gemma 4's thought channel, edits the completion so that
+ * no tag is left open or repeated.
+ */
+function withMatchingThinkTags(prompt: string, completion: string, hasReasoning: boolean): RenderedTurn {
+  if (prompt.trimEnd().endsWith('<|channel>thought') && !completion.includes('<channel|>'))
+    return { prompt, completion: `<channel|>${completion}` };
   if (prompt.trimEnd().endsWith('</think>'))
     return { prompt, completion: completion.replace(/^\s*<think>\s*<\/think>\n*/, '') };
   if (!prompt.trimEnd().endsWith('<think>')) return { prompt, completion };
@@ -519,26 +518,4 @@ function toolCallWords(message: Message): string[] {
 /** Puts the sentinel at the start of message `index`. */
 function withSentinel(messages: readonly Message[], index: number): Message[] {
   return messages.map((each, at) => (at === index ? { ...each, content: sentinel + each.content } : each));
-}
-
-/** The common prefix of two texts. It never ends inside a marker such as `<|end|>`. */
-function commonStart(a: string, b: string): string {
-  return a.slice(0, commonLength(a, b)).replace(/<[^<>\s]*$|\[[^[\]\s]*$/, '');
-}
-
-function inDialect(message: Message, { withReasoning, hasTextArguments }: Dialect): Message {
-  if (message.role !== 'assistant') return message;
-  const { reasoning_content: given = '', ...rest } = message;
-  const calls = hasTextArguments && {
-    tool_calls: message.tool_calls?.map((call) => ({
-      ...call,
-      function: { ...call.function, arguments: toJson(call.function.arguments ?? {}) },
-    })),
-  };
-  const plain = { ...rest, ...(message.tool_calls && calls) } as Message;
-  if (withReasoning === undefined)
-    return given === '' ? plain : { ...plain, content: `<think>\n${given.trim()}\n</think>\n\n${message.content}` };
-  const { reasoning, answer } = splitReasoning(message.content);
-  const all = [given, reasoning].filter((each) => each !== '').join('\n');
-  return { ...plain, content: answer, ...(all !== '' && withReasoning(all, answer)) };
 }

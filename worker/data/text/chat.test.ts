@@ -317,6 +317,77 @@ describe('Chats and completions', () => {
       assert.deepEqual(await trainedAfter('<think></think>', answer), ['u:cat</s>a:<think></think>⟦dog</s>⟧']);
   });
 
+  describe('with a thinking switch', () => {
+    const body = '{% if m.reasoning_content %}({{ m.reasoning_content }}){% endif %}{{ m.content }}</s>';
+    const chatTemplate = `{{ 'think ' if enable_thinking }}${templateWith(body)}`;
+
+    it('turn thinking on for each answer that has reasoning, unless the row sets the switch', async () => {
+      const messages = [user, assistant, user, thinking('no')];
+      const rows = [{ messages }, { messages, chat_template_kwargs: { enable_thinking: false } }];
+      assert.deepEqual(await textsOf(rows, { chatTemplate }), [
+        'u:cat</s>a:⟦dog</s>⟧',
+        'think u:cat</s>a:dog</s>u:cat</s>a:⟦(hm)no</s>⟧',
+        'u:cat</s>a:⟦dog</s>⟧u:cat</s>a:⟦(hm)no</s>⟧',
+      ]);
+    });
+
+    it('label the messages before and after such an answer if all roles are trained', async () => {
+      const messages = [user, assistant, user, thinking('no'), user];
+      assert.deepEqual(await textsOf([{ messages }], { chatTemplate, assistantOnlyLoss: false }), [
+        '⟦u:cat</s>a:dog</s>⟧',
+        'think u:cat</s>a:dog</s>u:⟦cat</s>a:(hm)no</s>u:cat</s>⟧',
+      ]);
+    });
+
+    it('set the variable thinking only if the reasoning would be lost', async () => {
+      const rows = [{ messages: [user, thinking('no')] }];
+      // With this variable, Granite 3.3's template asks for tags that the answers lack.
+      const likeGranite = `{{ 'tags ' if thinking }}${templateWith(body)}`;
+      assert.deepEqual(await textsOf(rows, { chatTemplate: likeGranite }), ['u:cat</s>a:⟦(hm)no</s>⟧']);
+      const needingIt = likeGranite.replace('if m.reasoning_content', 'if thinking and m.reasoning_content');
+      assert.deepEqual(await textsOf(rows, { chatTemplate: needingIt }), ['tags u:cat</s>a:⟦(hm)no</s>⟧']);
+    });
+
+    it('leave thinking off if the template raises an error with it', async () => {
+      const raising = `{{ raise_exception('no') if enable_thinking and messages[-1].content == 'no' }}${chatTemplate}`;
+      const rows = [{ messages: [user, thinking('no')] }];
+      assert.deepEqual(await textsOf(rows, { chatTemplate: raising }), ['u:cat</s>a:⟦(hm)no</s>⟧']);
+    });
+
+    it("give a pair's first answers the same switch, and decide later answers singly", async () => {
+      const chosen = [assistant, user, assistant];
+      const rejected = [thinking('no'), user, thinking('no')];
+      assert.deepEqual(await textsOf([{ prompt: [user], chosen, rejected }], { chatTemplate, format: 'preference' }), [
+        'think u:cat</s>a:⟦dog</s>⟧',
+        'u:cat</s>a:dog</s>u:cat</s>a:⟦dog</s>⟧',
+        'think u:cat</s>a:⟦(hm)no</s>⟧u:cat</s>a:⟦(hm)no</s>⟧',
+      ]);
+    });
+
+    it("close Gemma 4's thought channel before an answer without reasoning", async () => {
+      const channel = '{% if m.reasoning_content %}<|channel>thought {{ m.reasoning_content }}<channel|>{% endif %}';
+      const opening = templateWith(`${channel}{{ m.content }}</s>`, '<|channel>thought ');
+      const rows = [assistant, thinking('no')].map((answer) => ({ messages: [user, answer] }));
+      const texts = await textsOf(rows, { chatTemplate: opening, tokenizer: tokenizers['byte_level']! });
+      assert.deepEqual(
+        texts.map((text) => text.replace(/[⟦⟧]/g, '')),
+        ['u:cat</s>a:<|channel>thought <channel|>dog</s>', 'u:cat</s>a:<|channel>thought hm<channel|>no</s>'],
+      );
+    });
+  });
+
+  it('end a turn at its end token if the template always appends the generation prompt', async () => {
+    const chatTemplate = '{% for m in messages %}<s>{{ m.role[0] }}:{{ m.content }}</s>{% endfor %}<s>a:';
+    const tokenizer = tokenizers['sentence_piece']!;
+    assert.deepEqual(new ChatTemplate(chatTemplate, tokenizer).endsOfTurns(), [
+      tokenizer.eosTokenId,
+      tokenizer.eosTokenId,
+    ]);
+    assert.deepEqual(await textsOf([{ messages: [user, assistant, user, assistant] }], { chatTemplate }), [
+      '<s>u:cat</s><s>a:⟦dog</s>⟧<s>u:cat</s><s>a:⟦dog</s>⟧<s>a:',
+    ]);
+  });
+
   it('have the prompt of inference if the template moves the system prompt, and may begin with a greeting', async () => {
     const chatTemplate = `{% for m in messages[1:] %}{% if m.role == 'user' %}[{{ messages[0].content if loop.last }}{{ m.content }}]{% else %}{{ m.content }}</s>{% endif %}{% endfor %}`;
     assert.deepEqual(await textsOf([{ system: 'S', messages: [user, assistant, user, assistant] }], { chatTemplate }), [

@@ -91,10 +91,16 @@ export interface CorpusRequest {
   columns: RowFormat;
 }
 
-/** Increase this number whenever a change may turn the same rows and settings into other tokens, labels or hashes. */
+/**
+ * Increase this number if a change may turn most rows into other tokens, labels or hashes. A job is then refused if it
+ * resumes an older checkpoint with other samples, even if the reason is only that its data has grown.
+ */
 export const encodingVersion = 10;
-/** Increase this number whenever a field of {@link Description} is added or redefined, to renew the token cache. */
-const descriptionVersion = 3;
+/**
+ * Increase this number to renew the token cache: if a field of {@link Description} is added or redefined, or if the
+ * tokens of some rows change while {@link encodingVersion} stays the same.
+ */
+const descriptionVersion = 4;
 
 /** Datasets below this size are not cached, because tokenizing them takes less time than starting a thread. */
 const minCachedBytes = 256 << 10;

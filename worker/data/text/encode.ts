@@ -1,7 +1,8 @@
 import { ProgramError } from '../../errors/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { splitHashOf } from '../content-split.ts';
-import { beginsWith, ChatTemplate, type LabelledText, type TemplateTokens } from './chat-template.ts';
+import type { TemplateTokens } from './chat-dialect.ts';
+import { type Attempt, beginsWith, ChatTemplate, type LabelledText } from './chat-template.ts';
 import {
   Cells,
   type Chat,
@@ -96,8 +97,11 @@ export class Encoder {
         splitHash,
       };
     const documents = example.kind === 'preference' ? [example.chosen, example.rejected] : [example];
-    const [chosen = [], rejected = []] = documents.map((document) => this.#encode(document));
-    for (const each of documents) if (each.kind === 'chat') unused.push(...new Set(this.#template!.unusedKeys(each)));
+    const chats = documents.filter((document) => document.kind === 'chat');
+    // DPO compares the two answers of a pair, so both must be rendered with the same template variables.
+    const firstAttempt = chats.length > 1 ? this.#chatTemplate().attemptForFirstAnswers(chats) : undefined;
+    const [chosen = [], rejected = []] = documents.map((document) => this.#encode(document, firstAttempt));
+    for (const chat of chats) unused.push(...new Set(this.#chatTemplate().unusedKeys(chat)));
     if (example.kind !== 'preference') return { sequences: chosen, rejected: 0, unused, splitHash };
     if (chosen.length === 0 || rejected.length === 0) return { sequences: [], rejected: 0, unused, splitHash };
     // In a preference pair, make the labels of both answers start at the same token index. The indices can differ,
@@ -111,8 +115,8 @@ export class Encoder {
     return { sequences: [...chosen, ...rejected], rejected: rejected.length, unused, splitHash, promptHash };
   }
 
-  #encode(document: Document): Uint32Array[] {
-    const sequences = document.kind === 'chat' ? this.#chat(document) : [this.#plain(document)];
+  #encode(document: Document, firstAttempt: Attempt | undefined): Uint32Array[] {
+    const sequences = document.kind === 'chat' ? this.#chat(document, firstAttempt) : [this.#plain(document)];
     if (document.kind !== 'text' && sequences.some((tokens) => firstLabelOf(tokens) === 0))
       throw new Error('the row has no trainable tokens');
     return sequences;
@@ -132,14 +136,19 @@ export class Encoder {
     return labelled(ids, commonLength(this.#withBos(document.prompt), ids));
   }
 
-  #chat(chat: Chat): Uint32Array[] {
-    const { chatTemplate, assistantOnlyLoss } = this.#settings;
+  #chat(chat: Chat, firstAttempt: Attempt | undefined): Uint32Array[] {
+    const sequences = this.#chatTemplate().sequences(chat, !this.#settings.assistantOnlyLoss, firstAttempt);
+    return sequences.map((sequence) => this.#tokenize(sequence));
+  }
+
+  #chatTemplate(): ChatTemplate {
+    const { chatTemplate } = this.#settings;
     if (chatTemplate === undefined) {
       const advice = "use the model's Instruct variant, or set chatTemplate";
       throw new ProgramError('badData', `the data has chats, but the model has no chat template; ${advice}`);
     }
     this.#template ??= new ChatTemplate(chatTemplate, this.#tokenizer, this.#settings);
-    return this.#template.sequences(chat, !assistantOnlyLoss).map((sequence) => this.#tokenize(sequence));
+    return this.#template;
   }
 
   /** Tokenizes `text`. As in transformers, a token is a label if it overlaps one of the character ranges in `spans`. */

@@ -1,4 +1,5 @@
-import { ChatTemplate, leadingMarker } from '../../data/text/chat-template.ts';
+import { leadingMarker } from '../../data/text/chat-dialect.ts';
+import { ChatTemplate } from '../../data/text/chat-template.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 
 /**

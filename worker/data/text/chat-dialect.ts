@@ -1,0 +1,165 @@
+import { ProgramError } from '../../errors/program-error.ts';
+import type { Tokenizer } from '../../program/tokenizer.ts';
+import { type Chat, commonLength } from './documents.ts';
+import { type Message, reasoningKeys, splitReasoning } from './messages.ts';
+import { toJson } from './python-values.ts';
+import { sourceOf } from './tokenizer.ts';
+
+export type TemplateTokens = Pick<Tokenizer, 'eosTokenId' | 'stopTokenIds' | 'specialTokens'>;
+export type Variables = Chat['variables'];
+
+/** How a template formats the assistant's turns. It is detected by rendering short test chats. */
+export interface Dialect {
+  /** The text that follows every answer, whether or not the answer is the last message. */
+  afterAnswers: string;
+  /** The text between an answer and the next answer. */
+  afterFirstAnswer: string;
+  /** The text that follows an answer that is the last message. */
+  afterLastAnswer: string;
+  /** The text after the tools' names in a last turn with two tool calls, or with one if the template allows no more. */
+  calls: string;
+  /** What the template writes after a turn's content, such as `<|im_end|>\n`. */
+  terminator: string;
+  suffix: string;
+  /** The id of the last token of `terminator`, if that token is special. */
+  endId: number | undefined;
+  /** The special token that ends a turn with tool calls, such as Harmony's `<|call|>`. */
+  callEndId: number | undefined;
+  stops: string[];
+  /** Puts reasoning into the message fields that the template reads. Undefined if reasoning belongs in `content`. */
+  withReasoning: ReasoningForm | undefined;
+  /** Whether the template expects the arguments of a tool call as JSON text, and not as an object. */
+  hasTextArguments: boolean;
+}
+
+type ReasoningForm = (reasoning: string, content: string) => object;
+
+const reasoningForms: ReasoningForm[] = [
+  ...reasoningKeys.map((key) => (reasoning: string, content: string) => ({ [key]: reasoning, content })),
+  (thinking, text) => ({ content: [{ type: 'thinking', thinking }, ...(text ? [{ type: 'text', text }] : [])] }),
+];
+
+/** A Unicode noncharacter, which is reserved for internal use and should not occur in text. */
+export const sentinel = '\ufdd0';
+/** A made-up word for test chats. Unlike the `sentinel` character, this word is never escaped by a template. */
+const probeWord = 'qzprobezq';
+export const thinkingOn = { enable_thinking: true, thinking: true };
+
+/**
+ * Matches a marker such as `<|im_end|>` or `<end_of_turn>` at the start of a text. A closing tag such as `</answer>` is
+ * not a marker, because it is part of the answer's format. The exception is `</s>`, the EOS token of Llama 2.
+ */
+export const leadingMarker = /^(<\/s>|<[^<>\s/][^<>\s]*>)/;
+
+/**
+ * Detects the dialect of a template.
+ * @param render renders a test chat with the template, and throws if the template raises an error
+ * @throws ProgramError if the template does not write each answer exactly once, and Error if it rejects a simple chat
+ */
+export function probeDialect(
+  render: (messages: readonly object[], addsGenerationPrompt?: boolean) => string,
+  tokenizer: Tokenizer,
+  tokens: TemplateTokens,
+): Dialect {
+  const tryRender = (messages: readonly object[], addsGenerationPrompt = false) => {
+    try {
+      return render(messages, addsGenerationPrompt);
+    } catch {
+      return '';
+    }
+  };
+  const user = { role: 'user', content: 'Hello' };
+  const assistant = { role: 'assistant', content: sentinel };
+  const parts = render([user, assistant, user, assistant]).split(sentinel);
+  if (parts.length !== 3) {
+    const problem = "the chat template does not write the text of each of the assistant's messages exactly once";
+    throw new ProgramError('badData', `${problem}; set chatTemplate to another one`);
+  }
+  const endIdOf = (text: string) =>
+    tokenizer
+      .encode(text.trim(), { addSpecialTokens: false })
+      .slice(-1)
+      .find((id) => sourceOf(tokenizer)?.specials.has(id) || /^<.+>$/.test(tokenizer.decode([id])));
+  const afterFirstAnswer = parts[1]!;
+  const afterChat = parts[2]!;
+  const extraPrompt = extraGenerationPrompt(afterChat, tryRender([user], true));
+  const withoutExtraPrompt = (text: string) =>
+    text.endsWith(extraPrompt) ? text.slice(0, text.length - extraPrompt.length) : text;
+  const afterLastAnswer = withoutExtraPrompt(afterChat);
+  const afterBoth = commonStart(afterFirstAnswer, afterLastAnswer);
+  const terminator = [afterBoth, afterLastAnswer].find((text) => endIdOf(text) !== undefined) ?? afterBoth;
+  const endId = endIdOf(terminator);
+  const call = { id: 'call00000', type: 'function', function: { name: probeWord, arguments: {} } };
+  const textAfterCalls = (tool_calls: object[]) => {
+    const text = tryRender([user, { ...assistant, content: '', tool_calls }]);
+    return withoutExtraPrompt(text).split(probeWord).slice(1).join('');
+  };
+  const calls = textAfterCalls([call, call]);
+  const lastId = endIdOf(calls);
+  // Check whether the last token ends the whole turn, or only one tool call. The test chat has two tool calls, so a
+  // token that ends the whole turn occurs once, while a token that ends each call occurs twice.
+  const isEnd = tokenizer.encode(calls, { addSpecialTokens: false }).filter((id) => id === lastId).length === 1;
+  const callEndId = isEnd && endId !== undefined ? lastId : undefined;
+  const { eosTokenId, stopTokenIds = [] } = tokens;
+  const stopIds = [eosTokenId, endId, callEndId, ...stopTokenIds].filter((id) => id !== undefined);
+  const isRendered = (fields: object) => {
+    const text = tryRender([user, { ...assistant, ...fields }]);
+    // If a template does not support structured content, it prints the raw object, including the key `thinking`. Such
+    // output does not count as rendered.
+    return text.includes(probeWord) && !/["']thinking["']/.test(text);
+  };
+  const calling = (values: unknown) => ({
+    tool_calls: [{ ...call, function: { name: 'f', arguments: values } }],
+  });
+  return {
+    afterAnswers: afterBoth,
+    afterFirstAnswer,
+    afterLastAnswer,
+    calls: calls || textAfterCalls([call]),
+    terminator,
+    suffix: afterChat.slice(terminator.length),
+    endId,
+    callEndId,
+    stops: stopIds.map((id) => tokenizer.decode([id]).trim()).filter((stop) => stop !== ''),
+    withReasoning: reasoningForms.find((form) => isRendered(form(probeWord, 'a'))),
+    hasTextArguments: !isRendered(calling({ a: probeWord })) && isRendered(calling(`{"a": "${probeWord}"}`)),
+  };
+}
+
+/**
+ * Returns the generation prompt if the template appends it to a finished chat too, and otherwise an empty string. The
+ * first template of Llama 3.1 does so. That generation prompt starts the next turn, and so must not be taken for the
+ * end of the last turn.
+ * @param afterChat the text that follows the last answer of a chat
+ * @param prompt a rendered user's message with its generation prompt
+ */
+function extraGenerationPrompt(afterChat: string, prompt: string): string {
+  const text = afterChat.trimStart();
+  const [endMarker] = leadingMarker.exec(text) ?? [];
+  if (endMarker === undefined) return '';
+  const afterMarker = text.slice(endMarker.length).trimStart();
+  return prompt.endsWith(afterMarker) ? afterMarker : '';
+}
+
+/** The common prefix of two texts. It never ends inside a marker such as `<|end|>`. */
+export function commonStart(a: string, b: string): string {
+  return a.slice(0, commonLength(a, b)).replace(/<[^<>\s]*$|\[[^[\]\s]*$/, '');
+}
+
+/** Puts an answer's reasoning and the arguments of its tool calls into the form that the template reads. */
+export function inDialect(message: Message, { withReasoning, hasTextArguments }: Dialect): Message {
+  if (message.role !== 'assistant') return message;
+  const { reasoning_content: given = '', ...rest } = message;
+  const calls = hasTextArguments && {
+    tool_calls: message.tool_calls?.map((call) => ({
+      ...call,
+      function: { ...call.function, arguments: toJson(call.function.arguments ?? {}) },
+    })),
+  };
+  const plain = { ...rest, ...(message.tool_calls && calls) } as Message;
+  if (withReasoning === undefined)
+    return given === '' ? plain : { ...plain, content: `<think>\n${given.trim()}\n</think>\n\n${message.content}` };
+  const { reasoning, answer } = splitReasoning(message.content);
+  const all = [given, reasoning].filter((each) => each !== '').join('\n');
+  return { ...plain, content: answer, ...(all !== '' && withReasoning(all, answer)) };
+}
