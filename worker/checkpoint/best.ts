@@ -137,9 +137,10 @@ export async function relinkBest(
 }
 
 function contentOf(source: ReadableFile, offset = 0, header?: Uint8Array): Content {
-  return async function* chunks() {
+  async function* chunks() {
     if (header !== undefined) yield header;
     for (let at = offset; at < source.bytes; at += copyBytes)
       yield await readBytes(source, at, Math.min(copyBytes, source.bytes - at));
-  };
+  }
+  return { maxBytes: (header?.length ?? 0) + source.bytes - offset, chunks };
 }

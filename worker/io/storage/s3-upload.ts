@@ -2,26 +2,33 @@ import { randomUUID } from 'node:crypto';
 import type { CompletedPart } from '@aws-sdk/client-s3';
 import { parseS3 } from './location.ts';
 import type { S3Requests } from './s3-client.ts';
-import { type Content, chunksOf } from './storage.ts';
+import { type Content, chunksOf, maxBytesIn } from './storage.ts';
 import { codeOf } from './storage-error.ts';
 
 export const maxConcurrentRequests = 4;
 
-/** Parts start at 8 MiB and double in size every 1,000 parts. S3's limit of 10,000 parts then allows 7.8 TiB. */
-export function partBytes(index: number): number {
-  return 2 ** (23 + Math.floor(index / 1000));
+export interface PartLimits {
+  minPartBytes: number;
+  maxParts: number;
 }
+
+/** S3 accepts at most 10,000 parts, so a file above 78 GiB has parts of more than 8 MiB. */
+export const partLimits: PartLimits = { minPartBytes: 8 << 20, maxParts: 10_000 };
 
 /**
  * Uploads an object, with a multipart upload if it is large. Each part is retried separately, so `content` is read only
  * once. `@aws-sdk/lib-storage` is not used, because it would start again from the first part after an outage.
+ *
+ * All parts but the last have one size, because Cloudflare R2 refuses other uploads. An upload holds at most six parts
+ * in memory: the first part, the parts in flight, and the next part.
  */
-export async function upload(requests: S3Requests, file: string, content: Content): Promise<void> {
+export async function upload(requests: S3Requests, file: string, content: Content, limits: PartLimits): Promise<void> {
   const object = parseS3(file);
-  const parts = partsOf(content);
+  const partBytes = Math.max(limits.minPartBytes, Math.ceil(maxBytesIn(content) / limits.maxParts));
+  const parts = partsOf(content, partBytes);
   try {
     const first = (await parts.next()).value ?? new Uint8Array();
-    if (first.length === partBytes(0)) await uploadParts(requests, file, first, parts);
+    if (first.length === partBytes) await uploadParts(requests, file, first, parts);
     else await requests.send(file, (s3, options) => s3.putObject({ ...object, Body: first }, options));
   } finally {
     await parts.return(undefined);
@@ -69,10 +76,9 @@ async function uploadParts(requests: S3Requests, file: string, first: Uint8Array
   }
 }
 
-/** Splits `content` into parts of {@link partBytes}. The bytes are copied, because `content` may reuse its buffers. */
-async function* partsOf(content: Content): AsyncGenerator<Uint8Array, undefined> {
-  let index = 0;
-  let part = Buffer.allocUnsafe(partBytes(index));
+/** Splits `content` into parts of `partBytes`. The bytes are copied, because `content` may reuse its buffers. */
+async function* partsOf(content: Content, partBytes: number): AsyncGenerator<Uint8Array, undefined> {
+  let part = Buffer.allocUnsafe(partBytes);
   let filled = 0;
   for await (const chunk of chunksOf(content)) {
     for (let at = 0; at < chunk.length; ) {
@@ -82,7 +88,7 @@ async function* partsOf(content: Content): AsyncGenerator<Uint8Array, undefined>
       at += slice.length;
       if (filled < part.length) continue;
       yield part;
-      part = Buffer.allocUnsafe(partBytes(++index));
+      part = Buffer.allocUnsafe(partBytes);
       filled = 0;
     }
   }

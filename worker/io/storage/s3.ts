@@ -1,7 +1,7 @@
 import type { S3ClientConfig } from '@aws-sdk/client-s3';
 import { joinLocation, parseS3 } from './location.ts';
 import { S3Requests } from './s3-client.ts';
-import { maxConcurrentRequests, upload } from './s3-upload.ts';
+import { maxConcurrentRequests, type PartLimits, partLimits, upload } from './s3-upload.ts';
 import type { Content, Entry, Storage, StorageOptions } from './storage.ts';
 import { codeOf, isAbsent } from './storage-error.ts';
 
@@ -15,9 +15,11 @@ const rangeBytes = 8 << 20;
  */
 export class S3Storage implements Storage {
   readonly #requests: S3Requests;
+  readonly #limits: PartLimits;
 
-  constructor(options: StorageOptions, config: S3ClientConfig = {}) {
+  constructor(options: StorageOptions, config: S3ClientConfig = {}, limits = partLimits) {
     this.#requests = new S3Requests(options, config);
+    this.#limits = limits;
   }
 
   async stat(location: string): Promise<Entry | undefined> {
@@ -55,7 +57,7 @@ export class S3Storage implements Storage {
   }
 
   write(file: string, content: Content): Promise<void> {
-    return upload(this.#requests, file, content);
+    return upload(this.#requests, file, content, this.#limits);
   }
 
   extend(file: string, content: Uint8Array): Promise<void> {

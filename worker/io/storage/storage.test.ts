@@ -12,15 +12,19 @@ import { systemCalls } from './file-system.ts';
 import { joinLocation } from './location.ts';
 import { S3Storage } from './s3.ts';
 import { S3Error } from './s3-client.ts';
-import { partBytes } from './s3-upload.ts';
-import type { Storage } from './storage.ts';
+import { partLimits } from './s3-upload.ts';
+import type { Content, Storage } from './storage.ts';
 import { storageError } from './storage-error.ts';
 import { errno, faultyDisk } from './testing/faulty-disk.ts';
 import { type S3Server, startS3Server } from './testing/s3-server.ts';
 
 /** Three parts of a multipart upload. */
-const large = randomBytes(2 * partBytes(0) + 5);
+const large = randomBytes(2 * partLimits.minPartBytes + 5);
 const text = (content: string) => [Buffer.from(content)];
+const streamed = (chunks: () => Iterable<Uint8Array> | AsyncIterable<Uint8Array>): Content => ({
+  maxBytes: large.length,
+  chunks,
+});
 
 let storage: Storage;
 let root: string;
@@ -59,36 +63,54 @@ function storageContract(unfinishedWrites: () => Promise<string[]>, proxy?: () =
   });
 
   it('streams a large file from one reused buffer', async () => {
-    await storage.write(at('f'), function* () {
-      const chunk = Buffer.alloc(3_000_001);
-      for (let start = 0; start < large.length; start += chunk.length)
-        yield chunk.subarray(0, large.copy(chunk, 0, start));
-    });
+    await storage.write(
+      at('f'),
+      streamed(function* () {
+        const chunk = Buffer.alloc(3_000_001);
+        for (let start = 0; start < large.length; start += chunk.length)
+          yield chunk.subarray(0, large.copy(chunk, 0, start));
+      }),
+    );
     assert.ok((await read('f', 3, 2 * large.length)).equals(large.subarray(3)));
   });
 
   it('keeps the old file and leaves nothing behind if a write fails', async () => {
     await storage.write(at('f'), text('old'));
-    const writing = storage.write(at('f'), function* () {
-      yield large;
-      throw new Error('the source failed');
-    });
+    const writing = storage.write(
+      at('f'),
+      streamed(function* () {
+        yield large;
+        throw new Error('the source failed');
+      }),
+    );
     await assert.rejects(writing, /the source failed/);
     assert.deepEqual([String(await read('f')), await unfinishedWrites()], ['old', []]);
+  });
+
+  it('refuses content that exceeds its declared size', async () => {
+    const writing = storage.write(
+      at('f'),
+      streamed(() => [large, Uint8Array.of(0)]),
+    );
+    await assert.rejects(writing, /more than its declared \d+ bytes/);
+    assert.deepEqual([await storage.stat(at('f')), await unfinishedWrites()], [undefined, []]);
   });
 
   it('aborts the unfinished writes of one directory', async () => {
     const counts: number[] = [];
     // In S3, a part that is in flight may survive the abort.
     proxy?.().fail('hang', { matches: /partNumber/ });
-    const writing = storage.write(at('d/f'), async function* () {
-      yield large;
-      for (const directory of [root, at('d')]) {
-        await storage.abortWrites(directory);
-        counts.push((await unfinishedWrites()).length);
-      }
-      proxy?.().recover();
-    });
+    const writing = storage.write(
+      at('d/f'),
+      streamed(async function* () {
+        yield large;
+        for (const directory of [root, at('d')]) {
+          await storage.abortWrites(directory);
+          counts.push((await unfinishedWrites()).length);
+        }
+        proxy?.().recover();
+      }),
+    );
     await assert.rejects(writing);
     assert.deepEqual([counts, await storage.stat(at('d/f'))], [[1, 0], undefined]);
   });
@@ -124,8 +146,9 @@ describe('file system storage', () => {
 
   it('writes the whole file again after a failed fsync', async () => {
     let tries = 0;
-    await withSync(() => (tries === 1 ? Promise.reject(errno('EIO')) : Promise.resolve())).write(at('f'), () =>
-      text(`try ${++tries}`),
+    await withSync(() => (tries === 1 ? Promise.reject(errno('EIO')) : Promise.resolve())).write(
+      at('f'),
+      streamed(() => text(`try ${++tries}`)),
     );
     assert.deepEqual([String(await read('f')), await storage.list(root)], ['try 2', ['f']]);
   });

@@ -1,8 +1,12 @@
-/**
- * The content of a file: a list of chunks, or a function that produces chunks. If a write is retried, the function is
- * called again. The function may reuse a chunk's memory as soon as the next chunk is requested.
- */
-export type Content = readonly Uint8Array[] | (() => Iterable<Uint8Array> | AsyncIterable<Uint8Array>);
+/** The content of a file: a list of chunks, or chunks that are produced while the file is written. */
+export type Content = readonly Uint8Array[] | StreamedContent;
+
+interface StreamedContent {
+  /** The file's size, or an upper bound. An upload to S3 needs it to choose the size of its parts. */
+  maxBytes: number;
+  /** Called again if a write is retried. It may reuse a chunk's memory as soon as the next chunk is requested. */
+  chunks: () => Iterable<Uint8Array> | AsyncIterable<Uint8Array>;
+}
 
 export interface Entry {
   kind: 'file' | 'directory' | 'link' | 'pipe' | 'socket' | 'device';
@@ -59,6 +63,33 @@ export interface StorageOptions {
   onOutcome?: (problem: string | undefined) => void;
 }
 
-export function chunksOf(content: Content): Iterable<Uint8Array> | AsyncIterable<Uint8Array> {
-  return typeof content === 'function' ? content() : content;
+export function maxBytesIn(content: Content): number {
+  return 'chunks' in content ? content.maxBytes : content.reduce((sum, { length }) => sum + length, 0);
+}
+
+/**
+ * Yields the chunks of `content`, and throws RangeError if they exceed its `maxBytes`. The bound is checked for every
+ * file on every storage, because a wrong bound would otherwise show only with a very large file in S3.
+ */
+export async function* chunksOf(content: Content): AsyncGenerator<Uint8Array> {
+  const maxBytes = maxBytesIn(content);
+  let bytes = 0;
+  for await (const chunk of 'chunks' in content ? content.chunks() : content) {
+    bytes += chunk.length;
+    if (bytes > maxBytes) throw new RangeError(`the file has more than its declared ${maxBytes} bytes`);
+    yield chunk;
+  }
+}
+
+/** Returns the same content, which calls `onChunk` after each chunk has been consumed. `end` is an offset in bytes. */
+export function withProgress(content: Content, onChunk: (chunk: Uint8Array, end: number) => void): Content {
+  async function* chunks() {
+    let end = 0;
+    for await (const chunk of chunksOf(content)) {
+      yield chunk;
+      end += chunk.length;
+      onChunk(chunk, end);
+    }
+  }
+  return { maxBytes: maxBytesIn(content), chunks };
 }

@@ -4,7 +4,7 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { credentials } from '../../../test/security/credentials.ts';
 import { defaultStorage } from '../../io/storage/open-storage.ts';
-import { chunksOf, type FileAccess } from '../../io/storage/storage.ts';
+import { chunksOf, type FileAccess, maxBytesIn } from '../../io/storage/storage.ts';
 import { type ControlPort, openControlPort } from '../control-port.ts';
 import { RemoteFiles, serveFiles } from './files.ts';
 
@@ -65,7 +65,7 @@ describe('the files of rank 0', function () {
             yield chunk;
           }
         }
-        stored.resolve(defaultStorage.write(file, interrupted));
+        stored.resolve(defaultStorage.write(file, { maxBytes: maxBytesIn(content), chunks: interrupted }));
         return stored.promise;
       }),
     );

@@ -3,7 +3,7 @@ import path from 'node:path';
 import * as grpc from '@grpc/grpc-js';
 import type { Credentials } from '@hayate/crds/credentials.ts';
 import { tlsChannel } from '../../communication/auth/mutual-tls.ts';
-import { chunksOf, type FileAccess } from '../../io/storage/storage.ts';
+import { chunksOf, type FileAccess, maxBytesIn } from '../../io/storage/storage.ts';
 import { codeOf } from '../../io/storage/storage-error.ts';
 import { channelOptions } from '../channel.ts';
 import { chunkBytes, stream } from '../coordinator.ts';
@@ -53,14 +53,15 @@ export function serveFiles(server: grpc.Server, { directory, attempt, storage, o
     const first = (await messages.next()).value as FileRequest;
     // Check the length, so that a truncated file is never committed. Bytes are missing if the stream breaks, or if
     // `storage` retries the write after part of the stream was consumed.
-    await storage.write(pathOf(first), async function* content() {
+    async function* chunks() {
       let bytes = 0;
       for (let next = await messages.next(); !next.done; next = await messages.next()) {
         bytes += next.value.data.length;
         yield next.value.data;
       }
       if (bytes !== first.bytes) throw new Error(`the write was interrupted after ${bytes} of ${first.bytes} bytes`);
-    });
+    }
+    await storage.write(pathOf(first), { maxBytes: first.bytes, chunks });
     return { bytes: first.bytes };
   };
   server.addService(FilesService, {
@@ -129,7 +130,7 @@ export class RemoteFiles implements FileAccess {
     const { promise, callback } = response();
     const call = this.#client.write(callback);
     const send = async () => {
-      call.write(this.#request({ path: file, bytes: chunks.reduce((sum, { length }) => sum + length, 0) }));
+      call.write(this.#request({ path: file, bytes: maxBytesIn(chunks) }));
       for (const chunk of chunks) {
         for (let at = 0; at < chunk.length; at += chunkBytes)
           if (!call.write(this.#request({ data: chunk.subarray(at, at + chunkBytes) }))) await once(call, 'drain');

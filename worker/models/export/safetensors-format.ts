@@ -65,11 +65,12 @@ export function safetensorsFile(
     })),
     metadata,
   );
-  async function* content() {
+  async function* chunks() {
     yield header;
     yield* storedValues(typed);
   }
-  return { name, content, bytes: header.length + bytesOf(tensors, dtype) };
+  const bytes = header.length + bytesOf(tensors, dtype);
+  return { name, content: { maxBytes: bytes, chunks }, bytes };
 }
 
 /**

@@ -2,7 +2,7 @@ import type { History } from '../../checkpoint/history.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { SavedModel, TensorSpec } from '../../graph/saved-model.ts';
 import { joinLocation } from '../../io/storage/location.ts';
-import { type Content, chunksOf, type Storage } from '../../io/storage/storage.ts';
+import { type Storage, withProgress } from '../../io/storage/storage.ts';
 import { StorageError, storageError } from '../../io/storage/storage-error.ts';
 import {
   exportsAdapter,
@@ -125,23 +125,14 @@ export async function writeModel(
     for (const { name, content, bytes = 0 } of files) {
       onFile?.(name);
       const before = doneBytes;
-      const report = (count: number) => onProgress?.(before + count, totalBytes);
-      await storage.write(joinLocation(folder, name), bytes === 0 ? content : () => counted(content, report));
+      const report = (_: Uint8Array, end: number) => onProgress?.(before + end, totalBytes);
+      await storage.write(joinLocation(folder, name), bytes === 0 ? content : withProgress(content, report));
       doneBytes += bytes;
     }
     for (const name of replaced)
       if (!written.has(name) && name !== indexName) await storage.remove(joinLocation(folder, name));
   } catch (cause) {
     fail(cause);
-  }
-}
-
-async function* counted(content: Content, report: (bytes: number) => void): AsyncGenerator<Uint8Array> {
-  let bytes = 0;
-  for await (const chunk of chunksOf(content)) {
-    yield chunk;
-    bytes += chunk.length;
-    report(bytes);
   }
 }
 

@@ -36,9 +36,10 @@ export interface ModelFile {
 }
 
 function tensorContent(tensors: readonly ModelTensor[]): Content {
-  return async function* chunks() {
+  async function* chunks() {
     for (const tensor of tensors) for await (const values of valuesOf(tensor)) yield* byteChunks(values);
-  };
+  }
+  return { maxBytes: totalBytes(tensors), chunks };
 }
 
 /**

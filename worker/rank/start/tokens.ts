@@ -199,8 +199,10 @@ export class JobTokens {
       const share = `more than ${100 * maxShareOfFreeSpace} % of the free ${formatBytes(freeBytes)}`;
       throw new Error(`they would take ${formatBytes(totalBytes)}, which is ${share}; use a larger volume`);
     }
-    for (const file of files)
-      await this.#storage.write(joinLocation(directory, file.name), () => this.#verified(file, this.#readerOf(folder)));
+    for (const file of files) {
+      const chunks = () => this.#verified(file, this.#readerOf(folder));
+      await this.#storage.write(joinLocation(directory, file.name), { maxBytes: file.bytes, chunks });
+    }
     await this.#storage.write(joinLocation(directory, manifestName), [text]);
     this.#context.log.info(`stored ${formatBytes(totalBytes)} of tokens in ${directory}`);
   }

@@ -3,7 +3,9 @@ import { globSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, wr
 import { tmpdir } from 'node:os';
 import { allocateState, allTensors } from '../../checkpoint/state-buffer.ts';
 import { defaultStorage as storage } from '../../io/storage/open-storage.ts';
+import type { Storage } from '../../io/storage/storage.ts';
 import { faultyDisk } from '../../io/storage/testing/faulty-disk.ts';
+import { R2Server } from '../../io/storage/testing/r2-server.ts';
 import { writeModel } from '../../models/export/write-model.ts';
 import { readModel } from '../../models/files/read-model.ts';
 import { readWeights } from '../../models/files/read-weights.ts';
@@ -51,6 +53,21 @@ describe('Saver with a state buffer', function () {
       assert.deepEqual(seen.at(-1), { bytes: totalBytes, totalBytes });
       assert.ok(seen.splice(0).some(({ bytes }) => bytes > totalBytes / 2 && bytes < totalBytes));
     }
+  });
+
+  it('uploads a checkpoint that exceeds 10,000 of the smallest parts @integration', async function () {
+    this.timeout(300_000);
+    using server = await R2Server.start();
+    const limits = { minPartBytes: 1024, maxParts: 10_000 };
+    const s3 = server.storage(limits);
+    const bucket: Storage = { ...storage, list: s3.list.bind(s3), write: s3.write.bind(s3) };
+    // With `onProgress`, the checkpoint reaches the storage as a stream, as in a job.
+    const saver = open({ directory: 's3://bucket', storage: bucket, onProgress() {} });
+    saver.save({ step: 1, tensors: allocateState(layout).tensors }, undefined);
+    await saver.flush();
+    const sizes = server.objects.get('s3://bucket/job/1/step-1.safetensors')!.map(({ bytes }) => bytes);
+    assert.ok(sizes.reduce((sum, bytes) => sum + bytes) > 20_000_000);
+    assert.deepEqual(new Set(sizes.slice(0, -1)), new Set([2001]));
   });
 
   /** Returns the failures. */

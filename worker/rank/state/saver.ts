@@ -23,7 +23,7 @@ import { type WriteOptions, writeCheckpoint } from '../../checkpoint/write.ts';
 import { NonFiniteError } from '../../errors/non-finite.ts';
 import type { SavedModel, StateTensor, TensorSpec } from '../../graph/saved-model.ts';
 import { joinLocation } from '../../io/storage/location.ts';
-import { chunksOf, type FileAccess } from '../../io/storage/storage.ts';
+import { type FileAccess, withProgress } from '../../io/storage/storage.ts';
 import { failedTo } from '../../io/storage/storage-error.ts';
 import { holdsBaseModel } from '../../models/export/hugging-face.ts';
 import { defaultFormats, exportedWeights, trainedModel, writeModel } from '../../models/export/write-model.ts';
@@ -328,15 +328,12 @@ export class Saver {
     const progress = { bytes: 0, totalBytes: totalBytes([...tensors, ...this.#unwrittenFrozen]) };
     const counting = <T extends FileAccess>(files: T): T => {
       if (onProgress === undefined || progress.totalBytes <= smallStateBytes) return files;
-      const write: FileAccess['write'] = (file, content) =>
-        files.write(file, async function* () {
-          for await (const chunk of chunksOf(content)) {
-            yield chunk;
-            // File headers and retried writes are counted here but are not part of `totalBytes`, so cap the count.
-            progress.bytes = Math.min(progress.totalBytes, progress.bytes + chunk.length);
-            onProgress({ ...progress });
-          }
-        });
+      const count = (chunk: Uint8Array) => {
+        // File headers and retried writes are counted here but are not part of `totalBytes`, so cap the count.
+        progress.bytes = Math.min(progress.totalBytes, progress.bytes + chunk.length);
+        onProgress({ ...progress });
+      };
+      const write: FileAccess['write'] = (file, content) => files.write(file, withProgress(content, count));
       return { ...files, write };
     };
     const writers = this.#writers && { ...this.#writers, files: counting(this.#writers.files) };

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { cpSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
-import { writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { allTensors } from '../../../checkpoint/state-buffer.ts';
@@ -50,7 +49,7 @@ describe('mixtures of experts @integration', function () {
     edit(weights);
     const tensors = Object.entries(weights).map(([name, tensor]) => ({ name, ...tensor }));
     const { content } = safetensorsFile('', tensors, {});
-    await writeFile(join(folder, 'model.safetensors'), typeof content === 'function' ? content() : content);
+    await defaultStorage.write(join(folder, 'model.safetensors'), content);
     return folder;
   }
 
