@@ -1,14 +1,15 @@
 import assert from 'node:assert/strict';
-import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, mkdtempDisposableSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { learningRateAt } from '../compile/optimizer/learning-rate.ts';
+import { imageFolder } from '../data/image/folder.ts';
 import type { PackedDataset } from '../data/text/sequence.ts';
 import { openTestEngine } from '../engine/testing/test-engines.ts';
 import { addSmolLm3, fixture, start } from '../models/hugging-face/testing/fine-tune.ts';
 import { type BuiltinName, loadBuiltin } from '../program/load.ts';
 import { parseParameters } from '../program/parameters.ts';
-import { postedOf, trainSingleRank } from '../step/testing/train-single-rank.ts';
+import { bits, postedOf, trainSingleRank } from '../step/testing/train-single-rank.ts';
 import { optimizer, validationSchedule } from './fine-tuning.ts';
 
 const examples = join(import.meta.dirname, '../../deploy/examples');
@@ -76,6 +77,30 @@ describe('the built-in fine-tuning programs', function () {
         rmSync(folder, { recursive: true });
       }
     });
+
+  it('image-classification has the same classes, samples and weights with each kind of hidden file', async () => {
+    const outcomeWith = async (hidden?: string) => {
+      using folder = mkdtempDisposableSync(join(tmpdir(), 'hayate-hidden-'));
+      cpSync(images.data, folder.path, { recursive: true });
+      const image = join(import.meta.dirname, '../data/image/testing/rgb.jpg');
+      // The `._` files of macOS have the extension of an image, but another content.
+      if (hidden !== undefined)
+        cpSync(hidden.includes('/._') ? import.meta.filename : image, join(folder.path, hidden));
+      const parameters = { model: fixture('vit'), data: folder.path };
+      const { training, measured, finished } = await train('image-classification', parameters);
+      const { classes, numSamples, pathOf } = imageFolder(folder.path);
+      const samples = Array.from({ length: numSamples }, (_, at) => pathOf(at));
+      return [training.model.pretrained?.config['label2id'], classes, samples, measured, bits(finished.state)];
+    };
+    const expected = await outcomeWith();
+    for (const hidden of [
+      '.ipynb_checkpoints/a.jpg',
+      'vertical/.ipynb_checkpoints/a.jpg',
+      'vertical/._a.jpg',
+      '__MACOSX/vertical/._a.jpg',
+    ])
+      assert.deepEqual(await outcomeWith(hidden), expected, hidden);
+  });
 
   it('image-classification keeps the labels of a head that has the classes of the folder', async () => {
     const config = { id2label: { 0: 'vertical', 1: 'diagonal', 2: 'horizontal' } };

@@ -202,7 +202,7 @@ async function summarize(
 /** @param directories the paths below `folder` that hold images */
 function doubtsAbout(folder: string, classes: readonly string[], directories: readonly string[]): string[] {
   const doubts: string[] = [];
-  const unknown = subdirectories(folder).filter((name) => !classes.includes(name) && !name.startsWith('.'));
+  const unknown = subdirectories(folder).filter((name) => !classes.includes(name));
   if (unknown.length > 0)
     doubts.push(`the subdirectories ${textOf(unknown)} are not read; list them in classes, or remove them`);
   const splits = Map.groupBy(directories, splitNamedIn);

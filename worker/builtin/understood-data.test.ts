@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { cpSync, readFileSync, rmSync } from 'node:fs';
+import { cpSync, mkdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { checkSameEncoding } from '../data/dataset-info.ts';
@@ -321,6 +321,18 @@ describe('what the built-in programs understand of their data', function () {
       assert.equal((await classify(data)).warnings, '');
       const heldOut = await classify(data, { validationData: undefined, validationSplit: 1, augment: false });
       assert.match(heldOut.lines.join('\n'), /^training data: 2 images.*\nvalidation data: 1 image/);
+    });
+
+    it('counts hidden files as ignored, and keeps a hidden class that classes lists', async () => {
+      const data = folderOf('pets', 'cat', 'dog', '.ipynb_checkpoints');
+      mkdirSync(join(data, '__MACOSX/cat'), { recursive: true });
+      server.write('pets/__MACOSX/cat/._0.jpg', '');
+      const { lines, warnings } = await classify(data);
+      assert.match(lines[0]!, /2 classes: "cat" \(1\), "dog" \(1\); ignored: 2, such as .*ipynb_checkpoints.*__MACOSX/);
+      assert.equal(warnings, '');
+      const classes = ['.ipynb_checkpoints', '__MACOSX', 'cat', 'dog'];
+      const listed = await classify(data, { classes });
+      assert.deepEqual([listed.classes, (await listed.labels())[0]], [classes, ['.ipynb_checkpoints', 'cat', 'dog']]);
     });
 
     it('refuses subdirectories that are not classes, unless classes lists them', async () => {

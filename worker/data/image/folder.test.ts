@@ -6,7 +6,7 @@ import { generator } from '../../engine/random.ts';
 import { failureOf } from '../../program/classify.ts';
 import { SampleError } from '../sample-error.ts';
 import { createScope, withScope } from '../scope.ts';
-import { imageFolder } from './folder.ts';
+import { type ImageFolder, imageFolder } from './folder.ts';
 import { listImages, pathAt } from './listing.ts';
 import reference from './testing/reference.json' with { type: 'json' };
 import { transforms as T } from './transforms.ts';
@@ -32,7 +32,7 @@ describe('imageFolder', () => {
     }
   });
 
-  it('finds the files and labels of torchvision, survives link cycles, and summarizes ignored files once', () => {
+  it('finds the visible files and labels of torchvision, survives link cycles, and summarizes ignored files once', () => {
     for (const file of reference.files) add(file);
     symlinkSync('b/a', path.join(root, 'link'));
     symlinkSync('..', path.join(root, 'b/cycle'));
@@ -42,11 +42,32 @@ describe('imageFolder', () => {
     const listing = listImages(root, reference.classes);
     assert.deepEqual(
       Array.from(listing.labels, (label, at) => `${label} ${pathAt(listing, at)}`),
-      reference.samples,
+      reference.samples.filter((sample) => sample !== '1 b/.e.jpg'),
     );
     assert.deepEqual(warnings, [
-      `${root}: ignored 2 entries that are not images of a class, such as top.png, b/notes.txt`,
+      `${root}: ignored 3 entries that are not images of a class, such as top.png, b/.e.jpg, b/notes.txt`,
     ]);
+  });
+
+  const samplesOf = ({ numSamples, pathOf }: ImageFolder) => Array.from({ length: numSamples }, (_, at) => pathOf(at));
+
+  it('ignores and counts hidden entries at any depth, also in a folder that is itself hidden', () => {
+    const hidden = ['.git/1.jpg', '__MACOSX/a/1.jpg', 'a/._1.jpg', 'a/.old/1.jpg', 'b/c/__MACOSX/1.jpg', 'b/c/.2.jpg'];
+    const ofKubelet = ['..data/a/1.jpg', 'a/..data/1.jpg'];
+    for (const file of ['a/1.jpg', 'b/c/2.jpg', ...hidden, ...ofKubelet]) add(`.cache/.images/${file}`);
+    const images = imageFolder(path.join(root, '.cache/.images'));
+    assert.deepEqual(images.classes, ['a', 'b']);
+    assert.deepEqual(samplesOf(images), ['a/1.jpg', 'b/c/2.jpg']);
+    assert.deepEqual(images.ignored, { count: hidden.length, examples: ['.git', '__MACOSX', 'a/._1.jpg'] });
+  });
+
+  it('reads a hidden directory that classes names, also in a later folder', () => {
+    for (const file of ['.22/1.jpg', '.22/._1.jpg', '.other/1.jpg', 'test/1.jpg']) add(`first/${file}`);
+    add('later/.22/2.jpg');
+    const scope = createScope();
+    const first = withScope(scope, () => imageFolder(path.join(root, 'first'), { classes: ['.22'] }));
+    assert.deepEqual([samplesOf(first), first.ignored.count], [['.22/1.jpg'], 3]);
+    assert.deepEqual(samplesOf(withScope(scope, () => imageFolder(path.join(root, 'later')))), ['.22/2.jpg']);
   });
 
   it('labels later folders with the classes of the first', async () => {
@@ -65,8 +86,8 @@ describe('imageFolder', () => {
     await assert.rejects(imageFolder(root).getItem(0), SampleError);
     await assert.rejects(imageFolder(root).getItem(0), /cats\/text\.png \(sample 0\): .*unsupported image format/);
     assert.throws(() => imageFolder(path.join(root, 'dogs')), /dogs cannot be read: .*ENOENT/);
-    mkdirSync(path.join(root, '.stray'));
-    assert.throws(() => imageFolder(root), /has no images in \.stray/);
+    mkdirSync(path.join(root, 'stray'));
+    assert.throws(() => imageFolder(root), /has no images in stray/);
     assert.equal(imageFolder(root, { classes: ['cats'] }).numSamples, 1);
   });
 

@@ -14,7 +14,7 @@ import { rejectUnknownOptions } from '../samples.ts';
 import { dataScope, sharedAcrossThreads } from '../scope.ts';
 import { createCache, readCache, writeCache } from './cache.ts';
 import { isDeepGray, withDecoderSlot } from './decode.ts';
-import { type Listing, listImages, pathAt, subdirectories } from './listing.ts';
+import { isHidden, type Listing, listImages, pathAt, subdirectories } from './listing.ts';
 import { applyTransforms, checkTransforms, toPixels } from './pipeline.ts';
 
 export interface ImageFolderOptions {
@@ -45,6 +45,7 @@ const maxFileBytes = 256 << 20;
 /**
  * A dataset of the images below `folder/CLASS/`, with the files and labels of PyTorch's `ImageFolder`. `x` is the
  * result of `decodeImage`, and `y` the index into `classes`. Validation uses the classes of the training folder.
+ * Unlike in PyTorch, names that begin with a dot and `__MACOSX` are ignored, except for a directory in `classes`.
  * @throws ProgramError if the folder is unreadable, has no images, or has splits such as `train` and `test` in place
  * of classes; `getItem` rejects with a SampleError
  * @example
@@ -139,16 +140,18 @@ function scan(root: string, given: readonly string[] | undefined): { classes: re
       throw asUnavailable(root, error) ?? new ProgramError('readFailed', problem, { cause: error });
     }
   };
-  const found = readOnce('subdirectories', () => subdirectories(root));
-  const classes = given ?? scope.classes ?? found;
-  if (!found.some((name) => (given ?? scope.classes)?.includes(name))) refuseSplitsAsClasses(root, found);
+  const named = given ?? scope.classes;
+  const hiddenClasses = named?.filter(isHidden) ?? [];
+  const found = readOnce({ hiddenClasses }, () => subdirectories(root, hiddenClasses));
+  const classes = named ?? found;
+  if (!found.some((name) => named?.includes(name))) refuseSplitsAsClasses(root, found);
   const unknown = [...new Set(found).difference(new Set(classes))];
   if (given === undefined && unknown.length > 0)
     throw invalid(`has classes that the training data lacks: ${names(unknown)}; remove them or set classes`);
   const listing = readOnce(classes, () => listImages(root, classes));
   if (listing.labels.length === 0)
     throw invalid(`needs one subdirectory per class, with image files; it has ${names(found) || 'none'}`);
-  // Reject directories without images, such as .ipynb_checkpoints. They would count as classes and shift the labels.
+  // Reject directories without images. They would count as classes and shift the labels.
   if (classes === found && listing.empty.length > 0)
     throw invalid(`has no images in ${names(listing.empty)}; remove these directories or set classes`);
   const { count, examples } = listing.ignored;

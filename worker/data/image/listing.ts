@@ -16,22 +16,31 @@ export interface Listing {
 /** torchvision's IMG_EXTENSIONS. */
 const extensions = /\.(jpe?g|png|ppm|bmp|pgm|tiff?|webp)$/i;
 
-export function subdirectories(root: string): string[] {
+/** Returns the sorted subdirectories of `root`. A hidden subdirectory is included only if `classes` names it. */
+export function subdirectories(root: string, classes: readonly string[] = []): string[] {
   const entries = readdirSync(root, { withFileTypes: true });
-  return sorted(entries.filter((entry) => !isVolumeInternal(entry.name) && isDirectory(entry)).map(({ name }) => name));
+  const candidates = entries.filter(({ name }) => !isHidden(name) || classes.includes(name));
+  return sorted(candidates.filter(isDirectory).map(({ name }) => name));
 }
+
+/** Matches what tools leave among images, such as Jupyter's `.ipynb_checkpoints` and the `._` files of macOS. */
+export const isHidden = (name: string) => name.startsWith('.') || name === '__MACOSX';
 
 /** Matches the kubelet's directories in a ConfigMap or Secret volume, such as `..data`. They hold duplicate files. */
 const isVolumeInternal = (name: string) => name.startsWith('..');
 
-/** Lists the images of `classes` in the order of torchvision's `make_dataset`. */
+/**
+ * Lists the images of `classes` in the order of torchvision's `make_dataset`. Unlike torchvision, it ignores hidden
+ * files and directories. An ignored directory is not opened, so it counts as one entry.
+ */
 export function listImages(root: string, classes: readonly string[]): Listing {
   const ignored: Listing['ignored'] = { count: 0, examples: [] };
   const ignore = (file: string) => {
+    if (isVolumeInternal(path.basename(file))) return;
     if (ignored.count++ < 3) ignored.examples.push(file);
   };
-  const present = new Set(subdirectories(root)).intersection(new Set(classes));
-  for (const name of sorted(readdirSync(root))) if (!present.has(name) && !isVolumeInternal(name)) ignore(name);
+  const present = new Set(subdirectories(root, classes)).intersection(new Set(classes));
+  for (const name of sorted(readdirSync(root))) if (!present.has(name)) ignore(name);
   const files: string[] = [];
   const labels: number[] = [];
   const empty: string[] = [];
@@ -41,7 +50,7 @@ export function listImages(root: string, classes: readonly string[]): Listing {
     const directories = new Map(walk(root, name, [realpathSync.native(root)], visits));
     for (const directory of sorted([...directories.keys()])) {
       for (const file of directories.get(directory) ?? []) {
-        if (extensions.test(file)) {
+        if (!isHidden(file) && extensions.test(file)) {
           files.push(`${directory}/${file}`);
           labels.push(label);
         } else ignore(`${directory}/${file}`);
@@ -59,7 +68,10 @@ export function pathAt({ paths, offsets }: Listing, index: number): string {
 /** The maximum number of paths that may lead to one directory. Symbolic links can create exponentially many paths. */
 const maxVisits = 16;
 
-/** Yields each directory with its files. Follows symbolic links, except those that form a cycle. */
+/**
+ * Yields each directory with the entries that are not walked: its files and its hidden directories. Follows symbolic
+ * links, except those that form a cycle.
+ */
 function* walk(
   root: string,
   directory: string,
@@ -72,7 +84,8 @@ function* walk(
   if (visits.get(real)! > maxVisits) throw new Error(`more than ${maxVisits} paths lead to ${real}; remove the links`);
   const files: string[] = [];
   for (const entry of readdirSync(real, { withFileTypes: true })) {
-    if (isDirectory(entry)) yield* walk(root, `${directory}/${entry.name}`, [...ancestors, real], visits);
+    if (!isHidden(entry.name) && isDirectory(entry))
+      yield* walk(root, `${directory}/${entry.name}`, [...ancestors, real], visits);
     else files.push(entry.name);
   }
   yield [directory, sorted(files)];
