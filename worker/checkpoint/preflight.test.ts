@@ -54,6 +54,17 @@ describe('storage checks at the start of an attempt', () => {
       );
   });
 
+  it('advise S3 if the volume cannot rename files', async () => {
+    for (const code of ['ENOSYS', 'ENOTSUP']) {
+      const storage = faultyDisk({ rename: () => Promise.reject(Object.assign(errno(code), { syscall: 'rename' })) });
+      assert.match(
+        await startFailure(storage, path.join(directory, code)),
+        /^unusable: the volume cannot rename files: set checkpoint\.directory to an s3:\/\/ directory/,
+      );
+      assert.doesNotMatch(await startFailure(failingWith(code), path.join(directory, `open-${code}`)), /cannot rename/);
+    }
+  });
+
   it('retry if the job has written before or the error may be transient', async () => {
     assert.match(await startFailure(failingWith('EIO')), /^failed: /);
     mkdirSync(path.join(directory, 'job/1'), { recursive: true });

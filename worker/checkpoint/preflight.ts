@@ -1,6 +1,6 @@
 import type { Warning } from '@hayate/crds/warnings.ts';
 import { formatBytes } from '../format.ts';
-import { codeOf, StorageError } from '../io/storage/storage-error.ts';
+import { codeOf, isUnsupported, StorageError } from '../io/storage/storage-error.ts';
 
 /** Errors that persist until the volume, its permissions or the manifest change. */
 const permanentCodes: ReadonlySet<string | undefined> = new Set([
@@ -15,11 +15,13 @@ const permanentCodes: ReadonlySet<string | undefined> = new Set([
 
 /**
  * Classifies a write failure at the start of an attempt. If the volume is full, the job restarts. An error in
- * `permanentCodes` fails the job, unless the job has written to this location before. Other errors are retried.
+ * `permanentCodes` fails the job, unless the job has written to this location before. So does a volume that cannot
+ * rename files. Other errors are retried.
  */
 export function startError(error: StorageError, hasWritten: boolean): StorageError {
   if (error.code === 'full') return new StorageError('noSpace', error.message, error.cause);
-  const isPermanent = !hasWritten && permanentCodes.has(codeOf(error.cause));
+  const needsChange = permanentCodes.has(codeOf(error.cause)) || isUnsupported('rename', error.cause);
+  const isPermanent = !hasWritten && needsChange;
   return new StorageError(isPermanent ? 'unusable' : error.code, error.message, error.cause);
 }
 

@@ -11,7 +11,9 @@ export type ProgramErrorCode =
   | 'dataThrew'
   | 'badOptimizer'
   | DataErrorCode
-  | 'badWeights';
+  | 'badWeights'
+  /** The volume of a cache lacks an operation. The job's configuration is at fault, and not its program. */
+  | 'volumeUnusable';
 
 /**
  * The faults of data that a retry cannot repair.

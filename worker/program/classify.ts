@@ -46,6 +46,8 @@ export function failureOf(error: unknown, step: number | undefined, module?: str
   // If `fromPretrained` cannot reach the Hub, its error gets wrapped in another error. Classify the original error.
   if ((error instanceof ProgramError || error instanceof GraphError) && error.cause instanceof DataUnavailableError)
     return failureOf(error.cause, step);
+  const volumeError = volumeErrorIn(error);
+  if (volumeError !== undefined) return failure('configuration', 'volumeUnusable', volumeError.message);
   if (error instanceof ConfigurationError) return failure('configuration', error.code, error.message);
   if (error instanceof ProgramError || error instanceof GraphError) {
     const cause = error.code === 'dataThrew' ? 'dataFailed' : 'program';
@@ -64,6 +66,12 @@ export function failureOf(error: unknown, step: number | undefined, module?: str
   }
   const message = error instanceof Error ? (error.stack ?? error.message) : textOf(error);
   return failure('program', 'unexpected', message);
+}
+
+/** Finds an unusable volume among the causes of `error`. The errors around it blame the model or the tokenizer. */
+function volumeErrorIn(error: unknown): ProgramError | undefined {
+  if (!(error instanceof ProgramError || error instanceof GraphError)) return undefined;
+  return error instanceof ProgramError && error.code === 'volumeUnusable' ? error : volumeErrorIn(error.cause);
 }
 
 /**

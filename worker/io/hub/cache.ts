@@ -5,7 +5,9 @@ import { homedir, tmpdir } from 'node:os';
 import { basename, dirname, join, relative } from 'node:path';
 import { readOptional } from '@hayate/crds/optional-input.ts';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
+import { ProgramError } from '../../errors/program-error.ts';
 import { createByRename, createOnce, removeOlder, staleTemporaryMs } from '../create-once.ts';
+import { isUnsupported } from '../storage/storage-error.ts';
 
 export type Env = Readonly<Record<string, string | undefined>>;
 
@@ -31,8 +33,11 @@ const notesFolder = '.hayate';
 export class HubCache {
   /** The model's folder in the cache and, if the cache is read-only, a writable folder in the temporary directory. */
   readonly #folders: readonly string[];
+  /** The environment variable that moves the cache. */
+  readonly #variable: string;
 
   constructor(model: string, env: Env) {
+    this.#variable = env['HF_HUB_CACHE'] ? 'HF_HUB_CACHE' : 'HF_HOME';
     const root = env['HF_HUB_CACHE'] || join(huggingFaceHome(env), 'hub');
     const roots = isWritable(root) ? [root] : [root, join(env['TMPDIR'] || tmpdir(), 'huggingface', 'hub')];
     this.#folders = roots.map((each) => join(each, `models--${model.replace('/', '--')}`));
@@ -105,10 +110,20 @@ export class HubCache {
     for (const folder of [blobs, dirname(target)]) await mkdir(folder, { recursive: true });
     removeOlder(blobs, /^hayate-.*\.incomplete$/, staleTemporaryMs, Date.now());
     await createByRename(target, join(blobs, `hayate-${randomUUID()}.incomplete`), Date.now, write).catch((cause) => {
+      if (isUnsupported('symlink', cause)) throw this.#unusableVolume('cannot create symbolic links', cause);
+      if (isUnsupported('rename', cause)) throw this.#unusableVolume('cannot rename files', cause);
       if (!['ENOSPC', 'EDQUOT'].includes((cause as NodeJS.ErrnoException).code ?? '')) throw cause;
-      throw new DataUnavailableError(`the disk of ${blobs} is full; set HF_HOME to a larger volume`, { cause });
+      throw new DataUnavailableError(`the disk of ${blobs} is full; set ${this.#variable} to a larger volume`, {
+        cause,
+      });
     });
     return target;
+  }
+
+  #unusableVolume(problem: string, cause: unknown): ProgramError {
+    const need = `${this.#variable} needs a volume with symbolic links and renaming`;
+    const message = `the volume of ${this.#folders.at(-1)} ${problem}; ${need}, so use another volume or unset it`;
+    return new ProgramError('volumeUnusable', message, { cause });
   }
 }
 

@@ -5,6 +5,12 @@ export function codeOf(error: unknown): string | undefined {
   return (error as NodeJS.ErrnoException | undefined)?.code;
 }
 
+/** Whether `error` says that its file system does not implement `syscall`. */
+export function isUnsupported(syscall: 'rename' | 'symlink', error: unknown): boolean {
+  const isNotImplemented = codeOf(error) === 'ENOSYS' || codeOf(error) === 'ENOTSUP';
+  return isNotImplemented && (error as NodeJS.ErrnoException).syscall === syscall;
+}
+
 /**
  * - `full`, `failed`: the directory worked before, but can no longer be read or written
  * - `noSpace`: the job's attempt cannot start until disk space is freed
@@ -25,19 +31,21 @@ export class StorageError extends Error {
   }
 }
 
+const checkpointSetting = 'checkpoint.directory';
+
 /** Wraps an error in a StorageError with advice. `setting` names the job option that configures `directory`. */
 export function storageError(
   directory: string,
   action: string,
   cause: unknown,
-  setting = 'checkpoint.directory',
+  setting = checkpointSetting,
 ): StorageError {
   if (cause instanceof StorageError) return cause;
   const code = codeOf(cause);
   const isFull = code === 'ENOSPC' || code === 'EDQUOT';
   const detail = isS3(directory) || code === 'ETIMEDOUT' ? (cause as Error).message : code;
   const why = isFull ? 'the disk is full' : (detail ?? String(cause));
-  const message = `could not ${action} in ${directory}: ${why}; ${isS3(directory) ? s3Advice(code) : fileSystemAdvice(code, setting)}`;
+  const message = `could not ${action} in ${directory}: ${why}; ${isS3(directory) ? s3Advice(code) : fileSystemAdvice(cause, setting)}`;
   return new StorageError(isFull ? 'full' : 'failed', message, cause);
 }
 
@@ -48,8 +56,13 @@ export function failedTo(action: string, directory: string): (cause: unknown) =>
   };
 }
 
-function fileSystemAdvice(code: string | undefined, setting: string): string {
-  switch (code ?? '') {
+function fileSystemAdvice(cause: unknown, setting: string): string {
+  if (isUnsupported('rename', cause)) {
+    // `hayate export` writes only to a file system.
+    const alternative = setting === checkpointSetting ? 'an s3:// directory, or to another volume' : 'another volume';
+    return `the volume cannot rename files: set ${setting} to ${alternative}`;
+  }
+  switch (codeOf(cause) ?? '') {
     case 'ENOSPC':
     case 'EDQUOT':
       return `free space there, enlarge the volume, or change ${setting}`;

@@ -15,6 +15,8 @@ import {
   utimesSync,
   writeFileSync,
 } from 'node:fs';
+import promises from 'node:fs/promises';
+import { syncBuiltinESMExports } from 'node:module';
 import { tmpdir } from 'node:os';
 import { extname, join } from 'node:path';
 import { configVariable } from '@hayate/crds/worker-config.ts';
@@ -22,6 +24,8 @@ import * as fc from 'fast-check';
 import { override } from '../../engine/override.ts';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
 import { type Env, verifiedDigestOf } from '../../io/hub/cache.ts';
+import { asProgramError } from '../../errors/program-error.ts';
+import { failureOf } from '../../program/classify.ts';
 import { describeFolder, folderDescription } from './folder-description.ts';
 import { storeFiles } from './model-source.ts';
 import { copiedFilesAmong, type DownloadProgress, openRepository, planDownloads } from './repository.ts';
@@ -112,6 +116,32 @@ describe('a model on the Hugging Face Hub', function () {
     const path = await download({ HF_HUB_CACHE: '/dev/null/hub', TMPDIR: env.HF_HOME });
     assert.ok(path.startsWith(join(env.HF_HOME, 'huggingface/hub')), path);
   });
+
+  for (const [syscall, problem] of [
+    ['symlink', 'cannot create symbolic links'],
+    ['rename', 'cannot rename files'],
+  ] as const)
+    it(`blames a volume that lacks ${syscall}, and not the data or the program`, async () => {
+      const original = promises[syscall];
+      const replaceWith = (call: unknown) => {
+        Object.assign(promises, { [syscall]: call });
+        syncBuiltinESMExports();
+      };
+      using _restore = { [Symbol.dispose]: () => replaceWith(original) };
+      for (const [code, variable] of [
+        ['ENOSYS', 'HF_HOME'],
+        ['ENOTSUP', 'HF_HUB_CACHE'],
+      ] as const) {
+        replaceWith(() => Promise.reject(Object.assign(new Error(code), { code, syscall })));
+        const error = await download({ [variable]: env.HF_HOME }).catch((thrown: unknown) => thrown);
+        const failure = failureOf(asProgramError('data', error), undefined);
+        assert.deepEqual([failure.class, failure.reason], ['configuration', 'VolumeUnusable']);
+        assert.match(
+          failure.message,
+          new RegExp(`^the volume of \\S+ ${problem}; ${variable} needs a volume with symbolic links`),
+        );
+      }
+    });
 
   it('waits for the end of a rate limit, unless its weights are cached', async () => {
     const { fetch } = await open();
