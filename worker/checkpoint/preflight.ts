@@ -15,8 +15,8 @@ const permanentCodes: ReadonlySet<string | undefined> = new Set([
 
 /**
  * Classifies a write failure at the start of an attempt. If the volume is full, the job restarts. An error in
- * `permanentCodes` fails the job, unless the job has written to this location before. So does a volume that cannot
- * rename files. Other errors are retried.
+ * `permanentCodes`, or a volume that cannot rename files, fails the job unless the job has written to this location
+ * before. Other errors are retried.
  */
 export function startError(error: StorageError, hasWritten: boolean): StorageError {
   if (error.code === 'full') return new StorageError('noSpace', error.message, error.cause);

@@ -52,8 +52,8 @@ describe('imageFolder', () => {
   const samplesOf = ({ numSamples, pathOf }: ImageFolder) => Array.from({ length: numSamples }, (_, at) => pathOf(at));
 
   it('ignores and counts hidden entries at any depth, also in a folder that is itself hidden', () => {
-    const hidden = ['.git/1.jpg', '__MACOSX/a/1.jpg', 'a/._1.jpg', 'a/.old/1.jpg', 'b/c/__MACOSX/1.jpg', 'b/c/.2.jpg'];
-    const ofKubelet = ['..data/a/1.jpg', 'a/..data/1.jpg'];
+    const hidden = ['.git/1.jpg', '__MACOSX/a/1.jpg', 'a/._1.jpg', 'a/.old/1.jpg', 'b/c/__MACOSX/1.jpg', 'b/c/..2.jpg'];
+    const ofKubelet = ['..data/a/1.jpg', 'a/..data/1.jpg', 'a/..2026_01_01.1/1.jpg'];
     for (const file of ['a/1.jpg', 'b/c/2.jpg', ...hidden, ...ofKubelet]) add(`.cache/.images/${file}`);
     const images = imageFolder(path.join(root, '.cache/.images'));
     assert.deepEqual(images.classes, ['a', 'b']);

@@ -26,8 +26,8 @@ export function subdirectories(root: string, classes: readonly string[] = []): s
 /** Matches what tools leave among images, such as Jupyter's `.ipynb_checkpoints` and the `._` files of macOS. */
 export const isHidden = (name: string) => name.startsWith('.') || name === '__MACOSX';
 
-/** Matches the kubelet's directories in a ConfigMap or Secret volume, such as `..data`. They hold duplicate files. */
-const isVolumeInternal = (name: string) => name.startsWith('..');
+/** Matches the kubelet's directories in a ConfigMap or Secret volume, `..data` and its dated targets. */
+const isVolumeInternal = (name: string) => /^\.\.(data(_tmp)?$|\d{4}_)/.test(name);
 
 /**
  * Lists the images of `classes` in the order of torchvision's `make_dataset`. Unlike torchvision, it ignores hidden

@@ -233,8 +233,8 @@ export class ChatTemplate {
 
   /**
    * Returns the first attempt that renders the first trained answer of each of the chats, or undefined if no attempt
-   * does. The chats are from one row, and so have the same variables. With this attempt, the two answers of a preference
-   * pair get the same prompt, even if only one of them has reasoning.
+   * does. The chats are from one row, and so have the same variables. With this attempt, the two answers of a
+   * preference pair get the same prompt, even if only one of them has reasoning.
    * @throws ProgramError if the template is unusable, and Error if the template rejects a simple chat
    */
   attemptForFirstAnswers(chats: readonly Chat[]): Attempt | undefined {

@@ -121,8 +121,8 @@ export class HubCache {
   }
 
   #unusableVolume(problem: string, cause: unknown): ProgramError {
-    const need = `${this.#variable} needs a volume with symbolic links and renaming`;
-    const message = `the volume of ${this.#folders.at(-1)} ${problem}; ${need}, so use another volume or unset it`;
+    const need = `${this.#variable} needs a volume with symbolic links`;
+    const message = `the volume of ${this.#folders.at(-1)} ${problem}; ${need}, so set it to a writable one that can also rename files`;
     return new ProgramError('volumeUnusable', message, { cause });
   }
 }

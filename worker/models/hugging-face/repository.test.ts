@@ -23,14 +23,15 @@ import { configVariable } from '@hayate/crds/worker-config.ts';
 import * as fc from 'fast-check';
 import { override } from '../../engine/override.ts';
 import { DataUnavailableError } from '../../errors/data-unavailable.ts';
-import { type Env, verifiedDigestOf } from '../../io/hub/cache.ts';
 import { asProgramError } from '../../errors/program-error.ts';
+import { type Env, verifiedDigestOf } from '../../io/hub/cache.ts';
 import { failureOf } from '../../program/classify.ts';
 import { describeFolder, folderDescription } from './folder-description.ts';
 import { storeFiles } from './model-source.ts';
 import { copiedFilesAmong, type DownloadProgress, openRepository, planDownloads } from './repository.ts';
 import { fixture } from './testing/fine-tune.ts';
 import { commit, HubServer } from './testing/hub-server.ts';
+import { answerListWeights } from './weight-files.ts';
 
 describe('a model on the Hugging Face Hub', function () {
   this.timeout(60_000);
@@ -117,22 +118,27 @@ describe('a model on the Hugging Face Hub', function () {
     assert.ok(path.startsWith(join(env.HF_HOME, 'huggingface/hub')), path);
   });
 
+  /** Makes a system call fail with `code`, until the result is disposed. */
+  function refuse(syscall: 'symlink' | 'rename', code: string): Disposable {
+    const original = promises[syscall];
+    const replaceWith = (call: unknown) => {
+      Object.assign(promises, { [syscall]: call });
+      syncBuiltinESMExports();
+    };
+    replaceWith(() => Promise.reject(Object.assign(new Error(code), { code, syscall })));
+    return { [Symbol.dispose]: () => replaceWith(original) };
+  }
+
   for (const [syscall, problem] of [
     ['symlink', 'cannot create symbolic links'],
     ['rename', 'cannot rename files'],
   ] as const)
     it(`blames a volume that lacks ${syscall}, and not the data or the program`, async () => {
-      const original = promises[syscall];
-      const replaceWith = (call: unknown) => {
-        Object.assign(promises, { [syscall]: call });
-        syncBuiltinESMExports();
-      };
-      using _restore = { [Symbol.dispose]: () => replaceWith(original) };
       for (const [code, variable] of [
         ['ENOSYS', 'HF_HOME'],
         ['ENOTSUP', 'HF_HUB_CACHE'],
       ] as const) {
-        replaceWith(() => Promise.reject(Object.assign(new Error(code), { code, syscall })));
+        using _call = refuse(syscall, code);
         const error = await download({ [variable]: env.HF_HOME }).catch((thrown: unknown) => thrown);
         const failure = failureOf(asProgramError('data', error), undefined);
         assert.deepEqual([failure.class, failure.reason], ['configuration', 'VolumeUnusable']);
@@ -142,6 +148,14 @@ describe('a model on the Hugging Face Hub', function () {
         );
       }
     });
+
+  it('tells the other ranks that the volume is at fault if rank 0 cannot cache its list of the weights', async () => {
+    await download();
+    using _env = override(process, { env: { ...process.env, ...env } });
+    using _rename = refuse('rename', 'ENOTSUP');
+    const answer = JSON.parse(await answerListWeights(JSON.stringify({ name: 'test/llama', commit, kind: 'model' })));
+    assert.deepEqual([answer.code, answer.isRetryable], ['volumeUnusable', false]);
+  });
 
   it('waits for the end of a rate limit, unless its weights are cached', async () => {
     const { fetch } = await open();

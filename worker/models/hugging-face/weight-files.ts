@@ -111,7 +111,13 @@ const listingSchema = z.object({
 });
 type Listing = z.output<typeof listingSchema>;
 
-const answerSchema = z.union([listingSchema, z.object({ problem: z.string(), isRetryable: z.boolean() })]);
+const failureSchema = z.object({
+  problem: z.string(),
+  isRetryable: z.boolean(),
+  /** The code of the ProgramError that each rank throws if the failure is not retryable. */
+  code: z.enum(['badWeights', 'volumeUnusable']),
+});
+const answerSchema = z.union([listingSchema, failureSchema]);
 
 export interface ListedWeights {
   /** The tensors' names, shapes and dtypes. Their values cannot be read. */
@@ -133,7 +139,7 @@ export async function listWeights(repository: Repository, kind: WeightsKind): Pr
     if (!('problem' in answer)) return listedWeights(answer);
     throw answer.isRetryable
       ? new DataUnavailableError(answer.problem, {})
-      : new ProgramError('badWeights', answer.problem);
+      : new ProgramError(answer.code, answer.problem);
   }
   try {
     return listedWeights(await readListing(repository.source, kind, async () => repository));
@@ -152,7 +158,8 @@ export async function answerListWeights(request: string): Promise<string> {
     return JSON.stringify(await readListing(location, kind, () => openModelFiles(location.name, location.commit)));
   } catch (error) {
     const isRetryable = error instanceof DataUnavailableError || isRetryableStorageError(error);
-    return JSON.stringify({ problem: (error as Error).message, isRetryable });
+    const code = error instanceof ProgramError && error.code === 'volumeUnusable' ? error.code : 'badWeights';
+    return JSON.stringify({ problem: (error as Error).message, isRetryable, code });
   }
 }
 
