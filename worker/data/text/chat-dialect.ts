@@ -160,6 +160,6 @@ export function inDialect(message: Message, { withReasoning, hasTextArguments }:
   if (withReasoning === undefined)
     return given === '' ? plain : { ...plain, content: `<think>\n${given.trim()}\n</think>\n\n${message.content}` };
   const { reasoning, answer } = splitReasoning(message.content);
-  const all = [given, reasoning].filter((each) => each !== '').join('\n');
+  const all = [given, reasoning].filter((each) => each.trim() !== '').join('\n');
   return { ...plain, content: answer, ...(all !== '' && withReasoning(all, answer)) };
 }

@@ -336,7 +336,7 @@ export class ChatTemplate {
     return {
       messages,
       at,
-      hasReasoning: thoughts.join('') !== '' || isDivided,
+      hasReasoning: thoughts.join('').trim() !== '' || isDivided,
       hasThinkEnd: typeof content === 'string' && content.includes('</think>'),
       requiredTexts: { reasoning: thoughts, content: [answer], tool_calls: toolCallWords(original) },
     };
@@ -362,7 +362,11 @@ export class ChatTemplate {
     } catch (error) {
       return error as Error;
     }
-    const lost = (part: string) => leftOut(`the ${part} of message ${answer.at + 1}`);
+    const lost = (part: string) => {
+      const isSwitchedOff = part === 'reasoning' && attempt.variables['enable_thinking'] === false;
+      const remedy = isSwitchedOff ? "remove the reasoning, or the row's enable_thinking: false" : advice;
+      return leftOut(`the ${part} of message ${answer.at + 1}`, remedy);
+    };
     if (turn === undefined) return lost('reasoning');
     for (const [part, texts] of Object.entries(answer.requiredTexts))
       if (!texts.every((text) => includesText(turn.completion, text))) return lost(part);
@@ -470,7 +474,8 @@ function withMatchingThinkTags(prompt: string, completion: string, hasReasoning:
 export const withoutGenerationTags = (source: string) =>
   source.replaceAll(/\{%(-?)\s*(?:end)?generation\s*(-?)%\}/g, '{%$1 if true %}{% endif $2%}');
 
-const leftOut = (part: string) => new Error(`the chat template leaves out ${part}, or changes it; ${advice}`);
+const leftOut = (part: string, remedy = advice) =>
+  new Error(`the chat template leaves out ${part}, or changes it; ${remedy}`);
 
 /** A faster `startsWith`. V8's `startsWith` compares one character at a time. */
 export const beginsWith = (text: string, part: string, at = 0) => text.slice(at, at + part.length) === part;

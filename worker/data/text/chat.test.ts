@@ -331,6 +331,27 @@ describe('Chats and completions', () => {
       ]);
     });
 
+    it('take blank reasoning for none', async () => {
+      const rows = [{ messages: [user, { ...assistant, reasoning_content: '\n' }] }];
+      assert.deepEqual(await textsOf(rows, { chatTemplate }), ['u:cat</s>a:⟦dog</s>⟧']);
+    });
+
+    it("name the row's switch if it leaves no place for the reasoning", async () => {
+      const strict = chatTemplate.replace('if m.reasoning_content', 'if enable_thinking and m.reasoning_content');
+      const rows = [{ messages: [user, thinking('no')], chat_template_kwargs: { enable_thinking: false } }];
+      await assert.rejects(textsOf(rows, { chatTemplate: strict }), /or the row's enable_thinking: false/);
+    });
+
+    it("label no prompt of a pair whose sides differ in a user's message", async () => {
+      const system = { role: 'system', content: 'S' };
+      const longer = { ...user, content: 'cat cat cat' };
+      const rows = [{ chosen: [system, user, assistant], rejected: [system, longer, thinking('no')] }];
+      assert.deepEqual(await textsOf(rows, { chatTemplate, format: 'preference' }), [
+        'think s:S</s>u:cat</s>a:⟦dog</s>⟧',
+        'think s:S</s>u:cat cat cat</s>a:⟦(hm)no</s>⟧',
+      ]);
+    });
+
     it('label the messages before and after such an answer if all roles are trained', async () => {
       const messages = [user, assistant, user, thinking('no'), user];
       assert.deepEqual(await textsOf([{ messages }], { chatTemplate, assistantOnlyLoss: false }), [

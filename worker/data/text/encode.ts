@@ -109,7 +109,8 @@ export class Encoder {
     const pair = [chosen[0]!, rejected[0]!];
     const first = Math.min(...pair.map(firstLabelOf));
     const [chosenStart, rejectedStart] = documents.map(promptLengthOf);
-    if (chosenStart === rejectedStart)
+    const hasOnePrompt = chosenStart === rejectedStart && commonLength(pair[0]!, pair[1]!) >= first;
+    if (hasOnePrompt)
       for (const tokens of pair) for (let at = firstLabelOf(tokens); at >= first; at--) tokens[at]! |= labelBit;
     const promptHash = splitHashOf(promptTextOf(example.chosen));
     return { sequences: [...chosen, ...rejected], rejected: rejected.length, unused, splitHash, promptHash };

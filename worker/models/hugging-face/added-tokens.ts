@@ -48,7 +48,8 @@ export function planAddedTokens(
     const entry = [content, searchedText].find((text) => vocabulary.has(text));
     const entryId = entry === undefined ? undefined : vocabulary.get(entry);
     // An entry in brackets, such as BERT's `[unused1]`, is meant to be written in texts. If the tokenizer would split
-    // such an entry, the entry is added with its own id. Any other entry, such as `##ing`, is only a piece of a word.
+    // such an entry, the entry is added with the id that it already has. Any other entry, such as `##ing`, is only a
+    // piece of a word.
     const pieceId = /^(\[.+\]|<.+>)$/.test(searchedText) ? undefined : entryId;
     const knownId = special ? undefined : (idOfWord(content) ?? pieceId ?? newIds.get(searchedText));
     if (knownId !== undefined) return knownId;
