@@ -148,16 +148,28 @@ describe('ReportReader with a terminated pod', () => {
     },
   });
   const last = { ...report, step: 10, weightsDigest: 'd' };
+  const ofAttempt2 = { ...source, workers: [{ ...rank0, pod: 'vgg-w0-a2' }] };
 
   it('reads the last report from the termination message and stops polling', () => {
     const clock = new ManualClock();
     const reader = new ReportReader({ clock, onReport: () => {} });
-    reader.follow('n/vgg', source);
+    reader.follow('n/vgg', ofAttempt2);
     reader.observePod('n/vgg', pod(last));
-    reader.follow('n/vgg', source);
+    reader.follow('n/vgg', ofAttempt2);
     assert.deepEqual(reader.latest('n/vgg'), last);
     assert.deepEqual(clock.waitingMs, []);
     assert.deepEqual(reader.success('n/vgg'), { uid: 'u', attempt: 2 });
+  });
+
+  it('keeps polling a new rank 0 after a late event of the pod that it has replaced', () => {
+    const clock = new ManualClock();
+    const reader = new ReportReader({ clock, onReport: () => {} });
+    const earlier = { ...last, job: { uid: 'u', attempt: 1 } };
+    reader.follow('n/vgg', ofAttempt2);
+    reader.observePod('n/vgg', pod(earlier, { attempt: 1 }));
+    reader.follow('n/vgg', ofAttempt2);
+    assert.deepEqual(reader.latest('n/vgg'), earlier);
+    assert.deepEqual(clock.waitingMs, [0]);
   });
 
   it("accepts only rank 0's report for its pod's job, and for its attempt or a later one", () => {

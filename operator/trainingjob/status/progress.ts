@@ -88,6 +88,12 @@ export class ReportReader {
     const known = this.#followed.get(key);
     const latest = known?.latest?.job;
     if (report === undefined || (latest?.uid === source.uid && latest.attempt > source.attempt)) return;
+    // The deletion of an old pod can arrive after its replacement has started. Keep polling the replacement, or the
+    // operator would not notice if the new attempt cannot connect.
+    if (known?.source !== undefined && known.source.workers[0]?.pod !== pod.metadata.name) {
+      known.latest = report;
+      return;
+    }
     // Cancel polling. The worker has exited, so any /status response in flight is older than this report.
     known?.cancel();
     this.#followed.set(key, { source: undefined, ...known, latest: report, cancel: () => undefined });
