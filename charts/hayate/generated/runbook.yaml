@@ -17,7 +17,8 @@ HayateJobStalled: |-
 
   **Mitigation.** Check whether the job has a much longer timeout, and read the workers' logs to see what they are doing.
   If the workers wait for their data, restore access to the data. If the job does not continue, suspend and resume it. A
-  suspension loses all progress unless the condition `CheckpointsPersistent` is true. If the condition `Accepted` is false, the job cannot resume until you correct its spec.
+  suspension loses all progress unless the condition `CheckpointsPersistent` is true. If the condition `Accepted` is
+  false, the job cannot resume until you correct its spec.
 
   ```
   kubectl -n NAMESPACE patch tj NAME --type merge -p '{"spec":{"suspend":true}}'
