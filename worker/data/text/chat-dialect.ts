@@ -158,7 +158,9 @@ export function inDialect(message: Message, { withReasoning, hasTextArguments }:
   };
   const plain = { ...rest, ...(message.tool_calls && calls) } as Message;
   if (withReasoning === undefined)
-    return given === '' ? plain : { ...plain, content: `<think>\n${given.trim()}\n</think>\n\n${message.content}` };
+    return given.trim() === ''
+      ? plain
+      : { ...plain, content: `<think>\n${given.trim()}\n</think>\n\n${message.content}` };
   const { reasoning, answer } = splitReasoning(message.content);
   const all = [given, reasoning].filter((each) => each.trim() !== '').join('\n');
   return { ...plain, content: answer, ...(all !== '' && withReasoning(all, answer)) };

@@ -333,7 +333,8 @@ describe('Chats and completions', () => {
 
     it('take blank reasoning for none', async () => {
       const rows = [{ messages: [user, { ...assistant, reasoning_content: '\n' }] }];
-      assert.deepEqual(await textsOf(rows, { chatTemplate }), ['u:cat</s>a:⟦dog</s>⟧']);
+      for (const each of [chatTemplate, short])
+        assert.deepEqual(await textsOf(rows, { chatTemplate: each }), ['u:cat</s>a:⟦dog</s>⟧']);
     });
 
     it("name the row's switch if it leaves no place for the reasoning", async () => {
