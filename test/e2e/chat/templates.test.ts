@@ -515,7 +515,7 @@ describe("TRL's chat templates", function () {
       using folder = mkdtempDisposableSync(join(tmpdir(), 'hayate-templates-'));
       const tokenizer = await tokenizerFor(join(folder.path, 'model'), source);
       const samples = fc.sample(plans, { numRuns: 20, seed: 0 });
-      // These templates write a call's text after its result, so the reasoning that follows such a call is refused.
+      // Gemma 4's templates write a call's text after its result, so reasoning that follows such a call is refused.
       for (const { steps } of samples.flatMap(({ exchanges }) => exchanges))
         for (const each of steps) each.hasText = false;
       assert.deepEqual(check(library, name, source, tokenizer, samples, []), []);
