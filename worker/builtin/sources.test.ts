@@ -247,6 +247,25 @@ describe('the sources of a built-in program', function () {
     await assert.rejects(open({ data: { path: 'a/b', subset: 'fr' } }), /: fr \(test\), en \(test, train\); choose/);
   });
 
+  it("advise a dataset's own files if the Hub has no Parquet copy of the dataset", async () => {
+    const data = { path: 'a/private', split: 'train' };
+    const errorFor = (status: number) => ({
+      code: 'readFailed',
+      message: new RegExp(
+        `^the dataset a/private or its Parquet copy was not found on http://127.0.0.1:\\d+ \\(HTTP ${status}\\); ` +
+          '.*HF_TOKEN.* hf://datasets/a/private/FILE',
+      ),
+    });
+    await assert.rejects(open({ data }), errorFor(404));
+    // A user who has named the dataset's own files needs no advice about the Parquet copy.
+    await assert.rejects(open({ data: 'hf://datasets/a/private/*.jsonl' }), /revision\/main: HTTP 404; check the URL/);
+
+    mkdirSync(server.path('api/datasets/a/private/revision'), { recursive: true });
+    server.write('api/datasets/a/private/revision/refs%2Fconvert%2Fparquet', '{}');
+    server.faults.push((response) => response.writeHead(401).end());
+    await assert.rejects(open({ data }), errorFor(401));
+  });
+
   it('give one error for each mistake', async () => {
     const path = write('a.jsonl', texts('abc'));
     const marked = write('b.jsonl', [{ messages: [user, { ...answer('b'), train: false }] }]);
@@ -329,6 +348,19 @@ describe('the sources of a built-in program', function () {
     };
     assert.equal(await promptFor('r', ''), `think.u-${user.content}.a`);
     assert.equal(await promptFor('', 'r'), `u-${user.content}.a`);
+  });
+
+  it("complete a row's prompt with thinking off if the row's first answer is trained as text", async () => {
+    // Like Qwen3's template, this template keeps only the texts before the first and after the last `</think>`.
+    const parts = "{% set parts = m.content.split('</think>') %}{{ parts[0] if parts[1] }}-{{ parts[-1] }}";
+    const turns = `{% for m in messages %}{{ m.role[0] }}${parts}.{% endfor %}`;
+    const source = `{{ 'think.' if enable_thinking }}${turns}{{ 'a' if add_generation_prompt }}`;
+    const chatTemplate = server.write('dividing.jinja', source);
+    const rows = ['b', 'c'].map((content) => ({ messages: [user, answer(`r</think>s</think>${content}`)] }));
+    const given = { model: server.path('model'), data: write('two-tags.jsonl', rows), chatTemplate };
+    const { program } = await open(given);
+    const { tokenizer, prompts } = await program.validation!.completions!(parseParameters(program, given));
+    assert.equal(spelled(tokenizer.encode(prompts[0]!)), `u-${user.content}.a`);
   });
 
   it('are validated as often as the parameters say', async () => {

@@ -59,7 +59,7 @@ export class HubClient {
   /** The Hub's URL, without a trailing slash. It may include the user name and password of a mirror. */
   readonly #url: string;
   /** The URL without credentials, for messages. */
-  readonly #endpoint: string;
+  readonly endpoint: string;
   readonly #headers: { authorization?: string };
   readonly #isOffline: boolean;
   readonly #isWorker: boolean;
@@ -74,7 +74,7 @@ export class HubClient {
     this.#kind = kind;
     this.#name = name;
     this.#url = url.href.replace(/\/$/, '');
-    this.#endpoint = nameOf(url).replace(/\/$/, '');
+    this.endpoint = nameOf(url).replace(/\/$/, '');
     this.#headers = token === '' ? {} : { authorization: `Bearer ${token}` };
     this.#isOffline = /^(1|on|yes|true)$/i.test(env['HF_HUB_OFFLINE'] ?? '');
     this.#isWorker = configVariable in env;
@@ -183,7 +183,7 @@ export class HubClient {
   /** Turns a 401 or 403 on a download into an error that says the model is gated. Rethrows other errors. */
   #throwIfGated(error: unknown): never {
     if (!(error instanceof HttpStatusError && [401, 403].includes(error.status))) throw error;
-    throw this.#denied(`is gated; request access at ${this.#endpoint}/${this.#name}`);
+    throw this.#denied(`is gated; request access at ${this.endpoint}/${this.#name}`);
   }
 
   #apiPath(route: string, revision: string): string {
@@ -217,7 +217,7 @@ export class HubClient {
       // Log to the console instead of the data loader's logger. That logger is available only inside a program's `data`
       // function, and a program may open a model elsewhere.
       onRetry: (error, _, waitMs) => {
-        const limited = `waiting ${waitMs / 1000} s for the rate limit of ${this.#endpoint}; ${this.#limitAdvice}`;
+        const limited = `waiting ${waitMs / 1000} s for the rate limit of ${this.endpoint}; ${this.#limitAdvice}`;
         console.error(rateLimitOf(error) ? limited : `retrying in ${waitMs / 1000} s: ${error.message}`);
       },
     });
@@ -240,7 +240,7 @@ export class HubClient {
       if (isTransientStatus(status)) throw new TransientStatusError(response);
       if (status === 407) throw new Error(`HTTP ${status}`);
     } catch (cause) {
-      const why = `${this.#endpoint} is unavailable: ${textOf(cause)}`;
+      const why = `${this.endpoint} is unavailable: ${textOf(cause)}`;
       const first = status === 429 ? this.#limitAdvice : 'allow egress to it or set HTTPS_PROXY';
       const advice = `${first}, set HF_ENDPOINT to a mirror, or use a model folder on a volume`;
       // A misconfiguration does not count as an outage, because it persists until the user changes a setting.
@@ -249,7 +249,7 @@ export class HubClient {
       const message = `${this.#name} is not in the cache, and ${why}; ${advice}`;
       throw new DataUnavailableError(message, { cause, isOutage });
     }
-    const problem = `has no revision ${revision}, does not exist on ${this.#endpoint}, or is private (HTTP ${status})`;
+    const problem = `has no revision ${revision}, does not exist on ${this.endpoint}, or is private (HTTP ${status})`;
     throw this.#denied(`${problem}; check the name (a folder's path starts with / or ./)`);
   }
 

@@ -1,6 +1,6 @@
 import { posix } from 'node:path';
 import { ProgramError } from '../../errors/program-error.ts';
-import type { HttpFile } from '../storage/http-file.ts';
+import { type HttpFile, HttpStatusError } from '../storage/http-file.ts';
 import type { Env } from './cache.ts';
 import { HubClient } from './client.ts';
 import { isCommit, openPinned, type PinRevision } from './revisions.ts';
@@ -35,7 +35,10 @@ export function openDatasetFile(location: string, env: Env, warn: Warn): HttpFil
 export function datasetResolver(env: Env, pin: PinRevision, warn: Warn) {
   const listPinned = (repository: string, revision: string) => {
     const client = new HubClient('dataset', repository, env);
-    const list = (at: string) => client.listDataset(at, warn);
+    const list = (at: string) =>
+      client.listDataset(at, warn).catch((error: unknown) => {
+        throw at === parquetRevision ? explainMissingCopy(error, repository, client.endpoint) : error;
+      });
     return openPinned(`datasets/${repository}`, revision, pin, list, ({ commit }) => commit);
   };
   const listings = new Map<string, ReturnType<typeof listPinned>>();
@@ -55,6 +58,21 @@ export function datasetResolver(env: Env, pin: PinRevision, warn: Warn) {
 /** The revision in which the Hub keeps its Parquet copy of a dataset, as `SUBSET/SPLIT/0000.parquet`. */
 export const parquetRevision = 'refs/convert/parquet';
 const maxListedSubsets = 20;
+
+/**
+ * Replaces the error of a Parquet copy that was not found, and returns any other error unchanged. The usual advice to
+ * check the URL does not help, because the user has given only the dataset's name.
+ */
+function explainMissingCopy(error: unknown, repository: string, endpoint: string): unknown {
+  // Without a token, the Hub answers 401 for a dataset that is private or does not exist.
+  if (!(error instanceof HttpStatusError && [401, 404].includes(error.status))) return error;
+  const problem = `the dataset ${repository} or its Parquet copy was not found on ${endpoint} (HTTP ${error.status})`;
+  const advice =
+    'check the name, and HF_TOKEN if the dataset is private. The Hub has no Parquet copy of some datasets, such as ' +
+    "the private ones of free accounts. For those, remove subset and split, and set path to the dataset's own files: " +
+    `hf://datasets/${repository}/FILE, where FILE may be a glob`;
+  return new ProgramError('readFailed', `${problem}; ${advice}`, { cause: error });
+}
 
 /** Lists the subsets of a Parquet copy with their splits. The subset of `requestedPath` comes first, if it exists. */
 function listSplits(files: readonly string[], requestedPath: string): string {
