@@ -92,7 +92,7 @@ async function completions(parameters: Parameters): Promise<CompletionOptions> {
     // the row's first trained answer, such as `tools` and `enable_thinking`.
     const chat = documents.find((each) => each.kind === 'chat' && promptOf(each) === content) as Chat | undefined;
     const { turns = [] } = chat ?? {};
-    const variables = chat && (template.attemptForFirstAnswers([chat]) ?? chat).variables;
+    const variables = chat && template.variablesOfFirstAnswer(chat);
     const system = turns.slice(0, 1).flatMap(({ message }) => (/system|developer/.test(message.role) ? message : []));
     const prompt = template.render([...system, { role: 'user', content }], variables, true);
     return tokenizer.encode(prompt, { addSpecialTokens: false });

@@ -22,10 +22,11 @@ import { fromJson } from '../../../worker/data/text/python-values.ts';
 import { cacheRoot } from '../../../worker/engine/install/cache.ts';
 import { fromPretrained } from '../../../worker/models/hugging-face/from-pretrained.ts';
 import type { Tokenizer } from '../../../worker/program/tokenizer.ts';
+import { allowedPrompts, chatOf, type Plan, plans, rawOutputOf, tools, turnOf, wordsIn } from './random-chats.ts';
 
 const packages = ['trl==1.20.0', 'jinja2==3.1.6', 'markupsafe==3.0.4'];
 /**
- * The only templates that may refuse a chat which they can render. Of the supported model families, only Gemma 4 has
+ * The only templates that may refuse any chat which they can render. Of the supported model families, only Gemma 4 has
  * some.
  */
 const mayRefuse = [
@@ -37,6 +38,21 @@ const mayRefuse = [
   /^(diffusion_gemma|gemma4_v5|gemma4_v10)(_training)?$/,
 ];
 
+/** The kinds of chat that other templates may refuse. A refusal is the error's message and the chat as JSON. */
+const documentedRefusals = [
+  // A raw output, whose reasoning these templates remove.
+  { name: /^(deepseek_r1_distill|deepseekv3)$/, refusal: /leaves out the reasoning.*"the zq\d+x é\.\\n<\/think>/ },
+  // A raw output with a second closing tag.
+  { name: /^(glm4_7|glm5)(_training)?$/, refusal: /leaves out the reasoning.*<\/think>the zq/ },
+  // A tool call with both text and reasoning.
+  { name: /^gptoss$/, refusal: /Cannot pass both content and thinking/ },
+];
+/**
+ * These templates can write an answer with two closing tags only with thinking off. In a pair, the other answer then
+ * loses its thinking too, or gets a prompt of its own.
+ */
+const secondTagTurnsThinkingOff = /^laguna(_v2)?(_training)?$/;
+
 /** Only the templates and Jinja2 are needed, so TRL's dependencies are not installed. */
 function install(): string {
   const folder = join(cacheRoot(process.env), '..', packages.join('-').replaceAll('==', '-'));
@@ -45,137 +61,6 @@ function install(): string {
   execFileSync('python3', ['-m', 'pip', 'install', '--quiet', '--no-deps', '--target', partial, ...packages]);
   renameSync(partial, folder);
   return folder;
-}
-
-const answer = fc.record({
-  reasoning: fc.constantFrom(undefined, undefined, 'inline', 'reasoning_content', 'thinking'),
-  mask: fc.constantFrom({}, {}, {}, {}, { train: false }, { weight: 0 }, { loss: false }),
-});
-const step = fc.record({ answer, calls: fc.integer({ min: 1, max: 2 }), hasText: fc.boolean(), isJson: fc.boolean() });
-const plans = fc.record({
-  hasSystem: fc.boolean(),
-  hasTools: fc.boolean(),
-  exchanges: fc.array(fc.record({ steps: fc.array(step, { maxLength: 2 }), answer }), { minLength: 1, maxLength: 3 }),
-  /** The reasoning of another last answer, which makes a preference pair of the chat. */
-  rejectedReasoning: fc.constantFrom(undefined, 'the zq1000x é.'),
-});
-type Plan = typeof plans extends fc.Arbitrary<infer Value> ? Value : never;
-
-interface Entry {
-  /** As in the data. */
-  given: object;
-  /** As a client would send it, without the reasoning. */
-  sent: { role: string; content: string; tool_calls?: object[] };
-  reasoning?: string | undefined;
-  isTrained?: boolean;
-}
-
-/** Each text has a word such as `zq12x` that occurs nowhere else. */
-const wordsIn = (value: unknown) => [...new Set(JSON.stringify(value).match(/zq\d+x/g))].sort();
-const tools = [
-  {
-    type: 'function',
-    function: {
-      name: 'find',
-      description: 'Finds.',
-      parameters: {
-        type: 'object',
-        properties: { city: { type: 'string', description: 'A city.' } },
-        required: ['city'],
-      },
-    },
-  },
-];
-
-function chatOf({ hasSystem, hasTools, exchanges }: Plan): Entry[] {
-  let count = 0;
-  const text = () => `the zq${count++}x é.`;
-  const plain = (role: string, more = {}): Entry => {
-    const sent = { role, content: text(), ...more };
-    return { given: sent, sent };
-  };
-  const assistant = ({ reasoning: form, mask }: Plan['exchanges'][number]['answer'], content: string): Entry => {
-    const [sent, reasoning] = [{ role: 'assistant', content }, form && text()];
-    const thought = form === 'inline' ? { content: inline(reasoning, content) } : form && { [form]: reasoning };
-    return { given: { ...sent, ...thought, ...mask }, sent, reasoning, isTrained: Object.keys(mask).length === 0 };
-  };
-  const entries = hasSystem ? [plain('system')] : [];
-  for (const exchange of exchanges) {
-    entries.push(plain('user'));
-    for (const { answer: how, calls, hasText, isJson } of hasTools ? exchange.steps : []) {
-      const entry = assistant(how, hasText ? text() : '');
-      const made = Array.from({ length: calls }, () => ({ id: `call${10_000 + count}`, values: { city: text() } }));
-      const callsWith = (encode: (values: object) => unknown) => ({
-        tool_calls: made.map(({ id, values }) => ({
-          id,
-          type: 'function',
-          function: { name: 'find', arguments: encode(values) },
-        })),
-      });
-      const asObjects = callsWith((values) => values);
-      const given = { ...entry.given, ...(isJson ? callsWith((values) => JSON.stringify(values)) : asObjects) };
-      entries.push({ ...entry, given, sent: { ...entry.sent, ...asObjects } });
-      entries.push(...made.map(({ id }) => plain('tool', { tool_call_id: id, name: 'find' })));
-    }
-    entries.push(assistant(exchange.answer, text()));
-  }
-  return entries;
-}
-
-const inline = (reasoning: string | undefined, content: string) => `<think>\n${reasoning}\n</think>\n\n${content}`;
-
-/** The ways in which clients send the reasoning of earlier turns. */
-function requestsFor(entries: readonly Entry[], variables: object): object[] {
-  const forms = [
-    (reasoning: string) => ({ reasoning_content: reasoning }),
-    (thinking: string) => ({ thinking }),
-    (reasoning: string, content: string) => ({ content: inline(reasoning, content) }),
-    (thinking: string, text: string) => ({
-      content: [
-        { type: 'thinking', thinking },
-        { type: 'text', text },
-      ],
-    }),
-  ];
-  return forms.slice(0, entries.some(({ reasoning }) => reasoning) ? undefined : 1).map((form) => {
-    const messages = entries.map(({ sent, reasoning }) => ({
-      ...sent,
-      ...(reasoning && form(reasoning, sent.content)),
-    }));
-    return { ...variables, messages };
-  });
-}
-
-/** The requests that render the last of `entries`, which is an answer, and its prompt. */
-function turnOf(entries: readonly Entry[], variables: object) {
-  const entry = entries.at(-1)!;
-  const earlier = entries.slice(0, -1);
-  const promptsWith = (more: object) => requestsFor(earlier, { ...variables, ...more, add_generation_prompt: true });
-  const finished = { ...variables, add_generation_prompt: false };
-  const asText = { ...entry.sent, content: (entry.reasoning ?? '') + entry.sent.content };
-  const requests = {
-    defaultPrompts: promptsWith({}),
-    thinkingPrompts: promptsWith({ enable_thinking: true }),
-    promptsWithBothSwitches: promptsWith({ enable_thinking: true, thinking: true }),
-    thinkingChats: entry.reasoning ? requestsFor(entries, { ...finished, enable_thinking: true }) : [],
-    whole: { ...finished, messages: [...earlier.map(({ sent }) => sent), asText] },
-  };
-  return { entry, requests };
-}
-
-/** The prompts after which an answer may be trained. `textsOf` gives Jinja2's text of each request that it accepts. */
-function allowedPrompts(
-  { entry, requests }: ReturnType<typeof turnOf>,
-  textsOf: (requests: object[]) => string[],
-): string[] {
-  const { reasoning } = entry;
-  if (!reasoning) return textsOf(requests.defaultPrompts);
-  const thinkingPrompts = textsOf(requests.thinkingPrompts);
-  const holdsReasoning = textsOf(requests.thinkingChats).some(
-    (chat) => chat.includes(reasoning) && thinkingPrompts.some((prompt) => chat.startsWith(prompt)),
-  );
-  if (holdsReasoning) return thinkingPrompts;
-  return [...thinkingPrompts, ...textsOf([...requests.defaultPrompts, ...requests.promptsWithBothSwitches])];
 }
 
 /** One token for each character, and for each of the template's markers. Like a base model, it stops only at EOS. */
@@ -328,7 +213,12 @@ function check(
     }
     return [];
   });
-  for (const plan of samples) checkPair(name, encoder, tokenizer, plan);
+  for (const plan of samples) {
+    const allowsSecondTag = !secondTagTurnsThinkingOff.test(name);
+    const hasSecondTag = plan.exchanges.at(-1)!.answer.reasoning === 'twoTags';
+    if (allowsSecondTag || !hasSecondTag) checkPair(name, encoder, tokenizer, plan);
+    if (allowsSecondTag) checkSecondTag(name, encoder, tokenizer, plan);
+  }
   return [...differences, ...refusals];
 }
 
@@ -339,12 +229,8 @@ function checkPair(name: string, encoder: Encoder, tokenizer: Tokenizer, plan: P
   const row = { prompt: entries.map(({ given }) => given), tools: plan.hasTools ? tools : null };
   const chosen = [{ ...sent, reasoning_content: reasoning }];
   const rejected = [{ role: 'assistant', content: 'the zq1001x é.', reasoning_content: plan.rejectedReasoning }];
-  try {
-    for (const completion of [chosen, rejected]) encoder.encodeRow({ ...row, completion }, 'prompt-completion', {});
-  } catch {
-    // The caller checks which chats a template may refuse.
-    return;
-  }
+  // The caller checks which chats a template may refuse.
+  if (![chosen, rejected].every((completion) => isAccepted(encoder, { ...row, completion }))) return;
   const runs = runsOf(encoder.encodeRow({ ...row, chosen, rejected }, 'preference', {}).sequences);
   const shown = JSON.stringify([name, row.prompt, chosen, rejected]);
   const prompts = runs.map(({ before }) => tokenizer.decode(before));
@@ -353,6 +239,40 @@ function checkPair(name: string, encoder: Encoder, tokenizer: Tokenizer, plan: P
   assert.equal(prompts[0], prompts[1], shown);
   // Gemma 4's prompt may open the thought channel. A server takes all text for reasoning until the channel is closed.
   for (const answer of answers) assert.doesNotMatch(prompts[0] + answer, /<\|channel>(?![^]*<channel\|>)/, shown);
+}
+
+/** Checks that a second `</think>` in one answer of a pair does not change the tokens of the other answer. */
+function checkSecondTag(name: string, encoder: Encoder, tokenizer: Tokenizer, plan: Plan): void {
+  const entries = chatOf(plan);
+  const { sent, reasoning } = entries.pop()!;
+  const row = { prompt: entries.map(({ given }) => given), tools: plan.hasTools ? tools : null };
+  const answerWith = (content: string) => [{ role: 'assistant', content }];
+  const output = rawOutputOf('the zq1002x é.', 'the zq1003x é.');
+  const oneTag = answerWith(output);
+  const twoTags = answerWith(`${output}</think>the zq1004x é.`);
+  const others: object[][] = [answerWith(rawOutputOf('the zq1005x é.', 'the zq1006x é.'))];
+  if (reasoning !== undefined) others.push([{ ...sent, reasoning_content: reasoning }]);
+  const runsOfPair = (chosen: object[], rejected: object[]) => {
+    const { sequences } = encoder.encodeRow({ ...row, chosen, rejected }, 'preference', {});
+    return runsOf(sequences).map(({ before, ids }) => [tokenizer.decode(before), tokenizer.decode(ids)]);
+  };
+  for (const other of others) {
+    if (![other, oneTag, twoTags].every((completion) => isAccepted(encoder, { ...row, completion }))) continue;
+    const shown = JSON.stringify([name, row.prompt, other]);
+    const [chosen, rejected] = runsOfPair(other, twoTags);
+    assert.equal(chosen![0], rejected![0], shown);
+    assert.deepEqual(chosen, runsOfPair(other, oneTag)[0], shown);
+    assert.deepEqual(runsOfPair(twoTags, other)[1], runsOfPair(oneTag, other)[1], shown);
+  }
+}
+
+function isAccepted(encoder: Encoder, row: object): boolean {
+  try {
+    encoder.encodeRow(row, 'prompt-completion', {});
+    return true;
+  } catch {
+    return false;
+  }
 }
 
 const expressions = [
@@ -517,7 +437,24 @@ describe("TRL's chat templates", function () {
       const samples = fc.sample(plans, { numRuns: 20, seed: 0 });
       // Gemma 4's templates write a call's text after its result, so reasoning that follows such a call is refused.
       for (const { steps } of samples.flatMap(({ exchanges }) => exchanges))
-        for (const each of steps) each.hasText = false;
+        for (const each of steps) {
+          each.hasText = false;
+          // To these templates, the reasoning of a raw output is text too.
+          if (each.answer.reasoning === 'oneTag' || each.answer.reasoning === 'twoTags')
+            each.answer.reasoning = 'inline';
+        }
+      assert.deepEqual(check(library, name, source, tokenizer, samples, []), []);
+    });
+
+  for (const name of ['qwen3', 'qwen3_5_nothink', 'glm4moe', 'nemotron_3_nano'])
+    it(`train random chats and pairs that have raw outputs with ${name} @e2e`, async () => {
+      const library = install();
+      const source = readFileSync(join(library, `trl/chat_templates/${name}.jinja`), 'utf8');
+      using folder = mkdtempDisposableSync(join(tmpdir(), 'hayate-templates-'));
+      const tokenizer = await tokenizerFor(join(folder.path, 'model'), source);
+      const samples = fc.sample(plans, { numRuns: 20, seed: 0 });
+      const forms = samples.map(({ exchanges }) => exchanges.at(-1)!.answer.reasoning);
+      assert.ok(forms.includes('oneTag') && forms.includes('twoTags'));
       assert.deepEqual(check(library, name, source, tokenizer, samples, []), []);
     });
 
@@ -539,7 +476,9 @@ describe("TRL's chat templates", function () {
           const source = readFileSync(join(templates, `${name}.jinja`), 'utf8');
           const tokenizer = await tokenizerFor(join(folder, name), source);
           const values = fc.sample(fc.tuple(json.object, json.value), { numRuns, seed });
-          const [refusal] = check(library, name, source, tokenizer, fc.sample(plans, { numRuns, seed }), values);
+          const refusals = check(library, name, source, tokenizer, fc.sample(plans, { numRuns, seed }), values);
+          const documented = documentedRefusals.find((each) => each.name.test(name));
+          const refusal = refusals.find((each) => !documented?.refusal.test(each));
           if (refusal !== undefined && !mayRefuse.some((pattern) => pattern.test(name)))
             problems.push(`${name}: ${refusal}`);
         }

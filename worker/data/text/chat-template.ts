@@ -71,7 +71,7 @@ interface Generation extends RenderedTurn {
 }
 
 /** One way to render an answer. An answer is trained in the first way that keeps all of its text. */
-export interface Attempt {
+interface Attempt {
   variables: Variables;
   /** Whether the template is kept from seeing `</think>` in the answer. */
   hidesThinkEnd: boolean;
@@ -232,28 +232,40 @@ export class ChatTemplate {
   }
 
   /**
-   * Returns the first attempt that renders the first trained answer of each of the chats, or undefined if no attempt
-   * does. The chats are from one row, and so have the same variables. With this attempt, the two answers of a
-   * preference pair get the same prompt, even if only one of them has reasoning.
+   * Returns the first variables with which the first trained answer of each chat can be rendered, or undefined if there
+   * are no such variables. The chats are from one row. With the returned variables, the two answers of a preference
+   * pair get the same prompt, even if only one of them has reasoning.
    * @throws ProgramError if the template is unusable, and Error if the template rejects a simple chat
    */
-  attemptForFirstAnswers(chats: readonly Chat[]): Attempt | undefined {
-    const answers = chats.flatMap((chat) => {
-      const at = promptLengthOf(chat);
-      return at < 0 ? [] : this.#answerAt(this.#inDialect(chat), at);
-    });
-    return attemptsFor(answers, chats[0]!.variables).find((attempt) =>
-      answers.every((answer) => !(this.#tryAttempt(answer, attempt) instanceof Error)),
+  sharedVariables(chats: readonly Chat[]): Variables | undefined {
+    const answers = chats.flatMap((chat) => this.#firstAnswerOf(chat) ?? []);
+    return variablesToTry(answers, chats[0]!.variables).find((variables) =>
+      answers.every((answer) => attemptsWith(variables).some((attempt) => this.#keepsText(answer, attempt))),
     );
+  }
+
+  /**
+   * Returns the variables with which the first trained answer of a chat is rendered, if the chat is not in a pair.
+   * @throws ProgramError if the template is unusable, and Error if the template rejects a simple chat
+   */
+  variablesOfFirstAnswer(chat: Chat): Variables {
+    const answer = this.#firstAnswerOf(chat);
+    const attempt = answer && attemptsFor(answer, chat.variables).find((each) => this.#keepsText(answer, each));
+    return (attempt ?? chat).variables;
+  }
+
+  #firstAnswerOf(chat: Chat): Answer | undefined {
+    const at = promptLengthOf(chat);
+    return at < 0 ? undefined : this.#answerAt(this.#inDialect(chat), at);
   }
 
   /**
    * Renders a chat as training sequences. Each assistant turn with `isTrained` counts in the loss of one sequence only.
    * @param trainsAllRoles whether the loss also covers non-assistant messages with `isTrained` just before an answer
-   * @param firstAttempt how to render the first trained answer. Default: it is decided as for the other answers.
+   * @param firstVariables the variables of the first trained answer. Default: they are chosen as for the other answers.
    * @throws ProgramError if the template is unusable, and Error if the template cannot render all of this chat
    */
-  sequences(given: Chat, trainsAllRoles: boolean, firstAttempt?: Attempt): LabelledText[] {
+  sequences(given: Chat, trainsAllRoles: boolean, firstVariables?: Variables): LabelledText[] {
     const chat = this.#inDialect(given);
     const { turns } = chat;
     if (turns.length ** 2 / 2 > maxRenderedMessages)
@@ -267,7 +279,7 @@ export class ChatTemplate {
       if (!isAnswer(turn) || !turn.isTrained) continue;
       this.#checkToolCalls(turns, answer);
       const isFirst = generation === undefined;
-      generation = this.#generation(chat, answer, isFirst ? firstAttempt : undefined);
+      generation = this.#generation(chat, answer, isFirst ? firstVariables : undefined);
       const { prompt, completion, variables } = generation;
       const prompted = { ...chat, variables };
       this.#checkPrompt(prompted, coveredMessages, answer, prompt);
@@ -329,9 +341,8 @@ export class ChatTemplate {
     const { reasoning, answer } = splitReasoning(original.content);
     const thoughts = [original.reasoning_content ?? '', reasoning];
     // A `</think>` within the answer is text, unless the template itself divides the answer there, as Qwen3's does.
-    const isDivided =
-      answer.includes('</think>') &&
-      this.#tryRender(messages.slice(0, at + 1), variables)?.includes(strip(answer)) === false;
+    const rendered = answer.includes('</think>') ? this.#tryRender(messages.slice(0, at + 1), variables) : undefined;
+    const isDivided = rendered !== undefined && dividesAnswer(rendered, answer);
     const { content } = messages[at]!;
     return {
       messages,
@@ -342,16 +353,21 @@ export class ChatTemplate {
     };
   }
 
-  /** Renders message `at` with the `given` attempt, or else with the first attempt that keeps all of its text. */
-  #generation(chat: ChatInDialect, at: number, given: Attempt | undefined): Generation {
+  /** Renders message `at` with the first attempt that keeps all of its text. Uses the `shared` variables if given. */
+  #generation(chat: ChatInDialect, at: number, shared: Variables | undefined): Generation {
     const answer = this.#answerAt(chat, at);
+    const attempts = shared ? attemptsWith(shared) : attemptsFor(answer, chat.variables);
     let failure: Error | undefined;
-    for (const attempt of given ? [given] : attemptsFor([answer], chat.variables)) {
+    for (const attempt of attempts) {
       const result = this.#tryAttempt(answer, attempt);
       if (!(result instanceof Error)) return { ...this.#withStopToken(result), variables: attempt.variables };
       failure = result;
     }
     throw failure!;
+  }
+
+  #keepsText(answer: Answer, attempt: Attempt): boolean {
+    return !(this.#tryAttempt(answer, attempt) instanceof Error);
   }
 
   /** Returns an error if the template raises one, or leaves out a part of the answer. */
@@ -442,18 +458,36 @@ export class ChatTemplate {
   }
 }
 
-/** Lists the ways to render the answers, best first. The row's own `variables` win in all of them. */
-function attemptsFor(answers: readonly Answer[], variables: Variables): Attempt[] {
+/** Lists the variables with which to render the answers, best first. The row's own `variables` win in all of them. */
+function variablesToTry(answers: readonly Answer[], variables: Variables): Variables[] {
   // An answer with reasoning is rendered with `enable_thinking` even if the template would write the reasoning without
   // that variable, as Gemma 4's does. Otherwise the model would learn to ignore the switch. The variable `thinking` is
   // set only if the reasoning would be lost, because it makes Granite 3.3's template ask for tags that answers lack.
   const additions = answers.some(({ hasReasoning }) => hasReasoning)
     ? [{ enable_thinking: true }, {}, thinkingOn]
     : [{}];
-  const attempts = additions.map((added) => ({ variables: { ...added, ...variables }, hidesThinkEnd: false }));
+  return additions.map((added) => ({ ...added, ...variables }));
+}
+
+/** Lists the ways to render an answer that shares its variables with no other answer, best first. */
+function attemptsFor(answer: Answer, rowVariables: Variables): Attempt[] {
+  const attempts = variablesToTry([answer], rowVariables).map((variables) => ({ variables, hidesThinkEnd: false }));
   // DeepSeek-R1's template removes all text before `</think>`. To keep that text, hide the tag while rendering.
-  if (answers.some(({ hasThinkEnd }) => hasThinkEnd)) attempts.push({ variables, hidesThinkEnd: true });
+  if (answer.hasThinkEnd) attempts.push({ variables: rowVariables, hidesThinkEnd: true });
   return attempts;
+}
+
+/** Lists the ways to render an answer with fixed variables. The tag is hidden only if text would otherwise be lost. */
+const attemptsWith = (variables: Variables): Attempt[] =>
+  [false, true].map((hidesThinkEnd) => ({ variables, hidesThinkEnd }));
+
+/** Whether the template has taken the start of `answer` for reasoning. `answer` is the last message of `rendered`. */
+function dividesAnswer(rendered: string, answer: string): boolean {
+  const start = rendered.lastIndexOf(strip(answer));
+  if (start < 0) return true;
+  // A divided answer is unchanged if the template writes the same white space around `</think>` as the answer had. The
+  // only sign of the division is then the `<think>` that the template has put before the answer.
+  return rendered.slice(0, start).trimEnd().endsWith('<think>');
 }
 
 /**

@@ -1,8 +1,8 @@
 import { ProgramError } from '../../errors/program-error.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { splitHashOf } from '../content-split.ts';
-import type { TemplateTokens } from './chat-dialect.ts';
-import { type Attempt, beginsWith, ChatTemplate, type LabelledText } from './chat-template.ts';
+import type { TemplateTokens, Variables } from './chat-dialect.ts';
+import { beginsWith, ChatTemplate, type LabelledText } from './chat-template.ts';
 import {
   Cells,
   type Chat,
@@ -99,8 +99,8 @@ export class Encoder {
     const documents = example.kind === 'preference' ? [example.chosen, example.rejected] : [example];
     const chats = documents.filter((document) => document.kind === 'chat');
     // DPO compares the two answers of a pair, so both must be rendered with the same template variables.
-    const firstAttempt = chats.length > 1 ? this.#chatTemplate().attemptForFirstAnswers(chats) : undefined;
-    const [chosen = [], rejected = []] = documents.map((document) => this.#encode(document, firstAttempt));
+    const firstVariables = chats.length > 1 ? this.#chatTemplate().sharedVariables(chats) : undefined;
+    const [chosen = [], rejected = []] = documents.map((document) => this.#encode(document, firstVariables));
     for (const chat of chats) unused.push(...new Set(this.#chatTemplate().unusedKeys(chat)));
     if (example.kind !== 'preference') return { sequences: chosen, rejected: 0, unused, splitHash };
     if (chosen.length === 0 || rejected.length === 0) return { sequences: [], rejected: 0, unused, splitHash };
@@ -116,8 +116,8 @@ export class Encoder {
     return { sequences: [...chosen, ...rejected], rejected: rejected.length, unused, splitHash, promptHash };
   }
 
-  #encode(document: Document, firstAttempt: Attempt | undefined): Uint32Array[] {
-    const sequences = document.kind === 'chat' ? this.#chat(document, firstAttempt) : [this.#plain(document)];
+  #encode(document: Document, firstVariables: Variables | undefined): Uint32Array[] {
+    const sequences = document.kind === 'chat' ? this.#chat(document, firstVariables) : [this.#plain(document)];
     if (document.kind !== 'text' && sequences.some((tokens) => firstLabelOf(tokens) === 0))
       throw new Error('the row has no trainable tokens');
     return sequences;
@@ -137,8 +137,8 @@ export class Encoder {
     return labelled(ids, commonLength(this.#withBos(document.prompt), ids));
   }
 
-  #chat(chat: Chat, firstAttempt: Attempt | undefined): Uint32Array[] {
-    const sequences = this.#chatTemplate().sequences(chat, !this.#settings.assistantOnlyLoss, firstAttempt);
+  #chat(chat: Chat, firstVariables: Variables | undefined): Uint32Array[] {
+    const sequences = this.#chatTemplate().sequences(chat, !this.#settings.assistantOnlyLoss, firstVariables);
     return sequences.map((sequence) => this.#tokenize(sequence));
   }
 
