@@ -6,7 +6,7 @@ import { type DeletePod, type Plan, type Wait, withActions, withRequeue } from '
 import type { Job } from './desired/labels.ts';
 import { hasSilentKubelet } from './failure/lost-nodes.ts';
 import type { Observed } from './observe.ts';
-import { attemptOf, hasRun, indexOf, isGracefulStop } from './restart.ts';
+import { attemptOf, hasRun, indexOf, isGracefulStop, workerStatus } from './restart.ts';
 import { scheduledMs } from './startup.ts';
 
 const defaultPolicy = failurePolicy.parse(undefined);
@@ -107,8 +107,8 @@ function graceSeconds({ status, nodes }: Observed, pod: Pod): number | undefined
   if (hasCrashed || hasSilentKubelet(pod, nodes)) return Math.min(shortGraceSeconds, own);
   // A worker that is still starting has no checkpoint to save, so it gets at most the default grace period. If the
   // operator cannot read Nodes, this limit applies to every unready worker, because the worker's node may be lost.
-  const containers = pod.status?.containerStatuses ?? [];
-  const maySave = containers.some(({ ready, started }) => ready || (started === true && nodes !== undefined));
+  const { ready = false, started = false } = workerStatus(pod) ?? {};
+  const maySave = ready || (started && nodes !== undefined);
   return !maySave && own > usualGraceSeconds ? usualGraceSeconds : undefined;
 }
 

@@ -1,5 +1,4 @@
 import { causeDistances, type FailureClass, failureClass, failureMessages } from '@hayate/crds/exit-codes.ts';
-import { defaultWorkerName } from '@hayate/crds/pod-template.ts';
 import type { Failure } from '@hayate/crds/trainingjob.ts';
 import { credentialsRefused, serviceUnavailable } from '@hayate/crds/waiting.ts';
 import {
@@ -10,7 +9,8 @@ import {
   type TerminationMessage,
   terminationMessage,
 } from '@hayate/crds/worker-config.ts';
-import { type Container, type ContainerStatus, hostnameLabel, type Pod, type Terminated } from '../kube/core.ts';
+import { type ContainerStatus, hostnameLabel, type Pod, type Terminated } from '../kube/core.ts';
+import { workerContainer } from './desired/labels.ts';
 import {
   exceedsArgumentLimit,
   isPullError,
@@ -93,18 +93,6 @@ const isRank = (rank: number) => rank >= 0 && rank < 2 ** 31;
 function labelNumber(pod: Pod, label: string): number {
   const text = pod.metadata.labels?.[label] ?? '';
   return /^\d{1,9}$/.test(text) ? Number(text) : -1;
-}
-
-/**
- * Finds the worker container by the environment variable that holds its config. The worker is not always the first
- * container, because a service mesh may inject a proxy before it.
- */
-export function workerContainer({ spec }: Pod): Container | undefined {
-  return (
-    spec.containers.find(({ env }) => env?.some((variable) => variable.name === configVariable)) ??
-    spec.containers.find(({ name }) => name === defaultWorkerName) ??
-    spec.containers[0]
-  );
 }
 
 export function byName<T extends { name: string }>(items: readonly T[] | undefined): Map<string, T> {

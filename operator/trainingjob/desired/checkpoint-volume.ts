@@ -4,7 +4,7 @@ import { isDeletedWithPod, mayShareStorage } from '@hayate/crds/pod-resources.ts
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { hasEnded, type Pod, type Volume, type VolumeMount } from '../../kube/core.ts';
 import type { DesiredCondition } from '../conditions.ts';
-import type { Job } from './labels.ts';
+import { type Job, workerContainer } from './labels.ts';
 import { volumeAccess } from './pod-defaults.ts';
 
 type Checkpoint = TrainingJobSpec['checkpoint'];
@@ -125,7 +125,7 @@ function volumeAt(pod: Pod, checkpointPath: string): Volume | undefined {
 
 /** Returns the worker container's mount that contains `checkpointPath`, if any. */
 export function mountAt(pod: Pod, checkpointPath: string): VolumeMount | undefined {
-  const mounts = pod.spec.containers[0]?.volumeMounts ?? [];
+  const mounts = workerContainer(pod)?.volumeMounts ?? [];
   const [nearest] = mounts
     .filter(({ mountPath }) => `${checkpointPath}/`.startsWith(`${path.resolve('/', mountPath)}/`.replace('//', '/')))
     .sort((a, b) => path.resolve('/', b.mountPath).length - path.resolve('/', a.mountPath).length);

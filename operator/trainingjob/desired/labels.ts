@@ -1,8 +1,10 @@
+import { standbyVariable } from '@hayate/crds/elastic.ts';
 import type { OwnerReference } from '@hayate/crds/object-meta.ts';
+import { defaultWorkerName } from '@hayate/crds/pod-template.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { apiVersion, resource } from '@hayate/crds/trainingjob.ts';
-import { labels, type WorkerConfig } from '@hayate/crds/worker-config.ts';
-import type { Pod } from '../../kube/core.ts';
+import { configVariable, labels, type WorkerConfig } from '@hayate/crds/worker-config.ts';
+import type { Container, Pod } from '../../kube/core.ts';
 
 /** A validated job: its identity and its spec with defaults applied. */
 export interface Job {
@@ -41,6 +43,18 @@ export function labelsOf(
 /** Whether a pod is a standby pod, which idles to reserve a node for a missing worker. See elastic/standby.ts. */
 export function isStandby({ metadata }: Pod): boolean {
   return metadata.labels?.['app.kubernetes.io/component'] === 'standby';
+}
+
+/**
+ * Finds the worker container by a variable that the operator sets, in a worker's pod or in a standby pod. The worker is
+ * not always the first container, because a service mesh may inject a proxy before it.
+ */
+export function workerContainer({ spec }: Pod): Container | undefined {
+  return (
+    spec.containers.find(({ env }) => env?.some(({ name }) => name === configVariable || name === standbyVariable)) ??
+    spec.containers.find(({ name }) => name === defaultWorkerName) ??
+    spec.containers[0]
+  );
 }
 
 export function selectorOf(job: Pick<Job, 'name'>): string {

@@ -104,6 +104,44 @@ describe('an elastic job', () => {
     assert.equal(pool.events.filter((reason) => reason === 'Resized').length, 2);
   });
 
+  describe('with a proxy first in every pod', () => {
+    function meshedPool(): Pool {
+      const pool = new Pool(4);
+      pool.admitPod = ({ spec }) => void spec.containers.unshift({ name: 'istio-proxy' });
+      pool.advance(60);
+      return pool;
+    }
+
+    it('keeps its checkpoints on its claim, and shrinks and grows', () => {
+      const pool = meshedPool();
+      assert.equal(pool.condition('CheckpointsPersistent'), 'True OnVolume');
+      pool.setNode(1, false);
+      pool.advance(200);
+      pool.setNode(4, true);
+      pool.advance(200);
+      assert.deepEqual([pool.sizes, pool.status.phase], [[3, 4], 'Running']);
+      assert.deepEqual(
+        pool.pods.list().map(({ spec }) => spec.containers[0]?.name),
+        Array(4).fill('istio-proxy'),
+      );
+    });
+
+    it('gives a worker that is still starting no time for a checkpoint, although its proxy is ready', () => {
+      const pool = meshedPool();
+      const running = { state: { running: {} } };
+      const containerStatuses = [
+        { name: 'istio-proxy', ready: true, started: true, ...running },
+        { name: 'worker', ready: false, started: false, ...running },
+      ];
+      pool.change('vgg-w1-a1', { containerStatuses });
+      pool.edit({ suspend: true });
+      pool.reconcileOnce();
+      const deletions = pool.plan()!.actions.filter((action) => action.kind === 'deletePod');
+      const graceOf = (pod: string) => deletions.find(({ name }) => name === pod)!.graceSeconds;
+      assert.deepEqual([graceOf('vgg-w0-a1'), graceOf('vgg-w1-a1')], [undefined, 30]);
+    });
+  });
+
   it('says what keeps it from growing', () => {
     const pool = new Pool(3);
     pool.advance(200);
