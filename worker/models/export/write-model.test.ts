@@ -46,6 +46,37 @@ describe('an exported model', () => {
     return { model: described.model, state };
   }
 
+  describe('that is interrupted', () => {
+    const contents = async () => {
+      const names = await readdir(folder);
+      return await Promise.all(names.map(async (name) => [name, await readFile(path.join(folder, name))]));
+    };
+    async function write(seed: number, interruptsAt?: string) {
+      const { model, state } = await trained(seed);
+      const interrupt = new AbortController();
+      const onFile = (name: string) => name === interruptsAt && interrupt.abort();
+      const options = { onFile, signal: interrupt.signal };
+      await writeModel(folder, trainedModel(model, state), ['tfjs', 'safetensors'], defaultStorage, options);
+    }
+
+    it('leaves no file behind, although one of its formats had all its weights', async () => {
+      await assert.rejects(write(1, 'model.safetensors'), /aborted/);
+      await assert.rejects(readdir(folder), { code: 'ENOENT' });
+    });
+
+    it('does not mix its files with those of an earlier export', async () => {
+      await write(1);
+      const before = await contents();
+      await assert.rejects(write(2, 'model.safetensors'), /aborted/);
+      assert.deepEqual(await contents(), before);
+    });
+
+    it('is completed if all its weights are written', async () => {
+      await write(1, 'model.json');
+      assert.equal((await readdir(folder)).length, 3);
+    });
+  });
+
   it("keeps a LoRA adapter's base model if that is in the same folder, and replaces any other", async () => {
     await symlink(folder, path.join(folder, 'link'));
     const exportAdapter = async (base: string) => {

@@ -1,8 +1,9 @@
+import { addAbortListener } from 'node:events';
 import type { History } from '../../checkpoint/history.ts';
 import type { TrainingState } from '../../checkpoint/state.ts';
 import type { SavedModel, TensorSpec } from '../../graph/saved-model.ts';
 import { joinLocation } from '../../io/storage/location.ts';
-import { type Storage, withProgress } from '../../io/storage/storage.ts';
+import { type Content, chunksOf, maxBytesIn, type Storage, withProgress } from '../../io/storage/storage.ts';
 import { StorageError, storageError } from '../../io/storage/storage-error.ts';
 import {
   exportsAdapter,
@@ -88,23 +89,32 @@ export interface WriteOptions extends HuggingFaceOptions {
   onProgress?: (bytes: number, totalBytes: number) => void;
   /** The name of the setting that specifies the output folder. Error messages mention it. */
   setting?: string;
+  /**
+   * Interrupts the export, and removes the files that the export has written. Has no effect once all weights are
+   * written, because the remaining files are small.
+   */
+  signal?: AbortSignal;
 }
 
 /**
  * Exports a model, replacing any previous export. Each file is replaced atomically.
- * @throws StorageError
+ * @throws StorageError, or the reason of `signal`
  */
 export async function writeModel(
   folder: string,
   model: TrainedModel,
   formats: readonly ModelFormat[],
   storage: Storage,
-  { removesOtherFormats = false, beforeReplacing, onFile, onProgress, setting, ...options }: WriteOptions = {},
+  { removesOtherFormats = false, beforeReplacing, onFile, onProgress, setting, signal, ...options }: WriteOptions = {},
 ): Promise<void> {
   const fail = (cause: unknown): never => {
+    signal?.throwIfAborted();
     throw storageError(folder, 'write the model', cause, setting);
   };
-  const files = (await Array.fromAsync(formats, (format) => filesOf(model, format, options)).catch(fail)).flat();
+  const listing = Array.fromAsync(formats, (format) => filesOf(model, format, options));
+  const listed = (await unlessAborted(listing, signal).catch(fail)).flat();
+  // Write the weights first. An export that stops early then leaves no new tokenizer or model card beside old weights.
+  const files = [...listed.filter(({ bytes }) => bytes), ...listed.filter(({ bytes }) => !bytes)];
   const written = new Set(files.map(({ name }) => name));
   const keepsBase = holdsBaseModel(folder, model);
   if (keepsBase && (options.merge || !exportsAdapter(model.layers.pretrained!)))
@@ -116,6 +126,7 @@ export async function writeModel(
   const existing = await listModelFolder((subfolder) => storage.list(joinLocation(folder, subfolder))).catch(fail);
   const replaced = existing.filter((name) => written.has(name) || isStale(name));
   if (replaced.length > 0) beforeReplacing?.(replaced.toSorted());
+  const finished: string[] = [];
   try {
     await storage.abortWrites(folder).catch(() => {});
     // Delete the old shard index first. Otherwise an interrupted export would load as a mix of old and new shards.
@@ -126,14 +137,38 @@ export async function writeModel(
       onFile?.(name);
       const before = doneBytes;
       const report = (_: Uint8Array, end: number) => onProgress?.(before + end, totalBytes);
-      await storage.write(joinLocation(folder, name), bytes === 0 ? content : withProgress(content, report));
+      const watched = bytes === 0 ? content : withProgress(interruptible(content, signal), report);
+      await storage.write(joinLocation(folder, name), watched);
+      finished.push(name);
       doneBytes += bytes;
     }
     for (const name of replaced)
       if (!written.has(name) && name !== indexName) await storage.remove(joinLocation(folder, name));
   } catch (cause) {
+    if (signal?.aborted) {
+      for (const name of finished) await storage.remove(joinLocation(folder, name));
+      await storage.removeDirectory(folder);
+    }
     fail(cause);
   }
+}
+
+/** Returns the same content, which throws as soon as `signal` aborts, even while a chunk is being downloaded. */
+function interruptible(content: Content, signal: AbortSignal | undefined): Content {
+  async function* chunks() {
+    const source = chunksOf(content);
+    const next = () => unlessAborted(source.next(), signal);
+    for (let chunk = await next(); !chunk.done; chunk = await next()) yield chunk.value;
+  }
+  return signal === undefined ? content : { maxBytes: maxBytesIn(content), chunks };
+}
+
+async function unlessAborted<T>(work: Promise<T>, signal: AbortSignal | undefined): Promise<T> {
+  const aborted = Promise.withResolvers<never>();
+  using _ = signal && addAbortListener(signal, () => aborted.reject(signal.reason));
+  const result = await Promise.race([work, aborted.promise]);
+  signal?.throwIfAborted();
+  return result;
 }
 
 export function weightsFile({ layers, tensors, frozen }: TrainedModel, options?: SafetensorsOptions): ModelFile {
