@@ -63,9 +63,9 @@ async function execute(command: ParsedCommand, terminal: Terminal, signal: Abort
       return read === undefined ? 2 : (await import('./plan/plan.ts')).plan({ ...command, ...read }, terminal, signal);
     }
     case 'export':
-      return (await import('./export/export.ts')).exportModels(command, terminal, process.env);
+      return (await import('./export/export.ts')).exportModels(command, terminal, signal, process.env);
     case 'explain':
-      return (await import('./explain/explain.ts')).explain(command, terminal, process.env);
+      return (await import('./explain/explain.ts')).explain(command, terminal, signal, process.env);
     case 'install':
     case 'doctor': {
       const log = (line: string) => terminal.write(`${line}\n`);

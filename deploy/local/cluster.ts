@@ -6,7 +6,7 @@ import { gpuResource } from '@hayate/crds/accelerator.ts';
 import { trainingJobCrd } from '@hayate/crds/schema/crd.ts';
 import { resource, type TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { KubeClient } from '@hayate/operator/kube/client.ts';
-import { systemClock } from '@hayate/operator/kube/clock.ts';
+import { systemClock, unlessAborted } from '@hayate/operator/kube/clock.ts';
 import { startOperator } from '@hayate/operator/main.ts';
 import { noMpsWarning, startMps } from '@hayate/worker/engine/xla/nccl/mps.ts';
 import type { Logger } from 'pino';
@@ -54,7 +54,6 @@ const workerMain = fileURLToPath(import.meta.resolve('@hayate/worker/main.ts'));
 /** Starts a cluster. If a component fails to start, the components that are already running are stopped. */
 export async function startCluster(options: ClusterOptions): Promise<Cluster> {
   const { directory, gpus, environment = process.env, metricsPort, log } = options;
-  const unlessAborted = abortable(options.signal);
   const closers: ((graceMs: number) => Promise<void>)[] = [];
   const close = async (graceMs = defaultGraceMs) => {
     for (let closer = closers.pop(); closer !== undefined; closer = closers.pop()) {
@@ -96,11 +95,13 @@ export async function startCluster(options: ClusterOptions): Promise<Cluster> {
         steadyMs: () => performance.now(),
         onProblem,
       }),
+      options.signal,
     );
     closers.push((graceMs) => kubelet.close(graceMs));
     api.setLogSource(podLogs(run, (uid) => kubelet.isRunning(uid)));
     const operator = await unlessAborted(
       startOperator({ kubeconfig: config, workerImage, hasSharedVolume: true, metricsPort, log }),
+      options.signal,
     );
     closers.push(() => operator.close());
     return { url: api.url, directory, kubeconfigPath, client, close };
@@ -108,17 +109,6 @@ export async function startCluster(options: ClusterOptions): Promise<Cluster> {
     await close();
     throw error;
   }
-}
-
-/** Returns a function that awaits a promise, but rejects as soon as `signal` aborts. */
-function abortable(signal: AbortSignal | undefined): <T>(work: Promise<T>) => Promise<T> {
-  if (signal === undefined) return (work) => work;
-  const aborted = new Promise<never>((_, reject) => {
-    if (signal.aborted) reject(signal.reason);
-    signal.addEventListener('abort', () => reject(signal.reason), { once: true });
-  });
-  aborted.catch(() => {});
-  return (work) => Promise.race([work, aborted]);
 }
 
 /** Serves pod logs. A log stream with `follow` ends once `isRunning` returns false. */

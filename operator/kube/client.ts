@@ -1,10 +1,10 @@
-import type { RequestOptions } from 'node:https';
-import { KubeConfig } from '@kubernetes/client-node';
-import { Agent, type Dispatcher, request } from 'undici';
+import { Agent, type buildConnector, type Dispatcher, request } from 'undici';
 import { type Clock, sleep } from './clock.ts';
 import { podResource } from './core.ts';
 import { ApiError, errorFromResponse } from './errors.ts';
+import { Login, type TlsOptions } from './login.ts';
 import { type KubeObject, pathOf, type Resource } from './object.ts';
+import { connectTimeoutMs, connectTo } from './proxy.ts';
 import type { RateLimiter } from './rate-limiter.ts';
 
 type Method = 'GET' | 'POST' | 'PATCH' | 'DELETE';
@@ -63,10 +63,20 @@ export interface ClientOptions {
   rateLimiter?: RateLimiter;
 }
 
+interface SendOptions {
+  query?: Query;
+  body?: object;
+  contentType?: string;
+  signal?: AbortSignal;
+  /** The limit for the request and its whole response. A stream has no such limit. */
+  timeoutMs?: number;
+  /** The longest pause within the response's body. */
+  bodyTimeoutMs: number;
+}
+
 const readTimeoutMs = 30_000;
 /** A write must outlast an admission webhook, for which the API server may wait 30 s. */
 const writeTimeoutMs = 35_000;
-const credentialsTtlMs = 30_000;
 const maxIdempotentAttempts = 3;
 const applyPatch = 'application/apply-patch+yaml';
 
@@ -75,28 +85,15 @@ const applyPatch = 'application/apply-patch+yaml';
  * DELETE and server-side apply are retried.
  */
 export class KubeClient {
-  readonly #config: KubeConfig;
-  readonly #server: string;
+  readonly login: Login;
   readonly #options: ClientOptions;
   readonly #writes = new AbortController();
   #agent: Agent | undefined;
   #tlsFingerprint = '';
-  #headers: Record<string, string> = {};
-  #headersReadMs = Number.NEGATIVE_INFINITY;
 
   constructor(options: ClientOptions) {
     this.#options = options;
-    this.#config = new KubeConfig();
-    if (options.kubeconfig === undefined) this.#config.loadFromCluster();
-    else this.#config.loadFromString(options.kubeconfig);
-    const cluster = this.#config.getCurrentCluster();
-    if (!cluster) throw new Error('the kubeconfig has no current cluster; set current-context to one of its contexts');
-    this.#server = cluster.server.replace(/(?<!\/)\/+$/, '');
-    // @kubernetes/client-node accepts plain HTTP only with skipTLSVerify.
-    const user = this.#config.getCurrentUser() ?? { name: 'nobody' };
-    if (this.#server.startsWith('http:')) {
-      this.#config.loadFromClusterAndUser({ ...cluster, skipTLSVerify: true }, user);
-    }
+    this.login = new Login(options.kubeconfig, options.clock);
   }
 
   /** `namespace` is undefined for cluster-scoped resources. */
@@ -174,9 +171,8 @@ export class KubeClient {
 
   async podLog(namespace: string, name: string, container: string, tailLines: number): Promise<string> {
     const query = { container, tailLines: String(tailLines) };
-    const signal = AbortSignal.timeout(readTimeoutMs);
     const path = pathOf(podResource, namespace, name, 'log');
-    const response = await this.#send('GET', path, { query, signal, bodyTimeoutMs: readTimeoutMs });
+    const response = await this.#send('GET', path, { query, timeoutMs: readTimeoutMs, bodyTimeoutMs: readTimeoutMs });
     return response.body.text();
   }
 
@@ -245,6 +241,7 @@ export class KubeClient {
   }
 
   async close(): Promise<void> {
+    this.login.close();
     await this.#agent?.destroy();
   }
 
@@ -270,8 +267,8 @@ export class KubeClient {
       if (isThrottled) await this.#options.rateLimiter?.wait(canceled);
       this.#assertAllowed(method, path);
       try {
-        const signal = AbortSignal.any([canceled, AbortSignal.timeout(requestTimeoutMs)]);
-        const response = await this.#send(method, path, { ...content, signal, bodyTimeoutMs: requestTimeoutMs });
+        const limits = { signal: canceled, timeoutMs: requestTimeoutMs, bodyTimeoutMs: requestTimeoutMs };
+        const response = await this.#send(method, path, { ...content, ...limits });
         return await response.body.json();
       } catch (cause) {
         this.#assertAllowed(method, path);
@@ -291,19 +288,17 @@ export class KubeClient {
     throw new ApiError(0, 'NotLeading', `${method} ${path}: this replica may no longer be the leader`);
   }
 
-  async #send(
-    method: Method,
-    path: string,
-    options: { query?: Query; body?: object; contentType?: string; signal: AbortSignal; bodyTimeoutMs: number },
-  ): Promise<Dispatcher.ResponseData> {
-    const url = new URL(this.#server + path);
+  async #send(method: Method, path: string, options: SendOptions): Promise<Dispatcher.ResponseData> {
+    const url = new URL(this.login.cluster.server + path);
     for (const [name, value] of Object.entries(options.query ?? {})) {
       if (value !== undefined) url.searchParams.set(name, value);
     }
     try {
-      const { agent, headers } = await this.#credentials();
+      const { tls, headers } = await this.login.credentials(options.signal);
+      // Start the timeout after the login, which has its own. A slow plugin is then not mistaken for a slow server.
+      const timeout = options.timeoutMs === undefined ? undefined : AbortSignal.timeout(options.timeoutMs);
       const response = await request(url, {
-        dispatcher: agent,
+        dispatcher: this.#agentFor(tls),
         method,
         // Keep the connection open. undici closes it after a DELETE with a body, which costs a TLS handshake per pod.
         reset: false,
@@ -314,13 +309,13 @@ export class KubeClient {
           ...headers,
         },
         body: options.body === undefined ? null : JSON.stringify(options.body),
-        signal: options.signal,
+        signal: AbortSignal.any([options.signal, timeout].filter((signal) => signal !== undefined)),
         headersTimeout: defaultTimeoutMsOf(method),
         bodyTimeout: options.bodyTimeoutMs,
       });
       this.#options.onRequest?.(method, response.statusCode);
       if (response.statusCode >= 200 && response.statusCode < 300) return response;
-      if (response.statusCode === 401) this.#headersReadMs = Number.NEGATIVE_INFINITY;
+      if (response.statusCode === 401) this.login.invalidate();
       const retryAfter = response.headers['retry-after'];
       const text = await response.body.text();
       throw errorFromResponse(response.statusCode, text, String(retryAfter ?? ''), `${method} ${path}`);
@@ -331,35 +326,27 @@ export class KubeClient {
     }
   }
 
-  /** Reloads tokens and certificates periodically, because kubelets and exec plugins rotate them. */
-  async #credentials(): Promise<{ agent: Agent; headers: Record<string, string> }> {
-    const nowMs = this.#options.clock.monotonicMs();
-    if (this.#agent === undefined || nowMs - this.#headersReadMs > credentialsTtlMs) {
-      const read: RequestOptions = {};
-      await this.#config.applyToHTTPSOptions(read);
-      const { ca, cert, key, rejectUnauthorized, servername } = read as RequestOptions & { servername?: string };
-      const tls = Object.entries({ ca, cert, key, rejectUnauthorized, servername }).filter(([, v]) => v !== undefined);
-      const fingerprint = JSON.stringify(tls);
-      if (this.#agent === undefined || fingerprint !== this.#tlsFingerprint) {
-        const old = this.#agent;
-        this.#agent = new Agent({
-          connect: Object.fromEntries(tls),
-          connectTimeout: 10_000,
-          keepAliveTimeout: 30_000,
-          // Avoid HTTP/2 for two reasons. undici crashes the process if an HTTP/2 agent is closed during a watch. And
-          // all requests would share one connection, so a dead connection would stall them all.
-          allowH2: false,
-        });
-        this.#tlsFingerprint = fingerprint;
-        void old?.close();
-      }
-      this.#headers = { ...(read.headers as Record<string, string> | undefined) };
-      if (typeof read.auth === 'string') {
-        this.#headers['authorization'] = `Basic ${Buffer.from(read.auth).toString('base64')}`;
-      }
-      this.#headersReadMs = nowMs;
-    }
-    return { agent: this.#agent, headers: this.#headers };
+  /** Replaces the connection pool if a certificate has changed. */
+  #agentFor(tls: TlsOptions): Agent {
+    const fingerprint = JSON.stringify(tls);
+    if (this.#agent !== undefined && fingerprint === this.#tlsFingerprint) return this.#agent;
+    const { server, proxyUrl } = this.login.cluster;
+    const throughProxy: buildConnector.connector = (_, callback) =>
+      void connectTo(server, proxyUrl, tls).then(
+        (socket) => callback(null, socket),
+        (error: Error) => callback(error, null),
+      );
+    void this.#agent?.close();
+    this.#agent = new Agent({
+      connect: proxyUrl === undefined ? tls : throughProxy,
+      connectTimeout: connectTimeoutMs,
+      keepAliveTimeout: 30_000,
+      // Avoid HTTP/2 for two reasons. undici crashes the process if an HTTP/2 agent is closed during a watch. And all
+      // requests would share one connection, so a dead connection would stall them all.
+      allowH2: false,
+    });
+    this.#tlsFingerprint = fingerprint;
+    return this.#agent;
   }
 }
 

@@ -15,8 +15,8 @@ const transientCodes: ReadonlySet<number> = new Set([0, 408, 409, 410, 429, 500,
 
 /**
  * A request that the API server rejected or never received. `code` is the HTTP status, or 0 if there was no response.
- * `reason` is the Status reason (such as `AlreadyExists`), `Timeout` or `Unreachable`. `retryable` is true for
- * transient errors.
+ * `reason` is the Status reason (such as `AlreadyExists`), `Timeout`, `Unreachable` or `LoginFailed`. `retryable`
+ * is true for transient errors.
  */
 export class ApiError extends Error {
   override readonly name = 'ApiError';
@@ -72,6 +72,7 @@ export function errorFromResponse(
 const hasReason = (error: unknown, code: number, reasons: readonly string[]): boolean =>
   error instanceof ApiError && error.code === code && (reasons.includes(error.reason) || error.reason === '');
 
+export const isLoginFailure = (error: unknown): boolean => error instanceof ApiError && error.reason === 'LoginFailed';
 export const isNotFound = (error: unknown): boolean => error instanceof ApiError && error.code === 404;
 export const isConflict = (error: unknown): boolean => hasReason(error, 409, ['Conflict']);
 export const isAlreadyExists = (error: unknown): boolean => hasReason(error, 409, ['AlreadyExists']);

@@ -3,7 +3,9 @@ import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer, type IncomingMessage } from 'node:http';
 import type { AddressInfo } from 'node:net';
+import { systemClock } from './clock.ts';
 import { execInPod } from './exec.ts';
+import { Login } from './login.ts';
 
 /** The server's half of the opening handshake (RFC 6455, section 4.2.2). */
 function handshake({ headers }: IncomingMessage): string {
@@ -32,7 +34,7 @@ describe('execInPod', () => {
         'current-context': 'test',
       });
       const pod = { namespace: 'default', name: 'reader', container: 'worker' };
-      await assert.rejects(execInPod(kubeconfig, pod, ['find'], 100), {
+      await assert.rejects(execInPod(new Login(kubeconfig, systemClock), pod, ['find'], { timeoutMs: 100 }), {
         code: 'ExecFailed',
         message: /timed out/,
       });

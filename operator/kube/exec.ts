@@ -1,5 +1,9 @@
+import type { Socket } from 'node:net';
 import { Writable } from 'node:stream';
 import { Exec, KubeConfig } from '@kubernetes/client-node';
+import { unlessAborted } from './clock.ts';
+import type { Login } from './login.ts';
+import { connectTo } from './proxy.ts';
 
 export class ExecError extends Error {
   override readonly name = 'ExecError';
@@ -9,26 +13,23 @@ export class ExecError extends Error {
 
 /**
  * Runs a command in a container, like `kubectl exec`, and returns its stdout.
- * @param kubeconfig kubeconfig contents
- * @param timeoutMs longest wait for the connection, and for the next output
- * @throws ExecError with the command's stderr, or the reason why it could not run
+ * @param options.timeoutMs longest wait for the connection, and for the next output
+ * @throws ExecError with the command's stderr, or the reason why it could not run; ApiError if the login fails; or the
+ * reason of `options.signal`
  */
 export async function execInPod(
-  kubeconfig: string,
+  login: Login,
   pod: { namespace: string; name: string; container: string },
   command: readonly string[],
-  timeoutMs = 120_000,
+  { timeoutMs = 120_000, signal }: { timeoutMs?: number; signal?: AbortSignal } = {},
 ): Promise<Buffer> {
-  const config = new KubeConfig();
-  config.loadFromString(kubeconfig);
-  // The Kubernetes client has no timeouts. Add one to its HTTPS options, which the client passes to its WebSocket.
-  const applyOptions = config.applyToHTTPSOptions.bind(config);
-  config.applyToHTTPSOptions = (options) => applyOptions(Object.assign(options, { handshakeTimeout: timeoutMs }));
+  signal?.throwIfAborted();
+  const config = await webSocketConfig(login, timeoutMs, signal);
   const out: Buffer[] = [];
   const err: Buffer[] = [];
   const { promise, resolve, reject } = Promise.withResolvers<void>();
   const failed = (why: string) => reject(new ExecError(`${command[0]} in pod ${pod.name} failed: ${why}`));
-  const socket = await new Exec(config)
+  const connecting = new Exec(config)
     .exec(
       pod.namespace,
       pod.name,
@@ -46,6 +47,7 @@ export async function execInPod(
     .catch((error: unknown) => {
       throw new ExecError(`cannot exec in pod ${pod.name}: ${reasonOf(error)}`, { cause: error });
     });
+  const socket = await unlessAborted(connecting, signal);
   socket.on('close', () => failed('the connection to the pod was lost'));
   const idle = setTimeout(() => {
     failed(`it timed out after ${timeoutMs / 1000} s without output; check the pod, its volume and the network`);
@@ -53,12 +55,29 @@ export async function execInPod(
   }, timeoutMs);
   socket.on('message', () => idle.refresh());
   try {
-    await promise;
+    await unlessAborted(promise, signal);
   } finally {
     clearTimeout(idle);
     socket.close();
   }
   return Buffer.concat(out);
+}
+
+/** Returns a KubeConfig with which the library's WebSocket has the same credentials and proxy as any other request. */
+async function webSocketConfig(login: Login, timeoutMs: number, signal: AbortSignal | undefined): Promise<KubeConfig> {
+  // An export can outlast a token or a certificate, and a single rejected read would fail the export.
+  login.discardOldOutput();
+  const { tls, headers } = await login.credentials(signal);
+  const { server, proxyUrl } = login.cluster;
+  const createConnection = (_: unknown, callback: (error: Error | null, socket?: Socket) => void) =>
+    void connectTo(server, proxyUrl, tls).then((socket) => callback(null, socket.setTimeout(timeoutMs)), callback);
+  const config = new KubeConfig();
+  config.loadFromClusterAndUser(login.cluster, { name: 'unused' });
+  config.applyToHTTPSOptions = async (options) => {
+    // The library passes these options to its WebSocket. The handshake fails if the socket's own timeout expires.
+    Object.assign(options, { headers, createConnection, handshakeTimeout: timeoutMs, signal });
+  };
+  return config;
 }
 
 /** Extracts the message of a failed exec. The client library rejects with a WebSocket event instead of an Error. */

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { KubeClient } from './client.ts';
@@ -59,6 +59,40 @@ describe('clusterAccess', () => {
       await client.close();
       await api.close();
     }
+  });
+
+  it('ignores empty files, and incomplete entries that the context does not use', () => {
+    const incomplete = { clusters: [{ name: 'b' }, { cluster: {} }, null], contexts: [{ name: 'b' }], users: null };
+    const files = ['', '# nothing\n', JSON.stringify(incomplete)].map((text, index) => {
+      writeFileSync(path.join(directory, `other-${index}`), text);
+      return path.join(directory, `other-${index}`);
+    });
+    const env = { KUBECONFIG: [...files, write('a', 'http://a')].join(path.delimiter) };
+    assert.equal(clusterAccess(env, undefined).server, 'http://a');
+    assertRejected(env, 'b', /context b in .* refers to a cluster that is not defined/);
+  });
+
+  it("uses a pod's service account only if no context is selected", () => {
+    writeFileSync(path.join(directory, 'token'), 't');
+    writeFileSync(path.join(directory, 'namespace'), 'of-account\n');
+    const pod = { KUBERNETES_SERVICE_HOST: 'fd00::1', KUBERNETES_SERVICE_PORT: '443', KUBECONFIG: '/no/such' };
+    const found = (env: object, contextName?: string) => {
+      const { context, server, namespace } = clusterAccess({ ...pod, ...env }, contextName, directory);
+      return [context, server, namespace];
+    };
+    assert.deepEqual(found({}), [undefined, 'https://[fd00::1]:443', 'of-account']);
+    assert.deepEqual(found({ POD_NAMESPACE: 'given' }), [undefined, 'https://[fd00::1]:443', 'given']);
+    assert.equal(found({ KUBECONFIG: write('a', 'http://a', {}, '') })[0], undefined);
+    assert.deepEqual(found({ KUBECONFIG: write('b', 'http://b') }), ['b', 'http://b', 'of-b']);
+    assert.throws(() => found({}, 'a'), /no kubeconfig/);
+    assert.throws(() => found({ KUBERNETES_SERVICE_HOST: '' }), /no kubeconfig/);
+  });
+
+  it('refuses an unknown kind of proxy without printing its password', () => {
+    const file = write('a', 'http://a');
+    const proxied = '"proxy-url":"ftp://robot:planted@proxy","server"';
+    writeFileSync(file, readFileSync(file, 'utf8').replace('"server"', proxied));
+    assertRejected({ KUBECONFIG: file }, undefined, /^(?!.*planted).* is no http, https or socks5 URL$/);
   });
 
   it('says what is missing', () => {

@@ -1,14 +1,25 @@
-import { existsSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
+import { isIPv6 } from 'node:net';
 import { homedir } from 'node:os';
 import path from 'node:path';
-import { KubeConfig } from '@kubernetes/client-node';
+import { isObject } from '@hayate/crds/object-meta.ts';
+import { parseAllDocuments } from 'yaml';
+
+type Env = Readonly<Record<string, string | undefined>>;
+/** The fields of a kubeconfig, or of one of its clusters, users or contexts. */
+type Fields = Record<string, unknown>;
 
 export interface ClusterAccess {
-  /** Merged kubeconfig for KubeClient, with `context` as its current context. */
+  /** A kubeconfig for KubeClient. It has only the selected context, and its paths are absolute. */
   kubeconfig: string;
-  context: string;
+  /** The name of the context. Undefined for a pod's service account, for which kubectl has no context. */
+  context: string | undefined;
+  /** The name of the context's cluster. Undefined for a pod's service account. */
+  cluster: string | undefined;
   server: string;
   namespace: string | undefined;
+  /** Whether `HTTPS_PROXY` is set although the cluster has no `proxy-url`. Only kubectl then uses a proxy. */
+  ignoresHttpsProxy: boolean;
 }
 
 /** There is no usable kubeconfig; the message says what to do. */
@@ -18,65 +29,154 @@ export class KubeconfigError extends Error {
   readonly retryable = false;
 }
 
-/** The files that kubectl would read: KUBECONFIG if set, otherwise ~/.kube/config. */
-function kubeconfigFiles({ KUBECONFIG = '' }: Readonly<Record<string, string | undefined>>): string[] {
-  const named = KUBECONFIG.split(path.delimiter).filter((file) => file !== '');
-  return named.length > 0 ? named : [path.join(homedir(), '.kube', 'config')];
-}
+const serviceAccountDirectory = '/var/run/secrets/kubernetes.io/serviceaccount';
+const proxyProtocols = ['http:', 'https:', 'socks5:'];
 
 /**
- * Finds the cluster that kubectl would use. If several files define an entry, the first wins. Missing files are
- * ignored.
+ * Finds the cluster that kubectl would use. If several files define an entry, the first wins. Missing files, empty
+ * files and the entries that the context does not use are ignored. If no context is selected, a pod uses its service
+ * account.
  * @param contextName defaults to the current context
  * @throws KubeconfigError
  */
 export function clusterAccess(
-  env: Readonly<Record<string, string | undefined>>,
+  env: Env,
   contextName: string | undefined,
+  accountDirectory = serviceAccountDirectory,
 ): ClusterAccess {
-  const files = kubeconfigFiles(env);
-  const configs = files.filter((file) => existsSync(file)).map(load);
-  if (configs.length === 0) {
-    throw new KubeconfigError(
-      `there is no kubeconfig at ${files.join(' or ')}; set KUBECONFIG to your cluster's kubeconfig file`,
-    );
-  }
-  const merged = new KubeConfig();
-  merged.loadFromOptions({
-    clusters: firstOfName(configs.flatMap((config) => config.getClusters())),
-    users: firstOfName(configs.flatMap((config) => config.getUsers())),
-    contexts: firstOfName(configs.flatMap((config) => config.getContexts())),
-    currentContext: contextName ?? configs.map((config) => config.getCurrentContext()).find(Boolean),
-  });
-  const context = merged.getCurrentContext();
-  const cluster = merged.getCurrentCluster();
-  if (!context || !cluster) throw new KubeconfigError(contextProblem(merged, contextName, files));
-  const namespace = merged.getContextObject(context)?.namespace;
-  return { kubeconfig: merged.exportConfig(), context, server: cluster.server, namespace: namespace || undefined };
+  const paths = kubeconfigPaths(env);
+  const where = paths.join(' or ');
+  const files = paths.filter((file) => existsSync(file)).map(load);
+  const selected = contextName || files.map(({ fields }) => textOf(fields['current-context'])).find(Boolean);
+  if (selected === undefined && isInPod(env, accountDirectory)) return serviceAccountAccess(env, accountDirectory);
+  if (files.length === 0)
+    throw new KubeconfigError(`there is no kubeconfig at ${where}; set KUBECONFIG to your cluster's kubeconfig file`);
+
+  const contexts = entriesOf(files, 'context');
+  const choice = `it has ${[...contexts.keys()].join(', ') || 'none'}`;
+  if (selected === undefined)
+    throw new KubeconfigError(`no context is selected in ${where}: give one with --context; ${choice}`);
+  const context = contexts.get(selected);
+  if (context === undefined) throw new KubeconfigError(`there is no context ${selected} in ${where}; ${choice}`);
+
+  const clusterName = textOf(context['cluster']);
+  const cluster = entriesOf(files, 'cluster').get(clusterName ?? '');
+  if (cluster === undefined)
+    throw new KubeconfigError(`context ${selected} in ${where} refers to a cluster that is not defined there`);
+  const server = textOf(cluster['server']);
+  if (server === undefined || !/^https?:/.test(URL.parse(server)?.protocol ?? ''))
+    throw new KubeconfigError(`cluster ${clusterName} in ${where} needs a server such as https://HOST:PORT`);
+  const proxyUrl = textOf(cluster['proxy-url']);
+  // The message omits the URL, because the URL may contain a password.
+  if (proxyUrl !== undefined && !proxyProtocols.includes(URL.parse(proxyUrl)?.protocol ?? ''))
+    throw new KubeconfigError(`the proxy-url of cluster ${clusterName} in ${where} is no http, https or socks5 URL`);
+  const user = entriesOf(files, 'user').get(textOf(context['user']) ?? '') ?? {};
+  return {
+    kubeconfig: kubeconfigOf(cluster, user),
+    context: selected,
+    cluster: clusterName,
+    server,
+    namespace: textOf(context['namespace']),
+    ignoresHttpsProxy: proxyUrl === undefined && Boolean(env['HTTPS_PROXY'] || env['https_proxy']),
+  };
 }
 
-function load(file: string): KubeConfig {
-  const config = new KubeConfig();
+/** Returns the `tokenFile` of a user. @kubernetes/client-node drops that field when it loads a kubeconfig. */
+export function tokenFileOf(kubeconfig: string, userName: string): string | undefined {
+  const users = entriesOf([{ directory: '.', fields: parseFields(kubeconfig) }], 'user');
+  return textOf(users.get(userName)?.['tokenFile']);
+}
+
+/** The files that kubectl would read: KUBECONFIG if set, otherwise ~/.kube/config. */
+function kubeconfigPaths({ KUBECONFIG = '' }: Env): string[] {
+  const named = KUBECONFIG.split(path.delimiter).filter((file) => file !== '');
+  return named.length > 0 ? named : [path.join(homedir(), '.kube', 'config')];
+}
+
+interface KubeconfigFile {
+  directory: string;
+  fields: Fields;
+}
+
+function load(file: string): KubeconfigFile {
   try {
-    config.loadFromFile(file);
+    return { directory: path.dirname(file), fields: parseFields(readFileSync(file, 'utf8')) };
   } catch (error) {
-    throw new KubeconfigError(`${file} is not a valid kubeconfig: ${(error as Error).message.split('\n')[0]}`, {
-      cause: error,
-    });
+    // The parser's further lines quote the file, which has credentials.
+    const [problem = ''] = (error as Error).message.split('\n');
+    throw new KubeconfigError(`${file} is not a valid kubeconfig: ${problem.replace(/:$/, '')}`, { cause: error });
   }
-  return config;
 }
 
-function firstOfName<T extends { name: string }>(entries: readonly T[]): T[] {
-  return entries.filter((entry, at) => entries.findIndex(({ name }) => name === entry.name) === at);
+function parseFields(text: string): Fields {
+  // Like kubectl, accept merge keys and repeated keys, and read only the first document.
+  const [document] = parseAllDocuments(text, { merge: true, uniqueKeys: false, logLevel: 'error' });
+  if (document?.errors[0] !== undefined) throw document.errors[0];
+  const parsed: unknown = document?.toJS() ?? {};
+  if (!isObject(parsed)) throw new Error('it is not a YAML mapping');
+  return parsed;
 }
 
-function contextProblem(config: KubeConfig, contextName: string | undefined, files: readonly string[]): string {
-  const names = config.getContexts().map(({ name }) => name);
-  const choice = names.length === 0 ? 'it has none' : `it has ${names.join(', ')}`;
-  const context = config.getCurrentContext();
-  const where = files.join(' or ');
-  if (!context) return `no context is selected in ${where}: give one with --context; ${choice}`;
-  if (!names.includes(context)) return `there is no context ${context} in ${where}; ${choice}`;
-  return `context ${contextName ?? context} in ${where} refers to a cluster that is not defined there`;
+const textOf = (value: unknown): string | undefined => (typeof value === 'string' && value !== '' ? value : undefined);
+
+/** Returns the clusters, users or contexts of all files by name. */
+function entriesOf(files: readonly KubeconfigFile[], kind: 'cluster' | 'user' | 'context'): Map<string, Fields> {
+  const entries = new Map<string, Fields>();
+  for (const { directory, fields } of files) {
+    const listed: unknown = fields[`${kind}s`];
+    for (const entry of Array.isArray(listed) ? listed.filter(isObject) : []) {
+      const name = textOf(entry['name']);
+      if (name === undefined || entries.has(name)) continue;
+      entries.set(name, isObject(entry[kind]) ? withAbsolutePaths(entry[kind], directory) : {});
+    }
+  }
+  return entries;
+}
+
+const pathFields = ['certificate-authority', 'client-certificate', 'client-key', 'tokenFile'];
+
+/** Resolves the paths of a cluster or a user, which are relative to the directory of their kubeconfig. */
+function withAbsolutePaths(fields: Fields, directory: string): Fields {
+  const resolved = { ...fields };
+  for (const field of pathFields) {
+    const file = textOf(fields[field]);
+    if (file !== undefined) resolved[field] = path.resolve(directory, file);
+  }
+  const plugin = isObject(fields['exec']) ? fields['exec'] : {};
+  const command = textOf(plugin['command']);
+  // A command without a slash is looked up in PATH.
+  if (command?.includes('/')) resolved['exec'] = { ...plugin, command: path.resolve(directory, command) };
+  return resolved;
+}
+
+function kubeconfigOf(cluster: Fields, user: Fields): string {
+  const name = 'selected';
+  return JSON.stringify({
+    clusters: [{ name, cluster }],
+    users: [{ name, user }],
+    contexts: [{ name, context: { cluster: name, user: name } }],
+    'current-context': name,
+  });
+}
+
+/** Source: `inClusterClientConfig.Possible` in client-go. */
+function isInPod(env: Env, accountDirectory: string): boolean {
+  const hasAddress = Boolean(env['KUBERNETES_SERVICE_HOST'] && env['KUBERNETES_SERVICE_PORT']);
+  return hasAddress && existsSync(path.join(accountDirectory, 'token'));
+}
+
+function serviceAccountAccess(env: Env, accountDirectory: string): ClusterAccess {
+  const host = env['KUBERNETES_SERVICE_HOST']!;
+  const server = `https://${isIPv6(host) ? `[${host}]` : host}:${env['KUBERNETES_SERVICE_PORT']}`;
+  const cluster = { server, 'certificate-authority': path.join(accountDirectory, 'ca.crt') };
+  const namespaceFile = path.join(accountDirectory, 'namespace');
+  const accountNamespace = existsSync(namespaceFile) ? readFileSync(namespaceFile, 'utf8').trim() : '';
+  return {
+    kubeconfig: kubeconfigOf(cluster, { tokenFile: path.join(accountDirectory, 'token') }),
+    context: undefined,
+    cluster: undefined,
+    server,
+    namespace: env['POD_NAMESPACE'] || accountNamespace || undefined,
+    ignoresHttpsProxy: false,
+  };
 }

@@ -115,10 +115,10 @@ describe('import rules', () => {
     );
   });
 
-  it('lets only client.ts, core.ts, exec.ts and kubeconfig.ts import a Kubernetes client library', () => {
+  it('lets only client.ts, core.ts, exec.ts, login.ts and proxy.ts import a Kubernetes client library', () => {
     assert.deepEqual(
       offenders(
-        (s) => !/^operator\/kube\/(client|core|exec|kubeconfig)\.ts$/.test(s.file),
+        (s) => !/^operator\/kube\/(client|core|exec|login|proxy)\.ts$/.test(s.file),
         (t) => t === 'undici' || t.startsWith('@kubernetes/'),
       ),
       [],

@@ -109,7 +109,7 @@ async function exportModel({ args }: { args: string[] }): Promise<void> {
   };
   const command = parseCommand(['export', ...args], terminal);
   if (typeof command === 'number' || command.kind !== 'export') throw new Error(`bad arguments: ${args.join(' ')}`);
-  await exportModels(command, terminal, process.env);
+  await exportModels(command, terminal, new AbortController().signal, process.env);
 }
 
 reuseThreads();

@@ -22,13 +22,26 @@ export class CompanyNetwork {
       execFileSync('openssl', [...common, ...files, ...options], { cwd: directory, stdio: 'pipe' });
     };
     create('ca');
-    create('server', '-CA', 'ca.crt', '-CAkey', 'ca.key', '-addext', 'subjectAltName=DNS:localhost,IP:127.0.0.1');
+    create(
+      'server',
+      '-CA',
+      'ca.crt',
+      '-CAkey',
+      'ca.key',
+      '-addext',
+      'subjectAltName=DNS:localhost,DNS:api.test,IP:127.0.0.1',
+    );
+  }
+
+  /** The key and certificate of a server on loopback. They are also valid for `api.test`, which does not resolve. */
+  get serverTls(): { key: Buffer; cert: Buffer } {
+    const read = (kind: string) => readFileSync(path.join(this.#directory, `server.${kind}`));
+    return { key: read('key'), cert: read('crt') };
   }
 
   /** Terminates TLS in front of an HTTP server. Returns the new endpoint. */
   async secure(endpoint: string): Promise<string> {
-    const [key, cert] = ['key', 'crt'].map((kind) => readFileSync(path.join(this.#directory, `server.${kind}`)));
-    const server = createServer({ key, cert }, (client) => {
+    const server = createServer(this.serverTls, (client) => {
       const backend = connect(Number(new URL(endpoint).port), '127.0.0.1');
       client.on('error', () => backend.destroy()).pipe(backend);
       backend.on('error', () => client.destroy()).pipe(client);

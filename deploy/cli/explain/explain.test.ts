@@ -50,6 +50,8 @@ const timeline: Timeline = {
   ],
 };
 
+const { signal } = new AbortController();
+
 describe('hayate explain', () => {
   let root: string;
   let checkpoint: string;
@@ -85,7 +87,7 @@ describe('hayate explain', () => {
   afterEach(() => rmSync(root, { recursive: true, force: true }));
 
   it('report the step time and the causes of delays', async () => {
-    await explain({ ...options, source: checkpoint }, terminal, {});
+    await explain({ ...options, source: checkpoint }, terminal, signal, {});
     const text = written.join('');
     assert.match(text, /took 60\.0 ms, 1\.\d\d times the lower bound/);
     assert.match(text, /\n +\d\d\.\d ms {2}straggler rank\n/);
@@ -94,7 +96,7 @@ describe('hayate explain', () => {
   it('report the measured waits of a sharded step', async () => {
     const phases = ['all-gather', 'reduce-scatter'] as const;
     await write({ ...timeline, buckets: timeline.buckets.map((bucket, id) => ({ ...bucket, phase: phases[id]! })) });
-    await explain({ ...options, source: checkpoint }, terminal, {});
+    await explain({ ...options, source: checkpoint }, terminal, signal, {});
     const text = written.join('');
     assert.match(text, /took 60\.0 ms, 2\.00 times the lower bound/);
     assert.match(text, /30\.0 ms {2}waiting for all-gathers and reduce-scatters\n[^]*reduce-scatter of dense1/);
@@ -102,12 +104,12 @@ describe('hayate explain', () => {
 
   it('report the advice that the job stored', async () => {
     await write({ ...timeline, advice: 'The job waits. It gains 1.50× with more.' });
-    await explain({ ...options, source: checkpoint }, terminal, {});
+    await explain({ ...options, source: checkpoint }, terminal, signal, {});
     assert.match(written.join(''), /\n {2}The job waits\.\n {2}It gains 1\.50× with more\.\n/);
   });
 
   it("report a bucket's delays and its slowest rank", async () => {
-    await explain({ ...options, source: checkpoint, bucket: 0 }, terminal, {});
+    await explain({ ...options, source: checkpoint, bucket: 0 }, terminal, signal, {});
     const text = written.join('');
     assert.match(text, /gradients of conv2d1, 3\.81 MiB/);
     assert.match(text, /started +4\.00 ms later, behind bucket 1\n/);
@@ -117,7 +119,7 @@ describe('hayate explain', () => {
   });
 
   it('write a trace with begin and end events for each bucket', async () => {
-    await explain({ ...options, source: checkpoint, trace: 'step.json' }, terminal, {});
+    await explain({ ...options, source: checkpoint, trace: 'step.json' }, terminal, signal, {});
     const { traceEvents } = JSON.parse(readFileSync(join(root, 'step.json'), 'utf8')) as {
       traceEvents: { ph: string; name: string; ts: number; dur?: number; id?: number }[];
     };
@@ -132,11 +134,11 @@ describe('hayate explain', () => {
   it('list the available steps or buckets if the requested one was not recorded', async () => {
     const all = { ...options, source: checkpoint };
     await assert.rejects(
-      explain({ ...all, step: 7 }, terminal, {}),
+      explain({ ...all, step: 7 }, terminal, signal, {}),
       /step 7 of .* was not recorded; recorded steps: 10/,
     );
-    await assert.rejects(explain({ ...all, bucket: 2 }, terminal, {}), /no bucket 2; its buckets are 0 to 1/);
+    await assert.rejects(explain({ ...all, bucket: 2 }, terminal, signal, {}), /no bucket 2; its buckets are 0 to 1/);
     await write(undefined);
-    await assert.rejects(explain(all, terminal, {}), /no recorded steps: steps are recorded from the tenth on/);
+    await assert.rejects(explain(all, terminal, signal, {}), /no recorded steps: steps are recorded from the tenth on/);
   });
 });

@@ -10,10 +10,11 @@ import { bucketLines, stepLines } from './report.ts';
 export async function explain(
   options: CommandOf<'explain'>,
   terminal: Terminal,
+  signal: AbortSignal,
   env: NodeJS.ProcessEnv,
 ): Promise<number> {
   const { bucket, trace, json } = options;
-  for await (const { job, model } of modelsOf(options, terminal, env)) {
+  for await (const { job, model } of modelsOf(options, terminal, signal, env)) {
     const { timeline, step } = recordingOf(job, model.history?.timeline, options.step);
     const last = timeline.buckets.length - 1;
     if (bucket !== undefined && bucket > last) {

@@ -25,7 +25,10 @@ import { exportModel } from '@hayate/worker/inspect/model.ts';
 import type { Terminal } from '../output.ts';
 import { exportModels } from './export.ts';
 import { findCheckpoints, runsOf, selectCheckpoints } from './find.ts';
-import { findOnVolume, hasEphemeralCheckpoints, openVolume, readerPod, reconstructWorker } from './from-cluster.ts';
+import { findOnVolume, hasEphemeralCheckpoints, openVolume, reconstructWorker } from './from-cluster.ts';
+import { type PodAccess, readerPod } from './reader-pod.ts';
+
+const { signal } = new AbortController();
 
 describe('hayate export', () => {
   let root: string;
@@ -93,10 +96,10 @@ describe('hayate export', () => {
     afterEach(() => process.chdir(before));
 
     it("does not mistake a previous export's directory for the source", async () => {
-      for (const overwrite of [false, true]) await exportModels({ ...request, overwrite }, terminal, {});
+      for (const overwrite of [false, true]) await exportModels({ ...request, overwrite }, terminal, signal, {});
       assert.deepEqual(written, Array(2).fill('vgg: 1 weight after 7 steps, in vgg\n'));
       await assert.rejects(
-        exportModels({ ...request, source: './other' }, terminal, {}),
+        exportModels({ ...request, source: './other' }, terminal, signal, {}),
         /no such file or directory: \.\/other/,
       );
     });
@@ -107,7 +110,7 @@ describe('hayate export', () => {
       symlinkSync('../../volume', join(run, 'volume'));
       symlinkSync('../.uid/uid-b', join(run, 'work/default/vgg'));
       lutimesSync(join(root, '.hayate/work/default/vgg'), 1, 1);
-      await exportModels(request, { ...terminal, writeError: (text) => void written.push(text) }, {});
+      await exportModels(request, { ...terminal, writeError: (text) => void written.push(text) }, signal, {});
       assert.deepEqual(written, [
         'vgg: warning: its latest run, .hayate/runs/run-2, has no checkpoint; using .hayate instead\n',
         'vgg: 1 weight after 7 steps, in vgg\n',
@@ -116,7 +119,7 @@ describe('hayate export', () => {
 
     it('fails for a job without a checkpoint, although another job of its run has one', async () => {
       symlinkSync('../.uid/uid-failed', join(root, '.hayate/work/default/failed'));
-      const exporting = exportModels({ ...request, source: 'failed' }, terminal, {});
+      const exporting = exportModels({ ...request, source: 'failed' }, terminal, signal, {});
       await assert.rejects(exporting, /job failed in \S+ has no checkpoint$/);
     });
 
@@ -124,7 +127,7 @@ describe('hayate export', () => {
       const names = ['model.safetensors', 'program.ts', 'weights-0123456789ab.bin'];
       for (const name of names) put(`vgg/${name}`);
       await assert.rejects(
-        exportModels(request, terminal, {}),
+        exportModels(request, terminal, signal, {}),
         /^CommandError: vgg already has model.safetensors, weights-0123456789ab.bin; .*--overwrite.*--output/,
       );
       assert.deepEqual(readdirSync('vgg'), names);
@@ -151,7 +154,7 @@ describe('hayate export', () => {
         truncateSync(await putCheckpoint(9, 2), 100);
         const file = await putCheckpoint(8, elements);
         writeFileSync(file, readFileSync(file).fill(1, readFileSync(file).length - 1));
-        await exportModels(request, terminal, {});
+        await exportModels(request, terminal, signal, {});
         assert.match(warnings[0]!, /^vgg: warning: .*step-9.safetensors is unusable: truncated.*; using .*step-8/);
         assert.match(warnings[1]!, /step-8.safetensors is unusable: checksum mismatch in tensor w; using .*step-7/);
         assert.deepEqual(written, ['vgg: 1 weight after 7 steps, in vgg\n']);
@@ -160,8 +163,14 @@ describe('hayate export', () => {
       it('exports neither another step than --step, nor another job', async () => {
         truncateSync(await putCheckpoint(9, 2, 'uid-b'), 100);
         const source = '.hayate/volume/checkpoints';
-        await assert.rejects(exportModels({ ...request, source, step: 9 }, terminal, {}), /truncated.*; omit --step/);
-        await assert.rejects(exportModels({ ...request, source }, terminal, {}), /step-9.safetensors is unusable/);
+        await assert.rejects(
+          exportModels({ ...request, source, step: 9 }, terminal, signal, {}),
+          /truncated.*; omit --step/,
+        );
+        await assert.rejects(
+          exportModels({ ...request, source }, terminal, signal, {}),
+          /step-9.safetensors is unusable/,
+        );
         assert.deepEqual([written, warnings], [[], []]);
       });
 
@@ -174,13 +183,16 @@ describe('hayate export', () => {
             return 'safetensors' as const;
           },
         };
-        await assert.rejects(exportModels(deleting, terminal, {}), /step-8.* was deleted during .*checkpoint.keep/);
+        await assert.rejects(
+          exportModels(deleting, terminal, signal, {}),
+          /step-8.* was deleted during .*checkpoint.keep/,
+        );
       });
     });
 
     it('names --output if the directory cannot be created', async () => {
       put('file');
-      await assert.rejects(exportModels({ ...request, output: 'file' }, terminal, {}), /or change --output$/);
+      await assert.rejects(exportModels({ ...request, output: 'file' }, terminal, signal, {}), /or change --output$/);
     });
   });
 
@@ -305,7 +317,7 @@ describe('hayate export', () => {
         delete: async (_: unknown, __: string, name: string) => {
           if (!readers.delete(name)) throw new ApiError(404, 'NotFound', `pods "${name}" not found`);
         },
-      } as unknown as Parameters<typeof openVolume>[0];
+      } as unknown as PodAccess['client'];
       let execsLeft = workerExecs;
       const exec = async (pod: { name: string }, [command]: readonly string[]) => {
         const isWorker = pod.name === worker.metadata.name;
@@ -314,7 +326,7 @@ describe('hayate export', () => {
         if (command === 'false') throw new ExecError('exit code 1');
         return Buffer.from(isWorker ? 'worker' : 'reader');
       };
-      const { run, close } = await openVolume(client, exec, job);
+      const { run, close } = await openVolume(job, { client, exec, signal, notice: () => {} });
       return { readers, close, run: async (command: string) => String(await run([command])) };
     }
     const persistent = () => jobWith({ volumeClaimName: 'data' });
@@ -342,7 +354,10 @@ describe('hayate export', () => {
       const state = { waiting: { reason: 'ErrImagePull', message: 'no such host' } };
       const status = { phase: 'Pending', containerStatuses: [{ name: 'reader', state }] };
       const { readers, run, close } = await open(persistent(), 0, status);
-      await assert.rejects(run('dd'), /did not start: ErrImagePull: no such host; check that .* w:1$/);
+      await assert.rejects(
+        run('dd'),
+        /did not start: ErrImagePull: no such host; check that .* w:1; to export without a /,
+      );
       assert.equal(readers.size, 0);
       await close();
     });

@@ -4,10 +4,12 @@ import { isS3Url } from '@hayate/crds/checkpoint.ts';
 import { withJobDefaults } from '@hayate/crds/job-defaults.ts';
 import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { describeTransfer, type Transfer, timeLeftEstimator } from '@hayate/crds/worker-config.ts';
+import { isLocalCluster } from '@hayate/local/api/kubeconfig.ts';
 import { KubeClient } from '@hayate/operator/kube/client.ts';
-import { systemClock } from '@hayate/operator/kube/clock.ts';
+import { systemClock, unlessAborted } from '@hayate/operator/kube/clock.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
 import { ExecError, execInPod } from '@hayate/operator/kube/exec.ts';
+import type { ClusterAccess } from '@hayate/operator/kube/kubeconfig.ts';
 import { formatCount } from '@hayate/worker/format.ts';
 import {
   describeExport,
@@ -24,7 +26,7 @@ import { displayPath } from '../format.ts';
 import type { Terminal } from '../output.ts';
 import { transferText } from '../progress/view.ts';
 import { accessOf } from '../submit/access.ts';
-import { clusterProblem } from '../submit/problems.ts';
+import { accessProblem, clusterProblem } from '../submit/problems.ts';
 import {
   type CheckpointSelector,
   type FoundCheckpoint,
@@ -34,19 +36,25 @@ import {
   runsOf,
   selectCheckpoints,
 } from './find.ts';
-import { findOnVolume, openVolume } from './from-cluster.ts';
+import { findOnVolume, openVolume, type Run } from './from-cluster.ts';
+import { withoutReaderAdvice } from './reader-pod.ts';
 
 /** What to export from: a local run, a checkpoint directory, a checkpoint file, or the name of a job. */
 type Source = Pick<CommandOf<'export'>, 'source' | 'context' | 'namespace'>;
 
-/** Exports the trained models of a local run or of a job on a cluster. @returns the exit status */
+/**
+ * Exports the trained models of a local run or of a job on a cluster. If `signal` aborts, deletes the reader pod and
+ * the files of the unfinished export, and throws.
+ * @returns the exit status
+ */
 export async function exportModels(
   request: CommandOf<'export'>,
   terminal: Terminal,
+  signal: AbortSignal,
   env: NodeJS.ProcessEnv,
 ): Promise<number> {
   const selector = request.best ? 'best' : request.step;
-  for await (const checkpoints of checkpointsOf(request, selector, terminal, env)) {
+  for await (const checkpoints of checkpointsOf(request, selector, terminal, signal, env)) {
     const { job } = checkpoints;
     const directory = join(resolve(terminal.cwd, request.output), job);
     const shown = displayPath(directory, terminal.cwd);
@@ -64,11 +72,14 @@ export async function exportModels(
     const onDownload = progressLines(job, terminal);
     const onProgress = (bytes: number, totalBytes: number) => onDownload({ kind: 'export', bytes, totalBytes });
     const base = { location: baseLocation(request.baseModel, terminal), onProgress: onDownload };
-    const load = (file: string) => checkpoints.load(file, base);
+    const load = (file: string) => unlessAborted(checkpoints.load(file, base), signal);
     const { step, model } = await withNewestIntact({ ...checkpoints, load }, selector, terminal, ({ model }) => {
       const { format, dtype, merge } = request;
-      const options = { dtype, merge, beforeReplacing, onFile, onDownload, onProgress, setting: '--output' };
-      return exportModel(directory, model, format, options);
+      const options = { dtype, merge, beforeReplacing, onFile, onDownload, onProgress, signal, setting: '--output' };
+      return exportModel(directory, model, format, options).catch((error: unknown) => {
+        if (signal.aborted) terminal.writeError(`${job}: ${interruptionNotice(shown, request)}\n`);
+        throw error;
+      });
     });
     const exported = describeExport(model, request) ?? formatCount(model.layers.weights.length, 'weight');
     terminal.write(`${job}: ${exported} after ${formatCount(step, 'step')}, in ${shown}\n`);
@@ -80,6 +91,11 @@ export async function exportModels(
     if (reason !== undefined) terminal.writeError(`${job}: warning: --base-model was not used, since ${reason}\n`);
   }
   return 0;
+}
+
+function interruptionNotice(directory: string, { overwrite }: CommandOf<'export'>): string {
+  const removed = `interrupted; the files that this export had written to ${directory} were removed`;
+  return overwrite ? `${removed}, and an earlier export there may now be incomplete` : removed;
 }
 
 const progressEveryMs = 5000;
@@ -113,9 +129,11 @@ function baseLocation(given: string | undefined, { cwd }: Terminal) {
   return { name: isS3Url(given) || isOnHub ? given : folder };
 }
 
-export async function* modelsOf(request: Source, terminal: Terminal, env: NodeJS.ProcessEnv) {
-  for await (const checkpoints of checkpointsOf(request, undefined, terminal, env))
-    yield { job: checkpoints.job, ...(await withNewestIntact(checkpoints, undefined, terminal, async () => {})) };
+export async function* modelsOf(request: Source, terminal: Terminal, signal: AbortSignal, env: NodeJS.ProcessEnv) {
+  for await (const checkpoints of checkpointsOf(request, undefined, terminal, signal, env)) {
+    const loading = withNewestIntact(checkpoints, undefined, terminal, async () => {});
+    yield { job: checkpoints.job, ...(await unlessAborted(loading, signal)) };
+  }
 }
 
 type Model = Awaited<ReturnType<typeof loadModel>>;
@@ -162,6 +180,7 @@ async function* checkpointsOf(
   request: Source,
   step: CheckpointSelector,
   terminal: Terminal,
+  signal: AbortSignal,
   env: NodeJS.ProcessEnv,
 ): AsyncGenerator<Checkpoints> {
   const { source, context, namespace } = request;
@@ -169,13 +188,13 @@ async function* checkpointsOf(
   const isOnCluster = context !== undefined || namespace !== undefined;
   const localPath = isNamed && !isOnCluster ? latestTrainedRun(source, terminal) : source;
   if (isNamed && (isOnCluster || localPath === undefined)) {
-    for await (const found of fromCluster(request, step, terminal, env)) yield { job: source, ...found };
+    for await (const found of fromCluster(request, step, terminal, signal, env)) yield { job: source, ...found };
     return;
   }
   const found = isS3Url(source)
-    ? await findInS3(source, step, namespace)
+    ? await unlessAborted(findInS3(source, step, namespace), signal)
     : findCheckpoints(localPath ?? source, step, isNamed ? source : undefined);
-  for (const { job, files } of found) yield { job, ...(await inStorage(job, files, step)) };
+  for (const { job, files } of found) yield { job, ...(await unlessAborted(inStorage(job, files, step), signal)) };
 }
 
 /** Finds the job's newest local run that has a checkpoint. If no run has a checkpoint, returns the newest run. */
@@ -217,13 +236,13 @@ async function* fromCluster(
   { source, ...request }: Source,
   step: CheckpointSelector,
   terminal: Terminal,
+  signal: AbortSignal,
   env: NodeJS.ProcessEnv,
 ) {
   const access = clusterFor(source, env, request.context);
-  const { kubeconfig } = access;
   const namespace = request.namespace ?? access.namespace ?? 'default';
   const client = new KubeClient({
-    kubeconfig,
+    kubeconfig: access.kubeconfig,
     clock: systemClock,
     random: () => terminal.random(),
     userAgent: 'hayate-export',
@@ -232,32 +251,51 @@ async function* fromCluster(
     if (!(error instanceof ApiError)) throw error;
     const { message } = clusterProblem(error, access, { kind: 'TrainingJob', name: source, namespace });
     const lookedLocally = request.context === undefined && request.namespace === undefined;
-    const also = error.code === 404 && lookedLocally ? `no local run has a job ${source}, and ` : '';
+    const also = lookedLocally ? `no local run has a job ${source}, and ` : '';
     throw new CommandError('BadInput', `${also}${message}`, error);
   };
+  const explainRead = (error: unknown): never => {
+    throw readProblem(error, source, access, namespace);
+  };
   try {
-    const stored = await client.get<TrainingJob>(resource, namespace, source).catch(explainLookup);
+    const stored = await unlessAborted(client.get<TrainingJob>(resource, namespace, source), signal).catch(
+      explainLookup,
+    );
     const job = { ...stored, spec: withJobDefaults(stored.spec, stored.status?.defaults) };
     const { directory } = job.spec.checkpoint;
     if (isS3Url(directory)) {
-      yield await inStorage(source, [`${directory}/${job.metadata.uid}`], step);
+      yield await unlessAborted(inStorage(source, [`${directory}/${job.metadata.uid}`], step), signal);
       return;
     }
-    const { run, close } = await openVolume(client, (pod, command) => execInPod(kubeconfig, pod, command), job);
+    if (isLocalCluster(access)) {
+      const advice = "pass the cluster's directory instead, as in 'hayate export .hayate'";
+      throw new CommandError('BadInput', `job ${source} is on a cluster of hayate up, which has no exec; ${advice}`);
+    }
+    const volume = await openVolume(job, {
+      client,
+      exec: (pod, command) => execInPod(client.login, pod, command, { signal }),
+      signal,
+      notice: (line) => terminal.writeError(`${source}: ${line}\n`),
+    }).catch(explainRead);
+    // Explain errors in `run` itself. The caller reads most files, and its errors do not pass through this generator.
+    const run: Run = (command) => volume.run(command).catch(explainRead);
     try {
       yield await findOnVolume(run, job, step);
     } finally {
-      await close();
+      await volume.close();
     }
-  } catch (error) {
-    if (error instanceof ApiError)
-      throw new CommandError('BadInput', `cannot read the volume of job ${source}: ${error.serverMessage}`, error);
-    if (!(error instanceof ExecError)) throw error;
-    const advice = "for a cluster of hayate up, pass its directory instead, as in 'hayate export .hayate'";
-    throw new CommandError('BadInput', `${error.message}; ${advice}`, error);
   } finally {
     await client.close();
   }
+}
+
+/** Adds advice to an error of a request or an exec that was needed to read a job's volume. */
+function readProblem(error: unknown, job: string, access: ClusterAccess, namespace: string): unknown {
+  if (error instanceof ExecError)
+    return new CommandError('BadInput', `${error.message}; ${withoutReaderAdvice}`, error);
+  if (!(error instanceof ApiError)) return error;
+  const problem = accessProblem(error, access, namespace) ?? `${error.serverMessage}; ${withoutReaderAdvice}`;
+  return new CommandError('BadInput', `cannot read the volume of job ${job}: ${problem}`, error);
 }
 
 /**

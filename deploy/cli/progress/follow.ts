@@ -5,6 +5,7 @@ import { resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import type { WorkerReport } from '@hayate/crds/worker-config.ts';
 import type { KubeClient } from '@hayate/operator/kube/client.ts';
 import { systemClock } from '@hayate/operator/kube/clock.ts';
+import { isLoginFailure } from '@hayate/operator/kube/errors.ts';
 import { Reflector } from '@hayate/operator/kube/reflector.ts';
 import type { Change } from '@hayate/operator/kube/store.ts';
 import {
@@ -139,6 +140,8 @@ function watchJobs(
     random: () => terminal.random(),
     // The reflector retries by itself, and a single failure is normal. Tell the user only after the second failure.
     onError: (error) => {
+      // A failed login is no lost connection, and `hayate submit` has already reported it.
+      if (isLoginFailure(error)) return;
       if (++failures === 2)
         output.notice(`lost the connection to the cluster, retrying; jobs are unaffected (${String(error)})`);
     },

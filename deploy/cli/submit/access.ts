@@ -12,3 +12,18 @@ export function accessOf(env: NodeJS.ProcessEnv, context: string | undefined): C
     throw error instanceof KubeconfigError ? new CommandError('BadInput', error.message, error) : error;
   }
 }
+
+type Context = Pick<ClusterAccess, 'context'>;
+
+/** Flags that let kubectl and hayate find a namespace regardless of the current context. */
+export function contextFlags({ context }: Context, namespace: string): string {
+  return context === undefined ? `--namespace ${namespace}` : `--context ${context} --namespace ${namespace}`;
+}
+
+export function describeCluster({ context }: Context): string {
+  return context === undefined ? "this pod's cluster" : `the cluster of context ${context}`;
+}
+
+export function describeNamespace({ context }: Context, namespace: string): string {
+  return `namespace ${namespace} of ${context === undefined ? "this pod's cluster" : `context ${context}`}`;
+}

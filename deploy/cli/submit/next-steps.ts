@@ -2,12 +2,7 @@ import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import type { ClusterAccess } from '@hayate/operator/kube/kubeconfig.ts';
 import { conditionOf } from '@hayate/operator/trainingjob/conditions.ts';
 import { exportCommands, type JobResult } from '../progress/report.ts';
-
-/** Flags that let kubectl and hayate find the job regardless of the current context. */
-export const contextFlags = (
-  { metadata: { namespace } }: Pick<TrainingJob, 'metadata'>,
-  { context }: Pick<ClusterAccess, 'context'>,
-): string => `--context ${context} --namespace ${namespace}`;
+import { contextFlags } from './access.ts';
 
 /**
  * Closing hints of `hayate submit`: how to download trained models, and how to follow or stop unfinished jobs.
@@ -24,7 +19,7 @@ export function nextSteps(
   const commands = jobs.flatMap((job) => {
     const { state, ranks } = resultOf(job) ?? {};
     if (state?.phase !== 'Succeeded' || state.isModelPersistent !== true || ranks?.[0]?.steps === 0) return [];
-    return exportCommands(state.name, `${state.name} ${contextFlags(job, access)}`, ranks?.[0]);
+    return exportCommands(state.name, `${state.name} ${contextFlags(access, job.metadata.namespace)}`, ranks?.[0]);
   });
   const isInS3 = results.some(({ ranks }) => ranks?.[0]?.model?.startsWith('s3://'));
   const heading = `To download the model and its training report${isInS3 ? ", with the bucket's credentials" : ''}:`;
@@ -36,7 +31,7 @@ export function nextSteps(
 
 function detachHints(job: TrainingJob, access: Pick<ClusterAccess, 'context'>): string[] {
   const { name } = job.metadata;
-  const kubectl = `kubectl ${contextFlags(job, access)}`;
+  const kubectl = `kubectl ${contextFlags(access, job.metadata.namespace)}`;
   return [
     `${name} ${outlookOf(job)}.`,
     '  follow it     run the same command again, or',

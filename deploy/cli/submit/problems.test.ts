@@ -1,9 +1,17 @@
 import assert from 'node:assert/strict';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
+import type { ClusterAccess } from '@hayate/operator/kube/kubeconfig.ts';
 import { clusterProblem, parametersProblem, type RejectedObject } from './problems.ts';
 
-const access = { kubeconfig: '', context: 'lab', server: 'https://lab:6443/secret', namespace: undefined };
+const access: ClusterAccess = {
+  kubeconfig: '',
+  context: 'lab',
+  cluster: 'lab-cluster',
+  server: 'https://lab:6443/secret',
+  namespace: undefined,
+  ignoresHttpsProxy: false,
+};
 const moons = { kind: 'TrainingJob', name: 'moons', namespace: 'team' };
 const messageFor = (code: number, message: string, causes: string[] = [], attempted: RejectedObject = moons) => {
   const error = new ApiError(code, '', `PATCH /apis/x: ${message}`, {
@@ -16,7 +24,10 @@ describe('clusterProblem', () => {
   it('explains each API error and how to fix it', () => {
     const silent = messageFor(0, 'connect ECONNREFUSED; is the API server up?');
     assert.match(silent, /^the cluster of context lab \(lab:6443\) is unreachable: connect ECONNREFUSED\. Try kubectl/);
-    assert.match(messageFor(401, 'Unauthorized'), /log in again$/);
+    assert.match(
+      messageFor(401, 'Unauthorized'),
+      /expired\. Run kubectl once to log in: kubectl --context lab --namespace team get trainingjobs$/,
+    );
     assert.match(messageFor(403, 'User "u" cannot patch'), /^permission denied in namespace team: User .* role "edit"/);
     assert.match(messageFor(403, 'exceeded quota: jobs=1'), /exceeds the quota of namespace team: exceeded quota/);
     assert.match(messageFor(404, 'namespaces "team" not found'), /kubectl --context lab create namespace team/);
@@ -24,6 +35,20 @@ describe('clusterProblem', () => {
     const missingJob = messageFor(404, 'trainingjobs.hayate.dev "moons" not found');
     assert.equal(missingJob, 'namespace team of context lab has no TrainingJob moons');
     assert.equal(messageFor(422, 'bad', ['a is 1', 'b is 2']), 'TrainingJob moons was rejected: a is 1; b is 2');
+  });
+
+  it('names no context in a pod that uses its service account', () => {
+    const inPod = { ...access, context: undefined, cluster: undefined };
+    const immutable = { causes: [{ message: 'training can change only while suspend is true' }] };
+    const errors = [
+      new ApiError(0, 'Unreachable', 'connect ECONNREFUSED'),
+      new ApiError(0, 'LoginFailed', 'the credentials cannot be read'),
+      ...[401, 403, 404, 500].map((code) => new ApiError(code, '', 'refused')),
+      new ApiError(404, '', 'namespaces "team" not found'),
+      new ApiError(404, '', 'trainingjobs.hayate.dev "moons" not found'),
+      new ApiError(422, '', 'invalid', immutable),
+    ];
+    for (const error of errors) assert.doesNotMatch(clusterProblem(error, inPod, moons).message, /context|undefined/);
   });
 
   it('advises on a rejected spec change depending on whether the job has finished', () => {

@@ -1,11 +1,12 @@
 import { isObject } from '@hayate/crds/object-meta.ts';
 import { misleadingNulls, normalized } from '@hayate/crds/schema/nulls.ts';
 import type { Phase, TrainingJob } from '@hayate/crds/trainingjob.ts';
-import type { ApiError } from '@hayate/operator/kube/errors.ts';
+import { type ApiError, isLoginFailure } from '@hayate/operator/kube/errors.ts';
 import type { ClusterAccess } from '@hayate/operator/kube/kubeconfig.ts';
 import { isNamespaceMissing, isQuotaExceeded } from '@hayate/operator/trainingjob/kubernetes-messages.ts';
 import { CommandError } from '../command-error.ts';
 import { isFinished } from '../progress/job-state.ts';
+import { contextFlags, describeCluster, describeNamespace } from './access.ts';
 
 export interface RejectedObject {
   kind: string;
@@ -15,32 +16,47 @@ export interface RejectedObject {
 }
 
 export function clusterProblem(error: ApiError, access: ClusterAccess, attempted: RejectedObject): CommandError {
-  return new CommandError('Rejected', messageOf(error, access, attempted), error);
+  const message = accessProblem(error, access, attempted.namespace) ?? messageOf(error, access, attempted);
+  return new CommandError('Rejected', message, error);
 }
 
 export function isImmutableFieldError({ causes }: ApiError): boolean {
   return causes.some(({ message }) => message?.includes('only while suspend is true'));
 }
 
-function messageOf(error: ApiError, { context, server }: ClusterAccess, attempted: RejectedObject): string {
+/** Explains an error that concerns no object: a failed login, or an unreachable cluster. Otherwise undefined. */
+export function accessProblem(error: ApiError, access: ClusterAccess, namespace: string): string | undefined {
+  const cluster = describeCluster(access);
+  const detail = error.serverMessage.replace(/(; is the API server up\?|\.)$/, '');
+  const kubectl = `kubectl ${contextFlags(access, namespace)} get trainingjobs`;
+  const hasContext = access.context !== undefined;
+  const loginAdvice = hasContext ? `Run kubectl once to log in: ${kubectl}` : `Try ${kubectl}`;
+  if (isLoginFailure(error)) return `the login to ${cluster} failed, because ${detail}. ${loginAdvice}`;
+  if (error.code === 401) return `${cluster} rejected your credentials, which are invalid or expired. ${loginAdvice}`;
+  if (error.code !== 0) return undefined;
+  const unreachable = `${cluster} (${new URL(access.server).host}) is unreachable: ${detail}`;
+  if (access.ignoresHttpsProxy)
+    return `${unreachable}. Hayate does not use HTTPS_PROXY for the cluster. If the cluster needs that proxy, put the proxy's URL in the kubeconfig: kubectl config set-cluster ${access.cluster} --proxy-url http://HOST:PORT`;
+  return `${unreachable}. Try ${kubectl}${hasContext ? ', or choose another cluster with --context' : ''}`;
+}
+
+function messageOf(error: ApiError, access: ClusterAccess, attempted: RejectedObject): string {
   const { kind, name, namespace } = attempted;
-  const detail = error.serverMessage.replace(/; is the API server up\?$/, '');
+  const detail = error.serverMessage;
   switch (error.code) {
-    case 0:
-      return `the cluster of context ${context} (${new URL(server).host}) is unreachable: ${detail}. Try kubectl --context ${context} get nodes, or choose another cluster with --context`;
-    case 401:
-      return `the cluster of context ${context} rejected your credentials, which are invalid or expired; log in again`;
     case 403:
       if (isQuotaExceeded(detail)) return `${kind} ${name} exceeds the quota of namespace ${namespace}: ${detail}`;
       return `permission denied in namespace ${namespace}: ${detail}. Ask for the role "edit" there, or choose another namespace with --namespace`;
     case 404:
-      if (isNamespaceMissing(detail))
-        return `there is no namespace ${namespace}: kubectl --context ${context} create namespace ${namespace}, or choose another one with --namespace`;
+      if (isNamespaceMissing(detail)) {
+        const kubectl = access.context === undefined ? 'kubectl' : `kubectl --context ${access.context}`;
+        return `there is no namespace ${namespace}: ${kubectl} create namespace ${namespace}, or choose another one with --namespace`;
+      }
       // A 404 means that the object or the CRD is missing. If the message quotes the name, the object is missing.
-      if (detail.includes(`"${name}"`)) return `namespace ${namespace} of context ${context} has no ${kind} ${name}`;
-      return `the cluster of context ${context} has no TrainingJob CRD, so Hayate is not installed there; docs/guides/install.md says how to install it`;
+      if (detail.includes(`"${name}"`)) return `${describeNamespace(access, namespace)} has no ${kind} ${name}`;
+      return `${describeCluster(access)} has no TrainingJob CRD, so Hayate is not installed there; docs/guides/install.md says how to install it`;
     case 422:
-      if (isImmutableFieldError(error)) return conflict(attempted, `--context ${context} --namespace ${namespace}`);
+      if (isImmutableFieldError(error)) return conflict(attempted, contextFlags(access, namespace));
       return `${kind} ${name} was rejected: ${error.causes.flatMap(({ message }) => message ?? []).join('; ') || detail}`;
     default:
       return `${kind} ${name} was rejected: ${detail}`;
@@ -65,7 +81,7 @@ function conflict({ name, phase = 'Running' }: RejectedObject, where: string): s
 export function parametersProblem(
   submitted: TrainingJob,
   result: TrainingJob,
-  { context }: Pick<ClusterAccess, 'context'>,
+  access: Pick<ClusterAccess, 'context'>,
 ): CommandError | undefined {
   const root = 'spec.training.parameters';
   const given = submitted.spec.training.parameters;
@@ -76,7 +92,7 @@ export function parametersProblem(
   if (kept.length + lost.length === 0) return undefined;
 
   const { name, namespace } = submitted.metadata;
-  const kubectl = `kubectl --context ${context} --namespace ${namespace}`;
+  const kubectl = `kubectl ${contextFlags(access, namespace)}`;
   const problems = [];
   if (kept.length > 0) problems.push(`keep parameters that another tool has set: ${kept.join(', ')}`);
   if (lost.length > 0) problems.push(`get null in place of {}: ${lost.join(', ')}`);

@@ -1,3 +1,4 @@
+import { addAbortListener } from 'node:events';
 import { codeFieldOf } from '@hayate/crds/program.ts';
 import { type Phase, resource, type TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { nameSuffix } from '@hayate/local/api/backend.ts';
@@ -16,11 +17,11 @@ import { jsonOutput, type Output, type Terminal, textOutput } from '../output.ts
 import { type FollowedJob, followJobs } from '../progress/follow.ts';
 import { isFinished, type JobState, lastRootCause } from '../progress/job-state.ts';
 import { exitStatus, type JobResult, resultOf } from '../progress/report.ts';
-import { accessOf } from './access.ts';
-import { contextFlags, nextSteps } from './next-steps.ts';
+import { accessOf, contextFlags, describeNamespace } from './access.ts';
+import { nextSteps } from './next-steps.ts';
 import { ownedBy, prepare, type Submission } from './prepare.ts';
 import { checkPrerequisites } from './prerequisites.ts';
-import { clusterProblem, isImmutableFieldError, parametersProblem } from './problems.ts';
+import { accessProblem, clusterProblem, isImmutableFieldError, parametersProblem } from './problems.ts';
 import { readFinalReports, readPodLogTail, reportsThroughApi } from './reports.ts';
 
 /** `configuration`: ConfigMaps and Secrets from the same files. */
@@ -53,8 +54,11 @@ export async function submit(
       ...object,
       metadata: { ...object.metadata, namespace: object.metadata.namespace ?? namespace },
     }));
+    // Stop the plugin on Ctrl-C, which does not reach the plugin's own process group.
+    using _ = addAbortListener(signal, () => client.login.close());
     const jobs = await applyAll(client, access, submissions, configuration, output);
     for (const job of jobs) output.notice(submissionNotice(job, access));
+    client.login.onChange = (failure) => output.notice(loginNotice(failure, access, namespace));
     const { latest, results } = await follow(client, jobs, output, terminal, signal);
     output.end(nextSteps(latest, results, access), signal.aborted);
     return signal.aborted ? 130 : exitStatus(results);
@@ -137,9 +141,14 @@ function submissionNotice(job: TrainingJob, access: ClusterAccess): string {
   const { name, namespace } = job.metadata;
   const { phase } = job.status ?? {};
   if (phase !== undefined && isFinished(phase)) {
-    return `${name} has already finished, and its manifest has not changed. To train it again, delete it first: kubectl ${contextFlags(job, access)} delete trainingjob ${name}`;
+    return `${name} has already finished, and its manifest has not changed. To train it again, delete it first: kubectl ${contextFlags(access, namespace)} delete trainingjob ${name}`;
   }
-  return `${name} is in namespace ${namespace} of context ${access.context}`;
+  return `${name} is in ${describeNamespace(access, namespace)}`;
+}
+
+function loginNotice(failure: ApiError | undefined, access: ClusterAccess, namespace: string): string {
+  if (failure === undefined) return 'logged in to the cluster again';
+  return `jobs are unaffected, but ${accessProblem(failure, access, namespace)}`;
 }
 
 /** Field manager for server-side apply. */

@@ -1,16 +1,23 @@
 import { renameSync, rmSync, writeFileSync } from 'node:fs';
 import { stringify } from 'yaml';
 
+const name = 'hayate';
+
+/** Whether a kubeconfig's cluster is one that {@link kubeconfig} has described. */
+export function isLocalCluster({ cluster, server }: { cluster: string | undefined; server: string }): boolean {
+  return cluster === name && server.startsWith('http://127.0.0.1:');
+}
+
 /** Returns kubeconfig YAML for the server at `url`. The YAML is a secret, so save it with {@link writeKubeconfig}. */
 export function kubeconfig(url: string): string {
   return stringify({
     apiVersion: 'v1',
     kind: 'Config',
-    'current-context': 'hayate',
+    'current-context': name,
     // @kubernetes/client-node rejects plain HTTP without this flag.
-    clusters: [{ name: 'hayate', cluster: { server: url, 'insecure-skip-tls-verify': true } }],
-    contexts: [{ name: 'hayate', context: { cluster: 'hayate', user: 'hayate', namespace: 'default' } }],
-    users: [{ name: 'hayate', user: {} }],
+    clusters: [{ name, cluster: { server: url, 'insecure-skip-tls-verify': true } }],
+    contexts: [{ name, context: { cluster: name, user: name, namespace: 'default' } }],
+    users: [{ name, user: {} }],
   });
 }
 
