@@ -184,7 +184,8 @@ if (typeof command === 'number') {
   process.exitCode = command;
 } else {
   const interrupt = abortOnSignalOrLauncherExit(() => process.exit(interruptedStatus));
-  process.stdout.on('error', () => interrupt.abort());
+  // The result of an export is its files, so an export goes on if nobody reads its output.
+  if (command.kind !== 'export') process.stdout.on('error', () => interrupt.abort());
   try {
     process.exitCode = await execute(command, terminal, interrupt.signal);
   } catch (error) {

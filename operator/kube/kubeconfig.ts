@@ -18,7 +18,7 @@ export interface ClusterAccess {
   cluster: string | undefined;
   server: string;
   namespace: string | undefined;
-  /** Whether `HTTPS_PROXY` is set although the cluster has no `proxy-url`. Only kubectl then uses a proxy. */
+  /** Whether `HTTPS_PROXY` is set, and the cluster has no `proxy-url`. kubectl would use that variable. */
   ignoresHttpsProxy: boolean;
 }
 

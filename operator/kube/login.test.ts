@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { mock } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Login } from './login.ts';
 import { ManualClock } from './testing/manual-clock.ts';
@@ -32,22 +33,51 @@ describe('Login', () => {
 
   it('reads a token file again after it has rotated, without its line break, and prefers it to a token', async () => {
     const login = loginOf({ token: 'stale', tokenFile: file('token') });
-    await assert.rejects(login.credentials(), { reason: 'LoginFailed', message: /cannot be read: ENOENT.*token/ });
     for (const token of ['first', 'second']) {
       writeFileSync(file('token'), `${token}\n`);
       assert.equal(await tokenOf(login), `Bearer ${token}`);
     }
   });
 
-  it('runs a plugin once for concurrent and later requests, but never reuses a token that has expired', async () => {
+  it('uses a token if its file is missing or empty, and then runs no plugin', async () => {
+    const login = loginOf({ token: 'inline', tokenFile: file('token'), exec: { command: 'false' } });
+    assert.equal(await tokenOf(login), 'Bearer inline');
+    const withOnlyFile = loginOf({ tokenFile: file('token') });
+    await assert.rejects(withOnlyFile.credentials(), { reason: 'LoginFailed', message: /cannot be read: ENOENT/ });
+    writeFileSync(file('token'), '\n');
+    assert.equal(await tokenOf(login), 'Bearer inline');
+    await assert.rejects(withOnlyFile.credentials(), /token is empty$/);
+  });
+
+  it('runs a plugin once for concurrent and later requests, until its token expires', async () => {
+    const login = pluginLogin();
+    const expiresMs = Date.parse('2100-01-01T00:00:00Z');
+    setScript(printing({ token: 'first', expirationTimestamp: new Date(expiresMs).toISOString() }));
+    await Promise.all([1, 2, 3].map(() => login.credentials()));
+    setScript(printing({ token: 'second' }));
+    clock.advance(3_600_000);
+    assert.equal(await tokenOf(login), 'Bearer first');
+    // The library reads the system's clock.
+    using _ = { [Symbol.dispose]: () => mock.reset() };
+    mock.method(Date, 'now', () => expiresMs);
+    assert.equal(await tokenOf(login), 'Bearer second');
+    assert.equal(runs(), 2);
+  });
+
+  it('runs a plugin only every 30 s if its tokens have already expired, and are rejected', async () => {
     const login = pluginLogin();
     setScript(printing({ token: 'expired', expirationTimestamp: '2020-01-01T00:00:00Z' }));
-    await Promise.all([1, 2, 3].map(() => login.credentials()));
-    setScript(printing({ token: 'new' }));
-    assert.equal(await tokenOf(login), 'Bearer new');
-    clock.advance(3_600_000);
-    await login.credentials();
+    for (const waitMs of [0, 1000, 28_000, 1000]) {
+      clock.advance(waitMs);
+      await login.credentials();
+      login.invalidate();
+    }
     assert.equal(runs(), 2);
+  });
+
+  it('does not wait for a helper that a plugin has left running', async () => {
+    setScript(`(while [ -f script ]; do sleep 0.05; done) > /dev/null & ${printing({ token: 't' })}`);
+    assert.equal(await tokenOf(pluginLogin()), 'Bearer t');
   });
 
   for (const method of ['discardOldOutput', 'invalidate'] as const)
@@ -109,7 +139,10 @@ describe('Login', () => {
       await assertFails(pluginLogin(), message);
     }
     const provider = (name: string) => loginOf({ 'auth-provider': { name, config: {} } });
-    await assertFails(provider('gcp'), /^the auth-provider gcp failed: Token is expired/);
-    await assertFails(provider('oidc'), /^the auth-provider oidc failed: it has no valid token$/);
+    await assertFails(provider('gcp'), /^the auth-provider gcp gave no valid token: Token is expired/);
+    await assertFails(
+      provider('oidc'),
+      /^the auth-provider oidc gave no valid token: the token is missing or has expired$/,
+    );
   });
 });

@@ -1,5 +1,5 @@
 import { type ChildProcess, type SpawnOptions, spawn } from 'node:child_process';
-import { readFileSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import type { RequestOptions } from 'node:https';
 import type { ConnectionOptions } from 'node:tls';
 import { type Cluster, KubeConfig, type User } from '@kubernetes/client-node';
@@ -26,6 +26,13 @@ interface PluginRun {
   timedOut: boolean;
 }
 
+/** The private parts of the library's authenticator for plugins. */
+interface PluginAuthenticator {
+  execFn: (command: string, args: string[] | null | undefined, options: SpawnOptions) => ChildProcess;
+  /** The plugin's last output, by the name of the user. */
+  tokenCache: Record<string, { status: { expirationTimestamp?: string } } | null>;
+}
+
 /** Credentials are read again after this time, because kubelets and other tools rotate tokens and certificates. */
 const credentialsTtlMs = 30_000;
 const pluginTimeoutMs = 30_000;
@@ -41,10 +48,10 @@ export class Login {
   readonly cluster: Cluster;
   /** Called with the first of a series of failures, and with undefined once the login works again. */
   onChange: ((failure: ApiError | undefined) => void) | undefined;
+  /** The name of the user's `auth-provider`, such as `oidc`. */
+  readonly provider: string | undefined;
   readonly #user: User;
   readonly #plugin: Plugin | undefined;
-  /** The name of the user's `auth-provider`, such as `oidc`. */
-  readonly #provider: string | undefined;
   readonly #tokenFile: string | undefined;
   readonly #clock: Clock;
   /** The library's KubeConfig caches the plugin's output until that output expires. */
@@ -67,12 +74,16 @@ export class Login {
       // @kubernetes/client-node accepts plain HTTP only with skipTLSVerify.
       skipTLSVerify: cluster.skipTLSVerify || cluster.server.startsWith('http:'),
     } as Cluster;
-    this.#user = config.getCurrentUser() ?? { name: 'nobody' };
-    this.#plugin = (this.#user.exec ?? undefined) as Plugin | undefined;
+    const user = config.getCurrentUser() ?? { name: 'nobody' };
+    if (kubeconfig !== undefined) {
+      this.provider = (user.authProvider as { name?: string } | null | undefined)?.name;
+      this.#tokenFile = tokenFileOf(kubeconfig, user.name);
+    }
+    // Like kubectl, do not run the plugin of a user who has other credentials.
+    const hasOthers = [user.token, this.#tokenFile, user.certFile, user.certData, user.username].some(Boolean);
+    this.#plugin = hasOthers ? undefined : ((user.exec ?? undefined) as Plugin | undefined);
+    this.#user = { ...user, exec: this.#plugin };
     this.#clock = clock;
-    if (kubeconfig === undefined) return;
-    this.#provider = (this.#user.authProvider as { name?: string } | null | undefined)?.name;
-    this.#tokenFile = tokenFileOf(kubeconfig, this.#user.name);
   }
 
   /** @throws ApiError with the reason `LoginFailed`, or the reason of `signal` if it aborts the wait */
@@ -82,7 +93,10 @@ export class Login {
     return unlessAborted(this.#latest.credentials, signal);
   }
 
-  /** Discards the plugin's output if it is 30 s old. A plugin need not say when its token or certificate expires. */
+  /**
+   * Discards the plugin's output if that output is 30 s old. The library alone would keep an output forever if the
+   * plugin has not said when it expires.
+   */
   discardOldOutput(): void {
     const ageMs = this.#clock.monotonicMs() - (this.#cache?.createdMs ?? 0);
     if (this.#plugin !== undefined && ageMs >= credentialsTtlMs) this.#cache = undefined;
@@ -90,9 +104,8 @@ export class Login {
 
   /** Call this after HTTP 401, so that the next request has fresh credentials. */
   invalidate(): void {
-    if (this.#state !== 'valid') return;
-    this.discardOldOutput();
-    this.#latest = undefined;
+    if (this.#plugin !== undefined) this.discardOldOutput();
+    else if (this.#state === 'valid') this.#latest = undefined;
   }
 
   /** Kills the plugin if it is running. */
@@ -111,19 +124,27 @@ export class Login {
     };
     try {
       const credentials = await this.#read();
-      // The library knows when a plugin's output expires, and a token file is cheap to read. So ask for each request.
-      const isReadEachTime = this.#plugin !== undefined || this.#tokenFile !== undefined;
-      settle('valid', isReadEachTime ? 0 : credentialsTtlMs);
+      settle('valid', this.#reuseMs());
       if (hadFailed) this.onChange?.(undefined);
       return credentials;
     } catch (cause) {
       const failure = new ApiError(0, 'LoginFailed', this.#describe(cause as Error), { cause });
-      const readsOnlyFiles = this.#plugin === undefined && this.#provider === undefined;
+      const readsOnlyFiles = this.#plugin === undefined && this.provider === undefined;
       settle('failed', readsOnlyFiles ? 0 : retryDelayMs);
       this.#cache = undefined;
       if (!hadFailed) this.onChange?.(failure);
       throw failure;
     }
+  }
+
+  /** How long the credentials that have just been read may be used without reading them again. */
+  #reuseMs(): number {
+    if (this.#plugin === undefined) return this.#tokenFile === undefined ? credentialsTtlMs : 0;
+    // The library runs the plugin again once its output has expired. If even a fresh output has expired, for example
+    // because this machine's clock is wrong, the library would run the plugin for every request.
+    const output = this.#cache && pluginAuthenticatorOf(this.#cache.config).tokenCache[this.#user.name];
+    const hasExpired = Date.parse(output?.status.expirationTimestamp ?? '') <= Date.now();
+    return hasExpired ? credentialsTtlMs : 0;
   }
 
   async #read(): Promise<Credentials> {
@@ -133,10 +154,11 @@ export class Login {
     const headers = { ...(read.headers as Record<string, string> | undefined) };
     if (typeof read.auth === 'string') headers['Authorization'] = `Basic ${Buffer.from(read.auth).toString('base64')}`;
     if (this.#tokenFile !== undefined)
-      headers['Authorization'] = `Bearer ${readFileSync(this.#tokenFile, 'utf8').trim()}`;
+      headers['Authorization'] = `Bearer ${readToken(this.#tokenFile, this.#user.token)}`;
     // The library reports no error for an unknown provider, or for an expired token that it cannot refresh.
     const isAnonymous = headers['Authorization'] === undefined && read.cert === undefined;
-    if (isAnonymous && (this.#plugin ?? this.#provider) !== undefined) throw new Error('it has no valid token');
+    if (isAnonymous && (this.#plugin ?? this.provider) !== undefined)
+      throw new Error('the token is missing or has expired');
     const { ca, cert, key, rejectUnauthorized, servername } = read;
     const tls = Object.entries({ ca, cert, key, rejectUnauthorized, servername });
     return { tls: Object.fromEntries(tls.filter(([, value]) => value !== undefined)), headers };
@@ -148,12 +170,11 @@ export class Login {
     const { proxyUrl: _proxyUrl, ...cluster } = this.cluster;
     config.loadFromClusterAndUser(cluster, this.#user);
     // The library runs the plugin, but has no public way to stop it. So replace the function that starts the plugin.
-    const authenticators = config['authenticators'] as { execFn?: unknown }[];
-    authenticators.find((each) => 'execFn' in each)!.execFn = this.#spawnPlugin.bind(this);
+    pluginAuthenticatorOf(config).execFn = this.#spawnPlugin.bind(this);
     return config;
   }
 
-  /** A detached process has no terminal. Without stdin as well, a plugin that asks for a password fails at once. */
+  /** Starts the plugin without a terminal and without stdin, so that a plugin that asks for a password fails. */
   #spawnPlugin(command: string, args: string[] | null | undefined, options: SpawnOptions): ChildProcess {
     const child = spawn(command, args ?? [], { ...options, detached: true, stdio: ['ignore', 'pipe', 'pipe'] });
     const run = { child, timedOut: false };
@@ -162,6 +183,10 @@ export class Login {
       kill(child);
     });
     this.#run = run;
+    child.on('exit', (code) => {
+      // Do not wait for the end of stderr, which a successful plugin may have passed on to an agent or a tunnel.
+      if (code === 0) child.stderr.destroy();
+    });
     return child.on('close', cancelTimeout);
   }
 
@@ -170,9 +195,21 @@ export class Login {
       const problem = pluginProblem(this.#run, error, this.#plugin?.installHint);
       return `the credential plugin ${this.#run.child.spawnfile} ${problem}`;
     }
-    if (this.#provider !== undefined) return `the auth-provider ${this.#provider} failed: ${error.message}`;
-    return `the credentials cannot be read: ${error.message}`;
+    if (this.provider !== undefined) return `the auth-provider ${this.provider} gave no valid token: ${error.message}`;
+    return `a certificate or a token cannot be read: ${error.message}`;
   }
+}
+
+function pluginAuthenticatorOf(config: KubeConfig): PluginAuthenticator {
+  return (config['authenticators'] as object[]).find((each) => 'execFn' in each) as PluginAuthenticator;
+}
+
+/** As in kubectl, a user's `token` is used only if the user's `tokenFile` is missing or empty. */
+function readToken(file: string, otherToken: string | undefined): string {
+  const isMissing = otherToken && !existsSync(file);
+  const token = isMissing ? otherToken : readFileSync(file, 'utf8').trim() || otherToken;
+  if (!token) throw new Error(`${file} is empty`);
+  return token;
 }
 
 /** @param error the library's error. If the plugin has exited with an error, the message is the plugin's stderr. */

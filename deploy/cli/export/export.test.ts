@@ -305,6 +305,14 @@ describe('hayate export', () => {
     assert.ok(bytes < data.byteLength + 4000, `${bytes} bytes`);
   });
 
+  it('says that a job has no checkpoint if it has not created its directory yet @linux', async () => {
+    const run = async ([command, ...args]: readonly string[]) => execFileSync(command!, args, { stdio: 'pipe' });
+    await assert.rejects(
+      findOnVolume(run, jobWith({ directory: root }), undefined),
+      /job vgg in \S+ has no checkpoint$/,
+    );
+  });
+
   describe('through a worker whose pod is still Running', () => {
     /** @param workerExecs how many commands the worker runs before it exits */
     async function open(job: TrainingJob, workerExecs: number, readerStatus: Pod['status'] = { phase: 'Running' }) {

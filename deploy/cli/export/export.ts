@@ -251,7 +251,7 @@ async function* fromCluster(
     if (!(error instanceof ApiError)) throw error;
     const { message } = clusterProblem(error, access, { kind: 'TrainingJob', name: source, namespace });
     const lookedLocally = request.context === undefined && request.namespace === undefined;
-    const also = lookedLocally ? `no local run has a job ${source}, and ` : '';
+    const also = lookedLocally ? `no local run has a job ${source}; ` : '';
     throw new CommandError('BadInput', `${also}${message}`, error);
   };
   const explainRead = (error: unknown): never => {

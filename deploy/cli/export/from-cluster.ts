@@ -95,7 +95,7 @@ export async function openVolume(
 }
 
 /**
- * Starts a reader pod that sees the job's directory. The first pod may run on any node, because the job's own nodes may
+ * Starts a reader pod that sees the job's checkpoints. The first pod may run on any node, because the job's own nodes may
  * be busy or gone. But a `hostPath` has the files on only one node, so a second pod is placed like the job.
  */
 async function startReaderWithFiles(
@@ -109,10 +109,8 @@ async function startReaderWithFiles(
     let hasFiles = false;
     try {
       // If this exec fails, keep the reader. The next command then reports the error, or replaces a lost reader.
-      const output = await runIn(reader, ['sh', '-c', 'test -d "$0" || printf missing', directory]).catch(
-        ignoreExecError,
-      );
-      hasFiles = String(output) !== 'missing';
+      const found = await hasCheckpointsIn(directory, (command) => runIn(reader, command)).catch(ignoreExecError);
+      hasFiles = found ?? true;
       return hasFiles;
     } finally {
       if (!hasFiles) await deleteReader(reader, access);
@@ -120,10 +118,10 @@ async function startReaderWithFiles(
   };
   const missingOn = (...readers: Pod[]) => {
     const nodes = new Set(readers.map(({ spec }) => spec.nodeName));
-    return `${directory} was not found on node ${[...nodes].join(' or on node ')}`;
+    return `${directory} has no checkpoint on node ${[...nodes].join(', nor on node ')}`;
   };
   const notFound = (problem: string) =>
-    new CommandError('BadInput', `cannot find the checkpoints of job ${job.metadata.name}: ${problem}`);
+    new CommandError('BadInput', `cannot read job ${job.metadata.name}: ${problem}`);
 
   const first = await startReader(readerPod(job, worker, randomSuffix()), access);
   if (await keepIfItHasFiles(first)) return first;
@@ -136,6 +134,12 @@ async function startReaderWithFiles(
   });
   if (await keepIfItHasFiles(second)) return second;
   throw notFound(`${missingOn(first, second)}; ${withoutReaderAdvice}`);
+}
+
+/** The directory alone proves nothing, because rank 0 creates it on each node on which it starts. */
+async function hasCheckpointsIn(directory: string, run: Run): Promise<boolean> {
+  const files = await run(['sh', '-c', 'test ! -d "$0" || find "$0" -name "*.safetensors"', directory]);
+  return files.length > 0;
 }
 
 const randomSuffix = () => randomBytes(3).toString('hex');
@@ -157,7 +161,11 @@ function jobDirectoryOf({ metadata, spec }: TrainingJob): string {
 export async function findOnVolume(run: Run, job: TrainingJob, selector: CheckpointSelector) {
   const directory = jobDirectoryOf(job);
   const list = async () => (await run(['find', directory, '-name', '*.safetensors'])).toString('utf8').split('\n');
-  const all = await list();
+  const all = await list().catch(async (error: unknown) => {
+    // `find` fails if the job has only just started, and has not created its directory yet.
+    if (await hasCheckpointsIn(directory, run).catch(() => true)) throw error;
+    return [];
+  });
   const files = selectCheckpoints(all, selector);
   if (files.length === 0) throw noCheckpoint(`job ${job.metadata.name} in ${directory}`, all, selector);
   const remote: Parameters<typeof loadRemoteModel>[1] = {

@@ -62,7 +62,7 @@ class FakeCluster {
       this.containers.add(pod.container);
       const node = this.readers.get(pod.name)?.spec.nodeName ?? 'gpu';
       if (command === 'hostname') return Buffer.from(node);
-      return Buffer.from(node === 'gpu' ? '' : 'missing');
+      return Buffer.from(node === 'gpu' ? 'step-1.safetensors' : '');
     };
     const notice = (line: string) => void this.notices.push(line);
     return openVolume(job, { client, exec, signal: new AbortController().signal, notice });
@@ -104,7 +104,7 @@ describe('the reader pod of an export', () => {
     const cluster = new FakeCluster('system', 'other-gpu');
     await assert.rejects(
       cluster.open(jobWith({ nodeSelector: { pool: 'gpu' }, affinity }), undefined),
-      /\/volume\/checkpoints\/u was not found on node system or on node other-gpu; to export without a reader pod/,
+      /\/volume\/checkpoints\/u has no checkpoint on node system, nor on node other-gpu; to export without a reader pod/,
     );
     assert.deepEqual(cluster.placements, [{}, { nodeSelector: { pool: 'gpu' }, affinity: requiring(inZone) }]);
     assert.equal(cluster.readers.size, 0);
@@ -113,7 +113,7 @@ describe('the reader pod of an export', () => {
   for (const [reason, podSpec] of Object.entries({ 'may run anywhere': {}, 'ran there': { nodeName: 'system' } }))
     it(`is not tried again after a node without the files, if the job ${reason}`, async () => {
       const cluster = new FakeCluster('system');
-      await assert.rejects(cluster.open(jobWith(podSpec), undefined), /was not found on node system; to export/);
+      await assert.rejects(cluster.open(jobWith(podSpec), undefined), /has no checkpoint on node system; to export/);
       assert.deepEqual([cluster.created.length, cluster.readers.size], [1, 0]);
     });
 

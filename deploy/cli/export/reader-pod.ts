@@ -101,9 +101,9 @@ function labelsAndAnnotationsOf(job: TrainingJob): Pick<Pod['metadata'], 'labels
 }
 
 /**
- * Places the reader pod that follows one that has not found the job's files: on the node of rank 0, or else on a node
- * that the job could use. Undefined if that would require nothing new. The affinity is required, because the scheduler
- * ignores a preference for a busy node.
+ * Chooses where to try again if the first reader pod has not found the job's files: on the node of rank 0, or else on a
+ * node that the job could use. Returns undefined if that would require nothing new. The affinity is required, because
+ * the scheduler may ignore a preference for a busy node.
  */
 export function secondPlacement(
   job: TrainingJob,
@@ -153,12 +153,13 @@ export async function startReader(manifest: Pod, access: PodAccess): Promise<Pod
 }
 
 /** Warns if the pod cannot be deleted. Throwing would fail a finished export, or hide the error that has ended it. */
-export async function deleteReader({ metadata }: Pod, { client, notice }: PodAccess): Promise<void> {
+export async function deleteReader({ metadata }: Pod, { client, signal, notice }: PodAccess): Promise<void> {
   const { namespace = '', name, uid = '' } = metadata;
+  if (signal.aborted) notice(`deleting the reader pod ${name}; another Ctrl-C would leave it behind`);
   await client.delete(podResource, namespace, name, { uid }).catch((error: unknown) => {
     if (!(error instanceof ApiError)) throw error;
     if (isNotFound(error) || isConflict(error)) return;
-    const advice = `delete it, or it holds the volume for 30 minutes: kubectl --namespace ${namespace} delete pod ${name}`;
+    const advice = `it will exit within 30 minutes. To release its volume now: kubectl --namespace ${namespace} delete pod ${name}`;
     notice(`warning: the reader pod was not deleted (${error.serverMessage}); ${advice}`);
   });
 }

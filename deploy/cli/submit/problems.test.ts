@@ -37,6 +37,12 @@ describe('clusterProblem', () => {
     assert.equal(messageFor(422, 'bad', ['a is 1', 'b is 2']), 'TrainingJob moons was rejected: a is 1; b is 2');
   });
 
+  it('does not advise a login for a certificate that is missing', () => {
+    const cause = Object.assign(new Error(), { syscall: 'open' });
+    const error = new ApiError(0, 'LoginFailed', 'ca.crt cannot be read', { cause });
+    assert.match(clusterProblem(error, access, moons).message, /ca\.crt cannot be read\. Restore that file/);
+  });
+
   it('names no context in a pod that uses its service account', () => {
     const inPod = { ...access, context: undefined, cluster: undefined };
     const immutable = { causes: [{ message: 'training can change only while suspend is true' }] };

@@ -24,14 +24,18 @@ export function isImmutableFieldError({ causes }: ApiError): boolean {
   return causes.some(({ message }) => message?.includes('only while suspend is true'));
 }
 
-/** Explains an error that concerns no object: a failed login, or an unreachable cluster. Otherwise undefined. */
+/** Explains a failed login or an unreachable cluster. Returns undefined for any other error. */
 export function accessProblem(error: ApiError, access: ClusterAccess, namespace: string): string | undefined {
   const cluster = describeCluster(access);
   const detail = error.serverMessage.replace(/(; is the API server up\?|\.)$/, '');
   const kubectl = `kubectl ${contextFlags(access, namespace)} get trainingjobs`;
   const hasContext = access.context !== undefined;
   const loginAdvice = hasContext ? `Run kubectl once to log in: ${kubectl}` : `Try ${kubectl}`;
-  if (isLoginFailure(error)) return `the login to ${cluster} failed, because ${detail}. ${loginAdvice}`;
+  if (isLoginFailure(error)) {
+    const isUnreadable = hasContext && (error.cause as NodeJS.ErrnoException | undefined)?.syscall === 'open';
+    const advice = isUnreadable ? 'Restore that file, or correct its path in the kubeconfig' : loginAdvice;
+    return `the login to ${cluster} failed, because ${detail}. ${advice}`;
+  }
   if (error.code === 401) return `${cluster} rejected your credentials, which are invalid or expired. ${loginAdvice}`;
   if (error.code !== 0) return undefined;
   const unreachable = `${cluster} (${new URL(access.server).host}) is unreachable: ${detail}`;

@@ -4,9 +4,10 @@ import { type Phase, resource, type TrainingJob } from '@hayate/crds/trainingjob
 import { nameSuffix } from '@hayate/local/api/backend.ts';
 import { configurationResource } from '@hayate/local/kubelet/inputs/configuration.ts';
 import { KubeClient } from '@hayate/operator/kube/client.ts';
-import { systemClock } from '@hayate/operator/kube/clock.ts';
+import { sleep, systemClock } from '@hayate/operator/kube/clock.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
 import type { ClusterAccess } from '@hayate/operator/kube/kubeconfig.ts';
+import type { Login } from '@hayate/operator/kube/login.ts';
 import type { KubeObject, Resource } from '@hayate/operator/kube/object.ts';
 import { programFiles, typeProblems } from '@hayate/worker/program/program-files.ts';
 import type { CommandOf } from '../command.ts';
@@ -58,7 +59,7 @@ export async function submit(
     using _ = addAbortListener(signal, () => client.login.close());
     const jobs = await applyAll(client, access, submissions, configuration, output);
     for (const job of jobs) output.notice(submissionNotice(job, access));
-    client.login.onChange = (failure) => output.notice(loginNotice(failure, access, namespace));
+    client.login.onChange = (failure) => output.notice(loginNotice(failure, client.login, access, namespace));
     const { latest, results } = await follow(client, jobs, output, terminal, signal);
     output.end(nextSteps(latest, results, access), signal.aborted);
     return signal.aborted ? 130 : exitStatus(results);
@@ -96,6 +97,8 @@ async function follow(
   const startedMs = terminal.now();
   const finish = async (ended: FollowedJob): Promise<JobResult> => {
     const seconds = secondsOf(ended.job) ?? (terminal.now() - startedMs) / 1000;
+    // An open watch outlasts an expired login, but the job's reports are in its logs, which need new requests.
+    await untilLoggedIn(client.login, signal);
     const result = resultOf(ended, seconds, await readFinalReports(client, ended.job));
     output.finished(result, await failureTail(client, ended.job, result));
     return result;
@@ -146,9 +149,20 @@ function submissionNotice(job: TrainingJob, access: ClusterAccess): string {
   return `${name} is in ${describeNamespace(access, namespace)}`;
 }
 
-function loginNotice(failure: ApiError | undefined, access: ClusterAccess, namespace: string): string {
+function loginNotice(failure: ApiError | undefined, login: Login, access: ClusterAccess, namespace: string): string {
   if (failure === undefined) return 'logged in to the cluster again';
-  return `jobs are unaffected, but ${accessProblem(failure, access, namespace)}`;
+  // An auth-provider keeps its token in the kubeconfig, which this command has already read.
+  const restart = login.provider === undefined ? '' : ', and then start this command again';
+  return `jobs are unaffected, but ${accessProblem(failure, access, namespace)}${restart}`;
+}
+
+/** Resolves once the login works, or `signal` aborts. The login itself reports a failure, and limits its retries. */
+async function untilLoggedIn(login: Login, signal: AbortSignal): Promise<void> {
+  while (!signal.aborted) {
+    const credentials = await login.credentials(signal).catch(() => undefined);
+    if (credentials !== undefined) return;
+    await sleep(systemClock, 1000, signal);
+  }
 }
 
 /** Field manager for server-side apply. */

@@ -45,6 +45,9 @@ describe('`hayate export` on several real nodes', () => {
       inNamespace('get', 'pod', `disk-w${rank}-a1`, '--output=jsonpath={.spec.nodeName}');
     const withFiles = await nodeOf(0);
     const withoutFiles = await nodeOf(1);
+    // An attempt that ends before its first checkpoint leaves such a directory on its node.
+    const uid = await inNamespace('get', 'trainingjob/disk', '--output=jsonpath={.metadata.uid}');
+    await pool.exec(withoutFiles, 'mkdir', '--parents', `/var/scratch/checkpoints/${uid}/1`);
     await kubectl('taint', 'node', withFiles, 'busy:PreferNoSchedule');
     await kubectl('cordon', 'node');
     stack.defer(async () => void (await kubectl('uncordon', 'node')));
@@ -52,7 +55,7 @@ describe('`hayate export` on several real nodes', () => {
     using exported = mkdtempDisposableSync(path.join(tmpdir(), 'hayate-export-'));
     const args = ['hayate', 'export', 'disk', '--namespace', namespace, '--output', exported.path];
     const { stdout, stderr } = await promisify(execFile)('npx', args);
-    assert.match(stderr, new RegExp(`was not found on node ${withoutFiles}; trying node ${withFiles}`));
+    assert.match(stderr, new RegExp(`has no checkpoint on node ${withoutFiles}; trying node ${withFiles}`));
     assert.match(stdout, /^disk: 6 weights after 5 steps/);
     assert.doesNotMatch(await inNamespace('get', 'pods', '--output=name'), /export/);
   });

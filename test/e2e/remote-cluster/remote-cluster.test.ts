@@ -1,7 +1,17 @@
 import assert from 'node:assert/strict';
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { cpSync, existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -95,6 +105,7 @@ describe('the CLI on a remote cluster @e2e @linux', () => {
     const command = {
       text: '',
       interrupt: () => child.kill('SIGINT'),
+      closeStdout: () => child.stdout.destroy(),
       status: once(child, 'close').then(([status]) => status as number),
       async until(holds: () => boolean) {
         for (; !holds(); await sleep(20)) assert.equal(child.exitCode, null, command.text);
@@ -184,7 +195,7 @@ describe('the CLI on a remote cluster @e2e @linux', () => {
     assert.match(text, /is in namespace default of this pod's cluster/);
     assert.doesNotMatch(text, /context/);
     gateway.token = 'other';
-    assert.match(await run([...inPod, ...exportArgs], env, 2), /no local run has a job done, and this pod's cluster/);
+    assert.match(await run([...inPod, ...exportArgs], env, 2), /no local run has a job done; this pod's cluster/);
   });
 
   it('runs a relative plugin once for all reads of an export', async function () {
@@ -206,11 +217,11 @@ describe('the CLI on a remote cluster @e2e @linux', () => {
   });
 
   it('reports an expired login once, runs its plugin every 30 s, and goes on after the next login', async () => {
-    const printExpiredToken = printingToken({ expirationTimestamp: '2020-01-01T00:00:00Z' });
+    const printShortToken = printingToken({ expirationTimestamp: "'$(date -u -d +2sec +%FT%TZ)'" });
     const expired = configFile('expired');
     const failures = configFile('failures');
     const fail = `printf x >> ${failures}; echo "the session has expired" >&2; exit 1`;
-    writePlugin(`if [ -f ${expired} ]; then ${fail}; fi; ${printExpiredToken}`);
+    writePlugin(`if [ -f ${expired} ]; then ${fail}; fi; ${printShortToken}`);
     const following = await submit(kubeconfig({}, pluginUser));
     const startMs = performance.now();
     writeConfigFile('expired', '');
@@ -220,9 +231,11 @@ describe('the CLI on a remote cluster @e2e @linux', () => {
     await sleep(3000);
     rmSync(expired);
     assert.ok(readFileSync(failures).length <= maxRunsSince(startMs), `${readFileSync(failures).length} runs`);
-    await following.until(() => following.text.includes('logged in to the cluster again'));
+    // The job ends before the plugin's next run, so its report can be read only if the CLI waits for that run.
     await following.setPhase('Succeeded');
     assert.equal(await following.status, 0, following.text);
+    assert.match(following.text, /logged in to the cluster again/);
+    assert.doesNotMatch(following.text, /cannot read the log/);
     assert.equal(following.text.match(/the login .* failed|lost the connection/g)?.length, 1, following.text);
   });
 
@@ -236,6 +249,18 @@ describe('the CLI on a remote cluster @e2e @linux', () => {
       /find in pod \S+ failed: [^;]+; to export without a reader pod, see docs\/guides\/jobs\.md#\S+\n$/,
     );
     assert.deepEqual(await readers(), []);
+  });
+
+  it('exports all jobs although nobody reads its output', async () => {
+    const [uid = ''] = readdirSync(path.join(root, 'volume'));
+    const local = path.join(work, 'run');
+    cpSync(path.join(root, 'volume'), path.join(local, 'volume'), { recursive: true });
+    mkdirSync(path.join(local, 'work/default'), { recursive: true });
+    for (const job of ['a', 'b', 'c']) symlinkSync(`../.uid/${uid}`, path.join(local, 'work/default', job));
+    const exporting = start([...hayate, 'export', './run', '--output', 'models'], {});
+    exporting.closeStdout();
+    assert.equal(await exporting.status, 0, exporting.text);
+    assert.deepEqual(readdirSync(path.join(work, 'models')), ['a', 'b', 'c']);
   });
 
   describe('on Ctrl-C during an export', () => {
