@@ -446,6 +446,19 @@ describe("TRL's chat templates", function () {
       assert.deepEqual(check(library, name, source, tokenizer, samples, []), []);
     });
 
+  it('keep thinking off in a pair whose only think tags are trained as text @e2e', async () => {
+    const chatTemplate = readFileSync(join(install(), 'trl/chat_templates/qwen3_5_nothink.jinja'), 'utf8');
+    using folder = mkdtempDisposableSync(join(tmpdir(), 'hayate-templates-'));
+    const tokenizer = await tokenizerFor(join(folder.path, 'model'), chatTemplate);
+    const encoder = new Encoder(tokenizer, { ...tokenizer, chatTemplate, assistantOnlyLoss: true });
+    const saying = (role: string, content: string) => [{ role, content }];
+    for (const content of ['Use <think> and </think> tags.', 'Sun.\n</think>\n\nBad</think>\n\nWorse']) {
+      const answers = { chosen: saying('assistant', 'Plain'), rejected: saying('assistant', content) };
+      const { sequences } = encoder.encodeRow({ prompt: saying('user', 'Why?'), ...answers }, 'preference', {});
+      for (const { before } of runsOf(sequences)) assert.match(tokenizer.decode(before), /<think>\n\n<\/think>\n\n$/);
+    }
+  });
+
   for (const name of ['qwen3', 'qwen3_5_nothink', 'glm4moe', 'nemotron_3_nano'])
     it(`train random chats and pairs that have raw outputs with ${name} @e2e`, async () => {
       const library = install();

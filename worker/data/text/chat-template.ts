@@ -53,7 +53,7 @@ interface Answer {
   /** Whether the content that the template is given contains `</think>`. */
   hasThinkEnd: boolean;
   /** The texts that the completion must contain, by the part of the message that they come from. */
-  requiredTexts: Record<string, string[]>;
+  requiredTexts: Record<'reasoning' | 'content' | 'tool_calls', string[]>;
 }
 
 interface RenderedTurn {
@@ -239,7 +239,9 @@ export class ChatTemplate {
    */
   sharedVariables(chats: readonly Chat[]): Variables | undefined {
     const answers = chats.flatMap((chat) => this.#firstAnswerOf(chat) ?? []);
-    return variablesToTry(answers, chats[0]!.variables).find((variables) =>
+    const rowVariables = chats[0]!.variables;
+    const withReasoning = answers.filter((answer) => this.#trainsReasoning(answer, rowVariables));
+    return variablesToTry(withReasoning, rowVariables).find((variables) =>
       answers.every((answer) => attemptsWith(variables).some((attempt) => this.#keepsText(answer, attempt))),
     );
   }
@@ -252,6 +254,13 @@ export class ChatTemplate {
     const answer = this.#firstAnswerOf(chat);
     const attempt = answer && attemptsFor(answer, chat.variables).find((each) => this.#keepsText(answer, each));
     return (attempt ?? chat).variables;
+  }
+
+  /** False for an answer that the template would divide, but that is trained as text because its tags are hidden. */
+  #trainsReasoning(answer: Answer, rowVariables: Variables): boolean {
+    if (!answer.hasReasoning) return false;
+    if (answer.requiredTexts.reasoning.join('').trim() !== '') return true;
+    return attemptsFor(answer, rowVariables).some((each) => !each.hidesThinkEnd && this.#keepsText(answer, each));
   }
 
   #firstAnswerOf(chat: Chat): Answer | undefined {
