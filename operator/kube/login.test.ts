@@ -14,7 +14,7 @@ describe('Login', () => {
     directory = mkdtempSync(path.join(tmpdir(), 'hayate-login-'));
     clock = new ManualClock();
   });
-  afterEach(() => rmSync(directory, { recursive: true }));
+  afterEach(() => rmSync(directory, { recursive: true, maxRetries: 3 }));
 
   function loginOf(user: object): Login {
     const clusters = [{ name: 'c', cluster: { server: 'https://api.test' } }];
@@ -75,9 +75,16 @@ describe('Login', () => {
     assert.equal(runs(), 2);
   });
 
-  it('does not wait for a helper that a plugin has left running', async () => {
-    setScript(`(while [ -f script ]; do sleep 0.05; done) > /dev/null & ${printing({ token: 't' })}`);
+  it('neither waits for a helper that a plugin has left running, nor closes its stderr', async () => {
+    const helper = '(while [ -f script ] && echo log >&2; do [ -f go ] && touch alive; sleep 0.02; done) > /dev/null &';
+    setScript(`${helper} ${printing({ token: 't' })}`);
     assert.equal(await tokenOf(pluginLogin()), 'Bearer t');
+    await sleep(100);
+    writeFileSync(file('go'), '');
+    while (!existsSync(file('alive'))) await sleep(10);
+    rmSync(file('go'));
+    setScript(`${helper} echo expired >&2; exit 1`);
+    await assert.rejects(pluginLogin().credentials(), /sh failed: .*expired/s);
   });
 
   for (const method of ['discardOldOutput', 'invalidate'] as const)

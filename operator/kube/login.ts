@@ -1,6 +1,8 @@
 import { type ChildProcess, type SpawnOptions, spawn } from 'node:child_process';
+import { once } from 'node:events';
 import { existsSync, readFileSync } from 'node:fs';
 import type { RequestOptions } from 'node:https';
+import { setImmediate } from 'node:timers/promises';
 import type { ConnectionOptions } from 'node:tls';
 import { type Cluster, KubeConfig, type User } from '@kubernetes/client-node';
 import { type Clock, unlessAborted } from './clock.ts';
@@ -144,7 +146,8 @@ export class Login {
     // because this machine's clock is wrong, the library would run the plugin for every request.
     const output = this.#cache && pluginAuthenticatorOf(this.#cache.config).tokenCache[this.#user.name];
     const hasExpired = Date.parse(output?.status.expirationTimestamp ?? '') <= Date.now();
-    return hasExpired ? credentialsTtlMs : 0;
+    const isFresh = this.#run !== undefined;
+    return isFresh && hasExpired ? credentialsTtlMs : 0;
   }
 
   async #read(): Promise<Credentials> {
@@ -183,10 +186,7 @@ export class Login {
       kill(child);
     });
     this.#run = run;
-    child.on('exit', (code) => {
-      // Do not wait for the end of stderr, which a successful plugin may have passed on to an agent or a tunnel.
-      if (code === 0) child.stderr.destroy();
-    });
+    void closeOnExit(child);
     return child.on('close', cancelTimeout);
   }
 
@@ -206,8 +206,8 @@ function pluginAuthenticatorOf(config: KubeConfig): PluginAuthenticator {
 
 /** As in kubectl, a user's `token` is used only if the user's `tokenFile` is missing or empty. */
 function readToken(file: string, otherToken: string | undefined): string {
-  const isMissing = otherToken && !existsSync(file);
-  const token = isMissing ? otherToken : readFileSync(file, 'utf8').trim() || otherToken;
+  if (otherToken && !existsSync(file)) return otherToken;
+  const token = readFileSync(file, 'utf8').trim() || otherToken;
   if (!token) throw new Error(`${file} is empty`);
   return token;
 }
@@ -222,14 +222,29 @@ function pluginProblem({ child, timedOut }: PluginRun, error: NodeJS.ErrnoExcept
   return withDetail('failed', error.message.trim() || `it exited with ${child.exitCode ?? child.signalCode}`);
 }
 
+/**
+ * Emits `close`, for which the library waits, once the plugin has exited and its stdout has ended. Node would also wait
+ * for the end of stderr, which a tunnel or an agent that the plugin has started may keep open.
+ */
+async function closeOnExit(child: ChildProcess): Promise<void> {
+  try {
+    await Promise.all([once(child, 'exit'), once(child.stdout!, 'close')]);
+  } catch {
+    return; // The plugin could not be started, and Node emits `close` itself.
+  }
+  // Let the library receive the error output that is already in the pipe.
+  await setImmediate();
+  child.emit('close', child.exitCode);
+  child.removeAllListeners('close');
+}
+
 /** Kills the plugin's whole process group, because a plugin is often a script that starts another program. */
-function kill({ pid, stdout, stderr }: ChildProcess): void {
+function kill({ pid, stdout }: ChildProcess): void {
   try {
     if (pid !== undefined) process.kill(-pid, 'SIGKILL');
   } catch {
     // All processes of the group have already exited.
   }
-  // The library waits until both pipes are closed, and a process outside the group could keep them open.
+  // A process outside the group could keep the pipe open, and the run would then never end.
   stdout?.destroy();
-  stderr?.destroy();
 }

@@ -95,7 +95,7 @@ export async function openVolume(
 }
 
 /**
- * Starts a reader pod that sees the job's checkpoints. The first pod may run on any node, because the job's own nodes may
+ * Starts a reader pod that sees the job's files. The first pod may run on any node, because the job's own nodes may
  * be busy or gone. But a `hostPath` has the files on only one node, so a second pod is placed like the job.
  */
 async function startReaderWithFiles(
@@ -105,11 +105,13 @@ async function startReaderWithFiles(
   access: PodAccess,
 ): Promise<Pod> {
   const directory = jobDirectoryOf(job);
+  // Rank 0 creates the directory on each node on which it starts, so look for a checkpoint if the job must have one.
+  const pattern = job.status?.phase === 'Succeeded' ? '*.safetensors' : job.metadata.uid;
   const keepIfItHasFiles = async (reader: Pod): Promise<boolean> => {
     let hasFiles = false;
     try {
       // If this exec fails, keep the reader. The next command then reports the error, or replaces a lost reader.
-      const found = await hasCheckpointsIn(directory, (command) => runIn(reader, command)).catch(ignoreExecError);
+      const found = await hasMatch(directory, pattern, (command) => runIn(reader, command)).catch(ignoreExecError);
       hasFiles = found ?? true;
       return hasFiles;
     } finally {
@@ -136,9 +138,9 @@ async function startReaderWithFiles(
   throw notFound(`${missingOn(first, second)}; ${withoutReaderAdvice}`);
 }
 
-/** The directory alone proves nothing, because rank 0 creates it on each node on which it starts. */
-async function hasCheckpointsIn(directory: string, run: Run): Promise<boolean> {
-  const files = await run(['sh', '-c', 'test ! -d "$0" || find "$0" -name "*.safetensors"', directory]);
+/** Whether `directory` exists, and its own name or that of a file in it matches `pattern`. */
+async function hasMatch(directory: string, pattern: string, run: Run): Promise<boolean> {
+  const files = await run(['sh', '-c', 'test ! -d "$0" || find "$0" -name "$1"', directory, pattern]);
   return files.length > 0;
 }
 
@@ -163,7 +165,7 @@ export async function findOnVolume(run: Run, job: TrainingJob, selector: Checkpo
   const list = async () => (await run(['find', directory, '-name', '*.safetensors'])).toString('utf8').split('\n');
   const all = await list().catch(async (error: unknown) => {
     // `find` fails if the job has only just started, and has not created its directory yet.
-    if (await hasCheckpointsIn(directory, run).catch(() => true)) throw error;
+    if (await hasMatch(directory, job.metadata.uid, run).catch(() => true)) throw error;
     return [];
   });
   const files = selectCheckpoints(all, selector);

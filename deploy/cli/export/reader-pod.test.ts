@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { matchesGlob } from 'node:path';
 import { validateTrainingJob } from '@hayate/crds/schema/validate.ts';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import type { Pod } from '@hayate/operator/kube/core.ts';
@@ -29,7 +30,10 @@ function admitted(pod: Pod, nodeName: string | undefined, phase: string): Pod {
   return { ...pod, spec: { ...pod.spec, containers, ...(nodeName && { nodeName }) }, status: { phase } };
 }
 
-/** Only the node `gpu` has the job's files. The readers are scheduled on `readerNodes`, in that order. */
+/**
+ * Only the node `gpu` has the job's checkpoint, and the node `earlier` has its empty directory. The readers are
+ * scheduled on `readerNodes`, in that order.
+ */
 class FakeCluster {
   readonly created: Pod[] = [];
   readonly readers = new Map<string, Pod>();
@@ -58,11 +62,12 @@ class FakeCluster {
         this.readers.delete(name);
       },
     } as unknown as PodAccess['client'];
-    const exec = async (pod: { name: string; container: string }, [command]: readonly string[]) => {
+    const exec = async (pod: { name: string; container: string }, [command, ...args]: readonly string[]) => {
       this.containers.add(pod.container);
       const node = this.readers.get(pod.name)?.spec.nodeName ?? 'gpu';
       if (command === 'hostname') return Buffer.from(node);
-      return Buffer.from(node === 'gpu' ? 'step-1.safetensors' : '');
+      const names = { gpu: ['u', 'step-1.safetensors'], earlier: ['u'] }[node] ?? [];
+      return Buffer.from(names.filter((name) => matchesGlob(name, args.at(-1)!)).join('\n'));
     };
     const notice = (line: string) => void this.notices.push(line);
     return openVolume(job, { client, exec, signal: new AbortController().signal, notice });
@@ -96,6 +101,17 @@ describe('the reader pod of an export', () => {
     assert.equal(cluster.readers.size, 1);
     await close();
     assert.equal(cluster.readers.size, 0);
+  });
+
+  it('is tried again after an empty directory only if the job has succeeded, and so must have a checkpoint', async () => {
+    for (const [phase, readers] of [
+      ['Succeeded', 2],
+      ['Failed', 1],
+    ] as const) {
+      const cluster = new FakeCluster('earlier', 'gpu');
+      await cluster.open({ ...jobWith(), status: { workerImage: 'w:1', phase } }, phase);
+      assert.equal(cluster.created.length, readers, phase);
+    }
   });
 
   it("gets only the job's node selector and required node affinity if the pod of rank 0 is gone", async () => {

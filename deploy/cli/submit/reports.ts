@@ -4,7 +4,7 @@ import { mapDecimals, type Progress, type TrainingJob } from '@hayate/crds/train
 import { type ReportedValidation, type WorkerReport, workerReport } from '@hayate/crds/worker-config.ts';
 import { portsOf } from '@hayate/crds/worker-ports.ts';
 import type { KubeClient } from '@hayate/operator/kube/client.ts';
-import { ApiError } from '@hayate/operator/kube/errors.ts';
+import { ApiError, isLoginFailure } from '@hayate/operator/kube/errors.ts';
 import { collectReports, type FinalReports, type ReportReading, readFinalReport } from '../final-reports.ts';
 import { numbersOf } from '../progress/job-state.ts';
 import { workerContainer } from '../progress/worker-log.ts';
@@ -87,7 +87,10 @@ async function reportsInLog(client: LogReader, job: TrainingJob, pod: string): P
     return reportLines.map((line) => readFinalReport(`a report in the log of ${pod}`, () => JSON.parse(line).report));
   } catch (error) {
     if (error instanceof ApiError && error.code === 404) return [];
-    return [{ problem: `cannot read the log of ${pod}, which has its report: ${(error as Error).message}` }];
+    const problem = `cannot read the log of ${pod}, which has its report: ${(error as Error).message}`;
+    // An open watch outlasts an expired login, so the CLI can see a job end although it can send no new request.
+    const isLoggedOut = isLoginFailure(error) || (error instanceof ApiError && error.code === 401);
+    return [{ problem: isLoggedOut ? `${problem}; log in with kubectl, and run this command again` : problem }];
   }
 }
 

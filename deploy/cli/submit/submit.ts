@@ -4,7 +4,7 @@ import { type Phase, resource, type TrainingJob } from '@hayate/crds/trainingjob
 import { nameSuffix } from '@hayate/local/api/backend.ts';
 import { configurationResource } from '@hayate/local/kubelet/inputs/configuration.ts';
 import { KubeClient } from '@hayate/operator/kube/client.ts';
-import { sleep, systemClock } from '@hayate/operator/kube/clock.ts';
+import { systemClock } from '@hayate/operator/kube/clock.ts';
 import { ApiError } from '@hayate/operator/kube/errors.ts';
 import type { ClusterAccess } from '@hayate/operator/kube/kubeconfig.ts';
 import type { Login } from '@hayate/operator/kube/login.ts';
@@ -97,8 +97,6 @@ async function follow(
   const startedMs = terminal.now();
   const finish = async (ended: FollowedJob): Promise<JobResult> => {
     const seconds = secondsOf(ended.job) ?? (terminal.now() - startedMs) / 1000;
-    // An open watch outlasts an expired login, but the job's reports are in its logs, which need new requests.
-    await untilLoggedIn(client.login, signal);
     const result = resultOf(ended, seconds, await readFinalReports(client, ended.job));
     output.finished(result, await failureTail(client, ended.job, result));
     return result;
@@ -154,15 +152,6 @@ function loginNotice(failure: ApiError | undefined, login: Login, access: Cluste
   // An auth-provider keeps its token in the kubeconfig, which this command has already read.
   const restart = login.provider === undefined ? '' : ', and then start this command again';
   return `jobs are unaffected, but ${accessProblem(failure, access, namespace)}${restart}`;
-}
-
-/** Resolves once the login works, or `signal` aborts. The login itself reports a failure, and limits its retries. */
-async function untilLoggedIn(login: Login, signal: AbortSignal): Promise<void> {
-  while (!signal.aborted) {
-    const credentials = await login.credentials(signal).catch(() => undefined);
-    if (credentials !== undefined) return;
-    await sleep(systemClock, 1000, signal);
-  }
 }
 
 /** Field manager for server-side apply. */

@@ -231,12 +231,21 @@ describe('the CLI on a remote cluster @e2e @linux', () => {
     await sleep(3000);
     rmSync(expired);
     assert.ok(readFileSync(failures).length <= maxRunsSince(startMs), `${readFileSync(failures).length} runs`);
-    // The job ends before the plugin's next run, so its report can be read only if the CLI waits for that run.
+    await following.until(() => following.text.includes('logged in to the cluster again'));
     await following.setPhase('Succeeded');
     assert.equal(await following.status, 0, following.text);
-    assert.match(following.text, /logged in to the cluster again/);
-    assert.doesNotMatch(following.text, /cannot read the log/);
     assert.equal(following.text.match(/the login .* failed|lost the connection/g)?.length, 1, following.text);
+  });
+
+  it('says how to get the report of a job that ends after its token has expired', async () => {
+    const following = await submit(kubeconfig({}));
+    gateway.token = 'renewed';
+    await following.setPhase('Succeeded');
+    assert.equal(await following.status, 0, following.text);
+    assert.match(
+      following.text.replaceAll(/\s+/g, ' '),
+      /Unauthorized; log in with kubectl, and run this command again/,
+    );
   });
 
   it('advises passing a directory only on a cluster of hayate up', async () => {
