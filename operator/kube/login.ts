@@ -145,6 +145,7 @@ export class Login {
     // The library runs the plugin again once its output has expired. If even a fresh output has expired, for example
     // because this machine's clock is wrong, the library would run the plugin for every request.
     const output = this.#cache && pluginAuthenticatorOf(this.#cache.config).tokenCache[this.#user.name];
+    // The library compares with the system's clock, so this comparison must too.
     const hasExpired = Date.parse(output?.status.expirationTimestamp ?? '') <= Date.now();
     const isFresh = this.#run !== undefined;
     return isFresh && hasExpired ? credentialsTtlMs : 0;

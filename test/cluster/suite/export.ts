@@ -31,7 +31,7 @@ describe('`hayate export` on several real nodes', () => {
       training: { program: { builtin: 'mnist' }, globalBatchSize: 8, steps: 5 },
       checkpoint: { directory: '/scratch/checkpoints' },
     };
-    // These limits refuse a reader that requests too little.
+    // This LimitRange refuses a reader that requests too little.
     const limits = [{ type: 'Container', min: { memory: '128Mi' }, maxLimitRequestRatio: { cpu: '4' } }];
     stack.defer(async () => void (await inNamespace('delete', 'trainingjobs', '--all', '--cascade=foreground')));
     await apply(
