@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util';
 import { Agent, type buildConnector, type Dispatcher, request } from 'undici';
 import { type Clock, sleep } from './clock.ts';
 import { podResource } from './core.ts';
@@ -89,7 +90,7 @@ export class KubeClient {
   readonly #options: ClientOptions;
   readonly #writes = new AbortController();
   #agent: Agent | undefined;
-  #tlsFingerprint = '';
+  #agentTls: TlsOptions | undefined;
 
   constructor(options: ClientOptions) {
     this.#options = options;
@@ -328,8 +329,7 @@ export class KubeClient {
 
   /** Replaces the connection pool if a certificate has changed. */
   #agentFor(tls: TlsOptions): Agent {
-    const fingerprint = JSON.stringify(tls);
-    if (this.#agent !== undefined && fingerprint === this.#tlsFingerprint) return this.#agent;
+    if (this.#agent !== undefined && isDeepStrictEqual(tls, this.#agentTls)) return this.#agent;
     const { server, proxyUrl } = this.login.cluster;
     const throughProxy: buildConnector.connector = (_, callback) =>
       void connectTo(server, proxyUrl, tls).then(
@@ -345,7 +345,7 @@ export class KubeClient {
       // requests would share one connection, so a dead connection would stall them all.
       allowH2: false,
     });
-    this.#tlsFingerprint = fingerprint;
+    this.#agentTls = tls;
     return this.#agent;
   }
 }

@@ -64,6 +64,7 @@ describe('hayate submit @e2e', function () {
     const again = await submit('sent', 20, 0);
     assert.equal(again.status, 0, again.text);
     assert.match(again.text, /sent has already finished, .* delete trainingjob sent/);
+    assert.match(again.text, /identical on all 2 ranks/);
     const edited = await submit('sent', 21, 0);
     assert.equal(edited.status, 1);
     assert.match(

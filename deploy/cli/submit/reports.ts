@@ -90,7 +90,8 @@ async function reportsInLog(client: LogReader, job: TrainingJob, pod: string): P
     const problem = `cannot read the log of ${pod}, which has its report: ${(error as Error).message}`;
     // An open watch outlasts an expired login, so the CLI can see a job end although it can send no new request.
     const isLoggedOut = isLoginFailure(error) || (error instanceof ApiError && error.code === 401);
-    return [{ problem: isLoggedOut ? `${problem}; log in with kubectl, and run this command again` : problem }];
+    const advice = 'log in with kubectl, and run this command again, unless the manifest has generateName';
+    return [{ problem: isLoggedOut ? `${problem}; ${advice}` : problem }];
   }
 }
 

@@ -150,7 +150,8 @@ function submissionNotice(job: TrainingJob, access: ClusterAccess): string {
 function loginNotice(failure: ApiError | undefined, login: Login, access: ClusterAccess, namespace: string): string {
   if (failure === undefined) return 'logged in to the cluster again';
   // An auth-provider keeps its token in the kubeconfig, which this command has already read.
-  const restart = login.provider === undefined ? '' : ', and then start this command again';
+  const advice = ', and then run this command again, unless the manifest has generateName';
+  const restart = login.provider === undefined ? '' : advice;
   return `jobs are unaffected, but ${accessProblem(failure, access, namespace)}${restart}`;
 }
 

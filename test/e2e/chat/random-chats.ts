@@ -57,7 +57,8 @@ export function chatOf({ hasSystem, hasTools, exchanges }: Plan): Entry[] {
       const sent = { role: 'assistant', content: form === 'twoTags' ? `${output}</think>${text()}` : output };
       return { given: { ...sent, ...mask }, sent, isRawOutput: true, isTrained };
     }
-    const [sent, reasoning] = [{ role: 'assistant', content }, form && text()];
+    const sent = { role: 'assistant', content };
+    const reasoning = form && text();
     const thought = form === 'inline' ? { content: inline(reasoning, content) } : form && { [form]: reasoning };
     return { given: { ...sent, ...thought, ...mask }, sent, reasoning, isTrained };
   };

@@ -124,8 +124,11 @@ function frame(channel: number, data: Buffer): Buffer {
 }
 
 function splice(socket: Duplex, host: string | undefined, port: number): void {
-  if (host === hiddenHost) pipeline(socket, connect(port, '127.0.0.1'), socket, () => {});
-  else socket.destroy();
+  if (host !== hiddenHost) return void socket.destroy();
+  // Do not use `pipeline`, which would drop the data that is still buffered for the client when the server closes.
+  const upstream = connect(port, '127.0.0.1');
+  socket.on('error', () => upstream.destroy()).pipe(upstream);
+  upstream.on('error', () => socket.destroy()).pipe(socket);
 }
 
 function httpTunnel({ url = '', headers }: IncomingMessage, socket: Duplex): void {

@@ -158,7 +158,12 @@ function interruptible(content: Content, signal: AbortSignal | undefined): Conte
   async function* chunks() {
     const source = chunksOf(content);
     const next = () => unlessAborted(source.next(), signal);
-    for (let chunk = await next(); !chunk.done; chunk = await next()) yield chunk.value;
+    try {
+      for (let chunk = await next(); !chunk.done; chunk = await next()) yield chunk.value;
+    } finally {
+      // Let the source release its buffers. Do not wait for that, because the source may be stuck in a download.
+      source.return(undefined).catch(() => {});
+    }
   }
   return signal === undefined ? content : { maxBytes: maxBytesIn(content), chunks };
 }
