@@ -24,8 +24,9 @@ import { blockBytes, byteChunks, totalBytes } from './state-buffer.ts';
  */
 const headerPrefix = '{"__metadata__":{"sha256":"';
 /**
- * The version of the format. Raise it if an earlier Hayate would misread the new checkpoints or take them for corrupt,
- * for example because of a new key in `hayate`. {@link decodeLayout} must then convert the previous version.
+ * The version of the format. Raise it with any change to the keys of `hayate` or to their meaning. {@link decodeLayout}
+ * must then convert the earlier versions, and test/saved-files needs files of the new one. No version may change how
+ * `sha256` is placed or computed, because that digest tells a checkpoint of another version from a corrupt file.
  */
 export const formatVersion = '1';
 const lengthBytes = 8;
@@ -95,7 +96,7 @@ export interface Layout extends Omit<Metadata, 'state' | 'frozen' | 'referenced'
 
 export type Decoded<T> = { ok: true; value: T } | { ok: false; reason: string };
 
-/** An intact checkpoint whose format version this version of Hayate cannot read. */
+/** A checkpoint whose header is intact, but which this version of Hayate cannot read. */
 interface OtherFormat {
   ok: false;
   reason: string;
@@ -214,22 +215,22 @@ export function decodeLayout(bytes: Uint8Array): Decoded<Layout> | OtherFormat {
   const header = Buffer.from(bytes.subarray(0, headerEnd));
   const digest = header.toString('latin1', digestEnd - 64, digestEnd);
   if (headerDigest(header) !== digest) return invalid('checksum mismatch in its header');
+  // The digest proves that the header is as it was written. So whatever fails from here on is no damage.
   try {
     const { __metadata__: metadata, ...tensors } = parse(header.toString('utf8', lengthBytes)) as Header;
-    if (metadata.formatVersion !== formatVersion) return otherFormat(metadata.formatVersion);
+    if (metadata.formatVersion !== formatVersion) {
+      const found = textOf(metadata.formatVersion);
+      return otherFormat(`the checkpoint has format version ${found}, but this Hayate reads only '${formatVersion}'`);
+    }
     const info = metadataSchema.parse(parse(metadata.hayate));
     if (info.referenced.length > 0 && info.identity?.baseFiles === undefined) throw new RangeError('it names no files');
     return { ok: true, value: buildLayout(info, new Map(Object.entries(tensors)), headerEnd) };
   } catch {
-    return invalid('its header does not describe a training state');
+    return otherFormat('the checkpoint is intact, but its header has a form that this Hayate does not know');
   }
 }
 
-function otherFormat(found: string | undefined): OtherFormat {
-  const problem =
-    found === undefined
-      ? 'the checkpoint was written before Hayate 0.7, in a format that this version cannot read'
-      : `the checkpoint has format version ${textOf(found)}, but this version of Hayate reads only '${formatVersion}'`;
+function otherFormat(problem: string): OtherFormat {
   const advice = 'resume or export it with the version that wrote it; a new job can start from the exported model';
   return { ok: false, reason: `${problem}; ${advice}`, isOtherFormat: true };
 }

@@ -143,9 +143,8 @@ describe('a job whose number of samples changes', () => {
     assert.equal(positionAfter(finished, 220, sized(40, { epochs: 2 })), 40);
     assert.equal(positionAfter(finished, 220, sized(10_000, { epochs: 2 })), 10_000);
     assert.equal(positionAfter(sized(200, { epochs: 3 }), 300, sized(40, { epochs: 3 })), 60);
-    // An older checkpoint does not say how many epochs its job had, and has its number of samples only in a text.
-    const older = job({}, { aspects: { dataSize: '200 samples' } });
-    assert.equal(positionAfter(older, 204, sized(400, { epochs: 2 })), 408);
+    // A job with `steps` has no last epoch, so all its samples count.
+    assert.equal(positionAfter(sized(200, {}), 204, sized(400, { epochs: 2 })), 408);
   });
 
   it('keeps its position if it sets steps, or if the number is the same or unknown', () => {

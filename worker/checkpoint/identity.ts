@@ -151,9 +151,9 @@ export const identitySchema = z.object({
     decayStart: z.number().optional(),
     /** If set, `decayStart` is this share of `totalUpdates`. */
     warmupRatio: z.number().optional(),
-    /** `training.epochs`. Absent if the job sets `steps`, and in older checkpoints. */
+    /** `training.epochs`. Absent if the job sets `steps`. */
     epochs: z.number().optional(),
-    /** The number of samples in an epoch. Absent if the program does not declare it, and in older checkpoints. */
+    /** The number of samples in an epoch. Absent if the program does not declare it. */
     datasetSize: z.int().optional(),
   }),
 });
@@ -194,15 +194,9 @@ export interface Resumption {
 const reshardedIterator =
   "the number of ranks has changed, and the program's own iterator must continue from startSample";
 
-/** The number of samples in an epoch. Undefined if the program does not declare it. */
-function datasetSizeOf({ schedule, aspects }: JobIdentity): number | undefined {
-  // Older checkpoints have the number only in a text, such as "218 samples".
-  return schedule.datasetSize ?? (Number.parseInt(aspects['dataSize'] ?? '', 10) || undefined);
-}
-
 /** Whether a job with `epochs` resumes with another number of samples. */
 function movesPosition(before: JobIdentity, now: JobIdentity): boolean {
-  const sizes = [before, now].map(datasetSizeOf);
+  const sizes = [before.schedule.datasetSize, now.schedule.datasetSize];
   return now.schedule.epochs !== undefined && !sizes.includes(undefined) && sizes[0] !== sizes[1];
 }
 
@@ -215,9 +209,9 @@ export function resumedCounters(stored: Counters & { identity?: JobIdentity | un
   const { identity: before = now, samples } = stored;
   if (samples === undefined || !movesPosition(before, now)) return countersOf(stored);
   // The last batch of a finished job may go beyond its epochs. That excess does not count.
-  const epochsDone = Math.min(samples / datasetSizeOf(before)!, before.schedule.epochs ?? Infinity);
+  const epochsDone = Math.min(samples / before.schedule.datasetSize!, before.schedule.epochs ?? Infinity);
   // Round up, so that a job that has finished half an epoch of 41 samples has no half sample left.
-  return { ...countersOf(stored), samples: Math.ceil(samplesOfEpochs(epochsDone, datasetSizeOf(now)!)) };
+  return { ...countersOf(stored), samples: Math.ceil(samplesOfEpochs(epochsDone, now.schedule.datasetSize!)) };
 }
 
 /**
@@ -430,7 +424,7 @@ function placeWithEpochs(before: JobIdentity, now: JobIdentity, state: Counters)
   const wasWarmingUp = step === 0 || step < was.decayStart! + decayShift;
   if (wasWarmingUp && step < is.decayStart!) return { place: 'asNewJob', changes };
   if (hasSameEpochs) return { place: wasWarmingUp ? 0 : 'kept', changes };
-  return { place: samples / samplesOfEpochs(is.epochs!, datasetSizeOf(now)!), changes };
+  return { place: samples / samplesOfEpochs(is.epochs!, now.schedule.datasetSize!), changes };
 }
 
 /**

@@ -192,7 +192,7 @@ describe('checkpoint storage', () => {
   });
 
   for (const [name, version, message] of [
-    ['without a format version', {}, /before Hayate 0\.7.*with the version that wrote it/],
+    ['with unknown keys', { formatVersion: '1' }, /is intact, .*with the version that wrote it/],
     ['of a later format', { formatVersion: '99' }, /has format version '99'/],
   ] as const)
     it(`refuses a checkpoint ${name}, instead of skipping it as corrupt`, async () => {

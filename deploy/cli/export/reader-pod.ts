@@ -51,8 +51,7 @@ export function readerPod(job: TrainingJob, worker: Pod, suffix: string, placeme
   const { name, namespace, uid } = job.metadata;
   const { image, securityContext } = workerContainer(worker) ?? {};
   if (!image) {
-    const advice = 'wait until it has started, or upgrade the operator, which records the image in status.workerImage';
-    throw new CommandError('BadInput', `job ${name} has no pod, and its image is not known; ${advice}`);
+    throw new CommandError('BadInput', `job ${name} has no pod, and its image is not known; wait until it has started`);
   }
   const { volumes, imagePullSecrets, securityContext: podSecurity, serviceAccountName, tolerations } = worker.spec;
   // Mount only the checkpoint volume, since the job's other claims, Secrets and ConfigMaps may have been deleted.

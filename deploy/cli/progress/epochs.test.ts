@@ -10,7 +10,7 @@ describe('progress of a job with training.epochs', () => {
       spec: { workers: { replicas: 4 }, training: { epochs: 5, globalBatchSize: 256 } },
       status: { phase: 'Running', attempt: 1 },
     } as TrainingJob;
-    const report = { job: { uid: 'u1', attempt: 1 }, step: 200, totalSteps: 400, engine: 'wasm' };
+    const report = { job: { uid: 'u1', attempt: 1 }, step: 200, totalSteps: 400, epoch: 2.5, engine: 'wasm' };
     const { state } = observeReport(observeJob(initialState(job), job).state, 'u1', report);
     assert.match(progressLine(observeJob(state, job).state, 120), /50 % +step 200\/400 +epoch 3\/5/);
     // After a change of the data, the steps are no measure of the epochs.

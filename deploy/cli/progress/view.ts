@@ -80,12 +80,9 @@ function fields(state: JobState): string[] {
   if (report.saving) parts.push(`saving ${Math.floor((100 * report.saving.bytes) / report.saving.totalBytes)} %`);
   if (report.validationSeconds) parts.push(`validating for ${report.validationSeconds} s`);
   if (report.firstStepSeconds) parts.push(`first step running for ${report.firstStepSeconds} s`);
-  if (state.epochs !== undefined) {
-    // An older worker does not report its epoch.
-    const done = report.epoch ?? (step * state.epochs) / state.totalSteps;
-    parts.push(
-      `epoch ${Number.isInteger(state.epochs) ? Math.max(1, Math.ceil(done)) : done.toFixed(2)}/${state.epochs}`,
-    );
+  if (state.epochs !== undefined && report.epoch !== undefined) {
+    const epoch = Number.isInteger(state.epochs) ? Math.max(1, Math.ceil(report.epoch)) : report.epoch.toFixed(2);
+    parts.push(`epoch ${epoch}/${state.epochs}`);
   }
   if (report.loss !== undefined) parts.push(`loss ${formatMetric('loss', report.loss)}`);
   if (report.tokensPerSecond !== undefined) parts.push(`${formatRate(report.tokensPerSecond)} tokens/s`);

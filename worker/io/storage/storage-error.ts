@@ -16,7 +16,7 @@ export function isUnsupported(syscall: 'rename' | 'symlink', error: unknown): bo
  * - `noSpace`: the job's attempt cannot start until disk space is freed
  * - `unusable`: the job has never been able to write to the directory; the volume or the manifest must be fixed
  * - `fenced`: a later attempt of the job has taken over the directory, so this attempt must not write
- * - `otherFormat`: a checkpoint is intact, but has a format version that this version of Hayate cannot read
+ * - `otherFormat`: a checkpoint is intact, but has a format that this version of Hayate cannot read
  */
 export type StorageErrorCode = 'full' | 'failed' | 'noSpace' | 'unusable' | 'fenced' | 'otherFormat';
 

@@ -195,12 +195,12 @@ describe('the learning rate of a resumed job', () => {
     it('takes a checkpoint without epochs for one with other epochs, unless its last step and data are the same', () => {
       const first = start({ ...usual, warmup });
       const saved = first.trained(60);
-      const { epochs: _, datasetSize: __, ...schedule } = saved.identity.schedule;
-      const older = { ...saved, identity: { ...saved.identity, schedule } };
-      const unchanged = start({ ...usual, warmup }, older);
+      const { epochs: _, ...schedule } = saved.identity.schedule;
+      const ofSteps = { ...saved, identity: { ...saved.identity, schedule } };
+      const unchanged = start({ ...usual, warmup }, ofSteps);
       assert.deepEqual([unchanged.rates, unchanged.warning], [first.rates.slice(60), '']);
-      assertDecaysFrom(start({ ...usual, warmup, globalBatchSize: 2 }, older), 0.6);
-      const withSameLastStep = start({ ...usual, warmup, globalBatchSize: 8, datasetSize: 800 }, older);
+      assertDecaysFrom(start({ ...usual, warmup, globalBatchSize: 2 }, ofSteps), 0.6);
+      const withSameLastStep = start({ ...usual, warmup, globalBatchSize: 8, datasetSize: 800 }, ofSteps);
       assert.equal(withSameLastStep.stepsLeft, 40);
       assertDecaysFrom(withSameLastStep, 0.6);
     });

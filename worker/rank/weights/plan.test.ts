@@ -230,7 +230,7 @@ describe('the plan for the weights of an attempt', () => {
     const identityOf = (size: number, epochs: number) => ({
       ...anyIdentity,
       aspects: { dataSize: `${size} samples` },
-      schedule: { ...anyIdentity.schedule, epochs },
+      schedule: { ...anyIdentity.schedule, epochs, datasetSize: size },
     });
     const job = stored('own', [checkpointOf('own', 109, { samples: 436, identity: identityOf(218, 2) })]);
     const decide = (epochs: number) => {
