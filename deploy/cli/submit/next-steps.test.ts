@@ -28,6 +28,13 @@ describe('nextSteps of hayate submit', () => {
     assert.doesNotMatch(text, /keeps running/);
   });
 
+  it('does not advise repeating a command that would start a second job', () => {
+    const text = nextSteps([job('run-x7k2p')], [], access, true).join('\n');
+    assert.match(text, /follow it +kubectl --context lab --namespace team get trainingjob run-x7k2p --watch/);
+    assert.doesNotMatch(text, /same command again/);
+    assert.match(nextSteps([job('named')], [], access, false).join('\n'), /run the same command again/);
+  });
+
   it('shows an export command for each persisted model', () => {
     const results = [ended('a', 'Succeeded', true), ended('b', 'Succeeded', true), ended('c', 'Succeeded', false)];
     assert.deepEqual(nextSteps([job('a'), job('b'), job('c')], results, access), [

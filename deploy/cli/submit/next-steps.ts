@@ -8,11 +8,13 @@ import { contextFlags } from './access.ts';
  * Closing hints of `hayate submit`: how to download trained models, and how to follow or stop unfinished jobs.
  * @param jobs the jobs as they were last seen
  * @param results results of the finished jobs
+ * @param hasGeneratedNames whether any manifest has `generateName`, so that the same command would create another job
  */
 export function nextSteps(
   jobs: readonly TrainingJob[],
   results: readonly (Pick<JobResult, 'state'> & Partial<Pick<JobResult, 'ranks'>>)[],
   access: Pick<ClusterAccess, 'context'>,
+  hasGeneratedNames = false,
 ): string[] {
   const resultOf = ({ metadata: { name, namespace } }: Pick<TrainingJob, 'metadata'>) =>
     results.find(({ state }) => state.name === name && state.namespace === namespace);
@@ -25,17 +27,21 @@ export function nextSteps(
   const heading = `To download the model and its training report${isInS3 ? ", with the bucket's credentials" : ''}:`;
   return [
     ...(commands.length === 0 ? [] : [heading, ...commands]),
-    ...jobs.filter((job) => resultOf(job) === undefined).flatMap((job) => detachHints(job, access)),
+    ...jobs.filter((job) => resultOf(job) === undefined).flatMap((job) => detachHints(job, access, hasGeneratedNames)),
   ];
 }
 
-function detachHints(job: TrainingJob, access: Pick<ClusterAccess, 'context'>): string[] {
+function detachHints(job: TrainingJob, access: Pick<ClusterAccess, 'context'>, hasGeneratedNames: boolean): string[] {
   const { name } = job.metadata;
   const kubectl = `kubectl ${contextFlags(access, job.metadata.namespace)}`;
+  const watch = `${kubectl} get trainingjob ${name} --watch`;
+  const following = hasGeneratedNames
+    ? [watch, '(do not repeat this command: with generateName, it would start another job)']
+    : ['run the same command again, or', watch];
   return [
     `${name} ${outlookOf(job)}.`,
-    '  follow it     run the same command again, or',
-    `                ${kubectl} get trainingjob ${name} --watch`,
+    `  follow it     ${following[0]}`,
+    `                ${following[1]}`,
     `  stop it       ${kubectl} delete trainingjob ${name}`,
   ];
 }

@@ -61,7 +61,8 @@ export async function submit(
     for (const job of jobs) output.notice(submissionNotice(job, access));
     client.login.onChange = (failure) => output.notice(loginNotice(failure, client.login, access, namespace));
     const { latest, results } = await follow(client, jobs, output, terminal, signal);
-    output.end(nextSteps(latest, results, access), signal.aborted);
+    const hasGeneratedNames = request.jobs.some(({ object }) => !object.metadata.name);
+    output.end(nextSteps(latest, results, access, hasGeneratedNames), signal.aborted);
     return signal.aborted ? 130 : exitStatus(results);
   } finally {
     await client.close();
