@@ -58,7 +58,7 @@ const fields = z.object({
     .regex(/^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$/)
     .optional()
     .describe(
-      `Name of a PersistentVolumeClaim in the job's namespace that stores checkpoints and the trained model. Only the pod of rank 0 mounts it at ${volumePath}. To read data from the claim, also mount it at another path in workers.template. If unset, checkpoints are lost with that pod, unless directory is in S3 or on a volume of workers.template. Ignored on a local cluster, where checkpoints are always persistent.`,
+      `Name of a PersistentVolumeClaim in the job's namespace that stores checkpoints and the trained model. Only the pod of rank 0 mounts it at ${volumePath}. To read data from the claim, also mount it at another path in workers.template. If unset, directory must be in S3 or on a volume of workers.template, or else the job fails before it trains. Ignored on a local cluster, where checkpoints are always persistent.`,
     ),
   resumeFrom: z
     .string()

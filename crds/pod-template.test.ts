@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { labelProblems, podSpecProblems, unknownFields } from './pod-template.ts';
+import { labelProblems, podSpecProblems, unknownPodFields } from './pod-template.ts';
 import { parseQuantity } from './quantity.ts';
 
 const problems = (container: object, pod: object = {}) =>
@@ -113,26 +113,25 @@ describe('a GPU request', () => {
   });
 });
 
-describe('unknownFields', () => {
-  it('reports containers outside spec, and misspelled pod and container fields', () => {
+describe('unknownPodFields', () => {
+  it('reports misspelled pod and container fields', () => {
     const containers = [{ name: 'a' }, { name: 'b', resource: {}, volumeMount: [], someNewFeature: 1 }];
     const spec = { nodeselector: {}, containers, initContainers: [{ name: 'c', commands: [] }], anotherNewFeature: 1 };
-    const found = unknownFields({ metadata: {}, spec, containers });
+    const found = unknownPodFields(spec);
     assert.deepEqual(
       found.map(({ field, message }) => `${field} ${/did you mean .*/.exec(message)?.[0] ?? ''}`),
       [
-        'containers ',
         'spec.nodeselector did you mean nodeSelector?',
         'spec.initContainers[0].commands did you mean command?',
         'spec.containers[1].resource did you mean resources?',
         'spec.containers[1].volumeMount did you mean volumeMounts?',
       ],
     );
-    assert.deepEqual(unknownFields(undefined), []);
+    assert.deepEqual(unknownPodFields(undefined), []);
   });
 
   it('says where a wrongly indented field belongs', () => {
-    const found = unknownFields({ spec: { env: [], containers: [{ name: 'a', tolerations: [] }] } });
+    const found = unknownPodFields({ env: [], containers: [{ name: 'a', tolerations: [] }] });
     assert.deepEqual(found, [
       { field: 'spec.env', message: 'is not a known field; it belongs to a container' },
       {

@@ -209,19 +209,6 @@ export const containerFields =
     ' ',
   );
 
-/**
- * Finds top-level template fields other than `metadata` and `spec`, and misspelled or misplaced pod and container
- * fields. Other unknown fields are left to the API server, because they may come from a newer Kubernetes version.
- */
-export function unknownFields(template: unknown): PodProblem[] {
-  const { metadata: _, spec, ...others } = fieldsOf(template);
-  const outside = Object.keys(others).map((field) => ({
-    field,
-    message: 'is not a known field; a pod template has metadata and spec, and containers belong in spec',
-  }));
-  return [...outside, ...unknownPodFields(spec)];
-}
-
 /** The search for a similar name is slow, so only this many unknown fields of a pod are examined. */
 const maxExaminedFields = 100;
 
@@ -230,6 +217,10 @@ const fieldNames = {
   container: { known: containerFields, misplaced: podFields, misplacedHint: 'it belongs to the spec of the pod' },
 };
 
+/**
+ * Finds misspelled or misplaced pod and container fields. Other unknown fields are left to the API server, because they
+ * may come from a newer Kubernetes version.
+ */
 export function unknownPodFields(spec: unknown): PodProblem[] {
   const pod = fieldsOf(spec);
   const unknownIn = (object: Fields, path: string, names: typeof fieldNames.pod) =>

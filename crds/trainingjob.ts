@@ -413,7 +413,9 @@ export const trainingJobStatus = z.object({
     .optional(),
   replicas: z.int32().optional(),
   selector: z.string().max(512).optional(),
-  credentials: credentialsReference.optional().describe('The Secret with which the workers authenticate each other.'),
+  credentials: credentialsReference
+    .optional()
+    .describe('The Secret with which the workers authenticate each other, and the token for their /status.'),
   workerImage: z.string().max(1024).optional().describe('The image of workers whose template names none.'),
   preparation: z
     .object({

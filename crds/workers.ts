@@ -69,7 +69,8 @@ const container = z.looseObject({
   resources: z.looseObject({ limits: limits.optional(), claims: claims.optional() }).optional(),
 });
 
-const podTemplate = z.looseObject({
+/** Only `spec` keeps undeclared fields. So the API server refuses a field of the pod that is indented too little. */
+const podTemplate = z.object({
   metadata: z
     .object({
       labels: z.record(z.string(), z.string().max(63)).optional(),

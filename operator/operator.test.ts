@@ -51,6 +51,7 @@ describe('startOperator', () => {
       spec: {
         workers: { replicas: 2 },
         training: { program: { builtin: 'mnist' }, globalBatchSize: 4, steps: 3 },
+        checkpoint: { volumeClaimName: 'checkpoints' },
       },
     } as Parameters<TestApi['put']>[1]);
     await until('two pods', () => pods().length === 2);

@@ -26,6 +26,18 @@ describe('validateTrainingJob', () => {
     });
   }
 
+  it('says where a field belongs that stands beside the spec of the template', () => {
+    const manifest = structuredClone(validSamples[0]!.manifest) as { spec: { workers: object } };
+    Object.assign(manifest.spec.workers, { template: { spec: {}, nodeSelector: { pool: 'gpu' }, labels: {} } });
+    assert.deepEqual(
+      problemsOf(manifest).map(({ message }) => message),
+      [
+        "spec.workers.template.nodeSelector is not a known field; indent it under the template's spec.",
+        "spec.workers.template.labels is not a known field; indent it under the template's metadata.",
+      ],
+    );
+  });
+
   it('applies defaults', () => {
     const result = validateTrainingJob(validSamples[0]?.manifest);
     assert.ok(result.ok);

@@ -2,7 +2,7 @@ import { z } from 'zod';
 import type { JobDefaults } from '../job-defaults.ts';
 import { nearest } from '../nearest.ts';
 import { isObject } from '../object-meta.ts';
-import { templateShape } from '../pod-template.ts';
+import { podFields, templateShape } from '../pod-template.ts';
 import { quotesAdvice } from '../program.ts';
 import { exceededLimit } from '../size-limits.ts';
 import { maxNameLength, rootRules, type TrainingJobSpec, trainingJob } from '../trainingjob.ts';
@@ -137,11 +137,19 @@ function unknownProblem(field: string): Problem {
   const dot = field.lastIndexOf('.');
   const parent = field.slice(0, Math.max(0, dot));
   const name = field.slice(dot + 1);
+  const home = parent === 'spec.workers.template' ? homeInTemplate(name) : undefined;
+  if (home !== undefined) return { field, message: `${field} is not a known field; indent it under ${home}.` };
   const siblings = Object.keys(schemaAt(parent.split(/[.[\]]+/).filter((p) => p !== ''))?.properties ?? {});
   const near = nearest(name, siblings);
   const where = parent === '' ? 'a TrainingJob' : parent;
   const hint = near === undefined ? `the fields of ${where} are ${siblings.join(', ')}` : `did you mean ${near}?`;
   return { field, message: `${field} is not a known field; ${hint}${near === undefined ? '.' : ''}` };
+}
+
+/** The part of a pod template that has the field `name`, if any. */
+function homeInTemplate(name: string): string | undefined {
+  if (podFields.includes(name)) return "the template's spec";
+  return name === 'labels' || name === 'annotations' ? "the template's metadata" : undefined;
 }
 
 /** Describes the allowed values. The result is inserted into an error message after "it must be". */

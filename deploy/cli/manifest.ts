@@ -1,6 +1,6 @@
 import { dirname, isAbsolute, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import { labelProblems, podSpecProblems, unknownFields } from '@hayate/crds/pod-template.ts';
+import { labelProblems, podSpecProblems, unknownPodFields } from '@hayate/crds/pod-template.ts';
 import { codeFieldOf } from '@hayate/crds/program.ts';
 import { normalized } from '@hayate/crds/schema/nulls.ts';
 import { validateTrainingJob } from '@hayate/crds/schema/validate.ts';
@@ -202,7 +202,7 @@ function checkJob(raw: unknown): { object: TrainingJob; name: string } | { probl
     ...namespaceProblems(object.metadata?.namespace),
     ...labelProblems(object.metadata, 'metadata'),
     ...[
-      ...unknownFields(template),
+      ...unknownPodFields(template?.spec),
       ...labelProblems(template?.metadata, 'metadata'),
       ...podSpecProblems(template?.spec, object.spec?.workers?.resourceName),
     ].map(({ field, message }) => ({ field: `spec.workers.template.${field}`, message })),

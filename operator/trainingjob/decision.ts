@@ -45,6 +45,7 @@ export interface ReportSource {
   attempt: number;
   /** Rank 0, followed by a few other workers. The others are polled only if rank 0 is not training normally. */
   workers: { pod: string; address: string; port: number }[];
+  statusToken?: string | undefined;
   /** True until rank 0 has read its checkpoint. Until then, rank 0 reports step 0, which the operator ignores. */
   isStarting?: boolean;
 }

@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import { SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
+import { discardingTemplate, SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
 
 const resources = { requests: { cpu: '2', memory: '8Gi' }, limits: { memory: '8Gi', 'rdma/hca': '1' } };
 const worker = { resources, envFrom: [{ secretRef: { name: 's3' } }], env: [{ name: 'NCCL_IB_HCA', value: 'mlx5' }] };
@@ -17,7 +17,7 @@ const template = {
 const defaults = { checkpoint: { directory: 's3://models/all' }, queueName: 'shared', template };
 
 function started(spec: object, jobDefaults: SimulatedCluster['jobDefaults']): SimulatedCluster {
-  const cluster = new SimulatedCluster(specOf(spec));
+  const cluster = new SimulatedCluster(specOf({ checkpoint: {}, ...spec }));
   cluster.jobDefaults = jobDefaults;
   cluster.reconcile();
   return cluster;
@@ -50,7 +50,7 @@ describe("an administrator's job defaults", () => {
     });
     const cluster = started(
       { workers: { replicas: 1, template: withValues('own') } },
-      { template: withValues('1', '2') },
+      { checkpoint: defaults.checkpoint, template: withValues('1', '2') },
     );
     const variables = cluster.pod('vgg-w0-a1').spec.containers[0]?.env?.filter(({ name }) => name === 'A');
     assert.deepEqual(variables, [{ name: 'A', value: 'own' }]);
@@ -74,7 +74,7 @@ describe("an administrator's job defaults", () => {
 
   it('never change for an existing job, which would lose its checkpoints', () => {
     for (const initial of [defaults, undefined]) {
-      const cluster = started({}, initial);
+      const cluster = started(initial ? {} : { workers: { replicas: 2, template: discardingTemplate } }, initial);
       cluster.jobDefaults = { checkpoint: { directory: 's3://other/place' } };
       cluster.terminate('vgg-w0-a1', 137);
       cluster.reconcile();

@@ -1,6 +1,12 @@
 import assert from 'node:assert/strict';
 import { conditionOf } from './conditions.ts';
-import { completeRestart, runningCluster, SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
+import {
+  completeRestart,
+  discardingTemplate,
+  runningCluster,
+  SimulatedCluster,
+  specOf,
+} from './testing/simulated-cluster.ts';
 
 const messageOf = ({ status }: SimulatedCluster) => conditionOf(status, 'Running')?.message ?? '';
 
@@ -62,7 +68,8 @@ describe('the cause in the status', () => {
       ['kept', 'Restarting'],
       [undefined, 'Failed'],
     ] as const) {
-      const spec = { workers: { replicas: 1 }, checkpoint: { volumeClaimName }, failurePolicy: { maxRestarts: 2 } };
+      const workers = { replicas: 1, template: volumeClaimName ? {} : discardingTemplate };
+      const spec = { workers, checkpoint: { volumeClaimName }, failurePolicy: { maxRestarts: 2 } };
       const cluster = runningCluster(spec);
       const message = 'The node was low on resource: ephemeral-storage. ';
       const conditions = [{ type: 'DisruptionTarget', status: 'True', reason: 'TerminationByKubelet', message }];

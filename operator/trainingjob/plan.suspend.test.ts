@@ -143,6 +143,7 @@ describe('planJob: progress', () => {
         { pod: 'vgg-w0-a1', address: '127.0.0.9', port: 9464 },
         { pod: 'vgg-w1-a1', address: '127.0.0.8', port: 9464 },
       ],
+      statusToken: 'token',
     });
   });
 

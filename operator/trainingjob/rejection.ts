@@ -1,4 +1,4 @@
-import { podSpecProblems, unknownFields } from '@hayate/crds/pod-template.ts';
+import { podSpecProblems, unknownPodFields } from '@hayate/crds/pod-template.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import type { ApiError } from '../kube/errors.ts';
 import { isFinished, isTrue, maxMessageLength, warning } from './conditions.ts';
@@ -79,6 +79,6 @@ export function afterRejection(observed: Observed, planned: Plan, rejection: Api
 function decodeProblems({ code }: ApiError, workers: TrainingJobSpec['workers'] | undefined): string[] {
   if (code !== 400 || workers === undefined) return [];
   const { template, resourceName } = workers;
-  const problems = [...unknownFields(template), ...podSpecProblems(template.spec, resourceName)];
+  const problems = [...unknownPodFields(template.spec), ...podSpecProblems(template.spec, resourceName)];
   return problems.map(({ field, message }) => `workers.template.${field}: ${message}`);
 }

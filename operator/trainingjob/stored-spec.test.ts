@@ -3,7 +3,7 @@ import { containerFields, podFields } from '@hayate/crds/pod-template.ts';
 import { conditionOf } from './conditions.ts';
 import { desiredPod } from './desired/pod.ts';
 import { checkSpec } from './stored-spec.ts';
-import { SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
+import { runningCluster, SimulatedCluster, specOf } from './testing/simulated-cluster.ts';
 
 function refusalOf(pod: object, defaults?: object): string | undefined {
   const cluster = new SimulatedCluster(specOf({ workers: { replicas: 1, template: { spec: pod } } }));
@@ -23,6 +23,16 @@ describe('a job with a large spec', () => {
     assert.equal(cluster.podNames.length, 5);
     cluster.reconcile();
     assert.equal(cluster.podNames.length, 12);
+  });
+});
+
+describe("a stored job with a field beside its template's spec", () => {
+  it('keeps running as it did under 0.7.0, which ignored the field', () => {
+    const template = { nodeSelector: { pool: 'gpu' }, spec: { schedulerName: 'mine' } };
+    const cluster = runningCluster({ workers: { replicas: 1, template } });
+    assert.deepEqual([cluster.condition('Accepted'), cluster.status.phase], ['True Valid', 'Running']);
+    const { nodeSelector, schedulerName } = cluster.pod('vgg-w0-a1').spec;
+    assert.deepEqual([nodeSelector, schedulerName], [undefined, 'mine']);
   });
 });
 

@@ -33,9 +33,20 @@ export function asksForSuspension({ spec }: JobWithSpec): boolean {
 const validated = new WeakMap<object, Validated>();
 
 function validate({ metadata: { name, namespace }, spec }: JobWithSpec): Validated {
-  const manifest = { apiVersion, kind: resource.kind, metadata: { name, namespace }, spec };
-  if (!isObject(spec)) return validateTrainingJob(manifest);
-  const checked = validated.get(spec) ?? validateTrainingJob(manifest);
+  const manifest = { apiVersion, kind: resource.kind, metadata: { name, namespace } };
+  if (!isObject(spec)) return validateTrainingJob({ ...manifest, spec });
+  const checked = validated.get(spec) ?? validateTrainingJob({ ...manifest, spec: withPrunedTemplate(spec) });
   validated.set(spec, checked);
   return checked;
+}
+
+/**
+ * The CRD of 0.7.0 stored any field beside the template's `metadata` and `spec`, to no effect. The API server hides
+ * such fields once the CRD is upgraded, but an administrator may upgrade the operator first.
+ */
+function withPrunedTemplate(spec: Readonly<Record<string, unknown>>): object {
+  const { workers } = spec;
+  if (!isObject(workers) || !isObject(workers['template'])) return spec;
+  const known = Object.entries(workers['template']).filter(([field]) => field === 'metadata' || field === 'spec');
+  return { ...spec, workers: { ...workers, template: Object.fromEntries(known) } };
 }

@@ -2,6 +2,7 @@ import { readFileSync } from 'node:fs';
 import { loadavg } from 'node:os';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
+import { statusPath, statusTokenVariable } from '@hayate/crds/credentials.ts';
 import { podAttemptOf } from '@hayate/crds/recovery.ts';
 import { telemetryPort, type WorkerReport } from '@hayate/crds/worker-config.ts';
 import { type Pod, podResource } from '@hayate/operator/kube/core.ts';
@@ -97,10 +98,13 @@ async function measure(name: string, restartStrategy: string, replicas: number, 
   };
 }
 
-async function get(pod: string, page: string): Promise<string> {
-  const ip = (await client.get<Pod>(podResource, 'default', pod)).status?.podIP;
+async function get(pod: string, page: '/status' | '/metrics'): Promise<string> {
+  const { spec, status } = await client.get<Pod>(podResource, 'default', pod);
+  const ip = status?.podIP;
+  const token = spec.containers[0]?.env?.find(({ name }) => name === statusTokenVariable)?.value;
+  const path = page === '/status' ? statusPath(token) : page;
   if (ip === undefined) throw new Error(`${pod} has no IP address`);
-  return await (await fetch(`http://${ip}:${telemetryPort}${page}`, { signal: AbortSignal.timeout(5000) })).text();
+  return await (await fetch(`http://${ip}:${telemetryPort}${path}`, { signal: AbortSignal.timeout(5000) })).text();
 }
 
 /** Polls rank 0 until it has completed a step in `attempt`. */

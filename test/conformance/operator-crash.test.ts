@@ -95,7 +95,7 @@ describe('an operator crash @e2e', function () {
       conditions: [
         'Accepted=True Valid',
         'Running=False Succeeded',
-        'CheckpointsPersistent=False NoVolume',
+        'CheckpointsPersistent=True OnVolume',
         'Restarting=False Succeeded',
         'Succeeded=True AllWorkersSucceeded',
       ],

@@ -39,6 +39,7 @@ export function manifest(name: string, spec: object = {}): KubeObject & { spec: 
     spec: {
       workers: { replicas: 2 },
       training: { program: { builtin: 'mnist' }, globalBatchSize: 12, steps: 3 },
+      checkpoint: { volumeClaimName: 'checkpoints' },
       failurePolicy: { backoff: { initialSeconds: 0.05 } },
       ...spec,
     },

@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { statusPath } from '@hayate/crds/credentials.ts';
 import { localPodIp, publishedPort } from '@hayate/crds/host-ports.ts';
 import { podAttemptOf } from '@hayate/crds/recovery.ts';
 import { telemetryPort, type WorkerReport, workerReport } from '@hayate/crds/worker-config.ts';
@@ -28,13 +29,19 @@ export async function waitForReport(
   for (const deadlineMs = performance.now() + 300_000; ; await sleep(100)) {
     const { status } = await jobOf(cluster, name);
     assert.ok(status?.phase !== 'Failed' && performance.now() < deadlineMs, JSON.stringify(status));
-    const report = await readReport(cluster, `${name}-w0-a${podAttemptOf(status ?? {}, 0)}`).catch(() => undefined);
+    const report = await readReport(
+      cluster,
+      `${name}-w0-a${podAttemptOf(status ?? {}, 0)}`,
+      status?.credentials?.statusToken,
+    ).catch(() => undefined);
     if (report?.stepSeconds !== undefined && condition(report)) return report;
   }
 }
 
-async function readReport({ client }: Cluster, podName: string): Promise<WorkerReport> {
+async function readReport({ client }: Cluster, podName: string, token?: string): Promise<WorkerReport> {
   const port = publishedPort(await client.get<Pod>(podResource, 'default', podName), telemetryPort);
-  const response = await fetch(`http://${localPodIp}:${port}/status`, { signal: AbortSignal.timeout(2000) });
+  const response = await fetch(`http://${localPodIp}:${port}${statusPath(token)}`, {
+    signal: AbortSignal.timeout(2000),
+  });
   return workerReport.parse(await response.json());
 }

@@ -1,5 +1,5 @@
 import { accessSync, constants, fstatSync } from 'node:fs';
-import { credentialsMount } from '@hayate/crds/credentials.ts';
+import { credentialsMount, statusTokenVariable } from '@hayate/crds/credentials.ts';
 import { type HostPorts, hostPortsVariable } from '@hayate/crds/host-ports.ts';
 import { loopbackAddress, wildcardAddress } from '@hayate/crds/ip-families.ts';
 import { configVariable, metricsPortVariable, ncclIpVariable, telemetryPort } from '@hayate/crds/worker-config.ts';
@@ -30,6 +30,7 @@ export interface Environment {
   /** The mount path of the job's Secret, and the expected SHA-256 of the certificate in that Secret. */
   credentialsDirectory: string | undefined;
   certificateSha256: string | undefined;
+  statusToken: string | undefined;
   engine: string | undefined;
   /** HAYATE_DEVICE: cpu or gpu, for jobs that do not request a GPU. */
   device: string | undefined;
@@ -59,6 +60,7 @@ export function readEnvironment(env: Readonly<Record<string, string | undefined>
       env['HAYATE_TERMINATION_LOG'] ?? (isWritable(defaultTerminationLog) ? defaultTerminationLog : undefined),
     credentialsDirectory: env[credentialsMount.variable],
     certificateSha256: env[credentialsMount.digestVariable],
+    statusToken: env[statusTokenVariable],
     engine: env['HAYATE_ENGINE'],
     device: env['HAYATE_DEVICE'],
     nccl: Object.entries(env).flatMap(([name, value]) => (name.startsWith('NCCL_') ? `${name}=${value}` : [])),

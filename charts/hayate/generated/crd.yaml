@@ -300,7 +300,6 @@ versions:
                             enum:
                               - Never
                         x-kubernetes-preserve-unknown-fields: true
-                    x-kubernetes-preserve-unknown-fields: true
               training:
                 type: object
                 description: The training program and its hyperparameters.
@@ -588,7 +587,7 @@ versions:
                     maxLength: 4096
                   volumeClaimName:
                     type: string
-                    description: Name of a PersistentVolumeClaim in the job's namespace that stores checkpoints and the trained model. Only the pod of rank 0 mounts it at /volume. To read data from the claim, also mount it at another path in workers.template. If unset, checkpoints are lost with that pod, unless directory is in S3 or on a volume of workers.template. Ignored on a local cluster, where checkpoints are always persistent.
+                    description: Name of a PersistentVolumeClaim in the job's namespace that stores checkpoints and the trained model. Only the pod of rank 0 mounts it at /volume. To read data from the claim, also mount it at another path in workers.template. If unset, directory must be in S3 or on a volume of workers.template, or else the job fails before it trains. Ignored on a local cluster, where checkpoints are always persistent.
                     maxLength: 253
                     pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                   resumeFrom:
@@ -974,7 +973,7 @@ versions:
                 maxLength: 512
               credentials:
                 type: object
-                description: The Secret with which the workers authenticate each other.
+                description: The Secret with which the workers authenticate each other, and the token for their /status.
                 required:
                   - secretName
                   - certificateSha256
@@ -984,6 +983,10 @@ versions:
                     maxLength: 253
                   certificateSha256:
                     type: string
+                    maxLength: 64
+                  statusToken:
+                    type: string
+                    description: The token that a request for a worker's /status must present. Whoever can read the job can use it.
                     maxLength: 64
               workerImage:
                 type: string

@@ -1,3 +1,4 @@
+import { statusPath } from '@hayate/crds/credentials.ts';
 import { publishedPort } from '@hayate/crds/host-ports.ts';
 import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { requestTelemetry } from '@hayate/crds/telemetry-request.ts';
@@ -17,12 +18,12 @@ export function directReports(
   client: KubeClient,
 ): (job: TrainingJob, pod: string) => Promise<WorkerReport | undefined> {
   const addresses = new Map<string, Address>();
-  return async ({ metadata: { namespace }, spec }, pod) => {
+  return async ({ metadata: { namespace }, spec, status }, pod) => {
     const key = `${namespace}/${pod}`;
     const address = addresses.get(key) ?? (await addressOf(client, namespace, pod, portsOf(spec).metrics));
     if (address === undefined) return undefined;
     addresses.set(key, address);
-    return readStatus(address);
+    return readStatus(address, status?.credentials?.statusToken);
   };
 }
 
@@ -43,7 +44,7 @@ async function addressOf(
 }
 
 /** Returns undefined if the worker does not respond, which is normal during startup and shutdown. */
-async function readStatus(address: Address): Promise<WorkerReport | undefined> {
-  const response = await requestTelemetry({ ...address, path: '/status', timeoutMs: 2000 });
+async function readStatus(address: Address, token: string | undefined): Promise<WorkerReport | undefined> {
+  const response = await requestTelemetry({ ...address, path: statusPath(token), timeoutMs: 2000 });
   return response && workerReport.safeParse(parseOptional(response.body)).data;
 }

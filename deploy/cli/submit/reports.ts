@@ -1,3 +1,4 @@
+import { statusPath } from '@hayate/crds/credentials.ts';
 import { withJobDefaults } from '@hayate/crds/job-defaults.ts';
 import { podAttemptOf } from '@hayate/crds/recovery.ts';
 import { mapDecimals, type Progress, type TrainingJob } from '@hayate/crds/trainingjob.ts';
@@ -28,8 +29,9 @@ export function reportsThroughApi(
     if (performance.now() < retryMs) return reportInStatus(job);
     const timeout = AbortSignal.timeout(timeoutMs);
     const { metrics } = portsOf(withJobDefaults(job.spec, job.status?.defaults));
+    const path = statusPath(job.status?.credentials?.statusToken);
     try {
-      return workerReport.parse(await client.proxyGet(job.metadata.namespace, pod, metrics, '/status', timeout));
+      return workerReport.parse(await client.proxyGet(job.metadata.namespace, pod, metrics, path, timeout));
     } catch (error) {
       const isDenied = error instanceof ApiError && [401, 403, 405, 501].includes(error.code);
       if (timeout.aborted || isDenied) retryMs = performance.now() + 60_000;

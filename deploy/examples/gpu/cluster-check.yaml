@@ -9,6 +9,8 @@ spec:
     replicas: 2 # nodes
     processesPerWorker: 8 # GPUs per node, at least 2
     resourceName: nvidia.com/gpu
+    template:
+      spec: { volumes: [{ name: worker-volume, emptyDir: {} }] } # the checkpoint and the model are discarded
   memory:
     sharding: Hybrid # Full would need checkpoint.directory on S3 or a shared volume
   training:

@@ -22,8 +22,19 @@ describe('CredentialsIssuer', () => {
       create: () => Promise.reject(new ApiError(403, 'Forbidden', 'exceeded quota')),
     });
     await assert.rejects(issuer.ensure('n/vgg', request), /exceeded quota/);
+    const reusable = { secretName: 'vgg-tls-1', certificateSha256: 'digest', statusToken: 'token' };
+    assert.deepEqual(await issuer.ensure('n/vgg', { ...request, reusable }), reusable);
+  });
+
+  it('gives each job a status token of its own, also a job whose Secret an operator of 0.7 has created', async () => {
+    const exists = new ApiError(409, 'AlreadyExists', 'exists');
+    const issuer = new CredentialsIssuer({ create: () => Promise.reject(exists) });
     const reusable = { secretName: 'vgg-tls-1', certificateSha256: 'digest' };
-    assert.equal(await issuer.ensure('n/vgg', { ...request, reusable }), reusable);
+    const upgraded = await issuer.ensure('n/vgg', { ...request, reusable });
+    const created = await issuer.ensure('n/other', request);
+    assert.equal(upgraded.secretName, 'vgg-tls-1');
+    for (const { statusToken } of [upgraded, created]) assert.match(statusToken!, /^[0-9a-f]{32}$/);
+    assert.notEqual(upgraded.statusToken, created.statusToken);
   });
 
   it('is not called for a running job', () => {

@@ -1,3 +1,4 @@
+import { randomBytes } from 'node:crypto';
 import { type Credentials, type CredentialsReference, certificateDigest } from '@hayate/crds/credentials.ts';
 import type { KubeClient } from '../../kube/client.ts';
 import { secretResource } from '../../kube/core.ts';
@@ -25,7 +26,10 @@ export class CredentialsIssuer {
 
   /** Returns `reusable` if its Secret still exists, and creates a new Secret otherwise. Rejects with ApiError. */
   async ensure(key: string, { job, attempt, reusable }: CredentialsRequest): Promise<CredentialsReference> {
-    if (reusable !== undefined && !(await this.#isDeleted(job, reusable.secretName))) return reusable;
+    // A job keeps its token, because workers that outlive an attempt still demand it.
+    const statusToken = reusable?.statusToken ?? randomBytes(16).toString('hex');
+    if (reusable !== undefined && !(await this.#isDeleted(job, reusable.secretName)))
+      return { ...reusable, statusToken };
     const known = this.#generated.get(key);
     const isRetry = known?.uid === job.uid && known.attempt === attempt;
     const credentials = isRetry ? known.credentials : await generateCredentials(job.uid);
@@ -37,7 +41,7 @@ export class CredentialsIssuer {
     await this.#api.create(secretResource, desiredSecret(job, secretName, credentials)).catch((error: unknown) => {
       if (!isAlreadyExists(error)) throw error;
     });
-    return { secretName, certificateSha256 };
+    return { secretName, certificateSha256, statusToken };
   }
 
   /** Drops the job's private key from memory. */

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { configVariable } from '@hayate/crds/worker-config.ts';
 import type { Pod } from '../../kube/core.ts';
-import { SimulatedCluster, specOf } from '../testing/simulated-cluster.ts';
+import { discardingTemplate, SimulatedCluster, specOf } from '../testing/simulated-cluster.ts';
 
 /** A simulated cluster in which the job's pods have been created. */
 function clusterOf(checkpoint: object, podSpec: object = {}): SimulatedCluster {
@@ -64,14 +64,14 @@ describe('weights that are sharded across pods', () => {
 
   it('are accepted if the directory may be shared, also by a volume that a webhook adds', () => {
     for (const cluster of [
-      start({}, {}, { replicas: 1 }),
+      start({ volumeClaimName: 'data' }, {}, { replicas: 1 }),
       start({ directory: 's3://bucket/run' }),
       start({}, {}, { defaults: { checkpoint: { directory: 's3://bucket/run' } } }),
       start({}, mounted('/volume', claim)),
       start({ directory: '/shared/run' }, mounted('/shared', claim)),
-      start({ directory: '/injected/run' }),
     ])
       assert.equal(cluster.status.phase, 'Starting');
+    assert.equal(start({ directory: '/injected/run' }).condition('Accepted'), 'True Valid');
   });
 });
 
@@ -93,8 +93,8 @@ describe('the checkpoint volume', () => {
     assert.match(keptIn(clusterOf({ directory: 's3://models/a' })), /^True: .* are in s3:\/\/models\/a$/);
   });
 
-  it('is an emptyDir without a PVC, and a condition warns about it', () => {
-    const cluster = clusterOf({});
+  it('may be an emptyDir of the template, and a condition warns about it', () => {
+    const cluster = clusterOf({}, discardingTemplate.spec);
     assert.deepEqual(volumesOf(cluster.pod('vgg-w0-a1'))[1], [{ name: 'worker-volume', emptyDir: {} }]);
     assert.match(keptIn(cluster), /^False: .* a restart begins at step 0.*checkpoint\.volumeClaimName$/);
   });
@@ -155,7 +155,7 @@ describe('the checkpoint volume', () => {
       [withRows(rows), { volumes: [{ ...rows, name: 'site' }] }, /the volumes site and rows both .* keep one/],
     ] as const) {
       const workers = { replicas: 2, template: { spec: own } };
-      const cluster = new SimulatedCluster(specOf({ workers }));
+      const cluster = new SimulatedCluster(specOf({ workers, checkpoint: {} }));
       cluster.jobDefaults = { template: { spec: defaults }, checkpoint: { volumeClaimName: 'data' } };
       cluster.reconcile();
       assert.deepEqual([cluster.condition('Accepted'), cluster.podNames], ['False Invalid', []]);

@@ -1,6 +1,6 @@
 import path from 'node:path/posix';
 import { isS3Url, sharedStorageAdvice, volumeName, volumePath } from '@hayate/crds/checkpoint.ts';
-import { isDeletedWithPod, mayShareStorage } from '@hayate/crds/pod-resources.ts';
+import { isDeletedWithPod, isEmptyDir, mayShareStorage } from '@hayate/crds/pod-resources.ts';
 import type { TrainingJobSpec } from '@hayate/crds/trainingjob.ts';
 import { hasEnded, type Pod, type Volume, type VolumeMount } from '../../kube/core.ts';
 import type { DesiredCondition } from '../conditions.ts';
@@ -8,6 +8,7 @@ import { type Job, workerContainer } from './labels.ts';
 import { volumeAccess } from './pod-defaults.ts';
 
 type Checkpoint = TrainingJobSpec['checkpoint'];
+type Template = TrainingJobSpec['workers']['template'];
 
 /**
  * Mounts the checkpoint volume in the pod of rank 0. Other ranks do not mount it, because most volumes are
@@ -84,12 +85,14 @@ export function claimProblem(pod: Pod, checkpoint: Checkpoint, others: () => rea
   return `PersistentVolumeClaim ${claimName} is in use by ${user.metadata.name} on node ${user.spec.nodeName}, and most volumes can be attached to only one node`;
 }
 
+export const checkpointPathOf = ({ directory }: Pick<Checkpoint, 'directory'>) => path.resolve(volumePath, directory);
+
 export function checkpointsPersistent(pod: Pod, { directory }: Pick<Checkpoint, 'directory'>): DesiredCondition {
   if (isS3Url(directory)) {
     const message = `checkpoints and trained weights are in ${directory}`;
     return { type: 'CheckpointsPersistent', status: true, reason: 'InObjectStorage', message };
   }
-  const checkpointPath = path.resolve(volumePath, directory);
+  const checkpointPath = checkpointPathOf({ directory });
   const volume = volumeAt(pod, checkpointPath);
   if (volume === undefined || isDeletedWithPod(volume)) {
     const message = `checkpoints and trained weights are lost with the pod of rank 0, and a restart begins at step 0: ${checkpointPath} is not on a persistent volume; set checkpoint.volumeClaimName`;
@@ -103,18 +106,26 @@ export function checkpointsPersistent(pod: Pod, { directory }: Pick<Checkpoint, 
 
 /** Whether the job's checkpoints outlive its pods. A volume that an admission webhook adds later does not count. */
 export function hasPersistentCheckpoints({ spec: { workers, checkpoint }, hasSharedVolume }: Job): boolean {
-  const { containers, volumes } = (workers.template.spec ?? {}) as Partial<Pod['spec']>;
-  const template = { spec: { containers: [containers?.[0] ?? {}], volumes } } as Pod;
-  return (
-    hasSharedVolume === true || checkpointsPersistent(withCheckpointVolume(template, 0, checkpoint), checkpoint).status
-  );
+  return hasSharedVolume === true || checkpointsPersistent(rank0Of(workers.template, checkpoint), checkpoint).status;
+}
+
+/** Whether `template` itself has an emptyDir that receives the checkpoints. The operator's own does not count. */
+export function mountsEmptyDirForCheckpoints(template: Template, checkpoint: Checkpoint): boolean {
+  const volume = volumeAt(rank0Of(template, checkpoint), checkpointPathOf(checkpoint));
+  return volume !== undefined && isEmptyDir(volume) && template.spec?.volumes?.some((own) => own === volume) === true;
+}
+
+/** The volumes and mounts that the pod of rank 0 gets from `template`. */
+function rank0Of(template: Template, checkpoint: Checkpoint): Pod {
+  const { containers, volumes } = (template.spec ?? {}) as Partial<Pod['spec']>;
+  return withCheckpointVolume({ spec: { containers: [containers?.[0] ?? {}], volumes } } as Pod, 0, checkpoint);
 }
 
 /** Returns an error message if the weights are sharded across pods that cannot share the checkpoint directory. */
 export function sharedStorageProblem(job: Job): string | undefined {
   const { memory, workers, checkpoint } = job.spec;
   if (memory.sharding !== 'Full' || mayShareStorage(job.spec)) return undefined;
-  const checkpointPath = path.resolve(volumePath, checkpoint.directory);
+  const checkpointPath = checkpointPathOf(checkpoint);
   return `memory.sharding: Full shards the weights across ${workers.replicas} pods, but they do not share ${checkpointPath}; ${sharedStorageAdvice}${checkpoint.volumeClaimName === undefined ? '' : ', and omit checkpoint.volumeClaimName, which only rank 0 mounts'}`;
 }
 

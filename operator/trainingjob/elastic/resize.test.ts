@@ -5,7 +5,7 @@ import { hasEnded, type Node } from '../../kube/core.ts';
 import { ApiError } from '../../kube/errors.ts';
 import { Store } from '../../kube/store.ts';
 import { conditionOf } from '../conditions.ts';
-import { SimulatedCluster, specOf } from '../testing/simulated-cluster.ts';
+import { discardingTemplate, SimulatedCluster, specOf } from '../testing/simulated-cluster.ts';
 import { SimulatedKueue } from '../testing/simulated-kueue.ts';
 
 const gpu = 'nvidia.com/gpu';
@@ -68,6 +68,11 @@ class Pool extends SimulatedCluster {
   }
 }
 
+const withoutStorage = {
+  workers: { replicas: 4, minReplicas: 2, resourceName: gpu, template: discardingTemplate },
+  checkpoint: {},
+};
+
 describe('an elastic job', () => {
   it('shrinks if only its last pod cannot reach the zone of a shared volume', () => {
     const pool = new Pool(3);
@@ -79,7 +84,7 @@ describe('an elastic job', () => {
   });
 
   it('keeps a rank 0 that has the only checkpoints while it waits for a node', () => {
-    const pool = new Pool(4, { checkpoint: {} });
+    const pool = new Pool(4, withoutStorage);
     pool.advance(60);
     pool.setNode(1, false);
     pool.advance(140);
@@ -288,8 +293,8 @@ describe('an elastic job', () => {
   });
 
   it('says that it starts again from step 0 if it shrinks without persistent checkpoints', () => {
-    for (const checkpoint of [{}, { volumeClaimName: 'saved' }]) {
-      const pool = new Pool(4, { checkpoint });
+    for (const spec of [withoutStorage, {}]) {
+      const pool = new Pool(4, spec);
       pool.advance(60);
       pool.report = { job: { uid: 'job-1', attempt: 1 }, step: 5, totalSteps: 9, engine: 'wasm' };
       pool.advance(60);
@@ -297,12 +302,12 @@ describe('an elastic job', () => {
       pool.advance(2400);
       assert.deepEqual([pool.sizes, pool.status.phase], [[3], 'Running']);
       const saysSo = pool.status.elastic!.resizes[0]!.message.startsWith('training starts again from step 0');
-      assert.equal(saysSo, !('volumeClaimName' in checkpoint));
+      assert.equal(saysSo, spec === withoutStorage);
     }
   });
 
   it('does not grow if that would lose its checkpoints', () => {
-    const pool = new Pool(3, { checkpoint: {} });
+    const pool = new Pool(3, withoutStorage);
     pool.advance(200);
     pool.setNode(3, true);
     pool.advance(400);

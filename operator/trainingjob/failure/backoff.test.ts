@@ -2,7 +2,12 @@ import assert from 'node:assert/strict';
 import { exitCodes } from '@hayate/crds/exit-codes.ts';
 import { failurePolicy } from '@hayate/crds/failure-policy.ts';
 import { serviceUnavailable } from '@hayate/crds/waiting.ts';
-import { completeRestart, runningCluster, type SimulatedCluster } from '../testing/simulated-cluster.ts';
+import {
+  completeRestart,
+  discardingTemplate,
+  runningCluster,
+  type SimulatedCluster,
+} from '../testing/simulated-cluster.ts';
 import { delaySeconds } from './backoff.ts';
 
 const persistent = { checkpoint: { directory: 's3://models/vgg' } };
@@ -50,7 +55,8 @@ describe('the backoff', () => {
   });
 
   it('grows for a job without persistent checkpoints', () => {
-    assert.deepEqual(delaysOf(runningCluster(), [10, 20, 30, 40]), [0, 5, 10, 20]);
+    const cluster = runningCluster({ workers: { replicas: 2, template: discardingTemplate }, checkpoint: {} });
+    assert.deepEqual(delaysOf(cluster, [10, 20, 30, 40]), [0, 5, 10, 20]);
   });
 
   it('grows for a job that saves the same steps again, and starts over after a later step', () => {

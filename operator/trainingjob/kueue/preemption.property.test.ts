@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import * as fc from 'fast-check';
 import { hasQuota } from '../../kube/kueue.ts';
 import { isActive } from '../placement/membership.ts';
+import { discardingTemplate } from '../testing/simulated-cluster.ts';
 import { SimulatedNodes } from '../testing/simulated-nodes.ts';
 
 const mistakes = [{ cleanup: { pods: 'Some' } }, { memory: { sharding: 'Full' } }];
@@ -25,7 +26,11 @@ type Scenario = typeof scenarios extends fc.Arbitrary<infer T> ? T : never;
 
 /** A job in Kueue that trains, and has a spare node. Worker i is on node ni. */
 function training(replicas: number): SimulatedNodes {
-  const cluster = new SimulatedNodes(replicas + 1, { replicas }, { scheduling: { queueName: 'gpus' }, checkpoint: {} });
+  const cluster = new SimulatedNodes(
+    replicas + 1,
+    { replicas, template: discardingTemplate },
+    { scheduling: { queueName: 'gpus' }, checkpoint: {} },
+  );
   cluster.advance(100);
   assert.equal(cluster.status.phase, 'Running');
   return cluster;

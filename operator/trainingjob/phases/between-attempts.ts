@@ -152,9 +152,10 @@ export function enforceDeadline(observed: Observed, job: Job, plan: Plan): Plan 
 export function cleanUp(observed: Observed, job: Job): Plan {
   const { pods, status, nowMs } = observed;
   const { cleanup } = job.spec;
-  // In two cases, stop running pods even with `cleanup.pods: None`. A job that exceeded its deadline must not keep
-  // training. A job that Kueue manages must free its GPUs for the other jobs in the queue.
-  const mustStop = conditionOf(status, 'Failed')?.reason === 'DeadlineExceeded' || usesKueue(status);
+  // Some pods are stopped even with `cleanup.pods: None`. A job that exceeded its deadline or has no storage must not
+  // train on. A job that Kueue manages must free its GPUs for the other jobs in the queue.
+  const failure = conditionOf(status, 'Failed')?.reason;
+  const mustStop = failure === 'DeadlineExceeded' || failure === 'NoVolume' || usesKueue(status);
   const toDelete = pods.filter((pod) => {
     if (cleanup.pods === 'None' && !mustStop) return false;
     return cleanup.pods === 'All' || isUnfinished(pod, nowMs);

@@ -28,6 +28,7 @@ import { restartUncounted } from '../status/end-attempt.ts';
 import { completeStatus, countWorkers, isMember } from '../status/status.ts';
 import { endingsOf } from './endings.ts';
 import { type Group, groupOf, survivorsOf } from './group.ts';
+import { refuseWithoutStorage } from './no-storage.ts';
 import { controlAddressOf } from './suspect.ts';
 
 /** Plans for a job whose attempt is under way. The attempt ends if one of its endings is due, and else continues. */
@@ -38,6 +39,9 @@ export function planAttempt(observed: Observed, job: Job, settings: PlanSettings
     return restartUncounted(observed, job, 'Scaled', `workers.replicas is now ${size}; restarting all workers`);
 
   const group = groupOf(observed, job);
+  const refusal = settings.hasSharedVolume ? undefined : refuseWithoutStorage(observed, job, group.members);
+  if (refusal !== undefined) return refusal;
+
   const allReady = group.members.length === size && group.members.every(readinessAmong(group.members, observed));
   const startup = isTrue(status, 'Running') || allReady ? undefined : checkStartup(observed, job, group.members);
   const endings = endingsOf(observed, job, group, startup);
@@ -176,7 +180,7 @@ function volumeCondition(
 const maxPolledWorkers = 5;
 
 function reportSource(observed: Observed, job: Job, { group, starting }: Attempt): ReportSource | undefined {
-  const { attempt = 0, recovery } = observed.status;
+  const { attempt = 0, recovery, credentials } = observed.status;
   const { members } = group;
   const running = members.filter(({ pod, state }) => state.kind === 'running' && pod.status?.podIP !== undefined);
   const zero = running.find(({ pod }) => indexOf(pod) === 0);
@@ -199,7 +203,8 @@ function reportSource(observed: Observed, job: Job, { group, starting }: Attempt
   }));
   const isRejoining = recovery !== undefined && starting !== undefined;
   const isStarting = isRejoining || !readinessAmong(members, observed)(zero);
-  return { uid: job.uid, attempt, workers, ...(isStarting && { isStarting }) };
+  const statusToken = credentials?.statusToken;
+  return { uid: job.uid, attempt, workers, ...(statusToken && { statusToken }), ...(isStarting && { isStarting }) };
 }
 
 function serviceActions(observed: Observed, job: Job): Action[] {

@@ -1,7 +1,13 @@
 import assert from 'node:assert/strict';
 import { conditionOf } from '../conditions.ts';
 import { jobMetrics } from '../metrics.ts';
-import { completeRestart, runningCluster, SimulatedCluster, specOf } from '../testing/simulated-cluster.ts';
+import {
+  completeRestart,
+  discardingTemplate,
+  runningCluster,
+  SimulatedCluster,
+  specOf,
+} from '../testing/simulated-cluster.ts';
 import { SimulatedNodes } from '../testing/simulated-nodes.ts';
 
 const corrected = { memory: {}, cleanup: {} };
@@ -106,7 +112,7 @@ for (const [problem, mistake] of Object.entries(mistakes)) {
     });
 
     it('force-deletes a pod on a lost node, even if the job is resumed at once', () => {
-      const cluster = new SimulatedNodes(3, { replicas: 2 }, { checkpoint: {} });
+      const cluster = new SimulatedNodes(3, { replicas: 2, template: discardingTemplate }, { checkpoint: {} });
       cluster.advance(200);
       cluster.edit(mistake);
       cluster.breakNode(cluster.workerNodes[0]!, 'off');

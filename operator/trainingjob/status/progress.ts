@@ -1,4 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
+import { statusPath } from '@hayate/crds/credentials.ts';
 import { parseOptional } from '@hayate/crds/optional-input.ts';
 import { requestTelemetry } from '@hayate/crds/telemetry-request.ts';
 import { isOfStartup, type WorkerReport, workerReport } from '@hayate/crds/worker-config.ts';
@@ -111,7 +112,7 @@ export class ReportReader {
 
   async #ask(key: string, followed: Followed, source: ReportSource): Promise<void> {
     const [rank0, ...others] = source.workers as [Worker, ...Worker[]];
-    const first = await askWorker(rank0, source.uid);
+    const first = await askWorker(rank0, source);
     const report = first.report && parseReport(first.report, source);
     const isTraining = report !== undefined && !isOfStartup(report) && source.isStarting !== true;
     // Every rank of a sharded job writes to the storage, so any worker may be the cause of a late checkpoint. A large
@@ -119,7 +120,7 @@ export class ReportReader {
     const isSaving = report?.saving !== undefined || report?.overdueCheckpointStep !== undefined;
     const isHealthy = isTraining && !isSaving && report.outage?.service !== 'Storage';
     const polled = isHealthy ? [] : others;
-    const answers = [first, ...(await Promise.all(polled.map((each) => askWorker(each, source.uid))))];
+    const answers = [first, ...(await Promise.all(polled.map((each) => askWorker(each, source))))];
     if (this.#followed.get(key) !== followed) return;
     const delayMs = Math.min(maxPollMs, Math.max(minPollMs, this.#followed.size * pollMsPerJob));
     followed.cancel = this.#options.clock.after(delayMs, () => void this.#ask(key, followed, source));
@@ -144,8 +145,8 @@ interface Answer {
   report?: WorkerReport | undefined;
 }
 
-async function askWorker({ pod, address, port }: Worker, uid: string): Promise<Answer> {
-  const response = await requestTelemetry({ host: address, port, path: '/status', timeoutMs, maxBytes });
+async function askWorker({ pod, address, port }: Worker, { uid, statusToken }: ReportSource): Promise<Answer> {
+  const response = await requestTelemetry({ host: address, port, path: statusPath(statusToken), timeoutMs, maxBytes });
   const report = response?.status === 200 ? workerReport.safeParse(parseOptional(response.body)).data : undefined;
   return { pod, hasAnswered: response !== undefined, report: report?.job.uid === uid ? report : undefined };
 }

@@ -24,9 +24,13 @@ export function specOf(overrides: object = {}): object {
   return {
     workers: { replicas: 2 },
     training: { program: { builtin: 'mnist' }, globalBatchSize: 12, steps: 3 },
+    checkpoint: { volumeClaimName: 'checkpoints' },
     ...overrides,
   };
 }
+
+/** The template of a job that is allowed to lose its checkpoints and its model with the pod of rank 0. */
+export const discardingTemplate = { spec: { volumes: [{ name: 'worker-volume', emptyDir: {} }] } };
 
 /**
  * Fake cluster for planner tests. It holds one job with its pods and service, applies plans one write at a time, and
@@ -113,7 +117,8 @@ export class SimulatedCluster {
     const plan = planJob(observed, this.#settings());
     if (plan.credentialsRequest !== undefined) {
       const { attempt, reusable } = plan.credentialsRequest;
-      plan.status.credentials = reusable ?? { secretName: `vgg-tls-${attempt}`, certificateSha256: 'digest' };
+      const issued = { secretName: `vgg-tls-${attempt}`, certificateSha256: 'digest', statusToken: 'token' };
+      plan.status.credentials = reusable ?? issued;
     }
     let left = writes;
     let rejection: ApiError | undefined;

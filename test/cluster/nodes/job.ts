@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { statusPath, statusTokenVariable } from '@hayate/crds/credentials.ts';
 import { apiVersion, resource, type TrainingJobStatus } from '@hayate/crds/trainingjob.ts';
 import { isOfStartup, labels, telemetryPort, type WorkerReport } from '@hayate/crds/worker-config.ts';
 import { hostnameLabel, type Pod } from '@hayate/operator/kube/core.ts';
@@ -231,8 +232,9 @@ export class WatchedJob implements AsyncDisposable {
 
 async function reportOf(pod: Pod | undefined): Promise<WorkerReport | undefined> {
   if (pod?.status?.phase !== 'Running') return undefined;
+  const token = pod.spec.containers[0]?.env?.find(({ name }) => name === statusTokenVariable)?.value;
   try {
-    const response = await fetch(`http://${pod.status.podIP}:${telemetryPort}/status`, {
+    const response = await fetch(`http://${pod.status.podIP}:${telemetryPort}${statusPath(token)}`, {
       signal: AbortSignal.timeout(3000),
     });
     return (await response.json()) as WorkerReport;

@@ -280,7 +280,8 @@ export const scenarios = {
     title: 'rank 0 is killed, and gets the snapshot of its peer',
     async run(trial) {
       await trial.pool.add(2);
-      const job = await trial.submit({ replicas: 2, spec: { checkpoint: { everySteps: 1000 } } });
+      const checkpoint = { directory: 's3://models/jobs', everySteps: 1000 };
+      const job = await trial.submit({ replicas: 2, spec: { checkpoint } });
       await job.until('step 40', () => job.step >= 40);
       await trial.recoverFrom(() => trial.pool.signal(job.worker(0)!, 'SIGKILL'));
       const { progress } = await trial.finish();

@@ -1,10 +1,12 @@
 /** Scenarios of busy-queue-suite.ts in which nodes leave, return or cannot take a job. */
+
 import assert from 'node:assert/strict';
 import { setTimeout } from 'node:timers/promises';
 import { exitCodes } from '@hayate/crds/exit-codes.ts';
 import { podResource } from '@hayate/operator/kube/core.ts';
 import { conditionOf } from '@hayate/operator/trainingjob/conditions.ts';
 import { indexOf } from '@hayate/operator/trainingjob/restart.ts';
+import { discardingTemplate } from '@hayate/operator/trainingjob/testing/simulated-cluster.ts';
 import { apply, client, kubectl } from '../kubernetes.ts';
 import { nodes } from './fixture.ts';
 import { apiVersion } from './kueue.ts';
@@ -203,7 +205,10 @@ export const changingNodes: Record<string, Scenario> = {
 
   async 'does not shrink while its rank 0 has the only checkpoints'(tenant) {
     await tenant.create({ nodes: 4, quota: 32 });
-    await tenant.submit('old', 8, { ...elasticJob(tenant), checkpoint: {}, limits: {} }, unqueued);
+    const job = elasticJob(tenant);
+    const spec = { nodeSelector: { pool: tenant.name }, ...discardingTemplate.spec };
+    const workers = { ...job.workers, template: { spec } };
+    await tenant.submit('old', 8, { ...job, workers, checkpoint: {}, limits: {} }, unqueued);
     await untilSize(tenant, '4/4');
     const rank0 = tenant.worker(0).metadata.uid;
     return async () => {

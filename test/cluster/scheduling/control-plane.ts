@@ -108,10 +108,11 @@ export async function stop(child: ChildProcess | undefined): Promise<void> {
 /** A TrainingJob with one GPU per worker. */
 export function gpuJob(name: string, replicas: number, spec: object = {}) {
   const training = { program: { builtin: 'mnist' }, globalBatchSize: 4 * replicas, steps: 1_000_000 };
+  const checkpoint = { directory: 's3://checkpoints' };
   return {
     apiVersion,
     kind: resource.kind,
     metadata: { name, namespace: 'default' },
-    spec: { workers: { replicas, resourceName: 'nvidia.com/gpu' }, training, ...spec },
+    spec: { workers: { replicas, resourceName: 'nvidia.com/gpu' }, training, checkpoint, ...spec },
   };
 }

@@ -7,6 +7,7 @@ import { resource } from '@hayate/crds/trainingjob.ts';
 import { kueueResources, trueCondition, type Workload } from '@hayate/operator/kube/kueue.ts';
 import { conditionOf } from '@hayate/operator/trainingjob/conditions.ts';
 import { indexOf } from '@hayate/operator/trainingjob/restart.ts';
+import { discardingTemplate } from '@hayate/operator/trainingjob/testing/simulated-cluster.ts';
 import { apply, client, kubectl, reflectorOf } from '../kubernetes.ts';
 import { files, gpuJob, spawnOperator, stop, until } from './control-plane.ts';
 import { startProcessNode } from './fake-nodes.ts';
@@ -158,7 +159,7 @@ describe('32 GPUs with Kueue', () => {
     const containers = [{ name: 'worker', resources: { requests: { cpu: '500m' } } }];
     const program = { module: path.resolve(import.meta.dirname, '../../e2e/programs/small.ts') };
     const spec = {
-      workers: { replicas: 2, template: { spec: { containers } } },
+      workers: { replicas: 2, template: { spec: { containers, ...discardingTemplate.spec } } },
       training: { program, parameters: { batchMs: 100 }, globalBatchSize: 8, steps: 1_000_000 },
       checkpoint: { everySteps: 1_000_000 },
     };

@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { discardingTemplate } from '@hayate/operator/trainingjob/testing/simulated-cluster.ts';
 import { chart } from '../../chart/helm.ts';
 import { createJob, mnistJob } from '../../e2e/local-cluster.ts';
 import {
@@ -28,7 +29,10 @@ describe('A Helm installation', () => {
   it('can be upgraded, uninstalled and reinstalled from install.yaml without affecting a running job', async () => {
     await applySmallProgram();
     const training = { program: smallProgram, parameters: { batchMs: 200 }, globalBatchSize: 8, steps: 1_000_000 };
-    await createJob({ client }, mnistJob('untouched', { workers: { replicas: 2 }, training }));
+    await createJob(
+      { client },
+      mnistJob('untouched', { workers: { replicas: 2, template: discardingTemplate }, training }),
+    );
     const { progress: before } = await jobUntil('untouched', ({ progress }) => (progress?.step ?? 0) > 0);
     const pods = () =>
       kubectl('get', 'pods', '--selector=hayate.dev/job=untouched', '--output=jsonpath={.items[*].metadata.uid}');

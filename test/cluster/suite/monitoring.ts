@@ -3,6 +3,7 @@ import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { discardingTemplate } from '@hayate/operator/trainingjob/testing/simulated-cluster.ts';
 import { skipTest } from '../../../worker/engine/testing/skip.ts';
 import { discover } from '../../chart/dashboards/discovery.ts';
 import { dashboards } from '../../chart/dashboards/expressions.ts';
@@ -24,7 +25,10 @@ describe('Prometheus on a real cluster', () => {
     try {
       const from = Math.floor(Date.now() / 1000);
       const training = { program: { builtin: 'mnist' }, globalBatchSize: 64, steps: 400 };
-      await createJob({ client }, mnistJob('watched', { workers: { replicas: 2 }, training }));
+      await createJob(
+        { client },
+        mnistJob('watched', { workers: { replicas: 2, template: discardingTemplate }, training }),
+      );
       await jobUntil('watched', ({ phase }) => phase === 'Running');
       await killContainer('watched-w1-a1');
       await waitForSuccess('watched');

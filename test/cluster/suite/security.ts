@@ -1,4 +1,5 @@
 import assert from 'node:assert/strict';
+import { discardingTemplate } from '@hayate/operator/trainingjob/testing/simulated-cluster.ts';
 import { createJob, mnistJob } from '../../e2e/local-cluster.ts';
 import { apply, client, jobUntil, kubectl, operatorNamespace } from '../kubernetes.ts';
 
@@ -6,7 +7,10 @@ import { apply, client, jobUntil, kubectl, operatorNamespace } from '../kubernet
 describe('Authentication on a real cluster', () => {
   it('reuses the Secret on restart, replaces a deleted one, and leaves the NetworkPolicy unchanged', async () => {
     const training = { program: { builtin: 'mnist' }, globalBatchSize: 64, steps: 1_000_000 };
-    await createJob({ client }, mnistJob('secured', { workers: { replicas: 2 }, training }));
+    await createJob(
+      { client },
+      mnistJob('secured', { workers: { replicas: 2, template: discardingTemplate }, training }),
+    );
     const secretOf = async (attempt: number) =>
       (await jobUntil('secured', (status) => status.attempt === attempt && status.phase === 'Running')).credentials!
         .secretName;

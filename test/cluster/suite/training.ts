@@ -5,7 +5,7 @@ import path from 'node:path';
 import type { TrainingJob } from '@hayate/crds/trainingjob.ts';
 import { parse } from 'yaml';
 import { createJob, freshCluster, isFinished, waitForJob } from '../../e2e/local-cluster.ts';
-import { apply, registry, run, waitForSuccess } from '../kubernetes.ts';
+import { apply, jobUntil, registry, run, waitForSuccess } from '../kubernetes.ts';
 
 const examples = path.resolve(import.meta.dirname, '../../../deploy/examples');
 const read = (name: string) => parse(readFileSync(path.join(examples, name), 'utf8')) as TrainingJob;
@@ -40,6 +40,21 @@ describe('A job on a real cluster', () => {
       process.env['HAYATE_ENGINE'] = engine ?? '';
       await local.remove();
     }
+  });
+
+  it('is refused before it trains if it has no storage', async () => {
+    const { spec, ...job } = read('mnist.yaml');
+    await apply({ ...job, spec: { ...spec, checkpoint: {} } });
+    const { conditions, progress } = await jobUntil('mnist', ({ phase }) => phase === 'Failed');
+    assert.equal(conditions?.find(({ type }) => type === 'Failed')?.reason, 'NoVolume');
+    assert.equal(progress, undefined);
+  });
+
+  it('is refused by kubectl apply if a field of the pod stands beside the spec of its template', async () => {
+    const { spec, ...job } = read('mnist.yaml');
+    const template = { ...spec.workers.template, nodeSelector: { pool: 'gpu' } };
+    const misindented = { ...job, spec: { ...spec, workers: { ...spec.workers, template } } };
+    await assert.rejects(apply(misindented), /template\.nodeSelector/);
   });
 
   it('runs a program from a custom worker image', async () => {

@@ -4,6 +4,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { constants, tmpdir } from 'node:os';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { statusPath } from '@hayate/crds/credentials.ts';
 import { causeDistances, exitCodes, failureClass } from '@hayate/crds/exit-codes.ts';
 import { loopbackAddress } from '@hayate/crds/ip-families.ts';
 import { parseOptional, readOptional } from '@hayate/crds/optional-input.ts';
@@ -94,6 +95,7 @@ async function serveAggregatedTelemetry(ranks: readonly RankProcess[], environme
   const all = async (page: string) => (await fetchAll(page)).every((response) => response !== undefined);
   await serveTelemetry({
     ...telemetryAddress(environment),
+    statusToken: environment.statusToken,
     metrics: async () => {
       const texts = await fetchAll('/metrics');
       return {
@@ -104,7 +106,7 @@ async function serveAggregatedTelemetry(ranks: readonly RankProcess[], environme
     healthy: () => all('/healthz'),
     ready: () => all('/readyz'),
     status: async () => {
-      const text = await ranks[0]?.get('/status');
+      const text = await ranks[0]?.get(statusPath(environment.statusToken));
       return text === undefined ? undefined : workerReport.parse(JSON.parse(text));
     },
   });

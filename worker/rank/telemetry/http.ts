@@ -1,3 +1,4 @@
+import { hash, timingSafeEqual } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http';
 import { type AddressInfo, createServer as createTcpServer } from 'node:net';
@@ -11,6 +12,8 @@ import { coalesce, maxHeaderBytes, serveFirstRequest } from './flood-protection.
 export interface TelemetryOptions {
   host: string;
   port: number;
+  /** If set, only a request with this token gets /status, which names the job's files, models and classes. */
+  statusToken?: string | undefined;
   metrics: () => Promise<{ contentType: string; text: string }>;
   /** Defaults to always healthy. */
   healthy?: () => Promise<boolean>;
@@ -76,7 +79,8 @@ async function handleRequest(
   };
   request.resume();
   if (request.method !== 'GET' && request.method !== 'HEAD') return send(405, 'only GET\n');
-  switch ((request.url ?? '').split('?', 1)[0]) {
+  const [page, query] = (request.url ?? '').split('?', 2);
+  switch (page) {
     case '/metrics': {
       const { contentType, text } = await options.metrics();
       return send(200, text, contentType);
@@ -86,6 +90,8 @@ async function handleRequest(
     case '/readyz':
       return (await options.ready()) ? send(200, 'ok\n') : send(503, 'training has not started\n');
     case '/status': {
+      if (!hasToken(query, options.statusToken))
+        return send(403, "/status needs ?token=TOKEN, with the job's status.credentials.statusToken\n");
       const status = await options.status();
       return status === undefined
         ? send(404, 'rank 0 serves /status\n')
@@ -95,4 +101,11 @@ async function handleRequest(
     default:
       return send(404, 'not found; try /metrics, /healthz, /readyz or, on rank 0, /status\n');
   }
+}
+
+function hasToken(query: string | undefined, expected: string | undefined): boolean {
+  if (expected === undefined) return true;
+  // Compare digests, which have the equal lengths that a comparison in constant time needs.
+  const digestOf = (token: string) => hash('sha256', token, 'buffer');
+  return timingSafeEqual(digestOf(new URLSearchParams(query).get('token') ?? ''), digestOf(expected));
 }

@@ -276,6 +276,19 @@ describe('telemetry server', () => {
     await other.close();
   });
 
+  it('serves its report only for the token of the job, and metrics and probes for anyone', async () => {
+    const guarded = await serveTelemetry({ ...options, statusToken: 'a1b2', ready: () => true });
+    const statusOf = async (page: string) => (await fetch(`http://${host}:${guarded.port}${page}`)).status;
+    try {
+      for (const page of ['/status', '/status?token=', '/status?token=a1', '/status?token=a1b2c'])
+        assert.equal(await statusOf(page), 403, page);
+      for (const page of ['/status?token=a1b2', '/metrics', '/healthz', '/readyz'])
+        assert.equal(await statusOf(page), 200, page);
+    } finally {
+      await guarded.close();
+    }
+  });
+
   it('is read-only', async () => {
     for (const method of ['POST', 'PUT', 'DELETE']) assert.equal((await get('/status', { method })).status, 405);
     assert.equal((await get('/quit')).status, 404);

@@ -127,6 +127,7 @@ export class Telemetry {
     const { environment } = current().#context;
     const { port, close } = await serveTelemetry({
       ...telemetryAddress(environment),
+      statusToken: environment.statusToken,
       metrics: () => current().#metrics.render(),
       ready: () => current().#ready && current().#lostPeer === undefined,
       status: () => current().#status(),
