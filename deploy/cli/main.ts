@@ -1,27 +1,23 @@
-import { existsSync, readFileSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import { Redactor } from '@hayate/crds/redact.ts';
 import { diskProblem } from '@hayate/local/kubelet/logs/logs.ts';
 import { formatCount } from '@hayate/worker/format.ts';
 import type { OfferedGpus } from '@hayate/worker/inspect/gpus.ts';
 import { type ParsedCommand, parseCommand } from './command.ts';
 import { CommandError } from './command-error.ts';
+import { escapeControlCharacters } from './control-characters.ts';
 import { init } from './init.ts';
 import { abortOnInterrupt } from './interrupt.ts';
 import { isUnderNohup, watchLaunchers } from './launcher.ts';
-import {
-  exampleManifest,
-  type Manifest,
-  type ManifestFile,
-  type Manifests,
-  problemLine,
-  readManifests,
-} from './manifest.ts';
+import { exampleManifest, type Manifest, type Manifests, problemLine, readManifests } from './manifest.ts';
+import { readManifestFile } from './manifest-file.ts';
 import type { Terminal } from './output.ts';
 import type { Override } from './overrides.ts';
 import { adapterProblems, inDependencyOrder, orderProblems, storageWarnings } from './stages.ts';
 import type { TrainRequest } from './train.ts';
 
 const interruptedStatus = 130;
+const maxShownProblems = 20;
 /** How long a command may take to stop its child processes after the launcher (npx or hayate.js) has exited. */
 const launcherGraceMs = 10_000;
 
@@ -90,35 +86,23 @@ async function gpusFor(jobs: readonly Manifest[]): Promise<OfferedGpus> {
   return (await import('./gpus.ts')).machineGpus(jobs, process.env);
 }
 
-/** Reads all manifests. If any is invalid, prints all problems and returns undefined. */
+/** Reads all manifests. If any is invalid, prints the first problems and returns undefined. */
 function readJobs(
   { files, set }: { files: readonly string[]; set?: Override[] | undefined },
   terminal: Terminal,
   exists = existsSync,
 ): Manifests | undefined {
-  const { problems, ...read } = readManifests(files.map(readFile), exists, set);
+  const { problems, ...read } = readManifests(files.map(readManifestFile), exists, set);
   problems.push(...orderProblems(read.jobs));
   if (problems.length === 0) problems.push(...adapterProblems(read.jobs));
   if (problems.length === 0) {
     for (const warning of storageWarnings(read.jobs)) terminal.writeError(`${warning}\n`);
     return { ...read, jobs: inDependencyOrder(read.jobs) };
   }
-  for (const problem of problems) terminal.writeError(`${problemLine(problem)}\n`);
-  terminal.writeError(`${formatCount(problems.length, 'problem')}; nothing was started\n`);
+  for (const problem of problems.slice(0, maxShownProblems)) terminal.writeError(`${problemLine(problem)}\n`);
+  const shown = problems.length > maxShownProblems ? `, of which the first ${maxShownProblems} are shown` : '';
+  terminal.writeError(`${formatCount(problems.length, 'problem')}${shown}; nothing was started\n`);
   return undefined;
-}
-
-function readFile(path: string): ManifestFile {
-  try {
-    return { path, text: readFileSync(path, 'utf8') };
-  } catch (error) {
-    const { code, message } = error as NodeJS.ErrnoException;
-    const problems: Record<string, string> = {
-      ENOENT: 'does not exist',
-      EISDIR: 'is a directory; specify manifest files',
-    };
-    throw new CommandError('BadInput', `${path} ${problems[code ?? ''] ?? message}`, error);
-  }
 }
 
 /**
@@ -163,6 +147,7 @@ function abortOnSignalOrLauncherExit(forceExit: () => void): AbortController {
 }
 
 for (const stream of [process.stdout, process.stderr]) {
+  escapeControlCharacters(stream);
   new Redactor(process.env).guard(stream);
   // A closed pipe, as after `| head`, is not an error.
   stream.on('error', () => {});

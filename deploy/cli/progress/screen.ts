@@ -6,11 +6,19 @@ export interface Screen {
   finish(): void;
 }
 
+/** Moves the cursor to the start of the last `lines` lines, and clears them. */
+const erasureOf = (lines: number) => `${lines > 1 ? `\x1b[${lines - 1}A` : ''}\r\x1b[J`;
+
+/** Whether a chunk of output is nothing but the sequence with which a screen clears its live lines. */
+export function isErasure(chunk: string | Uint8Array): boolean {
+  return typeof chunk === 'string' && chunk === erasureOf(1 + (Number.parseInt(chunk.slice(2), 10) || 0));
+}
+
 export function terminalScreen(write: (text: string) => void): Screen {
   let drawn = 0;
   let live: readonly string[] = [];
   const wipe = () => {
-    if (drawn > 0) write(`${drawn > 1 ? `\x1b[${drawn - 1}A` : ''}\r\x1b[J`);
+    if (drawn > 0) write(erasureOf(drawn));
     drawn = 0;
   };
   const draw = () => {
