@@ -164,6 +164,18 @@ function separateAddedTokens({ model }: HuggingFaceTokenizer, json: TokenizerJso
   for (const { content } of json.added_tokens) if (!Object.hasOwn(vocab, content)) model.tokens_to_ids.delete(content);
 }
 
+/**
+ * Makes a normalizer lowercase each letter on its own, as the Python library does. JavaScript's `toLowerCase` would turn
+ * a Σ at the end of a word into ς instead of σ.
+ */
+function withPlainSigma(step: unknown): unknown {
+  if (!isObject(step)) return step;
+  const { type, lowercase, normalizers } = step;
+  if (Array.isArray(normalizers)) return { ...step, normalizers: normalizers.map(withPlainSigma) };
+  if (type !== 'Lowercase' && lowercase !== true) return step;
+  return { type: 'Sequence', normalizers: [{ type: 'Replace', pattern: { String: 'Σ' }, content: 'σ' }, step] };
+}
+
 const wordCharacter = '[\\p{L}\\p{M}\\p{Nd}\\p{Pc}]';
 const anyOf = (texts: readonly string[]) =>
   texts.map((text) => text.replaceAll(/[$()*+.?[\\\]^{|}]/g, '\\$&')).join('|');
@@ -190,7 +202,10 @@ export async function parseTokenizer(
     const json = config === undefined ? given : configured(given, config);
     truncatesLeft = isOnLeft('truncation', given, config?.settings);
     ignored = config === undefined ? [] : ignoredSettings(given, config);
-    const created: object = new library.Tokenizer(json, { clean_up_tokenization_spaces: false });
+    const created: object = new library.Tokenizer(
+      { ...json, normalizer: withPlainSigma(json.normalizer) },
+      { clean_up_tokenization_spaces: false },
+    );
     tokenizer = created as HuggingFaceTokenizer;
     cacheWords(tokenizer);
     separateAddedTokens(tokenizer, json);
