@@ -362,10 +362,12 @@ const flag = z.boolean(mustBe('true or false')).optional();
 const positive = z.number(mustBe('a positive number')).positive();
 const dropout = z.number(mustBe('at least 0 and below 1')).min(0).lt(1).optional();
 const rmsNorm = { epsilon: positive.optional(), zeroCentered: flag };
+const frequencies = z.array(z.number(mustBe('a number')), mustBe('an array')).min(1);
 const rotary = select((value) =>
   isObject(value) && 'frequencies' in value
     ? options({
-        frequencies: z.array(z.number(mustBe('a number')), mustBe('an array')).min(1),
+        frequencies,
+        short: options({ frequencies, below: integer(1) }).optional(),
         scale: positive.optional(),
         interleaved: flag,
       })

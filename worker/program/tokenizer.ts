@@ -16,6 +16,8 @@ export interface Tokenizer {
   missingEndMarkers?: readonly { marker: string; replacement?: string }[];
   /** The longest sequence that the model takes, in tokens. Set by `fromPretrained`. */
   contextLength?: number;
+  /** For a model with LongRoPE, the longest sequence that gets the short factors. Set by `fromPretrained`. */
+  shortContextLength?: number;
   /** Variables of the chat template, such as `bos_token`. Set by `fromPretrained`. */
   specialTokens?: Readonly<Record<string, string>>;
   /** Converts text to token ids. By default, adds special tokens such as BOS. Never truncates or pads. */

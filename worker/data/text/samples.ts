@@ -58,7 +58,7 @@ export function paddedSamples(corpus: Corpus, options: SampleOptions): SequenceD
 
 /**
  * Packs as many whole sequences as fit into each sample. Position ids restart at 0 with each sequence. In the padding,
- * they keep counting up, so the padding looks like the end of the last sequence. The padding needs no mask, because
+ * they do not restart, so the padding looks like the end of the last sequence. The padding needs no mask, because
  * causal attention never looks ahead.
  */
 export function packedSamples(corpus: Corpus, options: SampleOptions): PackedDataset {
@@ -74,7 +74,12 @@ export function pairedSamples(corpus: Corpus, options: SampleOptions): PackedDat
   return { ...packed(corpus, planned, options), chosenLengths: planned.chosenLengths };
 }
 
+/** Whether the model treats a row by its length, so that padding must not make the row look longer. */
+export const dependsOnRowLength = ({ shortContextLength = Infinity }: Tokenizer, sequenceLength: number) =>
+  sequenceLength > shortContextLength;
+
 function packed(corpus: Corpus, { starts, lengths, sampleEnds }: PackingPlan, options: SampleOptions): PackedDataset {
+  const paddingStep = dependsOnRowLength(options.tokenizer, options.sequenceLength) ? 0 : 1;
   const getItem = async (index: number) => {
     const { x, y } = sequenceOf(new Uint32Array(), options);
     const positions = new Int32Array(x.length);
@@ -87,7 +92,7 @@ function packed(corpus: Corpus, { starts, lengths, sampleEnds }: PackingPlan, op
         positions[at] = position;
       }
     }
-    for (; at < x.length; at++) positions[at] = positions[at - 1]! + 1;
+    for (; at < x.length; at++) positions[at] = Math.max(1, positions[at - 1]! + paddingStep);
     return { x: { input_ids: x, position_ids: positions }, y };
   };
   return { numSamples: sampleEnds.length, getItem };

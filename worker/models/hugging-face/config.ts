@@ -129,6 +129,15 @@ export function contextLengthOf(settings: Json): number | undefined {
   return typeof length === 'number' ? length : undefined;
 }
 
+/** The longest sequence for which LongRoPE uses its short factors. Undefined for other rotary embeddings. */
+export function shortContextLengthOf(settings: Json): number | undefined {
+  const rope = [settings['rope_parameters'], settings['rope_scaling']].filter(isObject);
+  if (!rope.some((each) => 'long_factor' in each)) return undefined;
+  // Phi-3 states the length beside its rotary parameters, and other models state it within them.
+  const lengths = [settings, ...rope].map((each) => each['original_max_position_embeddings']);
+  return lengths.find((length) => typeof length === 'number');
+}
+
 export function modelError(name: string, ...problems: string[]): ProgramError {
   return new ProgramError('badWeights', `${name}: ${problems.join('; ')}`);
 }

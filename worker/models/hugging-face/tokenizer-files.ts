@@ -11,7 +11,14 @@ import { readConfined } from '../../io/local-files.ts';
 import { templateFolder } from '../../program/pretrained.ts';
 import type { Tokenizer } from '../../program/tokenizer.ts';
 import { planAddedTokens } from './added-tokens.ts';
-import { contextLengthOf, type Json, modelError, type ParsedConfig, parseJson } from './config.ts';
+import {
+  contextLengthOf,
+  type Json,
+  modelError,
+  type ParsedConfig,
+  parseJson,
+  shortContextLengthOf,
+} from './config.ts';
 import { replaceEndMarkers } from './end-markers.ts';
 import { openModelFiles, storeFiles } from './model-source.ts';
 import { maxBytesOf } from './repository.ts';
@@ -87,10 +94,12 @@ export async function pretrainedTokenizer(paths: Paths, model: ParsedConfig): Pr
   const chatTemplate = ownTemplateOf(name, paths);
   const stops = [eosTokenId, ...statedStopTokenIds(name, paths, settings)];
   const contextLength = contextLengthOf(settings);
+  const shortContextLength = shortContextLengthOf(settings);
   return {
     ...tokenizer,
     vocabSize: needed,
     ...(contextLength !== undefined && { contextLength }),
+    ...(shortContextLength !== undefined && { shortContextLength }),
     stopTokenIds: [...new Set(stops.filter((id) => typeof id === 'number'))],
     ...(typeof eosTokenId === 'number' && { eosTokenId }),
     ...(chatTemplate !== undefined && { chatTemplate }),

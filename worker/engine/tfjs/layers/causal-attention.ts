@@ -32,8 +32,8 @@ export class CausalAttention extends ConfiguredLayer<CausalAttentionOptions> {
       return tf.reshape(cachedAttention(cache, call, rotary), [batchSize, length, -1]);
     }
     const y = dotProductAttention({
-      q: rotary ? rotate(q, rotary) : q,
-      k: rotary ? rotate(k, rotary) : k,
+      q: rotary ? rotate(q, rotary, 0, positions) : q,
+      k: rotary ? rotate(k, rotary, 0, positions) : k,
       v,
       mask: undefined,
       ...(positions && { positions, maxDocuments }),

@@ -7,6 +7,11 @@ import { immutableData } from '../../tensor.ts';
  * the last features are not rotated. `scale` multiplies the rotated features.
  */
 export type Rotary = ({ theta: number } | { frequencies: readonly number[]; scale?: number }) & {
+  /**
+   * Other frequencies for the documents of a packed sample that have fewer than `below` positions, as in LongRoPE. The
+   * position ids of the padding must then stay at the last document's last position. Default: none.
+   */
+  short?: { frequencies: readonly number[]; below: number };
   /** If true, adjacent features form a pair, as in GLM-4. If false, the two halves are paired. Default: false. */
   interleaved?: boolean;
 };
@@ -16,12 +21,20 @@ export type Rotary = ({ theta: number } | { frequencies: readonly number[]; scal
  * `rotate_half`, the first half of the rotated features is paired with the second half. With `interleaved`, the output
  * is still laid out as two halves. Queries and keys are reordered alike, so attention scores do not change.
  * @param first the position of the first token
+ * @param positions the position ids of a packed sample
  */
-export function rotate(x: tf.Tensor4D, rotary: Rotary, first = 0): tf.Tensor4D {
+export function rotate(x: tf.Tensor4D, rotary: Rotary, first = 0, positions?: tf.Tensor): tf.Tensor4D {
   const [, length, , headDim] = x.shape;
   const pairs = 'theta' in rotary ? headDim / 2 : rotary.frequencies.length;
   const table = (data: Float32Array) => tf.tensor(first === 0 ? data : data.slice(first * pairs), [length, 1, pairs]);
-  const [cos, sin] = tablesOf(rotary, first + length, pairs).map(table) as [tf.Tensor, tf.Tensor];
+  const { short, ...usual } = rotary;
+  let tables = tablesOf(usual, first + length, pairs).map(table);
+  if (short !== undefined && positions !== undefined && short.below <= length) {
+    const shortTables = tablesOf({ ...usual, frequencies: short.frequencies }, first + length, pairs).map(table);
+    const isLong = tf.reshape(tf.cast(isInLongDocument(positions, short.below), 'float32'), [-1, length, 1, 1]);
+    tables = tables.map((long, at) => tf.add(tf.mul(isLong, long), tf.mul(tf.sub(1, isLong), shortTables[at]!)));
+  }
+  const [cos, sin] = tables as [tf.Tensor, tf.Tensor];
   const [real, imaginary, ...rest] = (rotary.interleaved ? splitPairs : splitHalves)(x, pairs) as [
     tf.Tensor,
     tf.Tensor,
@@ -30,6 +43,21 @@ export function rotate(x: tf.Tensor4D, rotary: Rotary, first = 0): tf.Tensor4D {
     [tf.sub(tf.mul(real, cos), tf.mul(imaginary, sin)), tf.add(tf.mul(imaginary, cos), tf.mul(real, sin)), ...rest],
     3,
   );
+}
+
+/** Whether each token's document has at least `minLength` positions, that is, has the position `minLength` − 1. */
+function isInLongDocument(positions: tf.Tensor, minLength: number): tf.Tensor {
+  const length = positions.shape[1]!;
+  const integer = (value: number) => tf.scalar(value, 'int32');
+  const starts = tf.sub(
+    tf.tensor1d(
+      Int32Array.from({ length }, (_, at) => at),
+      'int32',
+    ),
+    positions,
+  );
+  const probed = tf.minimum(tf.add(starts, integer(minLength - 1)), integer(length - 1));
+  return tf.equal(tf.gather(positions, probed, 1, 1), integer(minLength - 1));
 }
 
 /** Splits `x` into the first half of the rotated features, the second half, and any features that are not rotated. */

@@ -123,15 +123,19 @@ export function rotaryOf(parameters: RopeParameters, { headDim, maxLength, lengt
           parameters.attention_factor ?? (mscale && mscale_all_dim ? gain(mscale) / gain(mscale_all_dim) : gain(1)),
       };
     }
-    // LongRoPE (Ding et al., 2024). The fixed sample `length` selects the long or the short factors. This differs from
-    // transformers, which selects them for each batch by its longest sequence.
+    // LongRoPE (Ding et al., 2024). transformers uses the long factors for a row of more than `pretrained` tokens. In a
+    // packed sample, such a row has at least `pretrained` positions, because its last token is only a label.
     case 'longrope': {
       const { factor = maxLength / pretrained, short_factor, long_factor } = parameters;
-      const divisors = length > pretrained ? long_factor : short_factor;
-      if (divisors.length !== frequencies.length)
+      const dividedBy = (divisors: readonly number[]) => {
+        if (divisors.length === frequencies.length) return frequencies.map((each, pair) => each / divisors[pair]!);
         throw new TypeError(`config.json needs ${frequencies.length} LongRoPE factors, but has ${divisors.length}`);
+      };
+      const short = { frequencies: dividedBy(short_factor) };
       return {
-        frequencies: frequencies.map((frequency, pair) => frequency / divisors[pair]!),
+        ...(length > pretrained
+          ? { frequencies: dividedBy(long_factor), short: { ...short, below: pretrained } }
+          : short),
         scale: parameters.attention_factor ?? Math.sqrt(1 + Math.log(Math.max(1, factor)) / Math.log(pretrained)),
       };
     }
