@@ -17,7 +17,14 @@ const launchers = launchersOf(process.pid);
 const cacheHome = process.env.XDG_CACHE_HOME || (process.env.HOME ? join(process.env.HOME, '.cache') : '/var/cache');
 process.env.NODE_COMPILE_CACHE ??= join(cacheHome, 'hayate', 'modules');
 
-if (Number(process.versions.node.split('.')[0]) >= 24) {
+// Node refuses to run TypeScript in node_modules, and only the `prepare` script turns a Git dependency into JavaScript.
+if (/node_modules.*\.ts$/.test(main)) {
+  console.error(
+    'hayate: npm has installed the sources without building them; uninstall hayate, and install it again with ' +
+      '--ignore-scripts=false, or install the file that npm run pack builds in a clone',
+  );
+  process.exitCode = 1;
+} else if (Number(process.versions.node.split('.')[0]) >= 24) {
   process.env.HAYATE_LAUNCHERS = launchers.join(' ');
   nodeModule.enableCompileCache();
   await import(main);

@@ -17,6 +17,7 @@ COPY operator/package.json operator/
 COPY worker/package.json worker/
 COPY deploy/local/package.json deploy/local/
 COPY deploy/cli/package.json deploy/cli/
+COPY test/tools/package.json test/tools/
 COPY deploy/images/install-packages.sh deploy/images/notices.ts /
 
 FROM manifests AS operator-packages

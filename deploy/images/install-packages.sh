@@ -13,7 +13,7 @@ else
 fi
 
 # Trim package.json so that the SBOM lists only packages that are in the image.
-npm pkg delete dependencies devDependencies optionalDependencies scripts
+npm pkg delete bin dependencies devDependencies optionalDependencies peerDependencies peerDependenciesMeta scripts
 npm pkg set --json workspaces="[\"crds\", \"$part\"]"
 npm pkg set --workspaces version="$(node -p 'require("./package.json").version')"
 rm package-lock.json node_modules/.package-lock.json
