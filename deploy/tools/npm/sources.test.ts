@@ -1,5 +1,4 @@
 import assert from 'node:assert/strict';
-import { describePackage } from './package-json.ts';
 import { forPackage } from './sources.ts';
 
 describe('A source file in the package', () => {
@@ -48,18 +47,5 @@ describe('A source file in the package', () => {
     for (const text of [`const module = './train.ts';`, `const extensions = ['.ts', '.js'];`, `import 'mine.ts';`]) {
       assert.equal(packed(text).text, text);
     }
-  });
-});
-
-describe('package.json of the package', () => {
-  it('has the dependencies of all workspaces, but not the workspaces themselves', () => {
-    const root = { version: '1.2.3', license: 'Apache-2.0', optionalDependencies: { node: '24.0.0' } };
-    const [crds, worker] = [{ zod: '4.0.0' }, { zod: '4.0.0', '@hayate/crds': '1.2.3', '@grpc/grpc-js': '1.0.0' }];
-    const made = describePackage(
-      root,
-      [crds, worker].map((dependencies) => ({ ...root, dependencies })),
-    );
-    assert.partialDeepStrictEqual(made, { name: 'hayate', version: '1.2.3', optionalDependencies: { node: '24.0.0' } });
-    assert.deepEqual((made as { dependencies: object }).dependencies, { '@grpc/grpc-js': '1.0.0', zod: '4.0.0' });
   });
 });

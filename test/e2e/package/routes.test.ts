@@ -74,13 +74,13 @@ describe('An installation with Node 20 @e2e @linux', function () {
 
   it('has the same files and dependencies from both, except the prebuilt addon', () => {
     const filesOf = (route: string) =>
-      globSync('**/*.*', { cwd: installed(route), exclude: ['**/prebuilt', 'node_modules'] })
-        .sort()
-        .map((file) => [file, readFileSync(installed(route, file), 'latin1')]);
-    const fromGit = filesOf('git');
-    assert.ok(fromGit.length > 500);
-    const differing = filesOf('pack').filter(([file, text], index) => `${fromGit[index]}` !== `${file},${text}`);
-    assert.deepEqual([differing.map(([file]) => file), fromGit.length], [[], filesOf('pack').length]);
+      globSync('**/*.*', { cwd: installed(route), exclude: ['**/prebuilt', 'node_modules'] }).sort();
+    const files = filesOf('pack');
+    assert.ok(files.length > 500);
+    assert.deepEqual(filesOf('git'), files);
+    const differs = (file: string) =>
+      !readFileSync(installed('git', file)).equals(readFileSync(installed('pack', file)));
+    assert.deepEqual(files.filter(differs), []);
     const packagesOf = (route: string) => globSync('node_modules/{*,@*/*}', { cwd: at(route) }).sort();
     assert.deepEqual(packagesOf('git'), packagesOf('pack'));
   });
